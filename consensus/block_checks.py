@@ -57,7 +57,12 @@ def check_slot(parent: BlockNode, slot: int, producer_key_id: bytes) -> Schedule
     """
     # [REJECT] Slots only go up
     if slot <= parent.slot:
-        raise InvalidBlock("the slot is not after the parent's", where="slot", expected=f"> {parent.slot}", actual=slot)
+        raise InvalidBlock(
+            "the block's slot is not later than its parent's slot",
+            where="slot",
+            expected=f"> {parent.slot}",
+            actual=slot,
+        )
     schedule = parent.schedule_at(slot)
     owner = producer_at(schedule, slot)
     # [REJECT] The producer owns this slot
@@ -92,7 +97,7 @@ def check_carried_certificate(
     # [REJECT] The target is an ancestor, higher than any certified before in this chain
     if votable is None:
         raise InvalidBlock(
-            "the certificate's target is not an ancestor above the last one certified",
+            "the certificate's target must be an ancestor block above the last certified block",
             where="certificate.t_height",
             expected=f"{last + 1} to {parent.height}",
             actual=link.target.height,

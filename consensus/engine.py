@@ -233,7 +233,9 @@ class Engine(KnownChain):
             return Verdict.IGNORE
         # [REJECT] The target is above the source
         if link.source.height >= link.target.height:
-            raise InvalidVote("the target is not above the source", where="t_height", actual=vote.t_height)
+            raise InvalidVote(
+                "the vote's target block must be higher than its source block", where="t_height", actual=vote.t_height
+            )
         if not self.votes.add(vote, public_key):
             return Verdict.IGNORE
         self.signing.add_vote(link, vote.key_id, vote.signature)

@@ -75,7 +75,9 @@ def producer_at(schedule: Schedule, slot: int) -> Producer:
     Raises LedgerError for a slot outside the schedule's epoch.
     """
     if slot // schedule.epoch_slots != schedule.epoch:
-        raise LedgerError("slot outside the epoch", where="slot", expected=f"epoch {schedule.epoch}", actual=slot)
+        raise LedgerError(
+            "the slot is outside the epoch", where="slot", expected=f"epoch {schedule.epoch}", actual=slot
+        )
     return schedule.order[(slot - schedule.first_slot) % len(schedule.order)]
 
 

@@ -34,7 +34,7 @@ def check_linked(headers: Sequence[SealedHeader], final: SealedHeader) -> None:
     for sealed in reversed(headers):
         # [REJECT] It is the one that the next one names
         if sealed.header.height != above.height - 1 or block_id_of(sealed.header) != above.parent_id:
-            raise InvalidProof("the headers do not link", where="headers", expected=above.parent_id)
+            raise InvalidProof("the headers do not form a chain", where="headers", expected=above.parent_id)
         above = sealed.header
     for sealed in (*headers, final):
         # [REJECT] The certificate is the one that the header carries

@@ -43,7 +43,7 @@ def restore_tree(genesis: Genesis, store: Store, check_version: Callable[[int, i
             where=f"height {point.height}",
             expected=f"chain {chain_id.hex()}",
             actual="no block" if block is None else block.sealed.header.chain_id.hex(),
-            hint="Start with the genesis file of the chain in this data directory, or with an empty one",
+            hint="Use the genesis file that this data directory was created with, or use an empty directory",
         )
     # A later version may keep entries in the state that this program cannot read.
     check_version(block.sealed.header.version, point.height)

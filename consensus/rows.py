@@ -48,7 +48,7 @@ JOINING_DAY_PREFIX = KeySpace.META.value + b"joining-day/"
 """Name of a day of the record index -> its entry in the state, once its rows are complete and verified."""
 JOINED = KeySpace.META.value + b"joined"
 JOINED_BASE = KeySpace.META.value + b"joined-base"
-ASK_ELSEWHERE = "Ask a node that has all blocks"
+ASK_ELSEWHERE = "Query a node that has all blocks"
 
 
 class SigningWaitRow(Wire, frozen=True):
@@ -132,7 +132,7 @@ class JoinedSnapshotRow(Wire, frozen=True):
 def read_audit_start(store: Store) -> AuditStartRow | None:
     """Return the block at which an audit of this store begins; None if the node did not join by a snapshot."""
     data = store.get(JOINED_BASE)
-    return None if data is None else _decode(data, AuditStartRow, "base of the snapshot")
+    return None if data is None else _decode(data, AuditStartRow, "snapshot's base block")
 
 
 def history_root_key(index: int) -> bytes:
@@ -151,7 +151,7 @@ def history_subtree_key(level: int) -> bytes:
 def read_joined_snapshot(store: Store) -> JoinedSnapshotRow | None:
     """Return the snapshot by which this node joined; None if it has had every block."""
     data = store.get(JOINED)
-    return None if data is None else _decode(data, JoinedSnapshotRow, "row of the snapshot")
+    return None if data is None else _decode(data, JoinedSnapshotRow, "snapshot metadata")
 
 
 def below_snapshot_error(joined: JoinedSnapshotRow, height: int) -> ArchiveUnavailable:
@@ -166,7 +166,7 @@ def below_snapshot_error(joined: JoinedSnapshotRow, height: int) -> ArchiveUnava
 def read_dropped_blocks(store: Store) -> DroppedBlocksRow:
     """Return the heights of the final blocks that were deleted here, because they are in the archive."""
     data = store.get(DROPPED)
-    return DroppedBlocksRow(0, 0) if data is None else _decode(data, DroppedBlocksRow, "row of dropped blocks")
+    return DroppedBlocksRow(0, 0) if data is None else _decode(data, DroppedBlocksRow, "range of archived blocks")
 
 
 def unfinal_block_rows(block_id: bytes, block: Block) -> list[tuple[bytes, bytes | None]]:
@@ -212,7 +212,7 @@ def read_final_id(store: Store, height: int) -> bytes | None:
 def read_final_point(store: Store) -> FinalPoint | None:
     """Return the stored properties of the final block; None if the store has only genesis."""
     data = store.get(FINAL_POINT)
-    return None if data is None else _decode(data, FinalPoint, "final point")
+    return None if data is None else _decode(data, FinalPoint, "latest final block")
 
 
 def read_best_certificate(store: Store) -> Certificate | None:
@@ -265,13 +265,13 @@ def voting_set_change_rows(old: State, node: BlockNode, certificate: Certificate
 def read_voting_set_changes(store: Store) -> list[VotingProof]:
     """Return the proof of each change of the voting set, in order."""
     rows = store.scan(SET_CHANGE_PREFIX, SET_CHANGE_PREFIX + b"\xff" * 9)
-    return [_decode(value, VotingProof, "proof of a set change") for _, value in rows]
+    return [_decode(value, VotingProof, "proof of a voting set change") for _, value in rows]
 
 
 def read_signing_wait(store: Store, key_id: bytes) -> SigningWaitRow | None:
     """Return why a key was not allowed to sign when the node stopped; None if it was allowed to."""
     data = store.get(signing_wait_key(key_id))
-    return None if data is None else _decode(data, SigningWaitRow, "wait for the vote record")
+    return None if data is None else _decode(data, SigningWaitRow, "signing suspension state")
 
 
 def read_header(store: Store, block_id: bytes) -> SealedHeader | None:
@@ -317,5 +317,5 @@ def _decode(data: bytes, kind: type[T], what: str) -> T:
 def _damaged(what: str, error: EncodingError) -> StoreDamaged:
     return StoreDamaged(
         f"cannot read the {what} from disk: {error}",
-        hint="Restore the data directory from a backup, or move it away and let the node sync from its peers",
+        hint="Restore the data directory from a backup, or move it aside and let the node sync from its peers",
     )

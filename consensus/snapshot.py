@@ -157,7 +157,7 @@ class SnapshotReceiver:
         if self._partial_row is not None:
             # [REJECT] What follows the beginning of a row is more of it
             if key != self._partial_row[0]:
-                raise InvalidProof("the rest of a row is missing", where="snapshot.rows", expected=self._partial_row[0])
+                raise InvalidProof("a snapshot row is incomplete", where="snapshot.rows", expected=self._partial_row[0])
             value = self._partial_row[1] + value
         # [REJECT] Rows ascend
         elif key < self._step[1] or (self._last_key and key <= self._last_key):
@@ -320,7 +320,7 @@ class SnapshotReceiver:
             roots = roots.append(row[1])
         # [REJECT] As many as there are
         if roots.size != size:
-            raise InvalidProof("roots are missing", where="snapshot.history", expected=size)
+            raise InvalidProof("history roots are missing", where="snapshot.history", expected=size)
         # Subtrees of roots are subtrees of leaves as well, the larger ones on the left.
         self._history = merkle.Frontier(size * HISTORY_LEAVES, roots.subtrees)
         node, level = merkle.leaf_hash(genesis_block_id(self._chain_id)), 0
@@ -333,7 +333,7 @@ class SnapshotReceiver:
         # [REJECT] They lead there
         if first_root and node != first_root:
             raise InvalidProof(
-                "the path does not match the first history root", where="snapshot.beginning", expected=first_root
+                "the Merkle path does not match the first history root", where="snapshot.beginning", expected=first_root
             )
 
     def _receive_block_ids(self) -> Receiving:

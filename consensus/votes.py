@@ -225,7 +225,11 @@ def check_certificate(
     digest = digest_of(chain_id, link)
     # [REJECT] The target is above the source
     if link.target.height <= link.source.height:
-        raise InvalidVote("the target is not above the source", where="t_height", expected=f"> {link.source.height}")
+        raise InvalidVote(
+            "the vote's target block must be higher than its source block",
+            where="t_height",
+            expected=f"> {link.source.height}",
+        )
     # [REJECT] It has a part for each set that must sign
     if [part.set_id for part in certificate.parts] != [voting_set.set_id for voting_set in sets]:
         raise InvalidVote(

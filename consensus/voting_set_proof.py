@@ -69,7 +69,7 @@ def check_voting_proof(
     link = (certificate.s_height, certificate.s_id, certificate.t_height)
     if link != (header.height, block_id_of(header), header.height + 1):
         raise InvalidProof(
-            "the certificate does not make this block final",
+            "the certificate does not finalise this block",
             where="certificate",
             expected=f"from {block_id_of(header).hex()} at {header.height} to height {header.height + 1}",
             actual=f"from {certificate.s_id.hex()} at {certificate.s_height} to height {certificate.t_height}",

@@ -39,7 +39,10 @@ Version = Annotated[int, msgspec.Meta(ge=1, le=VERSION_MAX)]
 TimeMs = Annotated[int, msgspec.Meta(ge=0, le=4_102_444_800_000)]
 """Milliseconds since 1970-01-01T00:00:00Z, to the end of 2099."""
 MemberId = Annotated[
-    str, msgspec.Meta(pattern=r"^[a-z0-9-]{1,32}\Z", max_length=32, description="1 to 32 of a-z, 0-9 and -")
+    str,
+    msgspec.Meta(
+        pattern=r"^[a-z0-9-]{1,32}\Z", max_length=32, description="1 to 32 lower-case letters, digits or hyphens"
+    ),
 ]
 """A member (a carrier): lower-case letters, digits and hyphens."""
 
@@ -70,7 +73,7 @@ def decode(data: bytes | memoryview, kind: type[T]) -> T:
         raise NonCanonicalEncoding(
             "non-canonical encoding",
             where=type_name(kind),
-            expected="shortest integers and lengths, exactly the fields of the type",
+            expected="the shortest encoding of integers and lengths, and no extra or missing fields",
         )
     return value
 
@@ -116,7 +119,7 @@ def _raise_first_error(items: Sequence[bytes], kind: type[Any], where: str) -> N
     """Raise the error of the first item that does not decode."""
     for index, item in enumerate(items):
         decode_item(item, kind, f"{where}[{index}]")
-    raise AssertionError("the batch failed to decode, but each of its items decodes")
+    raise AssertionError("the batch could not be decoded, although each of its items is valid")
 
 
 def decode_item(item: bytes, kind: type[T], where: str) -> T:

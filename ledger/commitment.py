@@ -73,7 +73,7 @@ def make_private_part(values: dict[str, str], salts: list[bytes]) -> PrivatePart
         for name in values.keys() - _KNOWN:
             raise FieldError("unknown private field", where=name, expected=", ".join(PRIVATE_FIELDS))
     if [len(salt) for salt in salts] != _SALT_SIZES:
-        raise FieldError("invalid salts", where="salts", expected=f"{len(PRIVATE_FIELDS)} of 32 bytes")
+        raise FieldError("invalid salts", where="salts", expected=f"{len(PRIVATE_FIELDS)} salts of 32 bytes each")
     return PrivatePart(
         [
             PrivateField(name, salt, encode_private_text(name, values.get(name, "")))

@@ -91,7 +91,7 @@ def check_public_key(public_key: bytes, *, where: str = "public_key") -> None:
         _load_public_key(public_key)
     except ValueError:
         raise BadSignature(
-            "invalid P-256 public key", where=where, expected="33 bytes beginning 02 or 03", actual=public_key
+            "invalid P-256 public key", where=where, expected="33 bytes starting with 02 or 03", actual=public_key
         ) from None
 
 
@@ -113,7 +113,7 @@ def verify(public_key: bytes, digest: bytes, signature: bytes, *, where: str) ->
         raise BadSignature(
             "invalid signature",
             where=where,
-            expected=f"64 bytes r || s with low s, by key {key_id_of(public_key).hex()}",
+            expected=f"a 64-byte signature (r || s, low s) by key {key_id_of(public_key).hex()}",
             actual=signature,
         )
 
@@ -155,7 +155,7 @@ class PrivateKey:
             raise ConfigError(
                 "unsupported private key",
                 where=where,
-                expected="an unencrypted PEM key on P-256",
+                expected="an unencrypted P-256 private key in PEM format",
                 hint="Create one with: ledgerctl keygen FILE",
             )
         return cls(key)

@@ -27,7 +27,12 @@ KEYS_MAX = 64
 PRODUCERS_MAX = 21
 
 Name = Annotated[
-    str, Meta(pattern=r"^[a-z0-9][a-z0-9._-]{0,63}\Z", max_length=64, description="1 to 64 of a-z, 0-9, dot, _ and -")
+    str,
+    Meta(
+        pattern=r"^[a-z0-9][a-z0-9._-]{0,63}\Z",
+        max_length=64,
+        description="1 to 64 lower-case letters, digits, dots, underscores or hyphens",
+    ),
 ]
 Endpoint = Annotated[
     str,
@@ -201,7 +206,7 @@ def genesis_from_json(data: bytes, *, where: str = "genesis.json") -> Genesis:
             where=f"{where}: chain_id",
             expected=chain_id_of(genesis).hex(),
             actual=stated,
-            hint="The file was edited after it was made; ask the chain's founders for the original",
+            hint="The file has been modified. Ask the chain's founders for the original",
         )
     return genesis
 
@@ -214,7 +219,7 @@ def check_genesis(genesis: Genesis) -> None:
             where="version",
             expected=f"1 to {VERSION_NEWEST}",
             actual=genesis.version,
-            hint="Install the newest release of ledgerd",
+            hint="Install the latest ledgerd release",
         )
     ids = [member.member_id for member in genesis.members]
     if ids != sorted(set(ids)):
@@ -224,7 +229,9 @@ def check_genesis(genesis: Genesis) -> None:
         _check_member(member, seen)
     _check_delegations(genesis)
     if not any(member.candidate for member in genesis.members):
-        raise ConfigError("the genesis has no producer candidates", where="members", expected="at least one candidate")
+        raise ConfigError(
+            "the genesis file lists no producer candidates", where="members", expected="at least one candidate"
+        )
     try:
         check_rule_set_pin(genesis.rules, where="rules")
     except FieldError as error:
@@ -263,7 +270,7 @@ def _check_member(member: GenesisMember, seen: set[bytes]) -> None:
     candidate = member.candidate
     if candidate and not roles.get(candidate.key_id, 0) & Role.NODE:
         raise ConfigError(
-            "the candidate's key must be a key of the member with the node role",
+            "a candidate's key must belong to that member and have the node role",
             where=f"{where}.candidate.key_id",
             actual=candidate.key_id,
         )

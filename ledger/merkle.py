@@ -80,7 +80,7 @@ def inclusion_proof(leaf_hashes: Sequence[bytes], index: int) -> list[bytes]:
     Costs one pass over the tree. Raises IndexError where there is no such leaf.
     """
     if not 0 <= index < len(leaf_hashes):
-        raise IndexError(f"no leaf {index} in a tree of {len(leaf_hashes)}")
+        raise IndexError(f"leaf index {index} is out of range for a tree of {len(leaf_hashes)} leaves")
     path = []
     level = leaf_hashes
     while len(level) > 1:
@@ -113,7 +113,7 @@ def verify_inclusion(leaf: bytes, index: int, size: int, path: Sequence[bytes], 
     node, last, position = leaf, size - 1, index
     for sibling in path:
         if last == 0:
-            raise InvalidProof("the path is too long", where="path", actual=f"{len(path)} hashes")
+            raise InvalidProof("the Merkle path is too long", where="path", actual=f"{len(path)} hashes")
         if position & 1 or position == last:
             node = node_hash(sibling, node)
             # The last node of a level without a sibling was carried up: skip the levels where that happened.
@@ -125,7 +125,7 @@ def verify_inclusion(leaf: bytes, index: int, size: int, path: Sequence[bytes], 
         position >>= 1
         last >>= 1
     if last:
-        raise InvalidProof("the path is too short", where="path", actual=f"{len(path)} hashes")
+        raise InvalidProof("the Merkle path is too short", where="path", actual=f"{len(path)} hashes")
     _check_root(node, expected_root, "root")
 
 
@@ -137,7 +137,7 @@ def consistency_proof(subtree_root: Callable[[int, int], bytes], old_size: int, 
     is larger than ``new_size``.
     """
     if not 0 <= old_size <= new_size:
-        raise IndexError(f"no tree of {old_size} leaves in a tree of {new_size}")
+        raise IndexError(f"old tree size {old_size} is out of range for a tree of {new_size} leaves")
     if old_size in {0, new_size}:
         return []
     path = []
@@ -169,7 +169,7 @@ def verify_consistency(old_size: int, new_size: int, old_root: bytes, new_root: 
     _check_hashes([old_root, new_root, *path])
     if old_size in {0, new_size}:
         if path:
-            raise InvalidProof("the path is too long", where="path", expected="no hashes", actual=len(path))
+            raise InvalidProof("the Merkle path is too long", where="path", expected="no hashes", actual=len(path))
         _check_root(old_root, new_root if old_size else EMPTY_ROOT, "old_root")
         return
     position, last = old_size - 1, new_size - 1
@@ -178,11 +178,11 @@ def verify_consistency(old_size: int, new_size: int, old_root: bytes, new_root: 
         last >>= 1
     hashes = list(path) if position else [old_root, *path]
     if not hashes:
-        raise InvalidProof("the path is too short", where="path", actual="0 hashes")
+        raise InvalidProof("the Merkle path is too short", where="path", actual="0 hashes")
     old_node = new_node = hashes[0]
     for sibling in hashes[1:]:
         if last == 0:
-            raise InvalidProof("the path is too long", where="path", actual=f"{len(path)} hashes")
+            raise InvalidProof("the Merkle path is too long", where="path", actual=f"{len(path)} hashes")
         if position & 1 or position == last:
             old_node = node_hash(sibling, old_node)
             new_node = node_hash(sibling, new_node)
@@ -194,7 +194,7 @@ def verify_consistency(old_size: int, new_size: int, old_root: bytes, new_root: 
         position >>= 1
         last >>= 1
     if last:
-        raise InvalidProof("the path is too short", where="path", actual=f"{len(path)} hashes")
+        raise InvalidProof("the Merkle path is too short", where="path", actual=f"{len(path)} hashes")
     _check_root(old_node, old_root, "old_root")
     _check_root(new_node, new_root, "new_root")
 

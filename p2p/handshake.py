@@ -203,7 +203,10 @@ class Handshake:
                 UNKNOWN_KEY,
                 "hello.public_key",
                 actual=f"key id {key_id.hex()}",
-                hint=("The key must have the node role and be active, or be in office, at this node's current height"),
+                hint=(
+                    "The key must have the node role, and must be active or belong to a current producer at "
+                    "this node's height"
+                ),
             )
         self._member_id = entry.member_id
 
@@ -213,7 +216,9 @@ class Handshake:
             raise _peer_error(
                 "invalid handshake proof",
                 "proof.signature",
-                expected="a signature over both hellos and the TLS fingerprints by the key of the hello",
+                expected=(
+                    "a signature over both Hello messages and the TLS fingerprints, made with the key in the Hello"
+                ),
             )
         version = max(set(VERSIONS) & set(hello.versions))
         self.peer = AuthenticatedPeer(key_id_of(hello.public_key), self._member_id, hello.endpoint, version)

@@ -94,7 +94,7 @@ class Tunnel:
             async with asyncio.timeout(timeout_ms / 1000):
                 data = await self._inbox.get()
         except TimeoutError:
-            raise ConnectionError(f"no message through the relay for {timeout_ms // 1000} s") from None
+            raise ConnectionError(f"no message received through the relay for {timeout_ms // 1000} s") from None
         if data is None:
             raise ConnectionError("the tunnel was closed")
         self.waiting_bytes -= len(data) + limits.TUNNEL_MESSAGE_OVERHEAD_BYTES

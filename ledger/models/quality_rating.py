@@ -153,7 +153,7 @@ def _rate_by_emodel(codec: Codec, method: QualityMethod, network: Network) -> Qu
     if ie_milli is None or bpl_milli is None or codec.grade not in {"A", "B"}:
         missing = "Bpl" if ie_milli is not None and codec.grade in {"A", "B"} else "Ie and Bpl"
         raise FieldError(
-            f"{codec.name} cannot be rated because it has no confirmed {missing}",
+            f"{codec.name} cannot be rated because no confirmed values are available for {missing}",
             where="codec",
             hint="Choose a codec that can be rated, or specify Ie and Bpl",
         )
@@ -163,7 +163,7 @@ def _rate_by_emodel(codec: Codec, method: QualityMethod, network: Network) -> Qu
         raise FieldError(
             "the delay is too long to be rated",
             where="rtt",
-            expected=f"at most {emodel.ONE_WAY_US_MAX // 1000} ms one way, with jitter buffer and codec",
+            expected=f"at most {emodel.ONE_WAY_US_MAX // 1000} ms one way, including jitter buffer and codec delay",
             actual=f"{one_way_us // 1000} ms",
         )
     scale = _WIDE_SCALES.get(method)
@@ -214,9 +214,9 @@ def _rate_by_rtpengine_13(codec: Codec, network: Network) -> QualityRating:
     codec_milli = rtpengine13_mos.OPUS_IE_MILLI if fullband else 0
     remarks = [_whole_percents(percent)]
     if fullband:
-        remarks.append("Its values for 48 kHz codecs do not come from an ITU-T recommendation.")
+        remarks.append("The formula's values for 48 kHz codecs are not based on an ITU-T recommendation.")
     elif percent * _PPM_PER_PERCENT > rtpengine13_mos.FALLING_LOSS_PPM_MAX:
-        remarks.append("At this loss rate the formula gives a higher MOS for more loss, so the result is meaningless.")
+        remarks.append("At this loss rate the formula's MOS rises as loss increases, so the result is meaningless.")
     return QualityRating(
         QualityMethod.RTPENGINE_13,
         AudioBand.FULLBAND if fullband else AudioBand.NARROWBAND,
@@ -243,7 +243,7 @@ def _rate_by_freeswitch(network: Network) -> QualityRating:
     r_milli, mos_milli = rated
     remarks = ["This formula ignores delay and codec, and counts every missing or late packet as a flaw."]
     if network.loss_ppm > received:
-        remarks.append("With more flaws than packets the counter restarts, so the result is meaningless.")
+        remarks.append("The counter restarts when there are more flaws than packets, so the result is meaningless.")
     method, band = QualityMethod.FREESWITCH, AudioBand.NARROWBAND
     return QualityRating(method, band, r_milli, mos_milli, 100_000, 0, 0, 100_000 - r_milli, [], remarks)
 
@@ -259,7 +259,7 @@ def _rate_by_simplified(network: Network) -> QualityRating:
 
 
 def _whole_percents(percent: int) -> str:
-    return f"rtpengine counts loss in whole percent: {percent} here."
+    return f"rtpengine measures loss in whole percentages ({percent} in this case)."
 
 
 def mos_scale_max_milli(rating: QualityRating) -> int:

@@ -25,8 +25,8 @@ def _times_violation(setup_ms: int, answer_ms: int, end_ms: int) -> Violation:
             end_ms,
             f">= setup_ms {setup_ms}",
             (
-                f"The call ended {setup_ms - end_ms} ms before it was set up: check for a clock that was set "
-                "back, or for times from another call"
+                f"The call ended {setup_ms - end_ms} ms before it was set up: check whether the clock was "
+                "set back, or whether the times belong to another call"
             ),
         )
     if answer_ms < setup_ms:
@@ -36,8 +36,9 @@ def _times_violation(setup_ms: int, answer_ms: int, end_ms: int) -> Violation:
             answer_ms,
             f">= setup_ms {setup_ms}, or 0 for an unanswered call",
             (
-                f"The call was answered {setup_ms - answer_ms} ms before it was set up: check for a clock "
-                "that was set back, or for a time from another leg; use 0 for an unanswered call"
+                f"The call was answered {setup_ms - answer_ms} ms before it was set up: check whether the "
+                "clock was set back, or whether the time belongs to another leg. Use 0 for an unanswered "
+                "call"
             ),
         )
     return Violation(
@@ -46,8 +47,8 @@ def _times_violation(setup_ms: int, answer_ms: int, end_ms: int) -> Violation:
         answer_ms,
         f"<= end_ms {end_ms}, or 0 for an unanswered call",
         (
-            f"The call was answered {answer_ms - end_ms} ms after it ended: check for swapped times, or for a "
-            "clock that was set back; use 0 for an unanswered call"
+            f"The call was answered {answer_ms - end_ms} ms after it ended: check whether the times were "
+            "swapped or the clock was set back. Use 0 for an unanswered call"
         ),
     )
 
@@ -71,9 +72,9 @@ def _packets_violation(record: CallRecord, most: int, packet_us: int) -> Violati
         record.packets_sent,
         f"<= {most}",
         (
-            f"{record.packets_sent} packets were sent, but at one every {format_ms(packet_us)} the call's "
-            f"{duration_ms} ms allow at most {most}: check for packets counted twice, a different packet "
-            "time, or counters from another call"
+            f"{record.packets_sent} packets were sent, but a call of {duration_ms} ms with one packet "
+            f"every {format_ms(packet_us)} can have at most {most}: check for packets counted twice, a "
+            "different packet time, or counters from another call"
         ),
     )
 
@@ -116,14 +117,15 @@ MODULE: Final = RuleModule(
     defaults=MappingProxyType({"packet_slack": 2, "clock_drift_ppm": 200}),
     rules=MappingProxyType(
         {
-            "end-before-setup": "A call does not end before it begins.",
-            "answer-before-setup": "A call is not answered before it begins; 0 means never answered.",
-            "answer-after-end": "A call is not answered after it ended.",
-            "unknown-codec": "The codec is a row of the registry.",
+            "end-before-setup": "A call must not end before its setup time.",
+            "answer-before-setup": "A call must not be answered before its setup time; 0 means unanswered.",
+            "answer-after-end": "A call must not be answered after it has ended.",
+            "unknown-codec": "The codec must be listed in the registry.",
             "too-many-packets": (
-                "Packets sent are at most ceil((end - setup) / packet time), plus packet_slack, plus "
-                "clock_drift_ppm of them for a sender whose clock runs fast; in a mesh conference that for each other "
-                "participant. Codecs without a fixed packet time are not asked."
+                "The number of packets sent is at most ceil((end - setup) / packet time), plus "
+                "packet_slack, plus clock_drift_ppm of that number to allow for a fast sender clock. In "
+                "a mesh conference, this limit is multiplied by the number of other participants. Codecs "
+                "without a fixed packet time are exempt."
             ),
         }
     ),

@@ -161,8 +161,9 @@ def _pue_violation(energy: Energy, pue_max: int) -> Violation:
         energy.pue_milli,
         f"{PUE_MILLI_MIN}..{pue_max}",
         (
-            f"PUE is {format_milli(energy.pue_milli)}, but must be between {format_milli(PUE_MILLI_MIN)} and "
-            f"{format_milli(pue_max)}: it is the facility's power divided by that of its servers, times 1000"
+            f"PUE is {format_milli(energy.pue_milli)}, but must be between {format_milli(PUE_MILLI_MIN)} "
+            f"and {format_milli(pue_max)}: report total facility power divided by server power, "
+            "multiplied by 1000"
         ),
     )
 
@@ -175,7 +176,7 @@ def _table_violation(energy: Energy, tables: Iterable[str]) -> Violation:
         energy.intensity_table,
         known or "none is pinned",
         f"This chain does not accept carbon intensities from table {energy.intensity_table}, "
-        + (f"only from {known}" if known else "since none is pinned")
+        + (f"only from {known}" if known else "because it has no pinned tables")
         + ": check the agent's energy profile",
     )
 
@@ -234,20 +235,25 @@ MODULE: Final = RuleModule(
     defaults=MappingProxyType({"pue_milli_max": PUE_MILLI_MAX}),
     rules=MappingProxyType(
         {
-            "none": "A call with talk time and an end device (class other than none) has used energy.",
+            "none": "A call with talk time and an end device (any class except none) must report non-zero energy.",
             "device": (
-                "Device energy is at least the class's least power times the talk time (rounded down), and at most its "
-                "greatest power times the time from setup to end (rounded up); 0 for class none."
+                "Device energy is at least the class's minimum power times the talk time (rounded down), "
+                "and at most its maximum power times the time from setup to end (rounded up). It is 0 "
+                "for class none."
             ),
-            "boundary": "Table network-1 has a factor for the method and boundary; metered needs none.",
+            "boundary": (
+                "Table network-1 must have a factor for the method and boundary, unless the method is metered."
+            ),
             "network": (
-                "Network energy is exactly the method's factor times the octets of both directions and the "
-                "talk time; metered is taken as it is."
+                "Network energy equals the method's factor applied to the octets in both directions and "
+                "the talk time. Metered values are accepted as reported."
             ),
-            "pue": "PUE is from 1.000 to pue_milli_max thousandths.",
-            "table": "The table of carbon intensities is pinned by the chain, hence of its carbon basis.",
-            "zone": "The table has the grid zone.",
-            "intensity": "The carbon intensity is exactly the table's for the zone.",
+            "pue": "PUE is between 1.000 and pue_milli_max / 1000.",
+            "table": (
+                "The carbon intensity table must be pinned by the chain, and therefore uses the chain's carbon basis."
+            ),
+            "zone": "The grid zone must be listed in the table.",
+            "intensity": "The carbon intensity equals the table's value for the zone.",
             "co2": (
                 "CO2 is exactly (device + network + round(server x PUE)) x intensity / 3,600,000, rounded half up."
             ),

@@ -58,8 +58,8 @@ def _level_violation(levels: Levels, most: int) -> Violation:
         value,
         f"<= {most}",
         (
-            f"The {name} level is {value} dBm0, but a line carries at most {most} dBm0: check for a signed "
-            "byte that was read as unsigned, or for a value that is not a level"
+            f"The {name} level is {value} dBm0, but the maximum for a line is {most} dBm0: check for a "
+            "signed byte that was read as unsigned, or for a value that is not a level"
         ),
     )
 
@@ -86,8 +86,9 @@ def _check_bursts(levels: Levels, longest_ms: int) -> Violation | None:
             density,
             "> 0" if burst_ms else 0,
             (
-                f"Bursts lasted {burst_ms} ms on average with a density of {density}/256, but both must be 0 "
-                "or both above 0: check for an unmeasured value that was sent as 0"
+                f"The mean burst duration is {burst_ms} ms and the burst density is {density}/256, but "
+                "they must be either both 0 or both positive: check for an unmeasured value that was "
+                "sent as 0"
             ),
         )
     if density and gap_density is not None and gap_density > density:
@@ -129,11 +130,11 @@ MODULE: Final = RuleModule(
     defaults=MappingProxyType({"level_max_dbm0": 6, "duration_slack_ms": 1_000}),
     rules=MappingProxyType(
         {
-            "unavailable": "The residual echo return loss is not 127, which means unavailable: null says so.",
-            "level": "Signal and noise are at most level_max_dbm0.",
+            "unavailable": "The residual echo return loss must not be 127 (unavailable); use null instead.",
+            "level": "Signal and noise levels are at most level_max_dbm0.",
             "period": "Mean burst and gap durations are at most the time from setup to end, plus duration_slack_ms.",
-            "burst": "Burst duration and burst density are both 0 or both above it, where both are known.",
-            "density": "Gap density is at most burst density, where there were bursts.",
+            "burst": "If both are known, burst duration and burst density are either both 0 or both positive.",
+            "density": "If there were bursts, the gap density is at most the burst density.",
             "buffer": "The jitter buffer's nominal delay is at most its maximum.",
         }
     ),

@@ -38,14 +38,14 @@ PICTURES_PER_S_MAX: Final = 300
 STREAM_RULES: Final[Mapping[str, str]] = MappingProxyType(
     {
         "stream-encoding": (
-            "Of a stream: video has at most 1,000,000 kbit/s, sides of 16,888 pixels (screens, too) and 300 pictures a "
-            "second, sound at most 18,000 kbit/s."
+            "For streams, video is limited to 1,000,000 kbit/s, 16,888 pixels per side (also for "
+            "screens) and 300 frames per second, and audio to 18,000 kbit/s."
         ),
         "stream-counts": (
-            "Of a stream: frames, switches and stalls are each at most 300 a second from setup to end, plus those of "
-            "time_spare_ms."
+            "For streams, frames, switches and stalls are each limited to 300 per second over the time "
+            "from setup to end plus time_spare_ms."
         ),
-        "stream-mos": "Of a stream: MOS is at most 2.0 + 4 x played / (played + stalled).",
+        "stream-mos": "For streams, the MOS is at most 2.0 + 4 x played / (played + stalled).",
     }
 )
 """Descriptions of the rules on streams, by name."""
@@ -66,8 +66,8 @@ def check_stream(stream: Stream, lasted_ms: int) -> Violation | None:
                 value,
                 f"<= {most}",
                 (
-                    f"{field} is {value}, but a video has at most {most} frames in {lasted_ms} ms: check for "
-                    "a counter that covers several sessions"
+                    f"{field} is {value}, but {lasted_ms} ms of video can contain at most {most} frames: "
+                    "check for a counter that covers several sessions"
                 ),
             )
     return _check_encoding(stream) or _check_stalled(stream)
@@ -302,36 +302,38 @@ MODULE: Final = RuleModule(
     rules=MappingProxyType(
         {
             "packets": (
-                "Packets sent, received and expected are each at most twice those that the codec sends from setup to "
-                "end; without a fixed packet time 10 a millisecond. In a conference that for each stream, and 10 a "
-                "millisecond in all."
+                "Packets sent, received and expected are each at most twice the number that the codec "
+                "sends from setup to end, or 10 per millisecond if it has no fixed packet time. In a "
+                "conference, this limit applies to each stream, up to a total of 10 per millisecond."
             ),
             "octets": (
-                "Octets of one direction are at most those packets times the codec's longest packet (below), and "
-                "1,500 for each packet counted; in a record of a stream they are at most 10 Gbit/s."
+                "Octets in each direction are at most that packet limit times the codec's largest packet "
+                "size (see below), and at most 1,500 per packet counted. For streams, the limit is 10 "
+                "Gbit/s."
             ),
             "delay": (
                 "One-way delay, round trips and jitter are at most delay_ms_max, and at most the time from setup to "
                 "end plus time_spare_ms."
             ),
             "mos": (
-                "MOS is at most what the loss and delay beside it leave of the best (below), plus mos_spare_milli, "
-                "for freeswitch freeswitch_spare_milli."
+                "The MOS is at most the best value possible with the reported loss and delay (see "
+                "below), plus mos_spare_milli (freeswitch_spare_milli for freeswitch)."
             ),
-            "r-factor": "rfc3611, measured: the MOS of R is at most that, too.",
+            "r-factor": "For rfc3611 and measured, the same limit applies to the MOS derived from R.",
             "mean": (
-                "rtpengine_10 and rtpengine_13 (not in fullband), if the worst MOS is above 1.0: the mean MOS is at "
-                "most the formula's for the mean inputs (for rtpengine_13 without loss), plus mean_spare_milli."
+                "For rtpengine_10 and rtpengine_13 (except in fullband), if the worst MOS is above 1.0, "
+                "the mean MOS is at most the formula's result for the mean inputs (ignoring loss for "
+                "rtpengine_13), plus mean_spare_milli."
             ),
             "simplified": (
-                "simplified: each MOS, and the MOS of R, is within mos_spare_milli of the formula for the latency, "
-                "jitter and loss beside it."
+                "For simplified, each MOS, including the MOS derived from R, is within mos_spare_milli "
+                "of the formula's result for the reported latency, jitter and loss."
             ),
             "levels": (
-                "Echo return loss is at most 126 dB; delays of jitter buffer and end system are at most delay_ms_max."
+                "Echo return loss is at most 126 dB. Jitter buffer and end system delays are at most delay_ms_max."
             ),
             "network": (
-                "Metered network energy is at most twice the greatest published figures for its boundary (below)."
+                "Metered network energy is at most twice the highest published figures for its boundary (see below)."
             ),
             "server": "Server energy is at most server_mw_max times the time from setup to end plus time_spare_ms.",
             **STREAM_RULES,

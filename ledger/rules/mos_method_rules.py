@@ -213,8 +213,8 @@ def _check_received(record: CallRecord, quality: Quality) -> Violation | None:
                 quality.packets_expected,
                 f"<= {most + quality.packets_lost}",
                 (
-                    f"{quality.packets_expected} packets expected and {quality.packets_lost} lost mean that "
-                    f"{arrived} arrived, but this leg had {record.packets_sent} sent and "
+                    f"{quality.packets_expected} packets expected and {quality.packets_lost} lost imply "
+                    f"that {arrived} arrived, but this leg reports {record.packets_sent} sent and "
                     f"{record.packets_received} received: check for counters from another call, or from "
                     "several streams"
                 ),
@@ -279,9 +279,9 @@ def mean_loss_violation(quality: Quality, slack_ppm: int) -> Violation:
         quality.mean.loss_ppm,
         f"{actual_ppm} +- {slack_ppm}" if slack_ppm else actual_ppm,
         (
-            f"The mean loss is {format_percent(quality.mean.loss_ppm)}, but {lost} packets lost of {expected} "
-            f"expected are {format_percent(actual_ppm)}: check for counters from another stream, or from part "
-            "of the call"
+            f"The mean loss is {format_percent(quality.mean.loss_ppm)}, but {lost} lost packets out of "
+            f"{expected} is {format_percent(actual_ppm)}: check for counters from another stream, or from "
+            "part of the call"
         ),
     )
 
@@ -318,10 +318,11 @@ def _expected_violation(quality: Quality, received: int) -> Violation:
         f"{NAME}/expected",
         "quality.packets_expected",
         quality.packets_expected,
-        f"{received + lost}, or less with duplicates and nothing lost",
+        f"{received + lost}, or less if there were duplicates and no loss",
         (
-            f"{quality.packets_expected} packets were expected, but {received} received and {lost} lost are "
-            f"{received + lost}: check for counters from the other direction, or from another call"
+            f"{quality.packets_expected} packets were expected, but {received} received and {lost} lost "
+            f"add up to {received + lost}: check for counters from the other direction, or from another "
+            "call"
         ),
     )
 
@@ -386,12 +387,15 @@ def _unratable_violation(record: CallRecord, quality: Quality, model: Emodel) ->
     elif quality.one_way_us is None or quality.one_way_us > emodel.ONE_WAY_US_MAX:
         field, value, bound = "quality.one_way_us", quality.one_way_us, f"0..{emodel.ONE_WAY_US_MAX}"
         delay = "unknown" if quality.one_way_us is None else format_ms(quality.one_way_us)
-        why = f"the one-way delay is {delay}, and only 0 to {most_ms} can be rated"
+        why = f"the one-way delay is {delay}, outside the supported range of 0 to {most_ms}"
     elif not quality.loss_events:
         field, value, bound = "quality.loss_events", 0, f"1..{quality.packets_lost}"
-        why = f"{quality.packets_lost} packets were lost, but in 0 runs"
+        why = f"{quality.packets_lost} packets were lost, but no loss runs were reported"
     else:
-        field, value, bound = "quality.loss_events", quality.loss_events, "as many runs as random loss causes"
-        why = f"{quality.packets_lost} packets were lost in {quality.loss_events} runs, and it cannot rate burst loss"
+        field, value, bound = "quality.loss_events", quality.loss_events, "a number of runs consistent with random loss"
+        why = (
+            f"{quality.packets_lost} packets were lost in {quality.loss_events} runs, and the model does not "
+            "support burst loss"
+        )
     message = f"{model.name} cannot rate this call because {why}: omit the quality, or specify the method that was used"
     return Violation(f"{NAME}/unratable", field, value, bound, message)

@@ -50,21 +50,28 @@ DISTANCE_KM_MAX: Final = delay.KM_MAX
 
 FLAGS: Final[Mapping[str, str]] = MappingProxyType(
     {
-        "code-against-answer": "An answered call with a final response that is a failure, or the reverse.",
-        "coarse-times": "All times of the call are whole seconds, or whole minutes.",
-        "overlong-call": "From setup to end it took more than 4 hours.",
+        "code-against-answer": "The call was answered but its final response indicates failure, or vice versa.",
+        "coarse-times": "All of the call's timestamps are whole seconds or whole minutes.",
+        "overlong-call": "The call lasted more than 4 hours from setup to end.",
         "early-media": "The call was not answered, but had media.",
-        "one-way-media": "An answered call with packets in one direction only.",
-        "talk-without-media": "A second of talk or more with a known codec, and not one packet.",
-        "octets-not-frames": "Octets are known, and not packets times the frame of a codec with a constant rate.",
-        "short-for-a-mos": "A MOS of less than 5 s of talk, or of fewer than 250 packets expected.",
-        "few-samples": "rtpengine_10, rtpengine_13: fewer than one report in 30 s of talk.",
-        "jitter-above-buffer": "Jitter above the greatest delay of the jitter buffer, and nothing was discarded.",
+        "one-way-media": "The call was answered, but packets flowed in only one direction.",
+        "talk-without-media": "The call has a known codec and at least one second of talk time, but no packets.",
+        "octets-not-frames": (
+            "The codec has a constant bit rate, but the octet count differs from the packet count times the frame size."
+        ),
+        "short-for-a-mos": "The MOS is based on less than 5 s of talk time, or on fewer than 250 expected packets.",
+        "few-samples": "There is less than one report per 30 s of talk time (rtpengine_10 and rtpengine_13).",
+        "jitter-above-buffer": "Jitter exceeds the jitter buffer's maximum delay, but no packets were discarded.",
         "faster-than-light": "The delay is less than 4 us/km between two sites whose distance is known.",
-        "loss-beyond-formula": "rtpengine_13: loss above 15 %, where its formula rates more loss better.",
-        "mos-off-r": "rfc3611: a narrowband MOS-CQ more than 0.153 from that of the R beside it.",
-        "noise-above-signal": "The noise between words is louder than the words.",
-        "octets-off-bitrate": "Streams: a minute or more, and octets below half or above three times the bitrates.",
+        "loss-beyond-formula": "Loss exceeds 15%, above which the rtpengine_13 MOS rises with more loss.",
+        "mos-off-r": (
+            "A narrowband MOS-CQ differs by more than 0.153 from the MOS derived from the reported R (rfc3611)."
+        ),
+        "noise-above-signal": "The noise level exceeds the signal level.",
+        "octets-off-bitrate": (
+            "A stream of at least one minute has less than half, or more than three times, the octets that "
+            "its bit rates imply."
+        ),
     }
 )
 """The meaning of every flag, by name; names never change."""
@@ -144,8 +151,8 @@ def _flags_of_times(record: CallRecord) -> Iterator[Flag]:
             sip_code,
             "200..299 for an answered call",
             (
-                f"The call was answered, but its final response is the failure {sip_code}: confirm that the "
-                "call took place before charging for it"
+                f"The call was answered, but its final response {sip_code} indicates failure: confirm "
+                "that the call took place before charging for it"
             ),
         )
     elif not answer_ms and 200 <= sip_code < 300:
@@ -180,8 +187,9 @@ def _flags_of_times(record: CallRecord) -> Iterator[Flag]:
             end_ms,
             f"<= {setup_ms + OVERLONG_MS}",
             (
-                f"The call lasted {format_decimal(duration_ms, 3)} s, more than {OVERLONG_MS // SECOND_MS} s: "
-                "check whether its real end (BYE) was missed and a timer ended it"
+                f"The call lasted {format_decimal(duration_ms, 3)} s, more than "
+                f"{OVERLONG_MS // SECOND_MS} s: check whether the BYE was missed and the call was ended "
+                "by a timer"
             ),
         )
 
@@ -197,8 +205,8 @@ def _flags_of_media(record: CallRecord) -> Iterator[Flag]:
                 sent or received,
                 0,
                 (
-                    f"The call was not answered, but {sent} packets were sent and {received} received: check "
-                    "whether the media was more than ringback and announcements"
+                    f"The call was not answered, but {sent} packets were sent and {received} received: "
+                    "check whether the media was anything other than ringback or announcements"
                 ),
             )
     elif not sent and not received:
@@ -321,9 +329,9 @@ def _flags_of_distance(quality: Quality, distance_km: int) -> Iterator[Flag]:
                 reading.rtt_us,
                 f">= {2 * least_us}",
                 (
-                    f"The {name} round trip is {format_ms(reading.rtt_us)}, but {distance_km} km and back "
-                    f"take at least {format_ms(2 * least_us)}: check the sites, and whether the media ended "
-                    "somewhere closer"
+                    f"The {name} round trip is {format_ms(reading.rtt_us)}, but a distance of "
+                    f"{distance_km} km requires at least {format_ms(2 * least_us)}: check the sites, and "
+                    "whether the media was terminated closer by"
                 ),
             )
             return
@@ -335,8 +343,9 @@ def _flags_of_distance(quality: Quality, distance_km: int) -> Iterator[Flag]:
             one_way_us,
             f">= {least_us}",
             (
-                f"The one-way delay is {format_ms(one_way_us)}, but {distance_km} km take at least "
-                f"{format_ms(least_us)}: check the sites, and whether the media ended somewhere closer"
+                f"The one-way delay is {format_ms(one_way_us)}, but a distance of {distance_km} km "
+                f"requires at least {format_ms(least_us)}: check the sites, and whether the media was "
+                "terminated closer by"
             ),
         )
 
@@ -391,8 +400,8 @@ def _flags_of_stream(record: StreamRecord) -> Iterator[Flag]:
             octets,
             f"{usual // 2}..{3 * usual}",
             (
-                f"{octets} octets were {name}, but {seen_ms} ms at the reported bitrates need {usual}: check "
-                "that bitrates are in kbit/s, and that all downloaded data was counted"
+                f"{octets} octets were {name}, but {seen_ms} ms at the reported bitrates would require "
+                f"{usual}: check that bitrates are in kbit/s, and that all downloaded data was counted"
             ),
         )
 

@@ -142,7 +142,7 @@ def _check_switches(record: StreamRecord, _parameters: Mapping[str, int]) -> Vio
         "stream.switches",
         switches,
         f">= {versions - 1}",
-        f"{switches} quality switches cannot show {versions} renditions: count all switches, or send null",
+        (f"{switches} quality switches are too few for {versions} renditions: count all switches, or send null"),
     )
 
 
@@ -278,23 +278,25 @@ MODULE: Final = RuleModule(
     defaults=MappingProxyType({"time_slack_ms": 1_000, "mos_slack_milli": 100}),
     rules=MappingProxyType(
         {
-            "rtp": "If the delivery is not real_time, codec and both packet counts are 0.",
-            "played": "The playing time is at most the session's time, plus time_slack_ms.",
-            "stalled": "Playing time and stalls together are at most the session's time, plus time_slack_ms.",
+            "rtp": "Unless the delivery is real_time, the codec and both packet counts are 0.",
+            "played": "The playing time is at most the session duration plus time_slack_ms.",
+            "stalled": "Playing time plus stall time is at most the session duration plus time_slack_ms.",
             "stalls": (
-                "longest <= total, and total <= count x (longest + time_slack_ms). If the longest stall is unknown, "
-                "the total stands in its place."
+                "longest <= total, and total <= count x (longest + time_slack_ms). If the longest stall "
+                "is unknown, the total is used instead."
             ),
-            "shown": "The times of all versions shown add up to at most the playing time, plus time_slack_ms.",
-            "switches": "The number of switches is at least the number of versions shown, less one.",
-            "frames": "The frames dropped are at most all frames.",
+            "shown": (
+                "The playing times of all renditions add up to at most the total playing time plus time_slack_ms."
+            ),
+            "switches": "The number of switches is at least the number of renditions shown minus one.",
+            "frames": "The number of dropped frames is at most the total number of frames.",
             "screen": "If the screen is handheld, the device is not a laptop, desktop or television.",
             "scores": (
-                "The MOS by a method of P.1203 or P.1204 is at most 2.0 + 3/4 (least - 1.0), plus mos_slack_milli, "
-                "with the least of coding and stalling score that is known."
+                "A MOS computed with a P.1203 or P.1204 method is at most 2.0 + 3/4 (least - 1.0) plus "
+                "mos_slack_milli, where least is the lowest known coding or stalling score."
             ),
-            "unratable": "summary_1 can rate the session.",
-            "mos": "MOS and partial scores of summary_1 are exactly the model's.",
+            "unratable": "A session rated with summary_1 must include all inputs that the model requires.",
+            "mos": "For summary_1, the MOS and partial scores equal the model's results.",
         }
     ),
     compile_check=_compile,

@@ -152,7 +152,7 @@ def _reading_time_violation(quality: Quality, last_ms: int) -> Violation:
             quality.mean.at_ms,
             0,
             (
-                f"The mean has a time of {quality.mean.at_ms} ms after setup, but must have 0: check whether "
+                f"The mean has a time offset of {quality.mean.at_ms} ms, but it must be 0: check whether "
                 "a single reading was reported as the mean"
             ),
         )
@@ -166,7 +166,7 @@ def _reading_time_violation(quality: Quality, last_ms: int) -> Violation:
         at_ms,
         f"<= {last_ms}",
         (
-            f"The {name} reading was taken {at_ms} ms after setup, but the call was over after {last_ms} ms: "
+            f"The {name} reading was taken {at_ms} ms after setup, but the call ended after {last_ms} ms: "
             "check for a Unix timestamp in this field, or for a reading from another call"
         ),
     )
@@ -191,52 +191,59 @@ MODULE: Final = RuleModule(
     ),
     rules=MappingProxyType(
         {
-            "order": "Worst MOS <= mean MOS <= best MOS, as far as they are known.",
+            "order": "Worst MOS <= mean MOS <= best MOS, for those values that are known.",
             "mos-range": (
-                "The best MOS known is at most 4.5 in narrowband and 5.0 in wider bands; at most 4.4 for rtpengine_10, "
-                "4.3 (in fullband 4.4) for rtpengine_13, 4.5 for freeswitch, and for g107, g107_1 and g107_2 what "
-                "the codec reaches "
-                "without loss and delay."
+                "The highest reported MOS is at most 4.5 in narrowband and 5.0 in wider bands. The limit "
+                "is 4.4 for rtpengine_10, 4.3 for rtpengine_13 (4.4 in fullband) and 4.5 for freeswitch. "
+                "For g107, g107_1 and g107_2, it is the codec's MOS without loss or delay."
             ),
             "r-range": (
                 "R is at most 100 in narrowband and for freeswitch, 129 in wideband, 148 in super-wideband and "
                 "fullband."
             ),
             "samples": (
-                "Samples are at most one for each whole second from setup to end, plus one; twice that where both "
-                "sides (or an unknown observer) observed."
+                "The number of samples is at most the number of whole seconds from setup to end, plus "
+                "one. The limit is doubled if the observer is both sides or unknown."
             ),
             "reading-time": (
-                "Worst and best readings are at most reading_slack_ms after the end (platforms report whole seconds); "
-                "a mean has at_ms 0."
+                "The worst and best readings are taken at most reading_slack_ms after the end (platforms "
+                "report whole seconds). For the mean, at_ms is 0."
             ),
-            "lost": "Packets lost are at most those expected.",
-            "discarded": "Packets discarded are at most those that arrived: expected - lost.",
-            "loss-events": "Loss events are at most the packets lost, and at most one more than those that arrived.",
+            "lost": "The number of lost packets is at most the number expected.",
+            "discarded": "The number of discarded packets is at most the number that arrived (expected - lost).",
+            "loss-events": (
+                "The number of loss events is at most the number of lost packets, and at most the number "
+                "that arrived plus one."
+            ),
             "loss": (
-                "Where packets were expected and none was lost, the mean loss is 0. Where the mean shows loss it is "
-                "round(1,000,000 x lost / expected): exactly for g107, g107_1 and g107_2 (there also where it shows "
-                "none), within loss_slack_ppm for freeswitch, rfc3611 and measured."
+                "If packets were expected and none were lost, the mean loss is 0. A non-zero mean loss "
+                "equals round(1,000,000 x lost / expected): exactly for g107, g107_1 and g107_2 (where "
+                "this also applies to a zero mean loss), and within loss_slack_ppm for freeswitch, "
+                "rfc3611 and measured."
             ),
             "expected": (
-                "g107, g107_1, g107_2: expected = packets_received + lost (less, where duplicates arrived and nothing "
-                "was lost). rtpengine_10, rtpengine_13, freeswitch: expected - lost is at most the greater of "
-                "packets_sent and packets_received, where either was counted."
+                "For g107, g107_1 and g107_2, expected = packets_received + lost (or less, if duplicates "
+                "arrived and nothing was lost). For rtpengine_10, rtpengine_13 and freeswitch, expected "
+                "- lost is at most the greater of packets_sent and packets_received, if either was "
+                "counted."
             ),
             "unratable": (
-                "g107, g107_1, g107_2 need a ratable codec of their band (narrowband, wideband, fullband), a one-way "
-                "delay of at most 2 s, packets expected, and loss events where packets were lost."
+                "g107, g107_1 and g107_2 require a ratable codec in their band (narrowband, wideband and "
+                "fullband respectively), a one-way delay of at most 2 s, a non-zero number of expected "
+                "packets, and loss events if packets were lost."
             ),
-            "r-factor": "g107, g107_1, g107_2: R is exactly the model's.",
-            "mos": "g107, g107_1, g107_2: the mean MOS is exactly the model's.",
+            "r-factor": "For g107, g107_1 and g107_2, R equals the model's result.",
+            "mos": "For g107, g107_1 and g107_2, the mean MOS equals the model's result.",
             "reading": (
-                "rtpengine_10, rtpengine_13: the MOS of the worst and the best reading is within rtpengine_step_milli "
-                "of the formula on its round trip, jitter and loss (rtpengine_13 in fullband: its formula for 48 kHz)."
+                "For rtpengine_10 and rtpengine_13, the MOS of the worst and best readings is within "
+                "rtpengine_step_milli of the formula's result for that reading's round trip, jitter and "
+                "loss. In fullband, rtpengine_13 uses its 48 kHz formula."
             ),
-            "r-step": "freeswitch: R is a whole number.",
+            "r-step": "For freeswitch, R is a whole number.",
             "mos-of-r": (
-                "Where an R is given, the mean MOS is that of R by G.107's cubic: within mos_of_r_slack_milli for "
-                "rtpengine_10 and rtpengine_13, within freeswitch_slack_milli for freeswitch."
+                "If R is reported, the mean MOS matches the MOS derived from R with the G.107 cubic: "
+                "within mos_of_r_slack_milli for rtpengine_10 and rtpengine_13, and within "
+                "freeswitch_slack_milli for freeswitch."
             ),
         }
     ),

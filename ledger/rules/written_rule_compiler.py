@@ -156,7 +156,7 @@ class _Parser:
         found = self._accept(*wanted)
         self._operators += bool(found)
         if self._operators > OPERATORS_MAX:
-            raise self._error(f"more than {OPERATORS_MAX} operators")
+            raise self._error(f"the rule has more than {OPERATORS_MAX} operators")
         return found
 
     def _parse_or(self) -> RuleNode:

@@ -194,7 +194,10 @@ def apply_agreement(state: State, payload: Agreement, context: TransactionContex
     # [IGNORE] It is the next one: an offer is accepted once, and none that came before another
     if offer.number != number:
         raise UnusableTransaction(
-            "wrong agreement number for these members", "accepted.offer.number", number, offer.number
+            "the agreement number does not match the agreement between these members",
+            "accepted.offer.number",
+            number,
+            offer.number,
         )
     # [IGNORE] The offer stands
     if offer.expires_ms <= time_ms:

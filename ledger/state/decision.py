@@ -101,8 +101,8 @@ def check_applicable(state: State, decision: Decision) -> None:
     # [IGNORE] It is the next one
     if decision.number != protocol.decisions + 1:
         hint = (
-            "If other decisions have taken effect since, propose this one again. Otherwise wait until this "
-            "node has caught up"
+            "If other decisions have taken effect in the meantime, propose this one again. Otherwise, "
+            "wait until this node has caught up"
         )
         raise UnusableTransaction(
             "wrong decision number", "decision.number", protocol.decisions + 1, decision.number, hint
@@ -154,7 +154,7 @@ def apply_signed_decision(state: State, amendment: SignedDecision, context: Tran
     # [IGNORE] Members with two thirds of the weight want it. First the sum, which costs nothing
     if not has_two_thirds(state, {key.member_id for key in keys if key is not None}):
         expected, hint = (
-            "govern keys of members with two thirds of the weight",
+            "signatures from members with two thirds of the voting weight",
             "Other members can approve it with: ledgerctl upgrade approve",
         )
         raise UnusableTransaction("not enough approvals", "consents", expected, "", hint)

@@ -243,7 +243,12 @@ def _dispute_after(
     step, stage, document, time_ms = payload.step, dispute.stage, payload.document, context.time_ms
     # [IGNORE] It is for this member to do so, at this stage
     if step not in allowed_steps(dispute, member_index):
-        raise UnusableTransaction("this member cannot take this step at this stage", "step", "", step.name.lower())
+        raise UnusableTransaction(
+            "this member is not allowed to perform this action at this stage of the dispute",
+            "step",
+            "",
+            step.name.lower(),
+        )
     due_ms = time_ms + dispute.rules.answer_days * DAY_MS
     match step:
         case Step.REJECT:

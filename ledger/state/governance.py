@@ -87,7 +87,9 @@ def _change_keys(state: State, member_id: str, payload: KeyChanges, time_ms: int
             new_id = key_id_of(change.public_key)
             # [IGNORE] The key is new to the chain, and nobody is about to be admitted with it
             if new_id in state.keys or new_id in own or change.public_key in reserved:
-                hint = "An open proposal would admit a member with it" if change.public_key in reserved else ""
+                hint = (
+                    "The key is reserved by an open proposal to admit a member" if change.public_key in reserved else ""
+                )
                 raise UnusableTransaction(
                     "the key is already registered on this chain", f"{where}.public_key", actual=new_id, hint=hint
                 )
@@ -369,7 +371,7 @@ def find_accused_member(state: State, evidence: Evidence) -> str:
         raise UnusableTransaction("the member has already been ejected", "public_key", actual=key.member_id)
     if evidence.height <= member.cleared_height:
         raise UnusableTransaction(
-            "the member has been readmitted since this fault",
+            "the member was readmitted after this fault occurred",
             "evidence",
             expected=f"a fault above height {member.cleared_height}",
             actual=evidence.height,

@@ -157,9 +157,9 @@ def apply_grant(state: State, payload: Grant, context: TransactionContext) -> St
             # [IGNORE] Something changes: it is otherwise, or the member wished it otherwise
             if not is_taken_back:
                 raise UnusableTransaction(
-                    "the range is already assigned this way",
+                    "the number range already has this assignment",
                     "prefixes",
-                    f"a range that {wanted or 'a member'} does not serve",
+                    f"a range that is not served by {wanted or 'a member'}",
                     prefix,
                 )
         elif may_grant_alone(ranges, member_id, prefix, wanted):
@@ -235,7 +235,7 @@ def apply_announcing(state: State, payload: AnnouncingChange, context: Transacti
         # [IGNORE] The member holds the range, and has not said so already
         if present is None or present.member_id != member_id:
             raise UnusableTransaction(
-                "the range does not belong to this member", "prefixes", f"a range that {member_id} holds", prefix
+                "the range does not belong to this member", "prefixes", f"a range assigned to {member_id}", prefix
             )
         if present.announces_all == payload.announces_all:
             raise UnusableTransaction(

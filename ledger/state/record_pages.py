@@ -23,7 +23,7 @@ PAGE_BYTES: Final = 250 * KEY_BYTES
 PAGES_HEIGHT: Final = KeySpace.RECORD_PAGE.value + b"\xff" * 5
 """Key of the row with the height up to which the pages are complete. It is last, so it is also deleted last."""
 
-RESYNC: Final = "Move the data directory away and let the node sync from its peers"
+RESYNC: Final = "Move the data directory aside and let the node sync from its peers"
 
 _DIRECTORY, _PAGE, _LATER_KEY = b"\x00", b"\x01", b"\x02"
 _MASKS: Final = ([byte for byte in range(256) if byte.bit_count() == 3] * 5)[:256]

@@ -285,5 +285,5 @@ def _damaged(what: str, *, expected: object = "", actual: object = "") -> StoreD
         where="state",
         expected=expected,
         actual=actual,
-        hint="Restore the data directory from a backup, or move it away and let the node sync from its peers",
+        hint="Restore the data directory from a backup, or move it aside and let the node sync from its peers",
     )

@@ -224,7 +224,7 @@ def _bit(path: bytes, depth: int) -> int:
 
 def _check_path(path: bytes) -> None:
     if len(path) != PATH_BYTES:
-        raise ValueError(f"a path has {PATH_BYTES} bytes, not {len(path)}")
+        raise ValueError(f"a path must be {PATH_BYTES} bytes long, got {len(path)}")
 
 
 def _change_subtree(node: _Node | None, changes: list[tuple[bytes, bytes | None]], depth: int) -> _Node | None:

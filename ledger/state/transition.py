@@ -169,7 +169,10 @@ class BodyBuilder:
         """Add a transaction. Raises UnusableTransaction if it may not be in this block; nothing is changed then."""
         # [IGNORE] The block stays within the chain's limits, and the member within its daily allowance
         if not self.fits(tx):
-            raise NoRoomInBlock("exceeds the block limit, the member's share of a block, or its daily allowance")
+            raise NoRoomInBlock(
+                "the transaction exceeds the block limit, the member's share of a block, or the member's "
+                "daily allowance"
+            )
         # [IGNORE] A decision takes effect in a block of its own
         if self.body and ((self._has_payloads and self.has_decision) or tx.envelope.kind is Kind.AMEND):
             raise UnusableTransaction("a decision must be the only transaction in its block", where="envelope.kind")
@@ -182,7 +185,7 @@ class BodyBuilder:
         void, counted, totals = judge_records(tx, self.seen, self._read_items)
         # [IGNORE] At least one record counts
         if void and not totals.records:
-            raise UnusableTransaction("all of its records are duplicates", where="tx_id", actual=tx.tx_id)
+            raise UnusableTransaction("all records in the transaction are duplicates", where="tx_id", actual=tx.tx_id)
         for minute, keys in counted:
             self.seen.overlay.add(minute, keys)
         self.seen.overlay.tx_ids.add(tx.tx_id)

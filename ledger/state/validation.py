@@ -490,11 +490,11 @@ def wrong_key_error(envelope: Envelope) -> UnusableTransaction:
     """Return the error for a transaction that its key may not sign."""
     role = (role_of(envelope.kind).name or "").lower()
     return UnusableTransaction(
-        f"the key may not {_VERBS.get(envelope.kind, role)} for this member",
+        f"the key is not authorised to {_VERBS.get(envelope.kind, role)} for this member",
         where="envelope.key_id",
         expected=f"an active {role} key of {envelope.member_id}",
         actual=envelope.key_id,
     )
 
 
-_VERBS = {Kind.EVIDENCE: "accuse", Kind.AMEND: "put decisions into force"}
+_VERBS = {Kind.EVIDENCE: "accuse", Kind.AMEND: "enact decisions"}

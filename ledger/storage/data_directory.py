@@ -72,11 +72,11 @@ def read_format_version(path: Path) -> int:
         where=str(path),
         expected=FORMAT_VERSION,
         actual=number,
-        hint="Run the newer release that wrote it"
+        hint="Use the newer ledgerd release that wrote this store"
         if newer
         else (
-            "Move everything except the vault and archive directories out of it, and the node will sync from "
-            "its peers. Alternatively, run the older release that wrote it"
+            "Move everything except the vault and archive directories out of the data directory, and the "
+            "node will sync from its peers. Alternatively, use the older release that wrote this store"
         ),
     )
 

@@ -201,7 +201,7 @@ class LevelStore(Store):
             failure = error_of(error, self._path / "db")
             if not isinstance(failure, StoreDamaged):
                 failure = StoreError(
-                    "LevelDB cannot write",
+                    "LevelDB write failed",
                     where=str(self._path / "db"),
                     actual=failure.actual,
                     hint=("Restart the program. The write will have been applied either completely or not at all"),

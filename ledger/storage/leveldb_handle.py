@@ -246,7 +246,7 @@ def error_of(error: plyvel.Error, where: Path) -> StoreError:
     if not isinstance(error, plyvel.CorruptionError):
         for codes, kind, hint in ((FULL, StoreFull, FREE_ROOM), (_NOT_DAMAGE, StoreError, "")):
             if any(os.strerror(code) in text for code in codes):
-                return kind("LevelDB failed", where=str(where), actual=text, hint=hint)
+                return kind("LevelDB operation failed", where=str(where), actual=text, hint=hint)
     return StoreDamaged("LevelDB detected corruption", where=str(where), actual=text, hint=REPAIR)
 
 

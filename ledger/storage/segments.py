@@ -34,14 +34,14 @@ SEGMENT_BYTES: Final = 64 << 20
 """Size at which the next segment is begun; a larger batch still goes into one file."""
 
 REPAIR: Final = (
-    "Restore it from a backup, or move everything except the vault and archive directories out of the "
-    "data directory, and the node will sync from its peers"
+    "Restore the data directory from a backup. Alternatively, move everything except the vault and "
+    "archive directories out of it, and the node will sync from its peers"
 )
 """How to repair a damaged store.
 
 Never advise to delete the whole directory: the vault beside the store has no copy, and old blocks may have none.
 """
-FROM_PEERS: Final = "A running node fetches it from its peers. If none of them has it, restore a backup"
+FROM_PEERS: Final = "A running node fetches the damaged data from its peers. If no peer has it, restore a backup"
 
 POINTER: Final = struct.Struct(">III")
 """Position of a body: segment, offset of its frame, length of the body."""
@@ -106,7 +106,7 @@ class Segments:
             found = there.get(_name_of(segment))
             if found is None or found < size:
                 raise StoreDamaged(
-                    "a segment is missing" if found is None else "a segment is truncated",
+                    "a segment file is missing" if found is None else "a segment file is truncated",
                     where=str(self.path(segment)),
                     expected=f"{size} bytes",
                     actual="" if found is None else f"{found} bytes",
@@ -276,7 +276,7 @@ class Segments:
     def read(self, tx_id: bytes, pointer: bytes) -> bytes:
         """Return the encoded transaction ``tx_id``, which is at ``pointer``. Raises StoreDamaged if it is damaged."""
         if len(pointer) != POINTER.size:
-            raise StoreDamaged("a pointer to a body has the wrong length", where=tx_id.hex(), hint=REPAIR)
+            raise StoreDamaged("a pointer to a transaction body has the wrong length", where=tx_id.hex(), hint=REPAIR)
         place = _body_position(tx_id, pointer)
         path, offset = self.path(place.segment), place.begin
         body = bodies_at(path, [place])[0]
@@ -395,7 +395,7 @@ def _read_at(path: Path, offset: int, size: int) -> bytes:
         finally:
             os.close(fd)
     except FileNotFoundError as error:
-        raise StoreDamaged("a segment is missing", where=str(path), hint=REPAIR) from error
+        raise StoreDamaged("a segment file is missing", where=str(path), hint=REPAIR) from error
     except OSError as error:
         if error.errno == errno.EIO:
             # A sector that cannot be read any more.

@@ -92,17 +92,17 @@ class _NodeCollector(Collector):
         yield from self._call_metrics()
 
     def _chain_metrics(self, status: NodeStatus) -> Iterator[Metric]:
-        yield _gauge("ledgerd_head_height", "Height of the newest block of the best chain.", status.head.height)
+        yield _gauge("ledgerd_head_height", "Height of the latest block on the best chain.", status.head.height)
         yield _gauge("ledgerd_justified_height", "Height of the highest justified block.", status.justified_height)
-        yield _gauge("ledgerd_final_height", "Height of the final block.", status.final.height)
+        yield _gauge("ledgerd_final_height", "Height of the latest final block.", status.final.height)
         age = status.final_age_ms / MS_PER_S
-        yield _gauge("ledgerd_final_age_seconds", "Time since the slot of the final block began.", age)
-        yield _gauge("ledgerd_slot", "Current slot.", status.slot)
+        yield _gauge("ledgerd_final_age_seconds", "Seconds since the start of the latest final block's slot.", age)
+        yield _gauge("ledgerd_slot", "Current slot number.", status.slot)
         length = self._node.genesis.parameters.slot_ms / MS_PER_S
-        yield _gauge("ledgerd_slot_length_seconds", "Length of a slot.", length)
+        yield _gauge("ledgerd_slot_length_seconds", "Slot duration in seconds.", length)
         engine = self._node.engine
-        yield _gauge("ledgerd_producers", "Producers in this epoch.", len(engine.producers))
-        yield _gauge("ledgerd_quorum", "Producers needed for a quorum.", engine.quorum)
+        yield _gauge("ledgerd_producers", "Number of producers in the current epoch.", len(engine.producers))
+        yield _gauge("ledgerd_quorum", "Number of producers required for a quorum.", engine.quorum)
         governed = engine.head.chain.state
         yield _gauge(
             "ledgerd_voting_set", "ID of the voting set; increases by one with each change.", governed.voting.set_id
@@ -110,14 +110,18 @@ class _NodeCollector(Collector):
         is_changing = governed.voting.pending is not None
         yield _gauge(
             "ledgerd_voting_set_changing",
-            "1 while a change of the voting set is not final; a few minutes at most while producers are up.",
+            ("1 while a voting set change is pending. This takes at most a few minutes if the producers are online."),
             is_changing,
         )
-        yield _gauge("ledgerd_members", "Members of the chain.", len(governed.members))
-        yield _gauge("ledgerd_members_struck", "Members proven faulty and not readmitted.", len(governed.struck))
+        yield _gauge("ledgerd_members", "Number of members on the chain.", len(governed.members))
+        yield _gauge(
+            "ledgerd_members_struck",
+            "Number of members that were ejected for double signing and have not been readmitted.",
+            len(governed.struck),
+        )
         yield _gauge(
             "ledgerd_proposals",
-            "Pending proposals; expired ones are removed when the next proposal is made.",
+            "Number of pending proposals. Expired proposals are removed when the next one is submitted.",
             len(governed.proposals),
         )
 
@@ -134,7 +138,7 @@ class _NodeCollector(Collector):
         )
         used = GaugeMetricFamily(
             "ledgerd_allowance_used_bytes",
-            "Bytes that this node's member has added to the chain since midnight, UTC, by `part`.",
+            "Bytes that this node's member has added to the chain since midnight UTC, by `part`.",
             labels=["part"],
         )
         member_id, state = self._node.member_id, self._node.engine.head.chain.state
@@ -144,25 +148,31 @@ class _NodeCollector(Collector):
         yield from (limit, used)
 
     def _node_metrics(self, status: NodeStatus) -> Iterator[Metric]:
-        build = InfoMetricFamily("ledgerd_build", "Always 1; the labels identify the running program.")
+        build = InfoMetricFamily("ledgerd_build", "Always 1. The labels identify the running program.")
         python = ".".join(map(str, sys.version_info[:3]))
         build.add_metric([], {"version": status.version, "python": python, "chain_id": self._node.chain_id.hex()})
         yield build
         sync = status.sync
         yield _state_metric(
             "ledgerd_sync",
-            "1 for the current `state` of synchronisation, 0 for the others: `in-step`, `syncing`, `joining`, "
-            '`alone`, `stalled`; see docs/operate/troubleshooting.md, "The node lags".',
+            (
+                "1 for the current sync `state` (`in-step`, `syncing`, `joining`, `alone` or `stalled`), "
+                'otherwise 0. See docs/operate/troubleshooting.md, "The node lags".'
+            ),
             SYNC_STATES,
             sync.state,
         )
         yield _gauge("ledgerd_sync_behind_blocks", "Number of blocks this node is behind.", sync.behind_blocks)
-        yield _gauge("ledgerd_sync_target_height", "Height reached by the most reliable peers.", sync.target_height)
-        yield _gauge("ledgerd_pool_transactions", "Transactions that are not final yet.", status.pool_transactions)
-        yield _gauge("ledgerd_pool_records", "Records that are not final yet.", status.pool_records)
+        yield _gauge(
+            "ledgerd_sync_target_height", "Block height reported by the most reliable peers.", sync.target_height
+        )
+        yield _gauge(
+            "ledgerd_pool_transactions", "Number of transactions that are not yet final.", status.pool_transactions
+        )
+        yield _gauge("ledgerd_pool_records", "Number of records that are not yet final.", status.pool_records)
 
     def _storage_metrics(self, status: NodeStatus) -> Iterator[Metric]:
-        yield _gauge("ledgerd_disk_full", "1 while the disk has no space.", status.is_disk_full)
+        yield _gauge("ledgerd_disk_full", "1 while the disk is full.", status.is_disk_full)
         yield _gauge(
             "ledgerd_store_damaged",
             '1 while any part of the store is damaged; see docs/operate/troubleshooting.md, "The store is damaged".',
@@ -171,24 +181,26 @@ class _NodeCollector(Collector):
         if status.disk is not None:
             yield _gauge(
                 "ledgerd_disk_free_bytes",
-                "Free space on the disk of the data directory, measured once a minute.",
+                "Free space on the data directory's disk in bytes, measured once a minute.",
                 status.disk.free_bytes,
             )
             yield _gauge(
                 "ledgerd_store_bytes",
-                "Size of the data directory, including the vault, measured once a minute.",
+                "Size of the data directory in bytes, including the vault, measured once a minute.",
                 status.disk.store_bytes,
             )
         archive = status.archive or ArchiveStatus(1 if status.joined is None else status.joined.height + 1, "")
         yield _gauge(
             "ledgerd_whole_from_height",
-            "Height of the lowest complete block; with `--retention`, earlier blocks are in the archive. "
-            'See docs/operate/archive.md, "Keep a year, archive the rest".',
+            (
+                "Height of the oldest block stored in full. With `--retention`, earlier blocks are in the "
+                'archive. See docs/operate/archive.md, "Keep a year, archive the rest".'
+            ),
             archive.from_height,
         )
         yield _gauge(
             "ledgerd_archive_problem",
-            "1 while old blocks cannot be archived, and therefore stay on the disk.",
+            "1 while archiving is failing. Old blocks remain on disk in the meantime.",
             bool(archive.problem),
         )
         scrub = status.scrub or ScrubStatus(None, 0, [])
@@ -199,31 +211,43 @@ class _NodeCollector(Collector):
             'docs/operate/troubleshooting.md, "The store is damaged".',
             finished,
         )
-        yield _gauge("ledgerd_scrub_damaged", "Damaged disk locations not yet repaired.", len(scrub.found))
+        yield _gauge(
+            "ledgerd_scrub_damaged",
+            "Number of damaged disk locations that have not been repaired yet.",
+            len(scrub.found),
+        )
         if (export := status.handing_on) is not None:
             yield _gauge(
                 "ledgerd_handed_on_height",
-                "Height up to which final records are published to Kafka; only with `publish_to`. See "
-                'docs/connect/kafka.md, "Final records".',
+                (
+                    "Height up to which final records have been published to Kafka. Requires `publish_to`. "
+                    'See docs/connect/kafka.md, "Final records".'
+                ),
                 export.height,
             )
-            text = "1 while records cannot be published to the Kafka topic (the log says why); only with `publish_to`."
+            text = "1 while publishing to Kafka is failing; see the log for the cause. Requires `publish_to`."
             yield _gauge("ledgerd_handing_on_failing", text, bool(export.problem))
             exported = CounterMetricFamily(
                 "ledgerd_handed_on_records",
-                "Records published to the Kafka topic since the start; only with `publish_to`.",
+                "Records published to Kafka since the node started. Requires `publish_to`.",
             )
             exported.add_metric([], export.records)
             yield exported
 
     def _signing_metrics(self, status: NodeStatus) -> Iterator[Metric]:
         skew = status.clock_skew_ms / MS_PER_S
-        yield _gauge("ledgerd_clock_skew_seconds", "Median offset of peer clocks; positive if they are ahead.", skew)
+        yield _gauge(
+            "ledgerd_clock_skew_seconds",
+            "Median offset of the peers' clocks in seconds; positive if they are ahead of this node.",
+            skew,
+        )
         yield _state_metric(
             "ledgerd_signing",
-            "1 for the current `state` of signing, 0 for the others: `clear` (it votes and seals), `asking`, "
-            "`new`, `lost`, `old`, `clock-off`; see "
-            'docs/operate/troubleshooting.md, "The node does not sign".',
+            (
+                "1 for the current signing `state` (`clear`, `asking`, `new`, `lost`, `old` or `clock-off`), "
+                "otherwise 0. `clear` means that the node votes and seals blocks. See "
+                'docs/operate/troubleshooting.md, "The node does not sign".'
+            ),
             SIGNING_STATES,
             status.signing.state,
         )
@@ -233,14 +257,15 @@ class _NodeCollector(Collector):
         engine, counters = self._node.engine, self._node.counters
         votes = CounterMetricFamily(
             "ledgerd_votes_seen",
-            "Votes received from each `producer`, including this node; votes for blocks that are already "
-            "final do not count.",
+            (
+                "Votes received from each `producer`, including this node. Excludes votes for blocks that "
+                "are already final."
+            ),
             labels=["producer"],
         )
         last = GaugeMetricFamily(
             "ledgerd_last_vote_height",
-            "Highest block that each `producer` is known to have voted for, from its vote or a certificate; 0 "
-            "if none is known.",
+            "Height of the latest block that each `producer` is known to have voted for; 0 if unknown.",
             labels=["producer"],
         )
         for voter in engine.head.chain.state.voting.producers:
@@ -249,13 +274,15 @@ class _NodeCollector(Collector):
             last.add_metric([voter.member_id], self._node.last_vote_height(voter.key_id) or 0)
         sealed = CounterMetricFamily(
             "ledgerd_slots_sealed",
-            "Slots that each seat, `producer`, has used in this epoch, up to the final block; starts at 0 "
-            "with each epoch.",
+            ("Slots in which each `producer` sealed a block, up to the latest final block. Resets every epoch."),
             labels=["producer"],
         )
         missed = CounterMetricFamily(
             "ledgerd_slots_missed",
-            "Slots missed by each `producer` while votes were due, up to the final block; starts at 0 with each epoch.",
+            (
+                "Slots that each `producer` missed while votes were due, up to the latest final block. "
+                "Resets every epoch."
+            ),
             labels=["producer"],
         )
         # Only final blocks count: others may be replaced, and Prometheus would read a lower count as a restart.
@@ -268,18 +295,18 @@ class _NodeCollector(Collector):
     def _peer_metrics(self) -> Iterator[Metric]:
         """Yield connections and heights by producer, and the totals of all peers."""
         engine, peers = self._node.engine, self._node.peers()
-        yield _gauge("ledgerd_peers", "Connected peers.", len(peers))
+        yield _gauge("ledgerd_peers", "Number of connected peers.", len(peers))
         is_open = sum(peer.is_open_plaintext for peer in peers)
-        yield _gauge("ledgerd_peers_plaintext", "Peers on other machines connected without TLS.", is_open)
+        yield _gauge("ledgerd_peers_plaintext", "Number of remote peers connected without TLS.", is_open)
         heights = {peer.member_id: peer.head_height for peer in peers}
         up = GaugeMetricFamily(
             "ledgerd_peer_up",
-            "1 while the node of `producer` is connected; this node itself is left out.",
+            "1 while the `producer`'s node is connected. Excludes this node.",
             labels=["producer"],
         )
         height = GaugeMetricFamily(
             "ledgerd_peer_head_height",
-            "Newest block that the node of `producer` reported; absent while it is not connected.",
+            ("Latest block height reported by each `producer`'s node. Absent while that node is disconnected."),
             labels=["producer"],
         )
         for voter in engine.head.chain.state.voting.producers:
@@ -291,12 +318,12 @@ class _NodeCollector(Collector):
         yield from (up, height)
         messages = CounterMetricFamily(
             "ledgerd_peer_messages",
-            "Messages after the handshake, by `direction` (`in`, `out`) and kind of `message`.",
+            "Peer messages, excluding handshakes, by `direction` (`in`, `out`) and `message` type.",
             labels=["direction", "message"],
         )
         octets = CounterMetricFamily(
             "ledgerd_peer_bytes",
-            "Bytes of messages after the handshake, by `direction` and `message`.",
+            "Size of peer messages in bytes, excluding handshakes, by `direction` and `message` type.",
             labels=["direction", "message"],
         )
         for direction, kind, flow in self._node.traffic.counts():
@@ -308,7 +335,7 @@ class _NodeCollector(Collector):
         counters = self._node.counters
         records = CounterMetricFamily(
             "ledgerd_records",
-            "Records by `promise`: `stored` here, `final` and `void` on the chain.",
+            "Records by status (`promise`): `stored` on this node, or `final` or `void` on the chain.",
             labels=["promise"],
         )
         records.add_metric(["stored"], counters.records_stored)
@@ -317,20 +344,24 @@ class _NodeCollector(Collector):
         yield records
         yield _labelled_counter(
             "ledgerd_flagged_records",
-            "New records submitted here as JSON or CDRs that look suspicious, by `flag`, see "
-            'docs/spec/rules.md, "Flags". Agents count those that they sign.',
+            (
+                "Suspicious new records submitted to this node as JSON or CDRs, by `flag`; see "
+                'docs/spec/rules.md, "Flags". Records signed by an agent are counted by that agent.'
+            ),
             "flag",
             counters.flagged,
         )
         yield _counter(
-            "ledgerd_transactions_stored", "Transactions written to disk here.", counters.transactions_stored
+            "ledgerd_transactions_stored", "Transactions written to disk by this node.", counters.transactions_stored
         )
         yield _counter("ledgerd_transactions_dropped", "Transactions that expired or were void.", counters.dropped)
         yield _counter("ledgerd_blocks_sealed", "Blocks sealed by this node.", counters.blocks_sealed)
-        yield _counter("ledgerd_blocks_final", "Blocks that became final.", counters.blocks_final)
+        yield _counter("ledgerd_blocks_final", "Blocks finalised.", counters.blocks_final)
         yield _counter("ledgerd_votes_cast", "Votes cast by this node.", counters.votes_cast)
         yield _counter(
-            "ledgerd_reorganisations", "Switches of the best chain to another branch.", counters.reorganisations
+            "ledgerd_reorganisations",
+            "Chain reorganisations (switches of the best chain to another branch).",
+            counters.reorganisations,
         )
         yield _labelled_counter(
             "ledgerd_faults_proven",
@@ -359,15 +390,19 @@ class _NodeCollector(Collector):
             (
                 "ledgerd_finality_seconds",
                 (
-                    "Time from the start of a block's slot to its finality on this node; only blocks with transactions "
-                    "that arrived while the node was in sync."
+                    "Time from the start of a block's slot until the block is final on this node. Covers "
+                    "only non-empty blocks received while the node was in sync."
                 ),
                 counters.finality_s,
             ),
-            ("ledgerd_block_records", "Records in each new block, while in sync.", counters.block_records),
+            (
+                "ledgerd_block_records",
+                "Number of records per new block, measured while the node is in sync.",
+                counters.block_records,
+            ),
             (
                 "ledgerd_block_bytes",
-                "Bytes of the transactions in each new block, while in sync.",
+                "Total transaction size per new block in bytes, measured while the node is in sync.",
                 counters.block_bytes,
             ),
             (
@@ -379,7 +414,10 @@ class _NodeCollector(Collector):
             yield HistogramMetricFamily(name, text, buckets=histogram.buckets(), sum_value=histogram.sum)
         ingest = HistogramMetricFamily(
             "ledgerd_ingest_seconds",
-            "Time from the request headers to the durable write and response, by `route`; excludes rejected requests.",
+            (
+                "Time from receiving the request headers to responding after the durable write, by `route`. "
+                "Excludes rejected requests."
+            ),
             labels=["route"],
         )
         for route, histogram in sorted(counters.ingest_s.items()):
@@ -406,8 +444,10 @@ class _NodeCollector(Collector):
         announced = {"told": counters.announced, "unreachable": counters.not_announced}
         yield _labelled_counter(
             "ledgerd_calls_announced",
-            "Outbound calls to other members' numbers, by `outcome`: `told`, or `unreachable` if none of the "
-            "member's nodes could be reached.",
+            (
+                "Outbound calls to other members' numbers, by `outcome`: `told` if the call was announced, "
+                "or `unreachable` if none of the member's nodes could be reached."
+            ),
             "outcome",
             announced,
         )
@@ -416,9 +456,11 @@ class _NodeCollector(Collector):
         )
         yield _gauge(
             "ledgerd_call_connections",
-            "Peers that announce calls directly to this node. If some are missing, `calls_api` is not set "
-            "on them, or a firewall blocks the port. 0 without that option. See "
-            'docs/operate/network.md, "Ports to open".',
+            (
+                "Number of peers that announce calls directly to this node; 0 unless `calls_api` is set. A "
+                "peer is not counted if it does not set `calls_api` or a firewall blocks the port. See "
+                'docs/operate/network.md, "Ports to open".'
+            ),
             figures.direct,
         )
         yield _labelled_counter(
@@ -429,9 +471,11 @@ class _NodeCollector(Collector):
         )
         yield _labelled_counter(
             "ledgerd_call_messages_dropped",
-            "Call messages from other members that were dropped, by `reason`. `too many lookups`: a "
-            "member asked for the SIP addresses of too many numbers that it did not call. `too many status "
-            "questions`: it asked whether too many different numbers were genuine.",
+            (
+                "Dropped call messages from other members, by `reason`. `too many lookups`: a member "
+                "requested the SIP addresses of too many numbers without calling them. `too many status "
+                "questions`: a member queried the status of too many different numbers."
+            ),
             "reason",
             figures.dropped,
         )

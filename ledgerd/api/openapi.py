@@ -32,10 +32,11 @@ _INFO: Final = {
     "title": "ledgerd",
     "summary": "A permissioned ledger of call detail records",
     "description": (
-        "Submit call records to a node, and read the chain. Writing and private data require a bearer token with the "
-        "role that `security` names. The `submit` role includes `cdr`, `transactions`, `calls` and `registrations`; "
-        "`settle` includes `settle-read`. Errors are RFC 9457 problem documents. Bytes are lower-case hex unless "
-        "stated otherwise. Quantities are integers, with the unit at the end of the field name."
+        "Submit call records to a node, and read the chain. Write operations and access to private data "
+        "require a bearer token with the role listed under `security`. The `submit` role includes `cdr`, "
+        "`transactions`, `calls` and `registrations`; `settle` includes `settle-read`. Errors are RFC "
+        "9457 problem documents. Binary values are encoded as lower-case hex unless stated otherwise. "
+        "Quantities are integers, with the unit at the end of the field name."
     ),
 }
 _SCHEMA_NAMES: Final[dict[type, str]] = {

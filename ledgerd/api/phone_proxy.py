@@ -61,7 +61,7 @@ def read_phone_proxy(url: str, address: str, secret: Path | None) -> PhoneProxy 
         return None
     if not (url and address and secret):
         expected = "phone_url, phone_address and phone_secret, or none of them"
-        raise ConfigError("an option for browser phones is missing", where="phone_url", expected=expected)
+        raise ConfigError("browser phones require all three phone options", where="phone_url", expected=expected)
     parts = urlsplit(url) if _URL.fullmatch(url) else None
     if parts is None or (parts.scheme == "ws" and parts.hostname not in LOOPBACK_HOSTS):
         expected = "wss://HOST:PORT; browsers allow ws:// only on loopback"

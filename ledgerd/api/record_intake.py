@@ -306,7 +306,7 @@ class RecordIntake:
             raise
         except (EncodingError, InvalidTransaction, UnusableTransaction) as error:
             raise TransactionRefused(
-                f"the node's own transaction was refused: {error.sentence()}",
+                f"the node's own transaction was rejected: {error.sentence()}",
                 where="submit_key",
                 hint="Keep the records, check that the submit key still belongs to the member, and retry",
             ) from error

@@ -63,18 +63,18 @@ def head_time_ms(node: Backend) -> int:
 def health_of(status: NodeStatus) -> tuple[str, str]:
     """Return ``ok`` and an empty text, or the name of the node's problem and a sentence about it."""
     if status.is_store_damaged:
-        return "damaged", "stored data is corrupt; the node's log names the file"
+        return "damaged", "stored data is corrupt; see the node's log for the affected file"
     if status.is_disk_full:
         return "disk-full", "the disk is full; nothing can be stored"
     sync = status.sync
     reasons = {
         "in-step": "",
-        "syncing": f"{sync.behind_blocks} blocks behind, at {status.head.height} of {sync.target_height}",
+        "syncing": f"{sync.behind_blocks} blocks behind (at height {status.head.height} of {sync.target_height})",
         "joining": "the node's key does not belong to a member yet; it is waiting to be admitted"
         if status.member_id is None
-        else "the node's key is no longer valid; ledgerctl key list shows the member's keys",
+        else "the node's key is no longer valid; run ledgerctl key list to see the member's keys",
         "alone": "too few producers are connected to finalise blocks",
-        "stalled": f"records are waiting, and no block has become final for {status.final_age_ms} ms",
+        "stalled": f"records are pending, but no block has been finalised for {status.final_age_ms} ms",
     }
     reason = reasons.get(sync.state, f"the node is {sync.state}")
     return sync.state if reason else "ok", reason
@@ -109,7 +109,10 @@ def find_block(node: Backend, name: str) -> Block:
         block_id = engine.block_id_at(height)
         if block_id is None:
             raise NotFound(
-                "no block at this height yet", where="height", expected=f"1 to {engine.head.height}", actual=name
+                "there is no block at this height yet",
+                where="height",
+                expected=f"1 to {engine.head.height}",
+                actual=name,
             )
     else:
         block_id = parse_hex(name, 32, "block")

@@ -83,7 +83,7 @@ class FrameReader:
                 where=name,
                 expected=version,
                 actual=actual,
-                hint="Use the ledger-verify release that wrote it, or a later one",
+                hint="Use the ledger-verify release that wrote the file, or a later one",
             )
 
     def next_frame(self) -> Frame:

@@ -152,10 +152,10 @@ class BackupReader:
             data = begin.read(PIECE_BYTES) if begin is not None else b""
             self.about = msgspec.json.decode(data, type=BackupInfo)
         except (tarfile.TarError, msgspec.DecodeError, UnicodeDecodeError, EOFError):
-            raise StoreDamaged("not a backup file", where=name) from None
+            raise StoreDamaged("invalid backup file", where=name) from None
         self._digests[INFO_NAME] = sha256(data).hexdigest()
         if self.about.format not in {FORMAT, WHOLE_FORMAT}:
-            hint = "Use the release that wrote it, or a later one"
+            hint = "Use the ledgerd release that wrote the backup, or a later one"
             raise StoreVersion(
                 "unsupported backup format",
                 where=name,

@@ -70,8 +70,10 @@ class Installation:
 
     def _search(self, directory: Path, name: PurePosixPath) -> None:
         if (real := directory.resolve()) in self._names:
-            hint = "Replace the symbolic link with its target path"
-            raise ConfigError("this directory has two names", where=str(directory), actual=real, hint=hint)
+            hint = "Replace the symbolic link with the path of its target"
+            raise ConfigError(
+                "this directory is reachable through more than one path", where=str(directory), actual=real, hint=hint
+            )
         self._names[real] = name
         kind, skipped = kind_of(directory), ["lost+found"]
         if kind == "agent":

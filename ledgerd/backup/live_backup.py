@@ -217,7 +217,7 @@ def _open_running_source(stack: ExitStack, connection: socket.socket, *, with_ch
 
 
 def _connection_lost_error() -> StoreError:
-    return StoreError("the process stopped or refused to continue during the backup", hint="Check its log, then retry")
+    return StoreError("the process stopped or aborted the backup", hint="Check its log, then retry")
 
 
 @contextmanager
@@ -235,7 +235,7 @@ def _open_stopped_source(directory: Path, *, with_chain: bool) -> Iterator[Backu
             yield BackupSource("agent", _open_files(stack, spool_files(directory)), vault, iter(()))
             return
         if not begin:
-            raise ConfigError("not the data directory of a node or agent", where=str(directory))
+            raise ConfigError("the directory is not a node or agent data directory", where=str(directory))
         store = stack.enter_context(_open_store_copy(directory)) if with_chain else None
         try:
             stack.callback(os.close, data_directory.lock(directory))
@@ -275,9 +275,9 @@ def _lock_spool(spool: Path, note: Path) -> int:
     """
     if not (spool / "FORMAT").is_file():
         raise StoreError(
-            "the spool of this node's agent is missing",
+            "the spool directory of this node's agent is missing",
             where=str(spool),
-            hint=f"Mount its disk. If the spool no longer exists, delete {note}",
+            hint=f"Mount the disk that contains it. If the spool no longer exists, delete {note}",
         )
     try:
         return lock_spool(spool)

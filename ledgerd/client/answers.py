@@ -33,4 +33,4 @@ class RecordAnswer(TypedDict):
     written_flags: list[str]
     """Names of the rules written by members that mark this record."""
     private: NotRequired[dict[str, Any] | None]
-    """Private fields by name. Only the carrier that made the record returns them, to a token with the role private."""
+    """Private fields by name. Returned only by the carrier that created the record, and only with the private role."""

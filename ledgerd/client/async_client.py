@@ -32,7 +32,7 @@ T = TypeVar("T")
 
 
 class AsyncClient(BaseClient):
-    """Sends requests to one node or several; ``async with`` closes its connections. Arguments: see ``Client``."""
+    """An asyncio client for one or more nodes, with the same arguments as ``Client``. Supports ``async with``."""
 
     def __init__(
         self,

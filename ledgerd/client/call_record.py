@@ -39,11 +39,11 @@ Boundary = Annotated[Literal["core", "core_access", "core_access_cpe", "mobile"]
 DeviceClass = Annotated[
     Literal["none", "phone", "smartphone", "laptop", "desktop", "conference", "television", "tablet"], FROM_0
 ]
-"""``television`` and ``tablet`` occur only in records of streams."""
+"""``television`` and ``tablet`` occur only in streaming records."""
 
 
 class Reading(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Measured values of voice quality, at one moment or as a mean."""
+    """Voice quality measurements, either at one point in time or averaged over the call."""
 
     mos_milli: int
     """MOS x 1000."""
@@ -52,9 +52,9 @@ class Reading(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     jitter_us: int
     """Interarrival jitter, RFC 3550."""
     loss_ppm: int
-    """Packets lost, parts per million of those expected."""
+    """Lost packets, in parts per million of the expected packets."""
     at_ms: int = 0
-    """Time after setup; 0 in a mean."""
+    """Time since call setup; 0 for a mean."""
 
 
 class Quality(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -65,9 +65,9 @@ class Quality(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     kind: MosKind
     observer: Observer = "unknown"
     samples: int
-    """Number of reports from which the measured values were taken."""
+    """Number of reports that the measurements are based on."""
     r_milli: int | None = None
-    """R factor x 1000; None if the method has none."""
+    """R factor x 1000; None if the method does not produce one."""
     one_way_us: int | None = None
     """Mouth-to-ear delay used for the R factor."""
     packets_expected: int
@@ -81,14 +81,14 @@ class Quality(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class Levels(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Further values of an RFC 3611 voice metrics report."""
+    """Additional values from an RFC 3611 voice metrics report."""
 
     signal_dbm0: int | None = None
     noise_dbm0: int | None = None
     rerl_db: int | None = None
     """Residual echo return loss."""
     burst_density: int | None = None
-    """Share of packets lost or discarded during bursts, in 1/256."""
+    """Fraction of packets lost or discarded during bursts, in units of 1/256."""
     gap_density: int | None = None
     burst_ms: int | None = None
     gap_ms: int | None = None
@@ -98,7 +98,7 @@ class Levels(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class Energy(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Energy and CO2 of a call: how they were calculated, for which part of the network, and with which table."""
+    """The energy use and CO2 emissions of a call, with the method, network boundary and carbon intensity table."""
 
     method: EnergyMethod
     boundary: Boundary
@@ -106,54 +106,54 @@ class Energy(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     device_mj: int
     network_mj: int
     server_mj: int
-    """Energy used by the server, not yet multiplied by ``pue_milli``."""
+    """Energy used by the server, before applying ``pue_milli``."""
     pue_milli: int
     """Power usage effectiveness x 1000."""
     grid_zone: str
     """ISO 3166-1 country, or ISO 3166-2 subdivision."""
     intensity_mg_per_kwh: int
-    """Milligrams of CO2e for each kilowatt-hour."""
+    """Carbon intensity in milligrams of CO2e per kilowatt-hour."""
     intensity_table: str
     co2_ug: int
 
 
 class CallRecord(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One carrier's record of a call, for the leg that it carried."""
+    """A carrier's record of its leg of a call."""
 
     version: Literal[1, 2, 3, 4] = 1
-    """Version of the format: 2 has a ``link``, 3 a ``stream``, 4 a ``link`` and a ``conference``, 1 none of them."""
+    """Format version: 1 is the base format, 2 adds ``link``, 3 ``stream``, and 4 ``link`` and ``conference``."""
     service: Service
     leg: Leg
     party_commitment: Annotated[str, HEX]
     """32 bytes: the Merkle root of the salted private fields."""
     call_commitment: Annotated[str, HEX]
-    """16 bytes by which only the carrier that made the record recognises the call."""
+    """A 16-byte identifier that only the carrier that created the record can link to the call."""
     setup_ms: int
     """Start of the call attempt."""
     answer_ms: int
-    """0 if the call was not answered."""
+    """Answer time; 0 if the call was not answered."""
     end_ms: int
     """End of the call, or of the attempt."""
     sip_code: int
-    """Final SIP response; 0 if there is none."""
+    """Final SIP response code; 0 if there was none."""
     q850_cause: int = 0
-    """ITU-T Q.850 release cause; 0 unknown."""
+    """ITU-T Q.850 release cause; 0 if unknown."""
     released_by: ReleasedBy = "unknown"
     codec: int = 0
-    """Row of the codec registry (/v1/explore/codecs); 0 unknown."""
+    """Row in the codec registry (/v1/explore/codecs); 0 if unknown."""
     packets_sent: int = 0
     packets_received: int = 0
     octets_sent: int = 0
-    """RTP payload octets, headers excluded."""
+    """RTP payload octets, excluding headers."""
     octets_received: int = 0
     quality: Quality | None = None
     """None if nothing was measured."""
     levels: Levels | None = None
     energy: Energy | None = None
     link: Annotated[str, HEX] | msgspec.UnsetType = msgspec.UNSET
-    """Partner reference: 40 bytes by which only one other carrier recognises the call. Only in versions 2 and 4.
+    """Partner reference: 40 bytes that only the partner carrier can link to the call. Only in versions 2 and 4.
 
-    In version 4, zeros mean that there is none."""
+    In version 4, all zeros means that there is no reference."""
     stream: Stream | msgspec.UnsetType = msgspec.UNSET
     """Only in version 3."""
     conference: Conference | msgspec.UnsetType = msgspec.UNSET
@@ -161,12 +161,12 @@ class CallRecord(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
 
 class Conference(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The conference that a call was a part of."""
+    """The conference that a call belonged to."""
 
     topology: Annotated[Literal["mesh", "mcu", "sfu"], FROM_1]
-    """``mesh``: everybody sends to everybody; ``mcu``: a server mixes the streams; ``sfu``: a server forwards them."""
+    """``mesh``: peer-to-peer streams; ``mcu``: a server mixes the streams; ``sfu``: a server forwards them."""
     participants: int
-    """Maximum number of participants at the same time."""
+    """Peak number of simultaneous participants."""
 
 
 Content = Annotated[Literal["unknown", "live", "on_demand"], FROM_0]
@@ -181,20 +181,20 @@ StreamMethod = Annotated[
 
 
 class Shown(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A version of a video (resolution and bit rate), and how long it was played."""
+    """A video rendition (resolution and bit rate), and how long it was played."""
 
     codec: VideoCodec = "unknown"
     kbps: int
-    """Bit rate of the video alone."""
+    """Video bit rate, excluding audio."""
     width_px: int
     height_px: int
     fps_milli: int = 0
-    """Frames a second x 1000; 0 unknown."""
+    """Frames per second x 1000; 0 if unknown."""
     played_ms: int
 
 
 class Stalls(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Interruptions of playback because data was missing, without the wait at the beginning."""
+    """Playback interruptions caused by rebuffering, excluding the initial loading time."""
 
     count: int
     total_ms: int
@@ -208,37 +208,37 @@ class StreamQuality(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     mos_milli: int
     """MOS of the whole session x 1000."""
     audio_milli: int | None = None
-    """Score of the sound alone."""
+    """Audio quality score."""
     video_milli: int | None = None
-    """Score of the picture alone."""
+    """Video quality score."""
     coding_milli: int | None = None
-    """Score of sound and picture together, as if there had been no stalls."""
+    """Combined audiovisual score, ignoring stalls."""
     stalling_milli: int | None = None
-    """Score of the stalls alone."""
+    """Stalling score."""
 
 
 class Stream(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A streaming session: what one user watched or listened to, and how well it played."""
+    """One user's video or audio streaming session, and its playback quality."""
 
     content: Content = "unknown"
     delivery: Delivery
     screen: ScreenKind = "unknown"
     screen_width_px: int = 0
-    """Width of the window or screen; 0 unknown."""
+    """Width of the window or screen; 0 if unknown."""
     screen_height_px: int = 0
     played_ms: int
-    """Playing time without stalls, pauses and the initial wait."""
+    """Playing time, excluding stalls, pauses and initial loading."""
     video: list[Shown] = []
-    """At most 8 versions; empty if there was no picture or it is unknown."""
+    """Up to 8 renditions; empty if there was no video or the renditions are unknown."""
     switches: int | None = None
-    """Changes from one version to another."""
+    """Number of switches between renditions."""
     audio_codec: AudioCodec = "unknown"
     audio_kbps: int = 0
-    """Bit rate of the sound; 0 if it is unknown or there is no sound."""
+    """Audio bit rate; 0 if unknown or if there is no audio."""
     stalls: Stalls | None = None
     """None if stalls were not measured."""
     frames: int | None = None
-    """Frames that should have been shown."""
+    """Total number of frames, including dropped frames."""
     frames_dropped: int | None = None
-    """Frames that the device was too slow for."""
+    """Frames dropped because the device could not keep up."""
     quality: StreamQuality | None = None

@@ -33,12 +33,12 @@ def no_answer_error(error: BaseException, url: str, timeout_s: float) -> NoAnswe
         if isinstance(cause, ssl.SSLCertVerificationError) and hasattr(cause, "verify_message"):
             return _untrusted_certificate_error(cause, url)
     if any(isinstance(cause, ssl.SSLError) for cause in causes):
-        what = "the node does not answer: the server does not speak TLS"
+        what = "no response from the node: the server does not speak TLS"
         return NoAnswer(what, where=url, hint="Use http:// for a node without a certificate")
     if any(isinstance(cause, TimeoutError) and not cause.errno for cause in causes):
-        what = f"the node does not answer: timed out after {timeout_s:g} s"
+        what = f"no response from the node: timed out after {timeout_s:g} s"
         return NoAnswer(what, where=url, hint="Check the node's load and the network, or increase timeout_s")
-    return NoAnswer(f"the node does not answer: {_describe_causes(causes)}", where=url, hint=RUNNING_HINT)
+    return NoAnswer(f"no response from the node: {_describe_causes(causes)}", where=url, hint=RUNNING_HINT)
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:

@@ -24,12 +24,12 @@ SHOWN_MAX = 200
 
 
 class LedgerdError(Exception):
-    """Base class of the client's errors. ``str()`` returns the whole message in one line.
+    """Base class of all client errors. ``str()`` returns the full message on one line.
 
     Attributes:
-        what: one sentence without a full stop.
-        where: the field, file or address.
-        handed: the results so far, if the error interrupted the submission of records.
+        what: A one-sentence description of the problem.
+        where: The affected field, file or address.
+        handed: The results so far, if the error interrupted a submission.
     """
 
     def __init__(
@@ -55,16 +55,16 @@ class LedgerdError(Exception):
 
 
 class WrongArgument(LedgerdError, ValueError):
-    """An argument cannot be used; ``where`` names it."""
+    """An argument is invalid; ``where`` contains its name."""
 
 
 class NodeError(LedgerdError):
-    """A node did not do what was requested.
+    """A request to a node failed.
 
     Attributes:
-        status: HTTP status, 0 without an answer.
-        code: the error code in docs/develop/api.md; may be empty.
-        problem: the node's answer, an RFC 9457 document.
+        status: The HTTP status, or 0 if there was no response.
+        code: The error code (see docs/develop/api.md); may be empty.
+        problem: The node's response, an RFC 9457 problem document.
     """
 
     def __init__(self, what: str, *, status: int = 0, problem: dict[str, Any] | None = None, **facts: Any) -> None:
@@ -75,42 +75,42 @@ class NodeError(LedgerdError):
 
 
 class NoAnswer(NodeError, ConnectionError):
-    """No node answers: it is down, unreachable or too slow, or its certificate is not trusted."""
+    """No node responded: the nodes are down, unreachable or too slow, or their certificates are not trusted."""
 
     @property
     def reason(self) -> str:
         """Return why there was no answer, without the words "the node", for messages about other servers."""
-        return self.what.removeprefix("the node does not answer: ")
+        return self.what.removeprefix("no response from the node: ")
 
 
 class Busy(NodeError):
-    """The node could not accept the request for as long as the client tried."""
+    """The node was still unable to accept the request when the client stopped retrying."""
 
 
 class Refused(NodeError):
-    """The node refuses; repeating the request does not help."""
+    """The node rejected the request. Retrying will not help."""
 
 
 class TokenRefused(Refused):
-    """The token is missing, unknown to this node, or lacks the role."""
+    """The token is missing, invalid, or lacks the required role."""
 
 
 class NotFound(Refused):
-    """The node does not have the requested object."""
+    """The requested object was not found on the node."""
 
 
 class WaitTimeout(LedgerdError, TimeoutError):
-    """Records did not reach the state in time. They may still do so.
+    """Some records did not reach the requested state in time, although they may still reach it.
 
     Attributes:
-        states: the state that each record has reached, in the order of the records.
+        states: The current state of each record, in order.
     """
 
     states: tuple[State, ...] = ()
 
 
 class InvalidReceipt(LedgerdError):
-    """A receipt is not valid; ``where`` names the failed step in docs/spec/protocol.md."""
+    """A receipt failed verification; ``where`` names the failed step in docs/spec/protocol.md."""
 
 
 def _restore_error(kind: type[LedgerdError], args: tuple[Any, ...], facts: dict[str, Any]) -> LedgerdError:

@@ -31,9 +31,9 @@ class Filters(TypedDict, total=False):
     """Filters for records; all are optional."""
 
     from_: Moment
-    """Only calls set up at this time or later.
+    """Only calls set up at or after this time.
 
-    A datetime, a date (its start in UTC), milliseconds since 1970, or a text such as "2026-11-21T18:30Z"."""
+    A datetime, a date (midnight UTC), milliseconds since 1970, or a string such as "2026-11-21T18:30Z"."""
     until: Moment
     """Only calls set up before this time."""
     carrier: str
@@ -41,25 +41,25 @@ class Filters(TypedDict, total=False):
     service: Literal["voice", "video", "conference", "webrtc", "emergency", "streaming"]
     leg: Literal["originating", "terminating", "transit"]
     sip: int | str
-    """Final SIP response: 486, or "4xx" for a class."""
+    """Final SIP response code, e.g. 486, or a class such as "4xx"."""
     zone: str
-    """Zone of the power grid from which the call's energy came, such as "GB" or "US-CA"."""
+    """The grid zone that supplied the call's energy, such as "GB" or "US-CA"."""
     codec: str
     """Name of the codec, such as "PCMA" or "opus"."""
     mos_method: str
-    """Method of the MOS, such as "g107" or "p1203_0"; "none": records without one."""
+    """The MOS method, such as "g107" or "p1203_0"; "none" selects records without a MOS."""
     mos_above: float
     mos_below: float
     talk_above: float
-    """Only calls with more talk time than this, in seconds."""
+    """Only calls longer than this many seconds."""
     talk_below: float
     energy_above: float
     """Only calls that used more energy than this, in watt-hours."""
     energy_below: float
     counts: Literal["yes", "no", "any"]
-    """"yes": without duplicates, which record a call and leg a second time; "no": only duplicates; "any": both."""
+    """"yes" excludes duplicates, "no" returns only duplicates, and "any" returns both."""
     order: Literal["newest", "oldest", "worst"]
-    """Sort order, by default "newest". "worst": the lowest MOS first; calls without a MOS are left out."""
+    """Sort order; defaults to "newest". "worst" sorts by lowest MOS first and omits calls without a MOS."""
 
 
 class _KeyAttribute(Generic[T]):
@@ -83,10 +83,10 @@ class _KeyAttribute(Generic[T]):
 
 
 class FoundRecord(dict[str, Any]):
-    """A final record: a dictionary whose keys are attributes too.
+    """A final record, as a dictionary whose keys are also available as attributes.
 
-    Keys that end in ``_ms`` are times in milliseconds since 1970, or durations. The properties ``setup``, ``talk_s``,
-    ``mos`` and ``energy_wh`` give the most important values in everyday units.
+    Keys that end in ``_ms`` are durations, or times in milliseconds since 1970. The properties ``setup``, ``talk_s``,
+    ``mos`` and ``energy_wh`` return the most common values in conventional units.
     """
 
     height = _KeyAttribute[int]()
@@ -150,13 +150,13 @@ class FoundRecord(dict[str, Any]):
 
     @property
     def mos(self) -> float | None:
-        """Return the mean MOS, None if there is none. Compare only values of the same method, kind and band."""
+        """Return the mean MOS, or None. Values are comparable only within the same method, kind and band."""
         mos_milli = self.get("mos_milli") or self.get("stream_mos_milli")
         return None if mos_milli is None else int(mos_milli) / 1_000
 
     @property
     def energy_wh(self) -> float | None:
-        """Return the total energy in watt-hours, None if it is unknown."""
+        """Return the total energy in watt-hours, or None if it is unknown."""
         parts = (self.device_mj, self.network_mj, self.server_mj)
         return None if None in parts else sum(part or 0 for part in parts) / MJ_PER_WH
 

@@ -111,7 +111,7 @@ def check_certificate(certificate: NumberCertificate, public_key: bytes, *, chai
     """Raise InvalidReceipt unless a number certificate was signed with the carrier's key ``public_key``."""
     signed = [chain_id, *protocol_values(certificate)[:-1]]
     if not is_signature_valid(public_key, hash_of("usercard", signed), bytes.fromhex(certificate.signature)):
-        raise InvalidReceipt("the carrier's key did not sign the certificate", where="certificate.signature")
+        raise InvalidReceipt("the certificate was not signed with the carrier's key", where="certificate.signature")
 
 
 def check_joint_call(
@@ -138,7 +138,7 @@ def check_joint_call(
     call = msgspec.to_builtins(signed.call)
     for name in RECORDED:
         if call[name] != record[name]:
-            what = "what the two parties signed does not match the record"
+            what = "the record does not match the call details that both parties signed"
             raise InvalidReceipt(what, where=f"{FIELD}.call.{name}", expected=record[name], actual=call[name])
     for name, text in numbers.items():
         if call[name] != text.removeprefix("+"):
@@ -175,5 +175,5 @@ def read_joint_call(raw: str | bytes) -> SignedCall | None:
         what, _, path = str(error).partition(" - at `$")
         raise InvalidReceipt(what[:1].lower() + what[1:], where=f"{FIELD}{path.strip('`')}") from None
     if len({signature.side for signature in signed.signatures}) < len(signed.signatures):
-        raise InvalidReceipt("one side signed twice", where=f"{FIELD}.signatures")
+        raise InvalidReceipt("the same party signed twice", where=f"{FIELD}.signatures")
     return signed

@@ -21,10 +21,10 @@ class SubmitResult:
 
     Attributes:
         outcome: ``stored``, ``already stored`` or ``refused``.
-        tx_id: the transaction's id in hex; empty if the record was refused.
-        index: the record's position in the transaction.
-        problem: why the record was refused, an RFC 9457 document.
-        warnings: one sentence for each value of the CDR that the node left out of the record.
+        tx_id: The transaction ID in hex; empty if the record was rejected.
+        index: The record's position in the transaction.
+        problem: The reason for the rejection, as an RFC 9457 problem document.
+        warnings: A message for each CDR value that the node omitted from the record.
     """
 
     outcome: Outcome
@@ -40,7 +40,7 @@ class SubmitResult:
 
     @property
     def may_be_taken_later(self) -> bool:
-        """Return whether a refused record is valid and may be submitted again later."""
+        """Return whether a rejected record is valid and can be resubmitted later."""
         return self.problem is not None and self.problem.get("status") in TEMPORARY_STATUSES
 
 

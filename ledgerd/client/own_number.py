@@ -160,7 +160,9 @@ class OwnNumber(Client):
                         if event == {"event": "replaced"}:
                             hint = "If this was not you, notify your carrier"
                             raise Refused(
-                                "a different key was registered more recently", where=f"+{self.digits}", hint=hint
+                                "the number has since been registered with a different key",
+                                where=f"+{self.digits}",
+                                hint=hint,
                             )
                         if event is not None:
                             yield event
@@ -302,7 +304,7 @@ class CallScreener:
             is_in_time = self._number.answer(call.id, is_refused=not is_taken)
         except NodeError as error:
             # The next answer may succeed.
-            return f"the call is ringing because the answer was not delivered: {error}"
+            return f"the call is ringing because the decision could not be delivered: {error}"
         if is_taken:
             return "taken"
         return "refused" if is_in_time else "rejected too late: the call is already ringing"
@@ -337,9 +339,11 @@ def refuse_callers(prefixes: Sequence[str]) -> ScreeningRule:
 def _arguments() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser("python -m ledgerd.own_number", description="Screen calls to your own number.")
     commands = parser.add_subparsers(dest="command", required=True)
-    key = commands.add_parser("key", help="create a key, and print what your carrier needs to issue your certificate")
+    key = commands.add_parser(
+        "key", help="create a key, and print the details that your carrier needs to issue your certificate"
+    )
     key.add_argument("file", type=Path)
-    listen = commands.add_parser("listen", help="register, and accept or reject calls")
+    listen = commands.add_parser("listen", help="register your number, and accept or reject calls")
     listen.add_argument("number", help="as +442071838750")
     listen.add_argument("address", help="SIP address at which calls reach you, e.g. sip:anna@192.0.2.7")
     listen.add_argument("--url", required=True, help="URL of your carrier's node")

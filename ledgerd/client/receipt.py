@@ -40,12 +40,12 @@ class Receipt:
     """A verified proof that a record is in a final block.
 
     Attributes:
-        counts: False if the record is a duplicate: its carrier had recorded the same call and leg before.
-        height, block_id, block_ms: height, id and time of the block that contains the record.
-        final_height: height of the same or a later block that a quorum made final, and with it all blocks before.
-        set_id: number of the voting set that made that block final; 0 is the first one.
-        revealed: the private fields that the receipt shows, by name; bytes if a value is not text.
-        data: the contents of the receipt's file.
+        counts: False if the record is a duplicate, i.e. its carrier had already recorded the same call and leg.
+        height, block_id, block_ms: The height, ID and time of the block that contains the record.
+        final_height: The height of the block whose finality the receipt proves: the record's block or a later one.
+        set_id: The number of the voting set that finalised that block, starting at 0.
+        revealed: The private fields that the receipt discloses, by name. Non-text values are bytes.
+        data: The contents of the receipt file.
     """
 
     record: CallRecord
@@ -62,7 +62,7 @@ class Receipt:
     data: bytes = field(repr=False)
 
     def save(self, path: str | os.PathLike[str]) -> None:
-        """Write the receipt to a file, which ``ledger-verify receipt FILE --genesis GENESIS`` can check."""
+        """Write the receipt to a file. To verify the file, run ``ledger-verify receipt FILE --genesis GENESIS``."""
         Path(path).write_bytes(self.data)
 
     def __str__(self) -> str:
@@ -97,7 +97,7 @@ def check_receipt(receipt: Source, genesis: Source | Genesis) -> Receipt:
     trusted = genesis if isinstance(genesis, Genesis) else read_genesis(genesis)
     file, revealed = read_file(data)
     if file.chain_id != trusted.chain_id.hex():
-        what = "the receipt is for a different chain from the genesis file"
+        what = "the receipt and the genesis file belong to different chains"
         raise InvalidReceipt(what, where="chain_id", expected=trusted.chain_id, actual=file.chain_id)
     _check_transaction(file, trusted.chain_id)
     final = unpack(file.final, FinalProof, "final")

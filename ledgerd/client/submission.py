@@ -165,7 +165,7 @@ def wait_for(
         if not is_there and timeout_s is None and now_s() >= until_s:
             late = sum(reached not in enough for reached in states)
             what = f"{late} of {len(states)} records are not {state} after {limit_s:.0f} s"
-            error = WaitTimeout(what, hint="They may still reach that state: wait again")
+            error = WaitTimeout(what, hint="The records may still reach that state. Wait again to find out")
             error.states = tuple(states)
             raise error
         if is_there or now_s() >= until_s:

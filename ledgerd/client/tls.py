@@ -36,4 +36,7 @@ def incomplete_certificate_hint(reason: str, option: str) -> str:
     """
     if not _INCOMPLETE.search(reason):
         return ""
-    return f"Python 3.13 and later accept such a certificate only from an authority that you name with {option}"
+    return (
+        "Python 3.13 and later accept this kind of certificate only if you specify its certificate authority "
+        f"with {option}"
+    )

@@ -133,6 +133,6 @@ class ClosingReader(FrameReader):
         if len(closings) != 1 or self._next.kind != FrameType.SIGNATURE:
             raise self.damage_error("frames out of order", at=self._next.offset)
         if self._file.read(1):
-            raise self.damage_error("bytes after the signature")
+            raise self.damage_error("unexpected data after the signature")
         signature: bytes = self.decode(self._next.payload, Bytes64)
         return self.decode(closings[0], Closing), self._digest.digest(), signature

@@ -64,7 +64,9 @@ class AccountTransfer:
         first_day: calls of earlier days are not carried over; None: as in an earlier run, or else all are.
         """
         if self._successor.update_reference_keys_with(self._partner) is None:
-            raise ConfigError(f"the successor has no agreement with {self._partner} yet", hint=self._agreement_hint())
+            raise ConfigError(
+                f"the successor chain has no agreement with {self._partner} yet", hint=self._agreement_hint()
+            )
         cut, books, selection = self._agree_on_cut(first_day, accept_partner_periods=accept_partner_periods)
         converter = RecordConverter(self._chain, self._successor.key_store.read_reference_keys())
         self._send_corrections(self._submit(converter.convert(selection, cut.first_day)))
@@ -72,7 +74,7 @@ class AccountTransfer:
         not_final = f"{waiting:,} {'was' if waiting == 1 else 'were'} not final"
         yield f"Recorded on the successor: {format_count(final + waiting, 'record')} ({not_final})"
         for amount in open_calls(books, ALL_DAYS[cut.first_day :]):
-            yield f"By the closed chain's rates, {stated_amount(amount, list(self._account.members)).sentence()}"
+            yield f"At the closed chain's rates, {stated_amount(amount, list(self._account.members)).sentence()}"
         yield from self._carry_adjustments(books)
         for warning in self._find_warnings(books, cut, selection, converter.counts["erased"]):
             yield f"Warning: {warning}"
@@ -105,7 +107,7 @@ class AccountTransfer:
     def _check_difference(self, ours: CarryOver, first: CarryOver, *, is_accepted: bool) -> None:
         """Raise ConfigError unless we may use the cut of the first message in place of ours."""
         if first.closed_chain_id != ours.closed_chain_id:
-            what = "the successor already continues another chain"
+            what = "the successor chain already continues a different chain"
             raise ConfigError(what, expected=ours.closed_chain_id, actual=first.closed_chain_id)
         if is_accepted and ours.first_day in {0, first.first_day}:
             return
@@ -115,9 +117,9 @@ class AccountTransfer:
             for days in sorted(set(one.statements) - set(other.statements))
         ]
         if first.first_day != ours.first_day:
-            facts.append(f"it began with {format_day(first.first_day) if first.first_day else 'the first open day'}")
+            facts.append(f"it started on {format_day(first.first_day) if first.first_day else 'the first open day'}")
         hint = "Check this with your partner. To use the same days, omit --from and add --accept-partner-periods"
-        raise ConfigError(f"the first carry-over covered other days: {'; '.join(facts)}", hint=hint)
+        raise ConfigError(f"the first carry-over covered different days: {'; '.join(facts)}", hint=hint)
 
     def _books_with(self, cut: CarryOver) -> Books:
         """Return the books in which exactly the statements of a cut are agreed."""
@@ -127,8 +129,14 @@ class AccountTransfer:
             if all(statement.digest != digest for statement in statements):
                 sent = self._account.history.find(digest)
                 if sent is None or sent.days != (first_day, last_day):
-                    what = f"the statement of {format_period((first_day, last_day))} is not in your copy of the chain"
-                    raise ConfigError(what, hint=f"Ask {self._partner} for its closing archive, and settle by a note")
+                    what = f"the statement for {format_period((first_day, last_day))} is not in your copy of the chain"
+                    raise ConfigError(
+                        what,
+                        hint=(
+                            f"Ask {self._partner} for its closing archive, and settle the difference with a "
+                            "credit or debit note"
+                        ),
+                    )
                 statements.append(BilledStatement(digest, sent.days, sent.basis, sent.cut_off, sent.entries))
         return replace(books, statements=statements)
 
@@ -136,22 +144,28 @@ class AccountTransfer:
         """Raise ConfigError unless the successor can take all selected calls."""
         links = self._successor.key_store.read_reference_keys()
         if uncovered := [day for day in selection.days if secret_on_day(links, self._partner, day) is None]:
-            what = f"the successor's agreement does not cover the calls of {format_day(min(uncovered))}"
+            what = f"the agreement on the successor chain does not cover calls on {format_day(min(uncovered))}"
             raise ConfigError(what, hint=self._agreement_hint(min(selection.days)))
         window_ms = self._successor.signer.get("/v1/decisions")["parameters"]["record_window_ms"]
         if selection.days and (oldest := min(selection.days)) * DAY_MS < now_ms() - window_ms:
             raise ConfigError(
-                f"the calls of {format_day(oldest)} are older than the successor's record window",
+                f"calls on {format_day(oldest)} are older than the successor chain's record window",
                 expected=f"a window of at least {now_ms() // DAY_MS - oldest + 1} days",
                 actual=f"{window_ms // DAY_MS} days",
-                hint="Found a successor with ledgerctl invite --record-window-days, or leave them out with --from",
+                hint=(
+                    "Create a successor chain with ledgerctl invite --record-window-days, or exclude these "
+                    "calls with --from"
+                ),
             )
 
     def _agreement_hint(self, first_day: int | None = None) -> str:
         books = self._account.books
         days = [group.day for group in books.groups if group.day not in books.closed_by]
         begin = format_day(first_day or min(days, default=now_ms() // DAY_MS))
-        return f"Agree on the same rates there first: ledger-settle agreement propose {self._partner} --from {begin}"
+        return (
+            "First agree on the same rates on the successor chain: ledger-settle agreement propose "
+            f"{self._partner} --from {begin}"
+        )
 
     # -- records -------------------------------------------------------------------------------------------------------
 
@@ -167,8 +181,8 @@ class AccountTransfer:
             for record, result in zip(batch, results, strict=True):
                 if not result.is_kept:
                     detail = (result.problem or {}).get("detail", "")
-                    hint = "Remove the cause and run the command again: no record counts twice"
-                    raise LedgerError(f"the successor refused a record: {detail}", where=record.place, hint=hint)
+                    hint = "Fix the problem and run the command again. No record will be counted twice"
+                    raise LedgerError(f"the successor chain rejected a record: {detail}", where=record.place, hint=hint)
                 tx_ids[result.tx_id] = None
                 amendment = amendments.get((True, record.place))
                 if amendment and amendment.talk_ms is not None and record.setup_ms // DAY_MS in amendment.days:
@@ -232,14 +246,14 @@ class AccountTransfer:
     def _describe_note(self, case: NoteCase, balance: int) -> str:
         note, name = case.note, case.note_id.hex()[:ID_DIGITS_SHOWN]
         if case.answer is not None and case.answer.step == "reject":
-            return f"Note {name} was rejected: agree on another one."
+            return f"Note {name} was rejected. Agree on a new note with your partner."
         if (stated := -note.amount if note.to else note.amount) != balance:
             theirs = describe_payments([make_payment(self._account.members, note.currency, stated)])
             return f"Note {name} by {case.sender} DIFFERS: {theirs} Settle the difference with another note."
         if case.answer is not None:
             return f"Note {name} is accepted."
         answerer = next(member for member in self._account.members if member != case.sender)
-        return f"{answerer} accepts this with: ledger-settle note accept {case.sender} {name}"
+        return f"{answerer} can accept it with: ledger-settle note accept {case.sender} {name}"
 
     # -- what is not carried over --------------------------------------------------------------------------------------
 
@@ -248,12 +262,15 @@ class AccountTransfer:
         yield from self._chain.left_behind
         for amount in open_calls(books, range(cut.first_day)):
             text = stated_amount(amount, list(account.members)).sentence()
-            yield f"not carried over, because they are before {format_day(cut.first_day)}: {text}"
+            yield f"calls before {format_day(cut.first_day)} are not carried over: {text}"
         if erased:
-            yield f"{format_count(erased, 'record')} without private fields will have no price on the successor"
+            yield (f"{format_count(erased, 'record')} without private fields cannot be priced on the successor chain")
         if selection.only_theirs:
             calls = format_count(selection.only_theirs, "call")
-            yield f"{calls} that only {partner} recorded will be on the successor only if {partner} carries over too"
+            yield (
+                f"{calls} recorded only by {partner} will appear on the successor chain only if {partner} "
+                "also runs the carry-over"
+            )
         for ruling in books.rulings:
             if ruling.outcome == "open" or (ruling.outcome == "settled" and ruling.day not in books.closed_by):
                 yield f"dispute {ruling.dispute_id.hex()[:ID_DIGITS_SHOWN]} is not carried over: settle it again"
@@ -262,12 +279,18 @@ class AccountTransfer:
                 yield f"note {case.note_id.hex()[:ID_DIGITS_SHOWN]} was never answered: propose it again"
         closed = [group for group in books.groups if group.day in books.closed_by]
         if unpriced := sum(group.counted(books.statements_for(group.day)[0].basis).unpriced for group in closed):
-            yield f"closed periods have {format_count(unpriced, 'call')} without a price: settle them with a note"
+            yield (
+                f"closed periods contain {format_count(unpriced, 'unpriced call')}: settle them with a credit "
+                "or debit note"
+            )
         terms = read_agreed_terms(self._successor, self._successor.key_store.read_reference_keys()).terms
         for day in sorted(selection.days):
             begun = [each for each in terms if each.first_day <= day]
             if begun and _prices_of(begun[-1]) != _prices_of(account.terms_on(day)):
-                yield f"from {format_day(day)}, the successor's rates or time zone differ from the closed chain's"
+                yield (
+                    f"from {format_day(day)}, the successor chain's rates or time zone differ from those of "
+                    "the closed chain"
+                )
                 break
 
 

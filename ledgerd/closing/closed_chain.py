@@ -176,8 +176,8 @@ def _open_vaults(stack: ExitStack, files: ChainFiles, secret: bytes) -> tuple[li
         vault, spool = vaults[agent.vault], stack.enter_context(closing(Spool(agent.spool, reserve_bytes=0)))
         align_spool_with_outbox(spool, Outbox(vault), spool_id(agent.spool))
         if spool.backlog:
-            what = f"the agent has not made records of {format_count(spool.backlog, 'CDR')} yet"
-            raise ConfigError(what, where=str(agent.spool), hint="Let it run with its node for a minute, then retry")
+            what = f"the agent has not processed {format_count(spool.backlog, 'CDR')} yet"
+            raise ConfigError(what, where=str(agent.spool), hint="Run the agent and its node for a minute, then retry")
         with closing(DeadLetterQueue(agent.spool)) as letters:
             counts = {"dead letter": len(letters), "part of an incomplete call": PendingDocuments(vault).count}
         left_behind += [
@@ -193,11 +193,11 @@ def _members_of(node: Node, submit_key: PrivateKey) -> tuple[str, str]:
     state = node.engine.final.chain.state
     key = state.keys.get(submit_key.key_id)
     if key is None or key.member_id not in state.members:
-        raise ConfigError("the chain does not know this key", where="--submit-key", actual=submit_key.key_id)
+        raise ConfigError("the key is not registered on this chain", where="--submit-key", actual=submit_key.key_id)
     others = sorted(set(state.members) - {key.member_id})
     if len(others) != 1:
-        hint = "Members leave a larger chain by a vote: ledgerctl propose remove"
-        raise ConfigError("only a chain of two can be closed", actual=", ".join(sorted(state.members)), hint=hint)
+        hint = "To leave a larger chain, propose a vote: ledgerctl propose remove"
+        raise ConfigError("only a two-member chain can be closed", actual=", ".join(sorted(state.members)), hint=hint)
     return key.member_id, others[0]
 
 

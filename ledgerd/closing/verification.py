@@ -60,8 +60,8 @@ class StatedAmount(msgspec.Struct, frozen=True):
 
     def sentence(self) -> str:
         """Return the amount in words."""
-        what = f"{format_count(self.calls, 'call')} of open periods" if self.kind == "calls" else "open adjustments"
-        unpriced = f" {format_count(self.unpriced, 'call')} without a price counted as zero." * (self.unpriced > 0)
+        what = f"{format_count(self.calls, 'call')} in open periods" if self.kind == "calls" else "open adjustments"
+        unpriced = f" {format_count(self.unpriced, 'unpriced call')} counted as zero." * (self.unpriced > 0)
         return f"{what}: {describe_payments([self.payment])}{unpriced}"
 
 
@@ -170,8 +170,11 @@ class _ArchiveCheck:
             self._note_statements(block)
         self._auditor.verify_finality(source.finality())
         chain, head = self._auditor.chain, source.head
-        _require((head.final_height, head.final_id) == (chain.height, chain.block_id), "the chain ends elsewhere")
-        _require(len(chain.state.members) == 2, "this is not a chain of two members")
+        _require(
+            (head.final_height, head.final_id) == (chain.height, chain.block_id),
+            "the chain does not end at the declared block",
+        )
+        _require(len(chain.state.members) == 2, "the chain does not have exactly two members")
 
     def _note_statements(self, block: RawBlock) -> None:
         for raw in filter(None, block.transactions):
@@ -195,7 +198,10 @@ class _ArchiveCheck:
             digest = statement_digest(statement)
             _require(digest in periods, "no final block shows that both members signed this statement")
             is_whole = statement.salt == statement_salt(archived.stated.secret, details)
-            _require(is_whole and (details is None or is_consistent(statement, details)), "its lines were altered")
+            _require(
+                is_whole and (details is None or is_consistent(statement, details)),
+                "the statement's lines were altered",
+            )
             periods[digest] = statement.period.first_day, statement.period.last_day
             payments[digest] = statement_payments(statement, details)
         books = Books(
@@ -240,6 +246,9 @@ class _ArchiveCheck:
         if key is None or key.standing is not KeyStatus.ACTIVE or not key.roles & Role.SUBMIT:
             raise InvalidProof("the archive is not signed with a member's submit key")
         _require(is_valid_signature(key.public_key, digest, signature), "the archive was altered after it was signed")
-        _require((declared.final_height, declared.final_id) == (chain.height, chain.block_id), "it names another block")
-        _require(signers <= {key.member_id}, "it has transactions of another member that are not final")
+        _require(
+            (declared.final_height, declared.final_id) == (chain.height, chain.block_id),
+            "the closing declaration refers to a different block",
+        )
+        _require(signers <= {key.member_id}, "the archive contains non-final transactions from another member")
         return declared, key.member_id

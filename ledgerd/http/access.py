@@ -180,7 +180,7 @@ async def read_body(request: web.Request, *, content_type: str, bytes_max: int) 
                 raise too_large
             if bodies.size > BODIES_BYTES_MAX:
                 raise Overloaded(
-                    "too much request data is in progress", where="body", hint="Keep the data and retry later"
+                    "the server is receiving too much data", where="body", hint="Keep the data and retry later"
                 )
         return bytes(parts)
     finally:

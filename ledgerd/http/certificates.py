@@ -60,7 +60,10 @@ def read_certificate(file: Path, key_file: Path) -> ServerCertificate:
             "the key does not match the certificate",
             where=str(key_file),
             expected=f"the key of {file}: {describe_certificate(first)}",
-            hint="Check that both were renewed, and that a chain file starts with the server's own certificate",
+            hint=(
+                "Check that both files were renewed, and that a certificate chain starts with the server's "
+                "own certificate"
+            ),
         )
     return ServerCertificate(file, key_file, first)
 

@@ -373,7 +373,7 @@ class _Connection(asyncio.Protocol):
         if length > self._server.application.body_bytes_max:
             raise self._too_large_error()
         if added + self._server.body_bytes > BODIES_BYTES_MAX:
-            raise Busy("too much request data is in progress", where="body", hint="Retry in a few seconds")
+            raise Busy("the server is receiving too much data", where="body", hint="Retry in a few seconds")
 
     def _too_large_error(self) -> TooLarge:
         expected = f"at most {self._server.application.body_bytes_max} bytes"

@@ -25,7 +25,10 @@ ERRORS: Final = {
     413: "The request body is too large.",
     415: "Unsupported media type.",
     421: "The `Host` header is not one of the server's allowed hosts.",
-    422: "A rule, a signature or the chain's time window rejects the request. For a batch, see `refused`.",
+    422: (
+        "The request violates a rule, has an invalid signature, or is outside the chain's time window. For a "
+        "batch, see `refused`."
+    ),
     429: "Too many requests; see `Retry-After`.",
     500: "Internal error.",
     503: "Temporarily unavailable, or not configured for this request; see `Retry-After`.",
@@ -110,7 +113,9 @@ def _parameter(parameter: Parameter, route: Route, builder: SchemaBuilder) -> Js
 
 
 def _content(content: Content, builder: SchemaBuilder, usage: Usage) -> JsonObject:
-    described: JsonObject = {"description": content.description or ("The request." if usage.is_request else "Success.")}
+    described: JsonObject = {
+        "description": content.description or ("The request body." if usage.is_request else "Success.")
+    }
     if content.kind is None:
         return described
     media: JsonObject = {"schema": builder.schema(content.kind, usage)}

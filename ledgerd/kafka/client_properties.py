@@ -150,7 +150,7 @@ def _read_login(values: Mapping[str, str], where: str) -> tuple[str, str]:
 def _make_tls_context(values: Mapping[str, str], where: str) -> ssl.SSLContext:
     for kind in ("truststore", "keystore"):
         if values.get(f"ssl.{kind}.type", "PEM").upper() != "PEM":
-            hint = "Convert it with keytool and openssl pkcs12"
+            hint = "Convert the file with keytool and openssl pkcs12"
             raise ConfigError("not supported", where=f"{where}: ssl.{kind}.type", expected=_PEM, hint=hint)
     name = "ssl.ca.location"
     try:

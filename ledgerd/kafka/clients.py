@@ -213,7 +213,7 @@ def check_topic_exists(address: TopicAddress, topics: Iterable[str], right: str)
     topics: the topics that the cluster shows to this user. right: the ACL operation that the user needs, for the hint.
     """
     if address.topic not in topics:
-        hint = f"Create it or correct its name, and check that an ACL allows {right} on it"
+        hint = f"Create the topic or correct its name, and check that an ACL allows {right} on it"
         raise KafkaRequestFailed(
             "the topic does not exist, or this user cannot access it", where=str(address), hint=hint
         )
@@ -239,12 +239,12 @@ def explain_error(error: Exception, address: TopicAddress, group: str = "") -> E
         (
             (errors.SaslAuthenticationFailed, errors.AuthenticationFailedError),
             "the brokers rejected the user name or password",
-            "Correct the file named in kafka_config",
+            "Correct the credentials in the kafka_config file",
         ),
         (
             (errors.UnsupportedSaslMechanismError, errors.AuthenticationMethodNotSupported),
             "the brokers do not support this sasl.mechanism",
-            "Correct the file named in kafka_config",
+            "Correct the credentials in the kafka_config file",
         ),
         (
             # The second error is the answer to an idempotent producer that may not write to any topic.
@@ -255,23 +255,23 @@ def explain_error(error: Exception, address: TopicAddress, group: str = "") -> E
         (
             (errors.GroupAuthorizationFailedError,),
             f"this user is not authorised to join the group {group}",
-            f"An ACL must allow READ on it: kafka-acls.sh --add --operation Read --group {group}",
+            f"An ACL must allow READ on the group: kafka-acls.sh --add --operation Read --group {group}",
         ),
         (
             (errors.UnknownTopicOrPartitionError,),
             "the topic does not exist, or this user cannot access it",
-            "Create it, or correct its name",
+            "Create the topic, or correct its name",
         ),
         (
             (errors.UnsupportedCodecError,),
-            "messages are compressed with a codec that is not installed here",
-            "pip install 'ledgerd[kafka]' installs all of Kafka's codecs",
+            "messages are compressed with a codec that is not installed",
+            "Install all Kafka codecs with: pip install 'ledgerd[kafka]'",
         ),
         (
             (ssl.SSLCertVerificationError,),
             "the brokers' certificate is not trusted",
             incomplete_certificate_hint(str(error), "ssl.truststore.location")
-            or "Correct ssl.truststore.location in the file named in kafka_config",
+            or "Correct ssl.truststore.location in the kafka_config file",
         ),
         (
             (

@@ -125,8 +125,8 @@ class AllowanceCheck:
                 f"{member_id} has used up its daily allowance"
                 + ("" if is_records else " for transactions other than records"),
                 until_ms=until_ms,
-                expected=f"at most {limit} bytes a day",
-                actual=f"{limit - spare + pending} bytes and {tx.size} more",
+                expected=f"at most {limit} bytes per day",
+                actual=f"{limit - spare + pending} bytes used, and {tx.size} more requested",
                 hint=(
                     f"Retry after {format_time(until_ms)}, or ask the members to raise the allowance: "
                     "ledgerctl propose allowance"

@@ -21,7 +21,7 @@ from ledgerd.node.peer_fetcher import PeerFetcher
 from ledgerd.runtime.threads import RunBetweenWrites, RunInThread, run_in_thread
 from p2p.limits import BODIES_MAX
 
-_HINT = "The node fetches its blocks from peers. If none has them, restore the file from a copy"
+_HINT = "The node will fetch the file's blocks from its peers. If no peer has them, restore the file from a backup"
 
 
 class _Chunk(NamedTuple):
@@ -157,14 +157,15 @@ class ArchiveRepair:
         lacking = {block_id: tx_root for block_id, tx_root in tx_roots.items() if block_id not in bodies}
         bodies |= await self._fetcher.fetch_bodies(lacking)
         if len(bodies) < len(tx_roots):
-            raise StoreError("no peer has a block of the damaged archive file", where=where)
+            raise StoreError("a block in the damaged archive file is not available from any peer", where=where)
         ids = [item.tx_id for body in bodies.values() for item in body]
         missing = await self._fetcher.fetch_and_save_transactions(
             [one for one in ids if not self._store.has_body(one)], self._store_transactions
         )
         if missing:
             raise StoreError(
-                "no peer has a transaction of the damaged archive file", where=f"{where}, {min(missing).hex()}"
+                "a transaction in the damaged archive file is not available from any peer",
+                where=f"{where}, {min(missing).hex()}",
             )
         rows = [(KeySpace.BODY_LIST.value + block_id, encode(body)) for block_id, body in bodies.items()]
         await self._write(lambda: self._store.write(WriteBatch([*rows])))

@@ -227,7 +227,10 @@ class DecisionStore:
     def _check_signature(self, signed: KeySignature, digest: bytes) -> None:
         # [REJECT] Its signature holds
         if not is_valid_signature(self.state.keys[signed.key_id].public_key, digest, signed.signature):
-            hint = "It is for a different decision or chain. Sign the decision that ledgerctl upgrade status shows"
+            hint = (
+                "The signature is for a different decision or chain. Sign the decision shown by ledgerctl "
+                "upgrade status"
+            )
             raise BadSignature("invalid signature", where="decisions", actual=signed.key_id, hint=hint)
 
     def _remove_closed(self) -> None:

@@ -69,7 +69,7 @@ class NodeKeys:
                 expected=f"an active node key of {owners.pop()}",
                 actual=self._keys[0].key_id,
                 hint=(
-                    "Start with the key that replaced it (see ledgerctl key list). A member that was removed "
+                    "Start the node with the replacement key (see ledgerctl key list). A removed member "
                     "has no active key"
                 ),
             )
@@ -79,7 +79,7 @@ class NodeKeys:
             expected="a node key of a member",
             actual=self._keys[0].key_id,
             hint=(
-                "Start with the member's node key. A member that joined after genesis needs "
+                "Use the member's node key. A member that joined after genesis must pass "
                 "--await-admission until the node has synced"
             ),
         )

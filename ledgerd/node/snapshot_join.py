@@ -28,11 +28,13 @@ QUEUE_MAX: Final = 16
 LOG_MS: Final = 5_000
 """Interval at which the progress is logged."""
 NO_SNAPSHOT_HINT: Final = (
-    "Add a peer that can send one with --peers, or start with an empty directory and without "
-    "--initial-sync to fetch every block"
+    "Use --peers to add a peer that can serve a snapshot. Alternatively, start with an empty directory "
+    "and without --initial-sync to fetch every block"
 )
 """Hint if no peer sends a snapshot."""
-NO_PEER_HINT: Final = 'See "peer connection failed" in the log: peers accept a node once its member is admitted'
+NO_PEER_HINT: Final = (
+    'See "peer connection failed" in the log. Peers accept a node only after its member has been admitted'
+)
 """Hint if no peer is connected."""
 
 

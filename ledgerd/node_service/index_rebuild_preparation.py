@@ -195,15 +195,15 @@ class NodeStopCondition:
             self._first_height = others.final_height
         if others.final_height == self._first_height:
             # Earlier votes may be of nodes that are offline now.
-            return "no block has become final since"
+            return "no new block has been finalised yet"
         voting = {key_id for key_id, height in others.votes.items() if height >= others.final_height}
         if not is_quorum(voting):
-            return f"the other producers do not form a quorum: {len(voting)} are voting"
+            return f"the other producers do not form a quorum: only {len(voting)} voting"
         turn, into = divmod(others.slot, 3 * self._heartbeat)
         if others.rank is not None and (turn % others.voters != others.rank or into >= self._heartbeat):
             turns = (others.rank - turn) % others.voters or others.voters
             wait_s = (turns * 3 * self._heartbeat - into) * self._slot_ms // 1000
-            return f"it is another node's turn, and its own begins in {wait_s} s"
+            return f"another node is scheduled to rebuild first; this node's turn begins in {wait_s} s"
         return ""
 
 

@@ -262,7 +262,10 @@ def make_kafka_export(config: NodeConfig, node: Node, vault: Vault | None) -> Ka
         return None
     if config.publish_fields:
         if vault is None:
-            hint = "A node has private fields only for calls submitted to it; a separate agent keeps its own"
+            hint = (
+                "A node stores private fields only for calls submitted directly to it; a standalone agent "
+                "stores them in its own vault"
+            )
             raise ConfigError("this node has no private fields", where="--publish-fields", hint=hint)
         try:
             shown = private_fields_reader(vault, parse_private_fields(config.publish_fields))

@@ -309,7 +309,7 @@ class Node:
         self._check_pool_room(is_urgent=all(map(is_urgent_record, items)))
         if self.submit_key is None:
             raise ConfigError(
-                "this node does not accept records", where="--submit-key", hint="Start it with a submit key"
+                "this node does not accept records", where="--submit-key", hint="Start the node with a submit key"
             )
         member_id = self.member_id
         if member_id is None:
@@ -512,5 +512,5 @@ def bind_store(store: Store, chain_id: bytes) -> None:
             where="--data",
             expected=f"chain {chain_id.hex()}",
             actual=f"chain {owner.hex()}",
-            hint="Use the genesis file that it was created with, or a different directory",
+            hint="Use the genesis file that the directory was created with, or choose a different directory",
         )

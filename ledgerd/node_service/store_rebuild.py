@@ -204,7 +204,7 @@ async def _fetch_snapshot(
     except Stopped:
         if stop.is_set():
             raise
-        raise StoreError("no peer sends a snapshot", where="--peers") from None
+        raise StoreError("no peer provided a snapshot", where="--peers") from None
 
 
 async def _catch_up(config: NodeConfig, node: Node, final_height: int, stop: asyncio.Event) -> None:
@@ -217,7 +217,7 @@ async def _catch_up(config: NodeConfig, node: Node, final_height: int, stop: asy
                 if node.engine.final.height != height:
                     height, received_s = node.engine.final.height, time.monotonic()
                 if time.monotonic() > received_s + TIMEOUT_S:
-                    raise StoreError(f"no peer has all of block {height + 1}", where="--peers")
+                    raise StoreError(f"no peer has a complete copy of block {height + 1}", where="--peers")
                 await asyncio.wait({driver, stopped}, timeout=CHECK_S, return_when=asyncio.FIRST_COMPLETED)
                 if stopped.done():
                     raise Stopped

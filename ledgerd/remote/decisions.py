@@ -59,7 +59,7 @@ def make_decision(state: dict[str, Any], request: RuleChangeRequest) -> Decision
     state: the node's answer to ``/v1/decisions``.
     """
     if request.version > VERSION_NEWEST:
-        expected, hint = f"at most {VERSION_NEWEST}", "A later version requires a later ledgerd release"
+        expected, hint = f"at most {VERSION_NEWEST}", "Upgrade ledgerd to use a later protocol version"
         raise ConfigError("unsupported value", where="--version", expected=expected, actual=request.version, hint=hint)
     if request.rules not in RULES:
         raise ConfigError("invalid choice", where="--rules", expected=" | ".join(RULES), actual=request.rules)
@@ -86,7 +86,7 @@ def make_decision(state: dict[str, Any], request: RuleChangeRequest) -> Decision
     changes = decision.parameters, pin, decision.written
     if changes == (None, None, None) and decision.version == protocol["version"]:
         raise ConfigError(
-            "the decision changes nothing", where="--version, --rules, --set", expected="at least one change"
+            "the decision contains no changes", where="--version, --rules, --set", expected="at least one change"
         )
     check_decision(decision)
     return decode(encode(decision), Decision)
@@ -122,7 +122,7 @@ def _change_parameters(parameters: Parameters, changes: tuple[str, ...]) -> Para
             expected = ", ".join(sorted({*values, *GENESIS_OPTIONS} - set(UNCHANGEABLE_PARAMETERS)))
             raise ConfigError("unknown parameter", where="--set", expected=expected, actual=text)
         if name in UNCHANGEABLE_PARAMETERS:
-            raise ConfigError("the length of slots and epochs cannot be changed", where=f"--set {name}")
+            raise ConfigError("slot and epoch lengths cannot be changed", where=f"--set {name}")
         if isinstance(values[name], int):
             if not re.fullmatch(r"-?[0-9]{1,18}", value, re.ASCII):
                 raise ConfigError("must be an integer", where=f"--set {typed}", actual=value)
@@ -173,7 +173,7 @@ def submit_signature(signer: TransactionSubmitter, decision: Decision, *, is_wit
     known = {one["decision_id"]: one["wanted_by"] for one in told.get("/v1/decisions")["decisions"]}
     if not is_withdrawal and signer.member_id not in known.get(decision_id.hex(), [signer.member_id]):
         raise ConfigError(
-            "this approval was withdrawn and cannot be given again",
+            "this approval was withdrawn and cannot be reinstated",
             where="ID",
             hint="After the next election, propose the decision again and approve the new one",
         )

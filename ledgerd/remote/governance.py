@@ -89,7 +89,7 @@ class TransactionSubmitter:
                     where="--key",
                     expected=f"a member's {self.role} key",
                     actual=key_id,
-                    hint="Compare ledgerctl key show FILE with ledgerctl key list",
+                    hint="Compare the output of ledgerctl key show FILE with ledgerctl key list",
                 )
             if found["standing"] != "active" or self.role not in found["roles"]:
                 raise ConfigError(
@@ -167,9 +167,9 @@ def not_final_error(progress: TransactionProgress, tx_id: str, expires: str) -> 
     """Return the error for a transaction that was accepted but is not final; ``expires``: its expiry, as text."""
     if progress.state == "expired":
         return LedgerError(
-            "the transaction expired: it no longer applied to the chain, or no block was sealed",
+            ("the transaction expired, either because it was no longer valid or because no block was sealed"),
             where=tx_id,
-            hint="Check ledgerctl status for what has changed, and sign it again",
+            hint="Run ledgerctl status to see what has changed, then sign the transaction again",
         )
     return LedgerError(
         "timed out waiting for finality",

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from ledgerd.remote.api_client import Client
 
-CLOSE_HINT: Final = "If your partner is gone for good, you can close the chain alone: ledgerctl close"
+CLOSE_HINT: Final = "If your partner has left permanently, you can close the chain on your own: ledgerctl close"
 
 
 def member_weights(answer: Mapping[str, Any]) -> dict[str, int]:
@@ -38,7 +38,7 @@ def missing_approval_lines(weights: Mapping[str, int], approved: Collection[str]
     missing = describe_missing_approvals(weights, approved)
     if not missing:
         return []
-    return [f"Waiting for the approval of {missing}", *([CLOSE_HINT] if len(weights) == 2 else [])]
+    return [f"Waiting for approval from {missing}", *([CLOSE_HINT] if len(weights) == 2 else [])]
 
 
 def describe_missing_votes(client: Client) -> str:

@@ -121,13 +121,13 @@ class WitnessClient:
     def _refusal_error(self, status: int) -> WitnessRefused:
         what = {
             400: "the witness could not parse the request",
-            403: "the witness does not know the node's log key",
-            404: "the witness does not know this chain",
+            403: "the witness does not recognise the node's log key",
+            404: "the witness does not recognise this chain",
             422: "the history does not extend the one that the witness saw earlier",
         }.get(status, "the witness rejected the request")
         hint = {
-            403: "Give the witness the verifier key that the node logs at start-up",
-            404: "Give the witness the origin and the verifier key that the node logs at start-up",
+            403: "Configure the witness with the verifier key that the node logs at start-up",
+            404: "Configure the witness with the origin and verifier key that the node logs at start-up",
             422: "Compare the nodes: ledger-verify compare",
         }.get(status, "")
         return WitnessRefused(what, status=status, where=self.url, actual=f"status {status}", hint=hint)

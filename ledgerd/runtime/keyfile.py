@@ -30,7 +30,7 @@ ROLES: Final = {
     "private": "read phone numbers, Call-IDs and other private fields of your own calls",
     "settle-read": "view what you and your partners owe each other",
     "settle": "view accounts, and sign statements, dispute steps, corrections, notes and rate notices",
-    "submit": "cdr, transactions, calls and registrations together",
+    "submit": "all of cdr, transactions, calls and registrations",
 }
 """Each role of a token with a description; those with few rights first."""
 

@@ -46,7 +46,9 @@ def lock_spool(directory: Path) -> int:
 
     Raises StoreLocked naming the process that has locked it, OSError.
     """
-    return data_directory.lock(directory, "spool", "Stop that agent first, or give this one a separate spool")
+    return data_directory.lock(
+        directory, "spool", "Stop the other agent first, or use a separate spool directory for this one"
+    )
 
 
 def check_or_write_format(directory: Path) -> None:
@@ -58,7 +60,9 @@ def check_or_write_format(directory: Path) -> None:
             raise StoreDamaged("the restore from a backup did not finish", where=str(directory), hint=hint)
         if any(directory.glob("*.seg")):
             raise StoreDamaged(
-                "the format line is missing", where=str(path), hint=f"Write this line into it: {FORMAT_LINE}"
+                "the spool's format marker is missing",
+                where=str(path),
+                hint=f"Add this line to the file: {FORMAT_LINE}",
             )
         replace_file(path, FORMAT_LINE.encode())
         sync_directory(directory.parent)
@@ -71,7 +75,7 @@ def check_or_write_format(directory: Path) -> None:
             expected=FORMAT_LINE.strip(),
             actual=text.strip(),
             hint=(
-                "Run the release that wrote it until the spool is empty, then start this release with a new directory"
+                "Run the release that wrote the spool until it is empty, then start this release with a new directory"
             ),
         )
 

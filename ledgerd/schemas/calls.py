@@ -21,7 +21,11 @@ _Callee = Annotated[str, Meta(description="Phone number or SIP URI.", examples=[
 _CallId = Annotated[str, Meta(description="The Call-ID of the INVITE.")]
 _Privacy = Annotated[
     str,
-    Meta(description="The `Privacy` header. With `id`, `user` or `header`, the caller's number counts as withheld."),
+    Meta(
+        description=(
+            "The `Privacy` header. If it contains `id`, `user` or `header`, the caller's number is treated as withheld."
+        )
+    ),
 ]
 _Identity = Annotated[str, Meta(description="The `Identity` headers of the INVITE (RFC 8224), separated by commas.")]
 
@@ -35,13 +39,13 @@ class AnnounceRequest(Struct, forbid_unknown_fields=True):
     route: str = ""
     """Your name for the trunk or carrier to which the call is sent. It appears in alarms."""
     id: str = ""
-    """For a forwarded call: the announcement id with which it arrived."""
+    """For a forwarded call, the announcement id of the incoming call."""
     privacy: _Privacy = ""
     identity: _Identity = ""
     locate: bool = False
-    """Also return where the callee is registered. This can take 300 ms."""
+    """Also return the callee's registered address. This can take up to 300 ms."""
     to: str = ""
-    """The URI in the `To` header, if its number is not the callee's. The signature then names that number."""
+    """The URI in the `To` header, if its number differs from the callee's. The signature then covers that number."""
 
 
 class VerdictRequest(Struct, forbid_unknown_fields=True):
@@ -54,7 +58,7 @@ class VerdictRequest(Struct, forbid_unknown_fields=True):
     """The announcement id from the `X-Call-Announcement` header, if there is one."""
     privacy: _Privacy = ""
     asserted: str = ""
-    """The number in `P-Asserted-Identity`, if it differs from the displayed one in `caller`."""
+    """The number in `P-Asserted-Identity`, if it differs from the displayed number in `caller`."""
     identity: _Identity = ""
 
 
@@ -87,20 +91,20 @@ class AnnounceResponse(Response, gc=False):
     id: ShortId | None
     """The announcement id. Null if the call was not announced."""
     call: ShortId | None
-    """The id with which to report the call's answer and end to this node. Null for emergency calls."""
+    """The id to use when reporting the call's answer and end to this node. Null for emergency calls."""
     told: MemberName | None
     """The carrier to which the call was announced."""
     why: str
-    """Why the call was not announced; otherwise empty."""
+    """The reason why the call was not announced. Empty if it was announced."""
     warnings: list[CallWarning]
     refused: bool
     """Whether the proxy should reject the call."""
     identity: str | UnsetType = UNSET
     """An `Identity` header to add to the INVITE (RFC 8224, RFC 8946), if the node signs calls."""
     user: UserLocation | UnsetType | None = UNSET
-    """With `locate`: where the callee is registered."""
+    """The callee's registered address. Requires `locate`."""
     own: bool | UnsetType = UNSET
-    """With `locate`: whether this carrier serves the called number."""
+    """Whether this carrier serves the called number. Requires `locate`."""
     date: str | UnsetType = UNSET
     """The `Date` header to send with `identity`."""
 
@@ -110,26 +114,26 @@ class VerdictResponse(Response, gc=False):
 
     verdict: Annotated[str, choices("announced", "altered", "contradicted", "unknown")]
     id: ShortId | None
-    """Id of the matching announcement."""
+    """The id of the matching announcement."""
     member_id: MemberName | None = field(name="from")
     """The carrier that announced the call."""
     warnings: list[CallWarning]
     refused: bool
     """Whether the proxy should reject the call."""
     why: str
-    """The reason for the verdict, if it needs one."""
+    """The reason for the verdict, if any."""
     again_ms: Count
-    """If not 0, the verdict may change: repeat the request after this delay, while the phone rings."""
+    """If non-zero, the verdict is provisional. Repeat the request after this delay, while the phone is ringing."""
 
 
 class EventResponse(Response, gc=False):
-    """Confirms the report of a call's answer or end."""
+    """The response to a report that a call was answered or has ended."""
 
     id: ShortId
 
 
 class KeepAliveResponse(Response, gc=False):
-    """Confirms the keep-alive request of a proxy."""
+    """The response to a proxy's keep-alive request."""
 
     name: str
     revoked: str | UnsetType = UNSET

@@ -33,7 +33,7 @@ class Point(Struct):
 
     height: Count
     slot: int
-    """-1 for the genesis."""
+    """The slot number; -1 for the genesis."""
     time_ms: TimeMs
     block_id: Id
 
@@ -63,7 +63,7 @@ class BlockItem(Struct):
 
     tx_id: Id
     void: list[Count]
-    """Indexes of its duplicate records, which are not counted."""
+    """Indexes of the transaction's duplicate records, which are not counted."""
 
 
 class Block(BlockHeading):
@@ -87,7 +87,7 @@ class TransactionState(Struct):
     state: State
     height: int | None
     void: list[Count]
-    """Indexes of its duplicate records, which are not counted."""
+    """Indexes of the transaction's duplicate records, which are not counted."""
 
 
 class Promises(Head):
@@ -99,17 +99,17 @@ class Promises(Head):
 
 
 class Transaction(Struct):
-    """A transaction with its records, or with its payload if it is of another kind."""
+    """A transaction with its records or, for other transaction kinds, its payload."""
 
     tx_id: Id
     promise: Promise
     void: list[Count]
-    """Indexes of its duplicate records, which are not counted."""
+    """Indexes of the transaction's duplicate records, which are not counted."""
     envelope: Annotated[JsonObject, Readable(transaction.Envelope)]
     signature: Signature
     records: list[ReadableRecord]
     payload: JsonObject | None
-    """Depends on the kind, see docs/spec/protocol.md. Null for a transaction of records."""
+    """The format depends on the transaction kind; see docs/spec/protocol.md. Null for record transactions."""
 
 
 class Flag(Struct):
@@ -121,24 +121,24 @@ class Flag(Struct):
     value: int | str
     """The value in the record."""
     bound: int | str
-    """The usual value, or its limit."""
+    """The expected value or limit."""
     message: str
-    """An explanation for display."""
+    """A human-readable explanation."""
 
 
 class ShreddedField(Struct):
     """A private field that has been erased."""
 
     shredded_ms: TimeMs | None
-    """When it was erased. Null if unknown, or if a party to the call requested the erasure."""
+    """When the field was erased. Null if unknown, or if a party to the call requested the erasure."""
     reason: str
-    """The reason that the operator gave."""
+    """The reason given by the operator."""
     leaf: Id | None
-    """Hash of its Merkle leaf, which is needed to prove the other fields. Null if none remain."""
+    """The field's Merkle leaf hash, which is needed to prove the other fields. Null if all fields were erased."""
 
 
 class PrivateShown(Struct):
-    """The private fields of a record, as far as the vault still has them."""
+    """The private fields of a record that are still in the vault."""
 
     caller: PrivateField | ShreddedField
     callee: PrivateField | ShreddedField
@@ -159,11 +159,11 @@ class Record(Struct):
     promise: Promise
     record: ReadableRecord
     flags: list[Flag]
-    """Computed for each request, not stored on the chain. Empty for an ordinary call."""
+    """Computed on each request and not stored on the chain. Empty if nothing is suspicious."""
     written_flags: list[str]
     """Names of the member-defined rules that flag the record."""
     private: PrivateShown | UnsetType | None = UNSET
-    """Only for the `private` role, at the record's own carrier. Null if the vault does not have the fields."""
+    """Requires the `private` role on a node of the record's carrier. Null if the fields are not in the vault."""
 
 
 class Health(Struct):
@@ -199,7 +199,7 @@ class MerklePath(Struct):
     """An RFC 6962 inclusion or consistency proof."""
 
     path: list[Id]
-    """From the leaf upwards."""
+    """The proof's hashes, ordered from leaf to root."""
 
 
 class Cosigned(Struct):
@@ -207,4 +207,4 @@ class Cosigned(Struct):
 
     height: Count
     cosignatures: Count
-    """Number of witnesses that have cosigned it."""
+    """Number of witnesses that have cosigned the checkpoint."""

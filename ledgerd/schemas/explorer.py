@@ -55,7 +55,7 @@ class ZoneTotals(Struct):
 
 
 class SampleTotals(Struct):
-    """Totals read from individual records. These are a sample if blocks are very large or old."""
+    """Totals computed from individual records. They are based on a sample if blocks are very large or old."""
 
     records: Count
     answered: Count
@@ -146,7 +146,7 @@ class NamedBlock(BlockHeading):
     transactions: list[TransactionSummary]
     producer: str
     carries: Signers | None
-    """The certificate that it contains, which is for an earlier block."""
+    """The certificate included in this block, which certifies an earlier block."""
     certified: Signers | None
     """The certificate for this block."""
     first_transaction: Count
@@ -154,7 +154,7 @@ class NamedBlock(BlockHeading):
 
 
 class ChainSummary(Struct):
-    """The identity and timing of the chain."""
+    """The chain's identity and timing parameters."""
 
     chain_id: Id
     name: str
@@ -190,17 +190,17 @@ class ProducerTurns(Struct):
     member_id: str
     key_id: KeyId
     is_seated: bool
-    """Whether it may seal blocks in this epoch."""
+    """Whether the producer may seal blocks in this epoch."""
     votes: bool
-    """Whether it is in the voting set."""
+    """Whether the producer is in the voting set."""
     last_vote_height: Count | None
-    """The highest block that this node has seen it vote for."""
+    """The highest block for which this node has seen a vote from the producer."""
     sealed: Count
     missed: Count
 
 
 class RecentTurns(Struct):
-    """The slots of the last day, or since the node started, by producer."""
+    """Slot counts by producer, for the last 24 hours or since the node started."""
 
     since_ms: TimeMs
     producers: list[ProducerTurns]
@@ -243,7 +243,7 @@ class ChainTotals(Struct, kw_only=True):
 
 
 class Overview(ChainTotals):
-    """The data of the explorer's home page."""
+    """The data shown on the explorer's home page."""
 
     now_ms: TimeMs
     chain: ChainSummary
@@ -285,7 +285,7 @@ class TransactionMatch(Struct, tag_field="kind", tag="transaction"):
     id: Id
     member_id: MemberName
     holds: str
-    """The kind of the transaction."""
+    """The transaction kind."""
 
 
 class RecordMatch(Struct, tag_field="kind", tag="record"):

@@ -29,7 +29,7 @@ class AtHead(Struct):
     """State as of the latest block."""
 
     at: Point
-    """The block whose state this is."""
+    """The block that this state refers to."""
 
 
 class Key(Struct):
@@ -43,7 +43,7 @@ class Key(Struct):
 
 
 class Keys(AtHead):
-    """The keys of the chain, including revoked ones."""
+    """All keys registered on the chain, including revoked keys."""
 
     keys: list[Key]
 
@@ -68,16 +68,16 @@ class MemberSummary(Struct):
     member_id: MemberName
     weight: Count
     delegated: Count
-    """Weight that it has delegated to candidates."""
+    """Weight that the member has delegated to candidates."""
     candidate: Annotated[JsonObject, Readable(genesis.Candidate)] | None
     candidate_weight: Count
-    """Weight delegated to it."""
+    """Weight delegated to the member."""
     seat: Count | None
-    """Rank of its producer seat."""
+    """Rank of the member's producer seat."""
     votes: bool
-    """Whether it is in the voting set."""
+    """Whether the member is in the voting set."""
     struck: Annotated[JsonObject, Readable(state_entries.EjectionEntry)] | None
-    """Set if it was ejected for double signing."""
+    """Present if the member was ejected for double signing."""
     cleared_height: Count
     allowance: Allowance | None
     """Null on a chain without daily allowances."""
@@ -89,9 +89,9 @@ class Member(MemberSummary):
     at: Point
     keys: list[Key]
     delegates: dict[str, Count]
-    """Weight that it delegates, by candidate."""
+    """Weight that the member delegates, by candidate."""
     delegated_by: dict[str, Count]
-    """Weight delegated to it, by member."""
+    """Weight delegated to the member, by delegator."""
 
 
 class Members(AtHead):
@@ -111,9 +111,9 @@ class RankedCandidate(Struct):
     grid_zone: str
     weight: Count
     is_struck: bool
-    """Whether it was ejected for double signing."""
+    """Whether the candidate was ejected for double signing."""
     delegated_by: dict[str, Count]
-    """Weight delegated to it, by member."""
+    """Weight delegated to the member, by delegator."""
 
 
 class Candidates(AtHead):
@@ -128,7 +128,7 @@ class OpenProposal(Struct):
     proposal_id: Id
     proposer: MemberName
     proposal: JsonObject
-    """The payload, see docs/spec/protocol.md."""
+    """The proposal's payload; see docs/spec/protocol.md."""
     approvals: list[MemberName]
     weight: Count
     """Total weight of the members that have approved."""
@@ -142,7 +142,7 @@ class Proposals(AtHead):
 
 
 class Producer(Struct):
-    """A member of a set of producers."""
+    """A producer in a producer set."""
 
     rank: Count
     member_id: MemberName
@@ -156,18 +156,18 @@ class Seat(Producer):
     """A producer that may seal blocks in this epoch."""
 
     sealed: Count
-    """Slots of this epoch in which it sealed a block."""
+    """Number of slots in this epoch in which the producer sealed a block."""
     missed: Count
-    """Slots in which a block was due but it sealed none."""
+    """Number of slots in which a block was due but the producer did not seal one."""
     votes: bool
-    """Whether it is in the current voting set."""
+    """Whether the producer is in the current voting set."""
 
 
 class SeenVoter(Producer):
     """A producer in the voting set."""
 
     last_vote_height: Count | None
-    """The highest block that this node has seen it vote for."""
+    """The highest block for which this node has seen a vote from the producer."""
 
 
 class CurrentVotingSet(Struct):
@@ -193,7 +193,7 @@ class Struck(Struct):
     height: Count
     """Height of the block that contains the evidence."""
     is_out: Annotated[int, Meta(ge=0, le=1)]
-    """1 once an election has excluded it."""
+    """1 once an election has excluded the member."""
 
 
 class Producers(AtHead):
@@ -208,7 +208,7 @@ class Producers(AtHead):
     """First slot of the next epoch, when producers are elected."""
     next_epoch_ms: Count
     producers: list[Seat]
-    """The seats, by rank."""
+    """The producer seats, ordered by rank."""
     voting: CurrentVotingSet
     pending: NextVotingSet | None
     struck: list[Struck]
@@ -220,15 +220,15 @@ class OpenDecision(Struct):
     decision_id: Id
     encoded: Hex
     decision: JsonObject
-    """The decision in readable form, see docs/spec/protocol.md."""
+    """The decision as readable JSON; see docs/spec/protocol.md."""
     wanted_by: list[MemberName]
-    """Members that have consented."""
+    """Members that have approved the decision."""
     weight: Count
-    """Their total weight."""
+    """Total weight of the approving members."""
     able: list[MemberName]
     """Voters whose software supports the decision."""
     not_able: list[MemberName]
-    """Voters whose software is not known to support it."""
+    """Voters whose software is not known to support the decision."""
     waits_for: Annotated[str, choices("consents", "programs", "its epoch", "a block")]
 
 
@@ -238,9 +238,9 @@ class Decisions(AtHead):
     protocol: Annotated[JsonObject, Readable(state_entries.ProtocolEntry)]
     epoch: int
     parameters: JsonObject
-    """In the format of the genesis file."""
+    """Uses the same format as the genesis file."""
     rules: JsonObject
-    """In the format of the genesis file."""
+    """Uses the same format as the genesis file."""
     written: list[Annotated[JsonObject, Readable(state_entries.WrittenRule)]]
     """Member-defined rules in force."""
     weight: Count
@@ -249,7 +249,7 @@ class Decisions(AtHead):
 
 
 class DecisionsTaken(Struct):
-    """Whether the request contained a new consent or withdrawal."""
+    """Whether the request contained a new approval or withdrawal."""
 
     status: Literal["stored", "known"]
 
@@ -260,16 +260,16 @@ class StateProof(Struct):
     key: list[str]
     """The parts of the key; ids are in hex."""
     value: Any
-    """The entry in readable form. Null if it does not exist."""
+    """The entry as readable JSON. Null if it does not exist."""
     value_encoded: Hex | None
     siblings: list[Id]
-    """From the root downwards."""
+    """The sibling hashes, ordered from root to leaf."""
     other_path: Hex
     other_value: Hex
     final: ReadableProof
-    """Proves the final block, whose `state_root` the siblings lead to."""
+    """The finality proof of the block whose `state_root` the entry is proved against."""
     set_changes: list[ReadableProof]
-    """Proves each change of the voting set since the genesis."""
+    """A proof of each voting set change since the genesis."""
 
 
 class EvidenceCase(Struct):
@@ -306,7 +306,7 @@ class ErasureReport(Struct):
     height: Count
     member_id: MemberName
     time_ms: TimeMs
-    """Time of the block."""
+    """The block's timestamp."""
     erased: list[Annotated[JsonObject, Readable(ErasureNote)]]
 
 
@@ -318,7 +318,7 @@ class ErasureList(Struct):
     final_height: Count
     erasures: list[ErasureReport]
     is_more: bool
-    """Whether there are more reports below the last height."""
+    """Whether more reports exist below the last height returned."""
 
 
 class Exchange(Struct):
@@ -331,10 +331,10 @@ class Exchange(Struct):
 
 
 class Letter(Exchange):
-    """An encrypted message, which only the sender and the addressee can read."""
+    """An encrypted message, which only the sender and the recipient can read."""
 
     time_ms: TimeMs | None = None
-    """Time of the block. Null if this node does not have its header."""
+    """The block's timestamp. Null if this node does not have the block header."""
 
 
 class LetterList(Struct):
@@ -346,10 +346,10 @@ class LetterList(Struct):
 
 
 class DisputeStep(Exchange):
-    """A step in a dispute. Only the two members can read what the dispute is about."""
+    """A step in a dispute. Only the two members involved can read the details of the dispute."""
 
     time_ms: TimeMs
-    """Time of the block."""
+    """The block's timestamp."""
     step: Annotated[str, choices("open", "accept", "reject", "counter", "withdraw", "refer", "decide")]
     dispute_id: Id
     document: Id | None

@@ -26,17 +26,17 @@ WarningReason = Annotated[str, choices("forged", "one_ring", "pumped", "test_cal
 CarbonBasis = Annotated[
     str,
     choices("lifecycle", "direct"),
-    Meta(description="`lifecycle` includes building power plants and supplying fuel; `direct` only combustion."),
+    Meta(description="`lifecycle` includes power plant construction and fuel supply; `direct` covers only combustion."),
 ]
 ReadablePoint = Annotated[JsonObject, Readable(InterconnectionPoint)]
-_CallId = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z", description="Id of the call, from the event stream.")]
+_CallId = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z", description="The call id from the event stream.")]
 _Signature = Annotated[
-    str, Meta(pattern=r"^[0-9a-f]{128}\Z", description="The user's signature, see docs/spec/protocol.md.")
+    str, Meta(pattern=r"^[0-9a-f]{128}\Z", description="The user's signature; see docs/spec/protocol.md.")
 ]
 
 
 class NumberRange(Struct):
-    """The member that serves the numbers with a prefix. The longest matching prefix applies."""
+    """A number prefix and the member that serves it. The longest matching prefix applies."""
 
     prefix: Prefix
     member_id: str
@@ -53,7 +53,7 @@ class NumberRanges(AtHead):
 
 
 class NumberWarning(Struct):
-    """A member's warning about the numbers with a prefix."""
+    """A member's warning about a number prefix."""
 
     member_id: MemberName
     prefix: Prefix
@@ -68,7 +68,7 @@ class NumberWarnings(AtHead):
 
 
 class OneNumber(AtHead):
-    """The range of a number, its carrier's points of interconnection, and warnings about it."""
+    """The range that contains a number, its carrier's points of interconnection, and any warnings about it."""
 
     range: NumberRange | None
     points: list[ReadablePoint]
@@ -104,10 +104,10 @@ class UserLocation(Struct):
     address: str
     """A SIP URI."""
     member_id: MemberName
-    """The member at which the user is registered."""
+    """The member with which the user is registered."""
     until_ms: TimeMs
     is_by_user: bool
-    """True if the user signed the registration, false if the carrier made it."""
+    """True if the user signed the registration, false if the carrier registered the user."""
 
 
 class Way(Struct):
@@ -117,19 +117,19 @@ class Way(Struct):
     address: str
     grid_zone: str
     capacity: Annotated[str, choices("tens", "hundreds", "thousands", "ten_thousands")]
-    """Concurrent calls."""
+    """Capacity in concurrent calls, as an order of magnitude."""
     co2_ug: int | None
     """CO2 of a typical call in micrograms. Null if the grid zone's carbon intensity is unknown."""
     mos_milli: int | None
     """Mean MOS x 1000 of the calls that the carrier terminated in this grid zone in the last hour."""
     mos_records: Count
-    """Number of records in that mean."""
+    """Number of records that the mean MOS is based on."""
     cost: Count
     """The ranking score from 0 to 1000; lower is better."""
 
 
 class Route(Struct):
-    """Where to send a call."""
+    """The routing information for a call."""
 
     member_id: MemberName | None
     """The member that serves the number, if any."""
@@ -145,17 +145,17 @@ class RankedPop(Struct):
     """A point of presence, with the energy and CO2 of a call that it carries."""
 
     rank: Count
-    """0 is the best."""
+    """Position in the ranking; 0 is best."""
     name: str
     grid_zone: str
     pue_milli: Count
     """Power usage effectiveness x 1000."""
     uri: str
-    """Empty if none was given."""
+    """The site's SIP URI. Empty if none was specified."""
     table_id: str
     intensity_mg_per_kwh: Count
     energy_mj: Count
-    """Network and servers, including PUE, in millijoules."""
+    """Energy used by the network and servers in millijoules, including PUE."""
     co2_ug: Count
 
 
@@ -180,20 +180,20 @@ class SignedRegistrationRequest(Struct, forbid_unknown_fields=True):
     """A registration signed by the user."""
 
     registration: JsonObject
-    """A `Registration` in readable form, see docs/spec/protocol.md. It has only a hash of the number."""
+    """A `Registration` as readable JSON; see docs/spec/protocol.md. It contains only a hash of the number."""
     number: str = ""
-    """The phone number, to request credentials for the carrier's SIP proxy for browsers."""
+    """The phone number. Include it to request credentials for the carrier's WebRTC SIP proxy."""
 
 
 class RegisteredUntil(Struct):
     """A registration that was accepted."""
 
     until_ms: TimeMs
-    """When it expires."""
+    """When the registration expires."""
 
 
 class PhoneCredentials(Struct):
-    """Temporary credentials for the carrier's SIP proxy for browsers."""
+    """Temporary credentials for the carrier's WebRTC SIP proxy."""
 
     username: str
     password: str
@@ -204,16 +204,16 @@ class OwnRegistration(RegisteredUntil):
     """A user's signed registration that was accepted."""
 
     phone: PhoneCredentials | UnsetType = UNSET
-    """Only if the carrier has such a proxy and the request included the number."""
+    """Present only if the carrier has a WebRTC SIP proxy and the request included the number."""
 
 
 class PhoneProxyAddress(Struct):
-    """The carrier's SIP proxy for browsers."""
+    """The carrier's WebRTC SIP proxy."""
 
     url: str
-    """Its WebSocket URL."""
+    """The proxy's WebSocket URL."""
     address: str
-    """The `HOST:PORT` in its users' SIP URIs."""
+    """The `HOST:PORT` part of the users' SIP URIs."""
 
 
 class Challenge(Struct):
@@ -223,7 +223,7 @@ class Challenge(Struct):
     now_ms: TimeMs
     """The node's current time."""
     member_id: MemberName | None
-    """The node's member, for which registrations must be signed."""
+    """The member that operates this node. Registrations must be signed for this member."""
     phone: PhoneProxyAddress | UnsetType = UNSET
 
 
@@ -236,7 +236,7 @@ class SubscriptionRequest(Struct, forbid_unknown_fields=True):
     """From `/v1/registrations/own/challenge`."""
     signature: _Signature
     screens: bool = False
-    """The client accepts or rejects each call immediately, so proxies wait up to 20 ms for it."""
+    """Whether the client screens calls. If true, proxies wait up to 20 ms for it to accept or reject each call."""
 
 
 class UserDecisionRequest(Struct, forbid_unknown_fields=True):
@@ -255,7 +255,7 @@ class UserDecisionResult(Struct):
 
 
 class OwnRecordRequest(Struct, forbid_unknown_fields=True):
-    """A user's own record of a call, for the carrier to put on the chain."""
+    """A user's own record of a call, which the carrier adds to the chain."""
 
     id: _CallId
     record: ReadableRecord

@@ -22,10 +22,10 @@ from ledgerd.schemas.types import (
 
 
 class FoundRecord(Struct, gc=False):
-    """A final record in flat form. The fields from `content` onwards are null except for streaming sessions."""
+    """A final record, flattened. The fields from `content` onwards are null except for streaming sessions."""
 
     height: Count
-    """Height of its block."""
+    """Height of the block that contains the record."""
     tx_id: Id
     index: Count
     """Position in the transaction."""
@@ -36,7 +36,7 @@ class FoundRecord(Struct, gc=False):
     leg: Annotated[str, names_of(Leg)]
     setup_ms: TimeMs
     answer_ms: TimeMs
-    """0 if the call was not answered."""
+    """Answer time; 0 if the call was not answered."""
     end_ms: TimeMs
     sip_code: Count
     q850_cause: Count
@@ -60,16 +60,16 @@ class FoundRecord(Struct, gc=False):
     device_mj: Count | None
     network_mj: Count | None
     server_mj: Count | None
-    """Includes PUE."""
+    """Server energy, including PUE."""
     grid_zone: str | None
     intensity_mg_per_kwh: Count | None
     co2_ug: Count | None
     link: Hex | None
-    """A reference by which only the partner carrier can identify the call."""
+    """A reference that only the partner carrier can link to the call."""
     content: Annotated[str, names_of(LiveOrOnDemand)] | None
     delivery: Annotated[str, names_of(DeliveryMethod)] | None
     played_ms: Count | None
-    """Excludes stalls and pauses."""
+    """Playing time, excluding stalls and pauses."""
     stalls: Count | None
     stalled_ms: Count | None
     switches: Count | None
@@ -79,7 +79,7 @@ class FoundRecord(Struct, gc=False):
     video_kbps_least: Count | None
     video_kbps_most: Count | None
     video_height_px: Count | None
-    """Height of the rendition that was played longest."""
+    """Height in pixels of the rendition that was played longest."""
     audio_kbps: Count | None
     stream_mos_method: Annotated[str, names_of(StreamMethod)] | None
     stream_mos_milli: Count | None
@@ -95,7 +95,7 @@ class SearchedBlocks(Struct, kw_only=True):
     final_height: Count
     """The latest final block. If it exceeds `to_height` on a first page, the node is still catching up."""
     unverified_height: Count
-    """Files with records up to this block may have been changed and are being verified; 0 if there are none."""
+    """Height up to which record files may have been modified and are being verified; 0 if there are none."""
 
 
 class RecordPage(SearchedBlocks):
@@ -112,7 +112,7 @@ class FindRequest(Struct):
     number: str = ""
     """The caller or callee: a phone number in any format, or a URI."""
     call_id: str = ""
-    """The Call-ID as the platform reported it."""
+    """The Call-ID as reported by the platform."""
     since: Moment = field(default="", name="from")
     """Only calls set up at or after this time."""
     until: Moment = ""
@@ -124,9 +124,9 @@ class OwnRecords(Struct):
 
     records: list[Record]
     has_more: bool
-    """Whether there may be older records. Use `until` to get them."""
+    """Whether older matching records may exist. Use `until` to fetch them."""
     looked_back_to_ms: int | None
-    """Calls set up before this time were not searched. Null if all were."""
+    """Calls set up before this time were not searched. Null if all calls were searched."""
 
 
 class ScaleFigures(Struct):
@@ -147,11 +147,11 @@ class ScaleFigures(Struct):
     """Mean round-trip time."""
     count: Count
     bins: list[Count] | UnsetType = UNSET
-    """Only in the total: a histogram of MOS values from 1.0, in steps of 0.1."""
+    """A histogram of MOS values from 1.0, in steps of 0.1. Present only in the overall total."""
 
 
 class RecordSums(Struct, kw_only=True):
-    """The totals of some records."""
+    """The totals of a set of records."""
 
     records: Count
     answered: Count
@@ -187,11 +187,11 @@ class GroupFigures(RecordSums):
 
 
 class Groups(Struct):
-    """Up to 1,000 groups: time intervals in order, other groups largest first."""
+    """Up to 1,000 groups. Time intervals are in chronological order; other groups are sorted largest first."""
 
     rows: list[GroupFigures]
     from_ms: TimeMs
-    """For time intervals: earlier ones are omitted. Otherwise 0."""
+    """When grouping by time, intervals before this time are omitted. Otherwise 0."""
 
 
 class FiguresAnswer(SearchedBlocks, kw_only=True):

@@ -60,7 +60,7 @@ class PrivatePart(Struct):
 
 
 class RecordIn(Struct):
-    """A record for this node's member to sign."""
+    """A record to be signed by this node's member."""
 
     record: Annotated[JsonObject, Readable(CallRecord)]
     private: PrivatePart | None = None
@@ -92,22 +92,22 @@ class Refusal(ProblemDetails):
     entry: Annotated[int, Meta(ge=1)]
     """Position of the item in the request, starting at 1."""
     line: Count = 0
-    """Line of the body on which the item starts."""
+    """Line of the request body on which the item starts."""
 
 
 class Problem(ProblemDetails, kw_only=True):
     """An error response (RFC 9457)."""
 
     fault_id: str = ""
-    """For an internal error: the id under which the details are logged."""
+    """For internal errors, the id under which the details are logged."""
     kept: Count | UnsetType = UNSET
-    """For a batch: the number of items stored."""
+    """For a batch, the number of items stored."""
     refused_count: Count | UnsetType = UNSET
-    """For a batch: the number of items rejected."""
+    """For a batch, the number of items rejected."""
     refused: list[Refusal] | UnsetType = UNSET
     """The first 1,000 rejected items."""
     results: list[RecordResult | TransactionResult | Refused] | UnsetType = UNSET
-    """For a batch of up to 1,000 items: the result of each."""
+    """For a batch of up to 1,000 items, the result of each item."""
 
 
 class Refused(Struct):

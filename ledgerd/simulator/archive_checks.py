@@ -59,7 +59,7 @@ class ArchiveChecker:
         """Check that each stored transaction with a valid checksum is one that was signed. Raises Violation."""
         for tx_id, body in node.store.undamaged_transactions().items():
             if body != self._chain.raws[tx_id]:
-                raise Violation(f"n{node.number} keeps a transaction that no member signed")
+                raise Violation(f"n{node.number} stores a transaction that no member signed")
 
     def find_lost_block(self, node: ArchivingNode) -> int | None:
         """Return the height of a final block that a node has lost, None if it has them all."""
@@ -78,7 +78,7 @@ class ArchiveChecker:
         if isinstance(message, Bodies):
             for body in message.bodies:
                 if self._bodies.get(body.block_id, encode(body.items)) != encode(body.items):
-                    raise Violation(f"n{node.number} serves another body of a final block")
+                    raise Violation(f"n{node.number} serves the wrong body for a final block")
 
     def check_readable_blocks(self, node: ArchivingNode) -> None:
         """Check that a node can read all final blocks. Raises Violation."""
@@ -92,9 +92,9 @@ class ArchiveChecker:
                     [node.readable_store.body(item.tx_id) or b"" for item in decode(kept.body, list[BodyItem])],
                 )
             except StoreError as error:
-                raise Violation(f"n{node.number} does not find block {height}: {error.what}") from None
+                raise Violation(f"n{node.number} cannot find block {height}: {error.what}") from None
             if found != kept:
-                raise Violation(f"n{node.number} answers wrongly of block {height}")
+                raise Violation(f"n{node.number} returns the wrong data for block {height}")
 
     @staticmethod
     def check_index(node: ArchivingNode, nodes: Sequence[SimNode]) -> None:
@@ -102,7 +102,7 @@ class ArchiveChecker:
         records = space_range(KeySpace.RECORD)
         rows = list(node.store.scan(*records))
         if any(list(other.store.scan(*records)) != rows for other in nodes):
-            raise Violation(f"n{node.number} knows of other records than others do")
+            raise Violation(f"n{node.number} has a different record index from the other nodes")
 
     @staticmethod
     def count_archived_only(node: ArchivingNode) -> int:

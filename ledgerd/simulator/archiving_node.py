@@ -128,7 +128,7 @@ class SnapshotJoin:
             core.write_finished(errors[0] if errors else None, now_ms=node.now_ms)
             for key_id, reason in core.take_invalid_peers():
                 if node.peer_with_key(key_id).is_honest:
-                    raise Violation(f"n{node.number} holds an honest peer for a liar: {reason}")
+                    raise Violation(f"n{node.number} blames an honest peer: {reason}")
         assert core.receiver is not None
         self._write(partial(core.receiver.finish, node.now_ms))
 

@@ -403,7 +403,7 @@ class Simulation:
                 self._run_until(began_ms + look * SLOT_MS // CHECKS_PER_SLOT)
                 if self.has_recovered():
                     return waited + 1
-        raise Violation(f"no rest {bound} slots after healing: {self._describe_nodes()}")
+        raise Violation(f"no recovery within {bound} slots after healing: {self._describe_nodes()}")
 
     @property
     def _sufficiently_signed_decisions(self) -> list[SubmitDecision]:
@@ -482,7 +482,7 @@ class Simulation:
             for node in self.honest
             if (e := node.engine)
         ]
-        damage = "" if self.watch.is_damage_repaired() else "damage is not mended; "
+        damage = "" if self.watch.is_damage_repaired() else "damage has not been repaired; "
         return (
             f"{damage}{len(self.watch.find_lost_transactions(self.honest))} accepted transactions waiting; "
             + ", ".join(states)

@@ -54,7 +54,7 @@ class VotingChecker:
         """Check that a quorum of every required voting set has signed a certificate. Raises Violation."""
         target, source = certificate.t_height, certificate.s_height
         if self._ids.get(target) != certificate.t_id or self._ids.get(source) != certificate.s_id:
-            raise Violation(f"height {height} carries a certificate on blocks of another chain")
+            raise Violation(f"height {height} carries a certificate for blocks of a different chain")
         voting = self._voting[target - 1]
         sets = [voting.producers] + ([voting.pending.producers] if voting.pending else [])
         if len(certificate.parts) != len(sets):
@@ -67,7 +67,7 @@ class VotingChecker:
                 raise Violation(f"height {height} carries a certificate with {good} signatures of {len(producers)}")
         self.seen["certificate of two sets" if len(sets) > 1 else "certificate of one set"] += 1
         if source not in self._justified:
-            raise Violation(f"height {height} carries a certificate from {source}, which nothing justifies")
+            raise Violation(f"height {height} carries a certificate whose source {source} is not justified")
         self._justified.add(target)
         if target == source + 1:
             self._final = max(self._final, source)
@@ -86,14 +86,14 @@ class VotingChecker:
                 raise Violation(f"height {height} completes a change that is not final yet: {pending.height}")
             self.seen["set change completed"] += 1
         elif after.producers != before.producers:
-            raise Violation(f"height {height} has other voters in set {after.set_id}")
+            raise Violation(f"height {height} changes the voters of set {after.set_id}")
         if after.pending == pending:
             return
         if pending is not None and not is_completed:
-            raise Violation(f"height {height} replaces a change under way")
+            raise Violation(f"height {height} replaces a pending voting set change")
         if after.pending is not None:
             if after.pending.height != height or is_completed:
-                raise Violation(f"height {height} schedules a change out of turn")
+                raise Violation(f"height {height} schedules a voting set change at the wrong height")
             self._check_fault_tolerance(after.pending.producers)
             self._count_change(after.producers, after.pending.producers)
 
@@ -101,15 +101,18 @@ class VotingChecker:
         """Check that no member has two seats in a voting set, and that consensus tolerates its dishonest members."""
         names = {producer.member_id for producer in producers}
         if len(names) != len(producers) or not producers:
-            raise Violation("a voting set with two seats of one member, or with none")
+            raise Violation("a voting set is empty, or gives one member two seats")
         if len(names & self._liars) > faults_tolerated(len(names)):
-            raise Violation(f"the plan is too hard: {len(names & self._liars)} liars in a set of {len(names)}")
+            raise Violation(
+                f"the plan exceeds the fault tolerance: {len(names & self._liars)} dishonest producers in a "
+                f"set of {len(names)}"
+            )
 
     def _check_ejections(self, height: int, state: State) -> None:
         """Check that no honest member is ejected, and count elections."""
         honest = state.struck.keys() - self._liars
         if honest:
-            raise Violation(f"height {height} strikes {min(honest)}, which is honest")
+            raise Violation(f"height {height} ejects {min(honest)}, which is honest")
         if state.epoch.epoch == self._epoch.epoch:
             return
         self.seen["election"] += 1
@@ -148,13 +151,13 @@ class RuleChangeChecker:
         before, self._state = self._state, state
         height = block.sealed.header.height
         if before.rule_set == STRICT_RULES_ID and 0 in codecs:
-            raise Violation(f"height {height} has a record that the rules refuse")
+            raise Violation(f"height {height} contains a record that violates the rules")
         if state.protocol == before.protocol:
             if state.rules != before.rules or block.sealed.header.version != before.protocol.version:
                 raise Violation(f"height {height} changes the rules without a decision")
             return
         if len(payloads) != 1 or len(block.body) != 1:
-            raise Violation(f"height {height} has more than a decision")
+            raise Violation(f"height {height} contains other transactions alongside a decision")
         self._check_decision(height, before, state, payloads[0])
 
     def _check_decision(self, height: int, before: State, after: State, amendment: Any) -> None:
@@ -167,13 +170,13 @@ class RuleChangeChecker:
             if any(is_valid_signature(govern[c.key_id].public_key, digest, c.signature) for c in given):
                 weight += before.members[name].weight
         if 3 * weight < 2 * sum(member.weight for member in before.members.values()):
-            raise Violation(f"height {height} carries out what too few decided")
+            raise Violation(f"height {height} applies a decision without enough approvals")
         if not decision.first_epoch <= after.epoch.epoch <= decision.last_epoch:
-            raise Violation(f"height {height} carries out a decision out of its time")
+            raise Violation(f"height {height} applies a decision outside its valid epochs")
         if (after.protocol.version, after.protocol.decisions) != (decision.version, before.protocol.decisions + 1):
             raise Violation(f"height {height} has a different version from the one decided")
         if after.rules != (decision.rules or before.rules) or decision.parameters not in {None, after.parameters}:
-            raise Violation(f"height {height} has other rules than decided")
+            raise Violation(f"height {height} has different rules from those decided")
 
 
 def check_quorum_supports(node: SimNode, parent: BlockNode, version: int) -> None:
@@ -182,9 +185,9 @@ def check_quorum_supports(node: SimNode, parent: BlockNode, version: int) -> Non
     parent: the block before. version: the protocol version of the new rules. Raises Violation.
     """
     if node.program.newest < version:
-        raise Violation(f"n{node.number} changes the rules and could not follow")
+        raise Violation(f"n{node.number} switches to rules that it does not support")
     able = {peer.number for peer in (node, *node.peers) if peer.program.newest >= version}
     for voting_set in parent.next_voting:
         count = sum(number_of_key(producer.key_id) in able for producer in voting_set.producers)
         if count < quorum_of(len(voting_set.producers)):
-            raise Violation(f"n{node.number} changes the rules where only {count} voters can follow")
+            raise Violation(f"n{node.number} switches to rules that only {count} voters support")

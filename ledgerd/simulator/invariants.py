@@ -95,7 +95,7 @@ class Invariants:
             block_id = read_final_id(node.store, height) or b""
             # If the node crashed right after the write, it has not reported the block yet.
             if self.final.setdefault(height, block_id) != block_id:
-                raise Violation(f"n{node.number} restarted with another final block at height {height}")
+                raise Violation(f"n{node.number} restarted with a different final block at height {height}")
         self.on_disk_changed(node)
 
     def on_disk_changed(self, node: SimNode) -> None:
@@ -127,7 +127,7 @@ class Invariants:
         self._log(node, "stops: {}", error.sentence())
         self.seen["program too old"] += 1
         if node.program.newest >= NEW_VERSION:
-            raise Violation(f"n{node.number} stops, and has the newest program")
+            raise Violation(f"n{node.number} stopped although it runs the latest version")
 
     def on_reject(self, node: SimNode, sender: int, reason: str) -> None:
         """Count a rejected message."""
@@ -225,12 +225,12 @@ class Invariants:
         final = node.engine.final
         if final.height < self._reached.get(node.number, 0):
             raise Violation(
-                f"n{node.number} went back from final height {self._reached[node.number]} to {final.height}"
+                f"n{node.number} regressed from final height {self._reached[node.number]} to {final.height}"
             )
         self._reached[node.number] = final.height
         known = self.final.get(final.height)
         if known is not None and known != final.block_id:
-            raise Violation(f"conflicting final blocks at height {final.height}: n{node.number} has another one")
+            raise Violation(f"conflicting final blocks at height {final.height}: n{node.number} has a different block")
 
     def _check_vote(self, number: int, link: Link) -> None:
         last = self._last_vote.get(number)
@@ -256,16 +256,16 @@ class Invariants:
             return
         culprit = next((peer for peer in [node, *node.peers] if peer.number == number_of_key(key_id)), None)
         if culprit is None or culprit.is_honest:
-            raise Violation(f"n{node.number} holds a proof that honest n{culprit and culprit.number} {deed}")
+            raise Violation(f"n{node.number} has evidence that honest n{culprit and culprit.number} {deed}")
 
     def _check_final(self, node: SimNode, event: BlockFinal) -> None:
         height, block_id = event.node.height, event.node.block_id
         if self.final.setdefault(height, block_id) != block_id:
-            raise Violation(f"conflicting final blocks at height {height}: n{node.number} has another one")
+            raise Violation(f"conflicting final blocks at height {height}: n{node.number} has a different block")
         header = event.block.sealed.header
         roots = (event.node.chain.state.tree.root, event.node.chain.history.root(), header.totals)
         if self._roots.setdefault(height, roots) != roots:
-            raise Violation(f"n{node.number} has another state at height {height}")
+            raise Violation(f"n{node.number} has a different state at height {height}")
         self._count_slots_without_finality(node)
         self.final_at_ms.setdefault(height, self._clock.now_ms)
         if height > self._checked_height:
@@ -278,7 +278,7 @@ class Invariants:
         """Check the final block of the next height. Each height is checked once, in order."""
         height, header = event.node.height, event.block.sealed.header
         if self.final[height - 1] != header.parent_id:
-            raise Violation(f"the final block at {height} is not a child of the one before")
+            raise Violation(f"the final block at height {height} is not a child of the previous final block")
         self.voting_checker.on_final(height, event.node.block_id, event.block, event.node.chain.state)
         found = [self._chain.by_id[item.tx_id].payload for item in event.block.body]
         self.rule_change_checker.on_final(
@@ -295,7 +295,7 @@ class Invariants:
         counted = 0
         for item in block.body:
             if item.tx_id in self.included:
-                raise Violation(f"transaction {item.tx_id.hex()[:6]} is final twice")
+                raise Violation(f"transaction {item.tx_id.hex()[:6]} was finalised twice")
             self.included.add(item.tx_id)
             payload = self._chain.by_id[item.tx_id].payload
             if payload is not None:
@@ -305,11 +305,14 @@ class Invariants:
                 if is_void(item.void_bitmap, index):
                     continue
                 if record_key in self._counted:
-                    raise Violation(f"a record of {item.tx_id.hex()[:6]} counted twice")
+                    raise Violation(f"a record of {item.tx_id.hex()[:6]} was counted twice")
                 self._counted.add(record_key)
                 counted += 1
         if counted != block.sealed.header.totals.records:
-            raise Violation(f"height {block.sealed.header.height} counts {counted} records and says otherwise")
+            raise Violation(
+                f"height {block.sealed.header.height} contains {counted} counted records, but its header has "
+                "a different total"
+            )
 
     def _codecs(self, node: SimNode, tx_id: bytes) -> list[int]:
         """Return the codecs in the records of a transaction."""
@@ -340,10 +343,12 @@ class Invariants:
             assert node.engine is not None
             is_strict = node.engine.tree.root.chain.state.rule_set == STRICT_RULES_ID
             if not is_strict or 0 not in self._codecs(node, event.tx_id):
-                raise Violation(f"n{node.number} dropped {event.tx_id.hex()[:6]}, which the rules let pass")
+                raise Violation(f"n{node.number} dropped {event.tx_id.hex()[:6]}, which satisfies the rules")
             return
         if not self._counted.issuperset(self._read_record_keys(node, event.tx_id)):
-            raise Violation(f"n{node.number} dropped {event.tx_id.hex()[:6]}, whose records do not all count")
+            raise Violation(
+                f"n{node.number} dropped {event.tx_id.hex()[:6]}, although some of its records are not duplicates"
+            )
         self.void.add(event.tx_id)
 
     # -- at the end ------------------------------------------------------------------------------------------------
@@ -393,7 +398,7 @@ class Invariants:
     def _find_record_keys(self, nodes: list[SimNode], tx_id: bytes) -> list[bytes]:
         holder = next((node for node in nodes if node.store.has_body(tx_id)), None)
         if holder is None:
-            raise Violation(f"no honest node holds accepted {tx_id.hex()[:6]}")
+            raise Violation(f"no honest node stores accepted transaction {tx_id.hex()[:6]}")
         return self._read_record_keys(holder, tx_id)
 
     def _count_slots_without_finality(self, node: SimNode) -> None:

@@ -31,7 +31,7 @@ class SimProgram:
     def check_version(self, version: int, height: int) -> None:
         """Raise ProgramTooOld for an unsupported version."""
         if version > self.newest:
-            raise ProgramTooOld("a version that is not known", where=f"height {height}", actual=version)
+            raise ProgramTooOld("unsupported protocol version", where=f"height {height}", actual=version)
 
     def rules_of(self, state: State) -> object:
         """Return the id of the rules of a state. Raises ProgramTooOld if this program does not support them."""

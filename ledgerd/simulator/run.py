@@ -85,14 +85,15 @@ def print_report(report: Report, name: str) -> None:
     out.write("slot.ms   who  what\n")
     if plan.liars:
         liars = ", ".join(f"n{number}" for number in plan.liars)
-        out.write(f"   0.000   -- dishonest: {liars}: {', '.join(lie.value for lie in plan.lies) or 'in name only'}\n")
+        out.write(
+            f"   0.000   -- dishonest: {liars}: {', '.join(lie.value for lie in plan.lies) or 'no misbehaviour'}\n"
+        )
     out.writelines(f"{line}\n" for line in report.lines)
     crashes = sum(times for name, times in seen.items() if name.startswith("crash"))
     out.write(
-        f"{name}: {plan.nodes} nodes, final height {report.final_height}, "
-        f"{seen['transaction submitted']} transactions, {crashes} crashes, "
-        f"all well {report.settle_slots} slots after healing\n"
-        f"transcript {report.digest}\n"
+        f"{name}: {plan.nodes} nodes, final height {report.final_height}, {seen['transaction submitted']} "
+        f"transactions, {crashes} crashes, recovered {report.settle_slots} slots after healing\ntranscript "
+        f"{report.digest}\n"
     )
     out.write(f"VIOLATION: {report.violation}\n" if report.violation else "every invariant held\n")
 
@@ -122,10 +123,14 @@ def _make_parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--seed", type=int, default=0, help="seed of the first schedule (default 0)")
     parser.add_argument("--schedules", type=int, default=1, help="number of consecutive seeds (default 1)")
-    parser.add_argument("--jobs", type=int, help="processes for many schedules (default: one for each core)")
-    parser.add_argument("--nodes", type=int, help=f"seats, 1 to {PRODUCERS_MAX} (default: varies by schedule)")
-    parser.add_argument("--more", type=int, help="members without a seat; enables governance and elections")
-    parser.add_argument("--slots", type=int, help="slots of faults before healing (default: varies by schedule)")
+    parser.add_argument("--jobs", type=int, help="number of worker processes (default: one per core)")
+    parser.add_argument(
+        "--nodes", type=int, help=f"number of producer seats, 1 to {PRODUCERS_MAX} (default: varies by schedule)"
+    )
+    parser.add_argument("--more", type=int, help="number of members without a seat; enables governance and elections")
+    parser.add_argument(
+        "--slots", type=int, help="number of slots in which to inject faults (default: varies by schedule)"
+    )
     parser.add_argument(
         "--faults",
         default="all",
@@ -138,9 +143,9 @@ def _make_parser() -> argparse.ArgumentParser:
         help="how nodes exchange messages: simple direct delivery, or the gossip and sync of real nodes",
     )
     parser.add_argument(
-        "--ages", action="store_true", help="only schedules in which old blocks are archived and dropped"
+        "--ages", action="store_true", help="run only schedules in which old blocks are archived and dropped"
     )
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures as one JSON object")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="print the statistics as a JSON object")
     parser.add_argument("--no-shrink", action="store_true", help="print failing seeds without shrinking them")
     parser.add_argument("--save", type=Path, metavar="FILE", help="save the schedule's plan to a file")
     parser.add_argument("--plan", type=Path, metavar="FILE", help="run a saved plan instead of a seed")
@@ -161,7 +166,7 @@ def _select_schedules(parser: argparse.ArgumentParser, options: argparse.Namespa
     except ValueError as error:
         parser.error(f"--faults: {error}")
     if options.nodes is not None and not 1 <= options.nodes <= PRODUCERS_MAX:
-        parser.error(f"--nodes: must be 1 to {PRODUCERS_MAX}, not {options.nodes}")
+        parser.error(f"--nodes: must be between 1 and {PRODUCERS_MAX}, got {options.nodes}")
     if options.more is not None and (
         options.more < 0 or (options.more and (options.nodes or PERMANENT_MEMBERS) < PERMANENT_MEMBERS)
     ):
@@ -202,13 +207,13 @@ def _read_plan(path: Path) -> Plan:
     except OSError as error:
         raise OSError(f"{path}: cannot be read: {error.strerror}") from None
     except msgspec.MsgspecError as error:
-        raise msgspec.DecodeError(f"{path}: not a plan written by --save: {error}") from None
+        raise msgspec.DecodeError(f"{path}: invalid plan file (expected one written by --save): {error}") from None
 
 
 def _run_one(report: Report, name: str, options: argparse.Namespace) -> int:
     """Print the report of one run, and save its plan. A failed plan is reduced first."""
     if report.violation and not options.no_shrink:
-        report, name = _shrink(report, name), f"{name}, cut down"
+        report, name = _shrink(report, name), f"{name}, shrunk"
     print_report(report, name)
     if options.save:
         options.save.write_bytes(msgspec.json.format(msgspec.json.encode(report.plan)) + b"\n")
@@ -217,11 +222,11 @@ def _run_one(report: Report, name: str, options: argparse.Namespace) -> int:
 
 def _shrink(report: Report, name: str) -> Report:
     """Return the report of the smallest plan with the same violation."""
-    sys.stderr.write(f"{name}: {report.violation}; cutting it down\n")
+    sys.stderr.write(f"{name}: {report.violation}; shrinking the schedule\n")
     shrinker = Shrinker(report)
     best = shrinker.run()
     before, after = len(report.plan.events), len(best.plan.events)
-    sys.stderr.write(f"{before} events cut down to {after} in {shrinker.runs} runs\n")
+    sys.stderr.write(f"shrunk from {before} events to {after} in {shrinker.runs} runs\n")
     return best
 
 
@@ -275,7 +280,7 @@ def _print_summary(choice: ScheduleSelection, total: RunResult, seconds: float, 
     out.write("failing seeds: " + ", ".join(str(seed) for seed, _ in failures) + "\n")
     for seed, _ in failures[: 0 if options.no_shrink else SHRUNK_PLANS_MAX]:
         out.flush()
-        print_report(_shrink(choice.run(seed), f"seed {seed}"), f"seed {seed}, cut down")
+        print_report(_shrink(choice.run(seed), f"seed {seed}"), f"seed {seed}, shrunk")
 
 
 if __name__ == "__main__":

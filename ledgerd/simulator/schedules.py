@@ -138,7 +138,7 @@ def _default_type(seed: int) -> ScheduleType:
         place -= shape.share
         if place < 0:
             return shape
-    raise AssertionError("the shares add up")
+    raise AssertionError("the schedule shares must add up to SHARES")
 
 
 TASK_SEEDS = 5

@@ -27,7 +27,7 @@ SEEDS_EACH = 3
 
 def violation_kind(violation: str) -> str:
     """Return the text of a violation without numbers and names, to compare it with others."""
-    rule = re.match(r"V[123]:|[a-z]+ rest", violation)
+    rule = re.match(r"V[123]:|no recovery", violation)
     return rule.group() if rule else re.sub(r"\S*\d\S*", "#", violation)
 
 

@@ -50,7 +50,7 @@ class SimArchiveStorage(FolderStorage):
 
     def _open_files(self) -> dict[str, bytes]:
         if self._state.trouble is ArchiveFault.AWAY:
-            raise StoreError("the store refuses: it is away", where=self.name)
+            raise StoreError("the archive storage is unavailable", where=self.name)
         return self._state.files
 
     def exists(self, name: str) -> bool:
@@ -66,7 +66,7 @@ class SimArchiveStorage(FolderStorage):
         """Open a file for reading. Raises StoreError if it does not exist, or the archive is unavailable."""
         data = self._open_files().get(name)
         if data is None:
-            raise StoreError("the archive file is not there", where=self.location_of(name))
+            raise StoreError("archive file not found", where=self.location_of(name))
         yield io.BytesIO(data)
 
     def draft_path(self, name: str, work: Path) -> Path:
@@ -78,7 +78,7 @@ class SimArchiveStorage(FolderStorage):
     def _publish_draft(self, draft: Path, name: str) -> None:
         files = self._open_files()
         if self._state.trouble is ArchiveFault.FULL:
-            raise StoreFull("there is no room", where=self.location_of(name))
+            raise StoreFull("the archive storage is full", where=self.location_of(name))
         self._point(ARCHIVING)
         data = cast("_Draft", draft).data
         if self._state.trouble is ArchiveFault.ALTERS:

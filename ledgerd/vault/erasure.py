@@ -66,7 +66,7 @@ _ERASE: Final = """UPDATE record SET
     WHERE number = :record"""
 _SHREDDING: Final = """number, kind, what, reason, time_ms, state = 'done', records,
     (SELECT COUNT(*) FROM kept_back AS k WHERE k.shredding = shredding.number)"""
-_REQUESTED: Final = LoggedErasure(BY_REQUEST, "subject", "", "a caller or callee asked for it", 0, True, 0, 0)
+_REQUESTED: Final = LoggedErasure(BY_REQUEST, "subject", "", "requested by the caller or callee", 0, True, 0, 0)
 """Shown as the reason for erased fields if a caller or callee has requested the erasure. It is the same for all
 requests, so that a record does not tell whose request it was."""
 
@@ -110,7 +110,7 @@ class VaultEraser:
             raise ConfigError(
                 "the reason must not contain the subject",
                 where="reason",
-                hint="The reason is stored in the vault log: leave the number out",
+                hint="The reason is stored in the vault log, so it must not include the number",
             )
         return self._log_erasure("subject", "", reason, now_ms, subject=self.party_hash(party))
 
@@ -358,7 +358,7 @@ class VaultEraser:
             opened = decrypt_record(self._files, record)
         except UnreadableBody:
             name = record.record_key.hex()
-            raise self._files.damage_error(f"the private part of record {name}, under a hold,") from None
+            raise self._files.damage_error(f"the private part of record {name} (on hold)") from None
         own = PartyKeys(*(keys[name][:DATA_KEY_BYTES] for name in self._separate_key_names(record)))
         return encrypt_fields(opened, record.record_key, own, secrets.token_bytes(4 * NONCE_BYTES))
 

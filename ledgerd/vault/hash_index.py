@@ -302,7 +302,9 @@ class HashIndex:
             raise store_error_of(error, self._directory) from None
         except DamagedRun as damage:
             hint = "Check the disk"
-            raise StoreError("the vault index is damaged after a rebuild", where=str(damage.path), hint=hint) from None
+            raise StoreError(
+                "the vault index is still damaged after a rebuild", where=str(damage.path), hint=hint
+            ) from None
 
 
 def _rewrite_without(run: Run, erased: set[bytes]) -> None:

@@ -263,7 +263,7 @@ class KeyFile:
                 # Another subject with the same mark in the index, unless the line is damaged.
                 self._unwrap_key(line)
             elif line != ERASED_LINE:
-                raise StoreDamaged("the key of a subject is missing", where=str(self.path), hint=RESTORE_HINT)
+                raise StoreDamaged("a data subject's key is missing", where=str(self.path), hint=RESTORE_HINT)
         return keys
 
     def _unwrap_key(self, line: bytes) -> bytes:
@@ -272,7 +272,7 @@ class KeyFile:
             subject, wrapped = unhexlify(line[SUBJECT_SLICE]), unhexlify(line[WRAPPED_SLICE])
             return self._cipher.decrypt(wrapped[:NONCE_BYTES], wrapped[NONCE_BYTES:], self._bound + subject)
         except (InvalidTag, ValueError):
-            what = "the key of a subject cannot be decrypted"
+            what = "a data subject's key cannot be decrypted"
             raise StoreDamaged(what, where=str(self.path), hint=RESTORE_HINT) from None
 
 

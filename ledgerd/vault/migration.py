@@ -116,7 +116,7 @@ def migrate(path: Path, keys: Callable[[str], KeyFile], notify: Notify) -> None:
     """
     size, free = path.stat().st_size, shutil.disk_usage(path.parent).free
     if free < size:
-        hint = "Free some disk space, or go back to the previous release: the vault is unchanged"
+        hint = "Free some disk space, or return to the previous release. The vault has not been changed"
         what = "not enough disk space to convert the vault"
         raise StoreFull(what, where=str(path.parent), expected=f"{size:,} bytes free", actual=f"{free:,}", hint=hint)
     for period in (*months_with_keys(path.parent), HELD_FILE):

@@ -65,14 +65,14 @@ def decompress(data: bytes) -> bytes:
     values = hexlify(data[_DIGITS_AT:at]).translate(_SIGNS).split(_END)
     # Behind the last value there is nothing, or half a byte that fills the last one.
     if any(values[len(places) :]) or not len(places) < len(values) <= len(places) + 2:
-        raise ValueError("invalid packed part")
+        raise ValueError("invalid compressed private part")
     for number, value in enumerate(values):
         if value == _TEXT:
             end = at + 1 + int.from_bytes(data[at : at + 1])
             values[number] = data[at + 1 : end]
             at = end
     if at != len(data) or not _PLACES.issubset(places):
-        raise ValueError("invalid packed part")
+        raise ValueError("invalid compressed private part")
     document = b'{%b"}' % b'",'.join([_BEGINS[place] + value for place, value in zip(places, values, strict=False)])
     own = [*(values[places.index(place)] for place in _SAME), document]
     salts = [data[at : at + _SALT_BYTES] for at in range(1, _PRESENT_AT, _SALT_BYTES)]

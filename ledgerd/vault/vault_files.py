@@ -165,7 +165,7 @@ class VaultFiles:
                 hint = "Free some disk space; no data was lost"
                 raise StoreFull("not enough disk space for the vault", where=str(self._path), hint=hint) from None
             if name.startswith(("SQLITE_BUSY", "SQLITE_LOCKED")):
-                hint = "Stop the node or agent that uses it, run the command, and start it again"
+                hint = "Stop the node or agent that uses the vault, run the command, then restart it"
                 raise StoreLocked("the vault is in use by another process", where=str(self._path), hint=hint) from None
             if name.startswith(("SQLITE_CORRUPT", "SQLITE_NOTADB")):
                 raise self.damage_error("the vault's database") from None
@@ -290,14 +290,14 @@ class VaultFiles:
                 where=str(self._path),
                 expected=FORMAT_VERSION,
                 actual=version,
-                hint="Use the release that wrote it",
+                hint="Use the ledgerd release that wrote the vault",
             )
         row = self.db.execute("SELECT value FROM vault WHERE name = 'member'").fetchone()
         if row is None or row[0] != fingerprint(self._secret):
             raise ConfigError(
                 "the vault was created with a different member secret",
                 where=str(self.directory),
-                hint="Use the secret with which the vault was created; it cannot be decrypted with any other",
+                hint="Use the secret that the vault was created with. No other secret can decrypt it",
             )
         return int(version)
 

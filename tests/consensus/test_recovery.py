@@ -117,7 +117,7 @@ def test_another_chains_store_is_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    ("row_key", "what"), [(FINAL_POINT, "final point"), (vote_guard_key(producer_key(0).key_id), "vote guard")]
+    ("row_key", "what"), [(FINAL_POINT, "latest final block"), (vote_guard_key(producer_key(0).key_id), "vote guard")]
 )
 def test_damaged_rows_are_named(row_key: bytes, what: str) -> None:
     store = MemoryStore()

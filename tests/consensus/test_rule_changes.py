@@ -163,7 +163,7 @@ def test_an_old_program_stops_once_a_quorum_has_voted(split: tuple[Chain, Block,
     sealer = next(n for n in range(4) if producer_key(n).key_id == switch.sealed.header.producer_key_id)
     own = chain.engines[sealer]._own_votes
     puts_before = dict(chain.stores[OLD].scan(b"", b"\xff" * 64))
-    with pytest.raises(ProgramTooOld, match="not known"):
+    with pytest.raises(ProgramTooOld, match="unsupported protocol version"):
         for vote in [*own, *votes]:
             old.receive_vote(vote, now_ms=now_ms)
     assert dict(chain.stores[OLD].scan(b"", b"\xff" * 64)) == puts_before

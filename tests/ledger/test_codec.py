@@ -155,7 +155,7 @@ def test_errors_name_nested_fields() -> None:
     with pytest.raises(FieldError) as caught:
         decode(msgpack.packb(raw), Transaction)
     assert caught.value.where == "envelope.member_id"
-    assert str(caught.value.expected) == "1 to 32 of a-z, 0-9 and -"
+    assert str(caught.value.expected) == "1 to 32 lower-case letters, digits or hyphens"
 
 
 def test_pattern_is_described_in_words_also_inside_an_optional() -> None:
@@ -164,10 +164,13 @@ def test_pattern_is_described_in_words_also_inside_an_optional() -> None:
     with pytest.raises(FieldError) as caught:
         decode(msgpack.packb(raw), Genesis)
     assert caught.value.what == "invalid format"
-    assert (caught.value.where, caught.value.expected) == ("name", "1 to 64 of a-z, 0-9, dot, _ and -")
+    assert (caught.value.where, caught.value.expected) == (
+        "name",
+        "1 to 64 lower-case letters, digits, dots, underscores or hyphens",
+    )
     with pytest.raises(FieldError) as caught:
         decode(msgpack.packb([2, "Alba", 1, [], 0, 1]), Proposal)
-    assert (caught.value.where, caught.value.expected) == ("member_id", "1 to 32 of a-z, 0-9 and -")
+    assert (caught.value.where, caught.value.expected) == ("member_id", "1 to 32 lower-case letters, digits or hyphens")
 
 
 def test_a_batch_names_the_first_item_and_its_field() -> None:

@@ -85,7 +85,7 @@ def test_names_that_are_no_private_fields() -> None:
 def test_salts_are_seven_of_32_bytes(salts: list[bytes]) -> None:
     with pytest.raises(FieldError) as caught:
         make_private_part(VALUES, salts)
-    assert (caught.value.where, caught.value.expected) == ("salts", "7 of 32 bytes")
+    assert (caught.value.where, caught.value.expected) == ("salts", "7 salts of 32 bytes each")
 
 
 def test_text_bounds() -> None:

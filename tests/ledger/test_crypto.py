@@ -168,7 +168,7 @@ def test_only_compressed_points_on_the_curve_are_keys() -> None:
     for name, point in bad_points().items():
         with pytest.raises(BadSignature) as caught:
             check_public_key(point, where="keys[3]")
-        assert (caught.value.where, caught.value.expected) == ("keys[3]", "33 bytes beginning 02 or 03"), name
+        assert (caught.value.where, caught.value.expected) == ("keys[3]", "33 bytes starting with 02 or 03"), name
 
 
 def test_signature_with_an_invalid_key_does_not_verify() -> None:

@@ -69,7 +69,7 @@ def test_the_chain_id_written_in_the_file_must_be_that_of_its_contents(stated: A
     with pytest.raises(ConfigError) as caught:
         read({**fresh(), "chain_id": stated})
     assert caught.value.where == "genesis.json: chain_id"
-    assert "was edited" in caught.value.hint
+    assert "has been modified" in caught.value.hint
 
 
 def members(document: Document) -> Any:
@@ -107,19 +107,19 @@ FAULTS: list[tuple[str, Callable[[Document], Any], str, str]] = [
         "candidate with a key that is not its own",
         lambda d: members(d)[1]["candidate"].update(key_id=NODE_KEYS["alba"].key_id.hex()),
         "members.bora.candidate.key_id",
-        "the candidate's key must be a key of the member with the node role",
+        "a candidate's key must belong to that member and have the node role",
     ),
     (
         "candidate with a submit key",
         lambda d: members(d)[0]["candidate"].update(key_id=SUBMIT_KEY.key_id.hex()),
         "members.alba.candidate.key_id",
-        "the candidate's key must be a key of the member with the node role",
+        "a candidate's key must belong to that member and have the node role",
     ),
     (
         "nobody stands",
         lambda d: [d.update(delegations=[]), *(m.update(candidate=None) for m in members(d))],
         "members",
-        "the genesis has no producer candidates",
+        "the genesis file lists no producer candidates",
     ),
     ("delegations unordered", lambda d: swap(d["delegations"]), "delegations", "must be sorted and unique"),
     (

@@ -197,22 +197,22 @@ def test_evidence_against_whoever_is_named(monkeypatch: pytest.MonkeyPatch) -> N
 
 def test_other_rules_before_a_quorum_can_follow(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RuleChangeSupport, "has_quorum_for", lambda _self, _decision: True)
-    assert "voters can follow" in first_violation(ALL_FAULTS, rule_change=True)
+    assert "voters support" in first_violation(ALL_FAULTS, rule_change=True)
 
 
 def test_other_rules_by_a_program_that_lacks_them(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RuleChangeSupport, "may_put_into_force", RuleChangeSupport.has_quorum_for)
-    assert "changes the rules and could not follow" in first_violation(ALL_FAULTS, rule_change=True)
+    assert "switches to rules that it does not support" in first_violation(ALL_FAULTS, rule_change=True)
 
 
 def test_other_rules_that_too_few_decided(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(decision, "has_two_thirds", lambda _state, _signers: True)
-    assert "carries out what too few decided" in first_violation(ALL_FAULTS, rule_change=True)
+    assert "applies a decision without enough approvals" in first_violation(ALL_FAULTS, rule_change=True)
 
 
 def test_records_counted_under_the_rules_of_before(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(CheckedTransaction, "is_checked_for", lambda _self, _state: True)
-    assert "has a record that the rules refuse" in first_violation(ALL_FAULTS, rule_change=True)
+    assert "contains a record that violates the rules" in first_violation(ALL_FAULTS, rule_change=True)
 
 
 LOST = "which was final"
@@ -242,13 +242,13 @@ def test_transactions_taken_from_peers_unseen(monkeypatch: pytest.MonkeyPatch) -
         return tx_id if tx_id in wanted else b""
 
     monkeypatch.setattr(PeerFetcher, "id_if_requested_and_valid", id_alone)
-    assert "keeps a transaction that no member signed" in first_violation(ALL_FAULTS, archiving=True)
+    assert "stores a transaction that no member signed" in first_violation(ALL_FAULTS, archiving=True)
 
 
 def test_damaged_transactions_served_as_they_are(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SegmentedStore, "body", SegmentedStore.read_unchecked)
     monkeypatch.setattr(SegmentedStore, "is_undamaged", lambda _self: True)
-    assert re.search("serves a transaction|answers wrongly", first_violation(ALL_FAULTS, archiving=True))
+    assert re.search("serves a transaction|returns the wrong data", first_violation(ALL_FAULTS, archiving=True))
 
 
 def test_unrepaired_damage_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -256,13 +256,13 @@ def test_unrepaired_damage_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
         return 0
 
     monkeypatch.setattr(SegmentRepair, "repair", leave)
-    assert "damage is not mended" in first_violation(ALL_FAULTS, archiving=True)
+    assert "damage has not been repaired" in first_violation(ALL_FAULTS, archiving=True)
 
 
 def test_records_of_a_snapshot_taken_unseen(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot_records, "verify_day", lambda *_: None)
     violation = first_violation(frozenset({Fault.BYZANTINE}), archiving=True)
-    assert re.search("knows of other records|rejects a block of honest .* already in the chain", violation)
+    assert re.search("has a different record index|rejects a block of honest .* already in the chain", violation)
 
 
 def test_a_node_that_joined_by_a_snapshot_votes_at_once(monkeypatch: pytest.MonkeyPatch) -> None:

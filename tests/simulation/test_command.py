@@ -85,7 +85,7 @@ def test_workers_end_with_whoever_asked() -> None:
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (["--nodes", "22"], "--nodes: must be 1 to 21, not 22"),
+        (["--nodes", "22"], "--nodes: must be between 1 and 21, got 22"),
         (["--faults", "rain"], "--faults: 'rain' is not a valid Fault"),
         (["--schedules", "0"], "1 or more"),
         (["--jobs", "0"], "1 or more"),

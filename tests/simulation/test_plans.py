@@ -151,10 +151,10 @@ def test_failing_plan_is_minimised(monkeypatch: pytest.MonkeyPatch) -> None:
     ("violation", "kind"),
     [
         ("V1: n3 votes for height 8 after 8", "V1:"),
-        ("no rest 40 slots after healing: 3 accepted transactions waiting; n0 final 3", "no rest"),
+        ("no recovery within 40 slots after healing: 3 accepted transactions waiting; n0 final 3", "no recovery"),
         (
-            "conflicting final blocks at height 6: n1 has another one",
-            "conflicting final blocks at height # # has another one",
+            "conflicting final blocks at height 6: n1 has a different block",
+            "conflicting final blocks at height # # has a different block",
         ),
     ],
 )
@@ -185,7 +185,9 @@ def test_a_run_without_end_is_a_violation() -> None:
 
 def test_too_hard_plan_is_reported() -> None:
     plan = draw_plan(1, 4, frozenset(), slots=2)
-    with pytest.raises(AssertionError, match="the plan is too hard: 2 liars in a set of 4"):
+    with pytest.raises(
+        AssertionError, match="the plan exceeds the fault tolerance: 2 dishonest producers in a set of 4"
+    ):
         Simulation(msgspec.structs.replace(plan, liars=[0, 1]))
 
 

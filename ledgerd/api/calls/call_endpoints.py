@@ -286,13 +286,13 @@ class CallEndpoints:
         else:
             is_known = self._verification.on_call_ended(announcement_id, request.sip_code)
         if not is_known:
-            hint = "Report to the node that announced the call or gave the verdict"
+            hint = "Send the report to the node that announced or verified the call"
             raise NotFound("no such call is in progress on this node", where="id", hint=hint)
         return EventResponse(text.lower())
 
     def _keep_alive(self, name: str) -> Response:
         if not _PROXY.fullmatch(name):
-            expected = "1 to 64 letters, digits, . _ -"
+            expected = "1 to 64 letters, digits, dots, underscores or hyphens"
             raise EncodingError("invalid proxy name", where="name", expected=expected, actual=name)
         self.proxies.add_keep_alive(name)
         return KeepAliveResponse(name, self._revoked_links() or msgspec.UNSET)

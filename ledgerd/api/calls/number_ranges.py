@@ -50,7 +50,9 @@ def _parse_prefix(text: str) -> str:
     try:
         return msgspec.convert(text, Prefix)
     except msgspec.ValidationError:
-        raise EncodingError("invalid prefix", where="after", expected="the last range's prefix", actual=text) from None
+        raise EncodingError(
+            "invalid prefix", where="after", expected="the last prefix of the previous page", actual=text
+        ) from None
 
 
 def find_ranges(

@@ -28,12 +28,15 @@ _FIXED_RATE_CODECS: Final = sorted({row.name for row in CODECS.values() if row.p
 _CALL_ID: Final = Parameter(
     "id",
     text(matching("^[0-9a-fA-F]{32}$", "9f86d081884c7d659a2feaa0c55ad015")),
-    "`call` from the announcement, or `id` from the verdict.",
+    "The `call` field of the announcement response, or the `id` field of the verdict.",
 )
 _EXAMPLE_CALL: Final = {"caller": "+442071838750", "callee": "+4930901820", "call_id": "a84b4c76e66710@192.0.2.7"}
 _EXAMPLE_SIGNED: Final = {"id": "9f86d081884c7d659a2feaa0c55ad015", "signature": "5e" * 64}
 _ANNOUNCEMENT: Final = Content(calls.AnnounceRequest, media_types=[JSON, FORM_TYPE], example=_EXAMPLE_CALL)
-_GET_WARNING: Final = "For proxies that cannot send POST. Many programs log URLs, which then contain the phone numbers."
+_GET_WARNING: Final = (
+    "For proxies that cannot send POST requests. Note that the phone numbers appear in the URL, which many "
+    "programs log."
+)
 
 
 def _proxy_route(
@@ -51,7 +54,10 @@ ROUTES: Final = (
         "/v1/calls",
         "announceCall",
         "Announce a call to the callee's carrier",
-        "For the caller's proxy, before it sends the INVITE. The node does not wait for the other carrier.",
+        (
+            "Called by the caller's proxy before it sends the INVITE. The node responds without waiting for "
+            "the other carrier."
+        ),
         body=_ANNOUNCEMENT,
         response=calls.AnnounceResponse,
     ),
@@ -87,8 +93,10 @@ ROUTES: Final = (
         "/v1/calls/verdict",
         "postVerdict",
         "Verify an incoming call",
-        "For the callee's proxy. The caller's carrier is notified that the call has arrived. The node waits up to "
-        "30 ms for an announcement that may still be in transit.",
+        (
+            "Called by the callee's proxy. The caller's carrier is notified that the call has arrived. The "
+            "node waits up to 30 ms for an announcement that may still be in transit."
+        ),
         body=Content(calls.VerdictRequest, media_types=[JSON, FORM_TYPE], example=_EXAMPLE_CALL),
         response=calls.VerdictResponse,
     ),
@@ -107,8 +115,10 @@ ROUTES: Final = (
         "/v1/calls/proxies/{name}",
         "tellOfProxy",
         "Send a proxy's keep-alive",
-        "Send one every second. While a known proxy is silent, other carriers do not treat unannounced calls from "
-        "this carrier's numbers as forged.",
+        (
+            "Each proxy should send a keep-alive every second. While a known proxy is not sending them, "
+            "other carriers do not treat unannounced calls from this carrier's numbers as forged."
+        ),
         parameters=[
             Parameter("name", text(matching("^[A-Za-z0-9._-]{1,64}$", "proxy-1")), "A unique name for the proxy.")
         ],
@@ -119,7 +129,7 @@ ROUTES: Final = (
         "/v1/calls/{id}",
         "tellOfCall",
         "Report that a call was answered or has ended",
-        "For the proxies of both carriers.",
+        "Called by the proxies of both carriers.",
         parameters=[_CALL_ID],
         body=Content(calls.EventRequest, media_types=[JSON, FORM_TYPE], example={"event": "ended", "sip_code": 200}),
         response=calls.EventResponse,
@@ -129,7 +139,7 @@ ROUTES: Final = (
         "/v1/calls/{id}/answered",
         "tellOfAnswer",
         "Report that a call was answered",
-        "For proxies that cannot send POST.",
+        "For proxies that cannot send POST requests.",
         parameters=[_CALL_ID],
         response=calls.EventResponse,
     ),
@@ -138,7 +148,7 @@ ROUTES: Final = (
         "/v1/calls/{id}/ended",
         "tellOfEnd",
         "Report that a call has ended",
-        "For proxies that cannot send POST.",
+        "For proxies that cannot send POST requests.",
         parameters=[_CALL_ID, *parameters_of(calls.EventRequest, call_endpoints.QUERY_FIELDS["ended"])],
         response=calls.EventResponse,
     ),
@@ -147,15 +157,17 @@ ROUTES: Final = (
         "/v1/route",
         routing.get_route,
         "getRoute",
-        "Find where to send a call",
-        "Returns the carrier that serves the number, where the user is registered, and the carrier's points of "
-        "interconnection ranked by emissions and quality.",
+        "Find a route for a call",
+        (
+            "Returns the carrier that serves the number, the user's registered address, and the carrier's "
+            "points of interconnection ranked by emissions and quality."
+        ),
         parameters=[
             Parameter("callee", str, "Phone number or SIP URI.", is_required=True, example="+4930901820"),
             Parameter(
                 "carbon",
                 between(0, 100),
-                "Weight of emissions in the ranking, in percent; the rest is quality.",
+                ("Weight of emissions in the ranking, as a percentage. The remaining weight is given to quality."),
                 default=HALF,
             ),
         ],
@@ -168,7 +180,10 @@ ROUTES: Final = (
         routing.post_registration,
         "registerUser",
         "Register a user's address",
-        "For the carrier that serves the number. A registration lasts at most an hour and is not stored on the chain.",
+        (
+            "Called by the carrier that serves the number. A registration is valid for at most an hour and "
+            "is not stored on the chain."
+        ),
         body=Content(numbers.RegistrationRequest, example={"number": "+442071838750", "address": "sip:anna@192.0.2.7"}),
         roles=["registrations"],
         errors=[503],
@@ -179,7 +194,10 @@ ROUTES: Final = (
         routing.post_own_registration,
         "registerOneself",
         "Register with the user's own key",
-        "The key needs a number certificate from the number's carrier. Any member's node accepts the registration.",
+        (
+            "Requires a number certificate for the key, issued by the carrier that serves the number. Any "
+            "member's node accepts the registration."
+        ),
         body=Content(numbers.SignedRegistrationRequest),
         errors=[422, 503],
         is_public=True,
@@ -190,7 +208,7 @@ ROUTES: Final = (
         user_endpoints.get_challenge,
         "getChallenge",
         "Get a challenge to sign",
-        "A challenge can be used once, at this node, within 30 seconds.",
+        "A challenge is valid for 30 seconds, and can be used only once and only on this node.",
         errors=[503],
         is_public=True,
     ),
@@ -199,7 +217,7 @@ ROUTES: Final = (
         "/v1/registrations/own/calls",
         user_endpoints.post_subscription,
         "listenToCalls",
-        "Stream the calls of a user's number",
+        "Stream call events for a user's number",
         "Sends `call`, `placed`, `arrived`, `ended` and `replaced` events until the registration expires, and a "
         "comment every 15 seconds.",
         body=Content(
@@ -216,7 +234,7 @@ ROUTES: Final = (
         user_endpoints.post_decision,
         "answerCall",
         "Accept or reject a call",
-        "Only the first decision counts. It is included in later verdicts on the call.",
+        "Only the first decision is applied. It is included in subsequent verdicts for the call.",
         body=Content(numbers.UserDecisionRequest, example={**_EXAMPLE_SIGNED, "refused": True}),
         errors=[403, 404, 422, 503],
         is_public=True,
@@ -276,7 +294,11 @@ ROUTES: Final = (
         number_ranges.get_number,
         "getNumber",
         "Look up a phone number",
-        parameters=[Parameter("number", _Digits, "The number with its country code. The first ten digits are enough.")],
+        parameters=[
+            Parameter(
+                "number", _Digits, "The phone number, including its country code. The first ten digits are sufficient."
+            )
+        ],
     ),
     Route(
         "GET",
@@ -288,7 +310,7 @@ ROUTES: Final = (
             Parameter(
                 "pop",
                 _Pops,
-                "`NAME=ZONE[,PUE[,SIP-URI]]`; repeat it for each site.",
+                "A site, as `NAME=ZONE[,PUE[,SIP-URI]]`. Repeat the parameter for each site.",
                 is_required=True,
                 example=["london=GB,1.3", "oslo=NO"],
             ),
@@ -301,7 +323,7 @@ ROUTES: Final = (
             ),
             Parameter("duration_s", between(1, 86_400), "Duration of the call.", default=CALL_DURATION_S),
             Parameter(
-                "codec", text(choices(*_FIXED_RATE_CODECS)), "The codec, in any letter case.", default=CODEC_DEFAULT
+                "codec", text(choices(*_FIXED_RATE_CODECS)), "The codec name (case-insensitive).", default=CODEC_DEFAULT
             ),
         ],
     ),

@@ -79,7 +79,7 @@ async def post_subscription(request: web.Request) -> web.StreamResponse:
     digest = subscription_digest(node.chain_id, number_hash(node.chain_id, digits), challenge)
     if key is None or not is_valid_signature(key, digest, bytes.fromhex(message.signature)):
         # The same error for registered and unregistered numbers, so that nobody can find out who is registered.
-        hint = "Register at one of this carrier's nodes first; only a number's latest registration applies"
+        hint = "Register with one of this carrier's nodes first. Only the most recent registration of a number is valid"
         raise Forbidden("the signature does not match the key registered for this number", where="signature", hint=hint)
     challenges.invalidate(challenge, now_ms=steady_ms())
     return await stream_events(request, await node.calls.subscribe(digits, key, message.screens))
@@ -143,17 +143,24 @@ def _check_own_record(call: UserCall, end: CallEnd, record: CallRecord) -> None:
     """Raise FieldError if a user's record does not match the call as the carrier's proxy saw it."""
     if record.leg == Leg.TRANSIT or record.service == Service.EMERGENCY:
         expected = "leg originating or terminating, and a service other than emergency"
-        raise FieldError("the record is not for a user's leg of a call", where="record.leg", expected=expected)
+        raise FieldError(
+            "the record must describe the user's own leg of the call", where="record.leg", expected=expected
+        )
     if not call.began_ms - CLOCK_TOLERANCE_MS <= record.setup_ms <= record.end_ms <= end.end_ms + CLOCK_TOLERANCE_MS:
-        expected = f"setup_ms from {call.began_ms} on, and end_ms before {end.end_ms}"
-        raise FieldError("the record's times are outside the call", where="record.setup_ms", expected=expected)
+        expected = f"setup_ms at or after {call.began_ms}, and end_ms before {end.end_ms}"
+        raise FieldError(
+            "the record's timestamps fall outside the time span of the call", where="record.setup_ms", expected=expected
+        )
     if record.answer_ms and not end.answer_ms and end.sip_code >= FIRST_FAILURE:
         raise FieldError("this call was not answered", where="record.answer_ms", expected=0, actual=record.answer_ms)
     talk_ms = end.end_ms - (end.answer_ms or call.began_ms) + DURATION_TOLERANCE_MS
     if record.answer_ms and record.end_ms - record.answer_ms > talk_ms:
         expected = f"at most {talk_ms} ms after answer_ms"
         raise FieldError(
-            "the recorded duration exceeds the call's", where="record.end_ms", expected=expected, actual=record.end_ms
+            "the recorded duration exceeds the duration of the call",
+            where="record.end_ms",
+            expected=expected,
+            actual=record.end_ms,
         )
 
 

@@ -59,7 +59,10 @@ ROUTES: Final = (
         endpoints.get_transaction_statuses,
         "getPromises",
         "Get the states of transactions",
-        "A transaction that is in no block, and expired before the time of the final block, will never be included.",
+        (
+            "A transaction will never be included if it is not in a block and expired before the timestamp "
+            "of the latest final block."
+        ),
         parameters=[
             Parameter(
                 "tx_ids",
@@ -77,14 +80,17 @@ ROUTES: Final = (
         endpoints.get_record,
         "getRecord",
         "Get a record and its state",
-        "With the `private` role, the record's own carrier also returns its private fields.",
+        (
+            "Private fields are included if the token has the `private` role and the node belongs to the "
+            "carrier that created the record."
+        ),
         parameters=[
             TX_ID,
             INDEX,
             Parameter(
                 "distance_km",
                 between(0, DISTANCE_KM_MAX),
-                "Ground distance between the two parties, if known. An impossibly short delay is then flagged.",
+                "Ground distance between the two parties, if known. Used to flag impossibly short delays.",
             ),
         ],
         roles=["private"],
@@ -97,7 +103,10 @@ ROUTES: Final = (
         receipts.get_receipt,
         "getReceipt",
         "Get the receipt of a final record",
-        "`reveal` requires the `private` role, and works only at the record's own carrier.",
+        (
+            "`reveal` requires the `private` role, and is available only on a node of the carrier that "
+            "created the record."
+        ),
         parameters=[
             TX_ID,
             INDEX,
@@ -109,7 +118,7 @@ ROUTES: Final = (
             Parameter(
                 "keys",
                 text(matching("^[0-9a-f]{40}(,[0-9a-f]{40}){0,3}$")),
-                "Up to 4 key ids whose owners the receipt should also prove, separated by commas.",
+                ("Up to 4 additional key ids, separated by commas. The receipt then also proves who owns these keys."),
             ),
         ],
         responses={200: Content(JsonObject, "A self-contained proof for `ledger-verify`; see docs/spec/protocol.md.")},
@@ -146,7 +155,7 @@ ROUTES: Final = (
         "/v1/light/final",
         light_client_proofs.get_final,
         "getLightFinal",
-        "Prove the latest final block and its voting set",
+        "Get a proof of the latest final block and its voting set",
         errors=[503],
         is_public=True,
     ),
@@ -155,11 +164,14 @@ ROUTES: Final = (
         "/v1/light/set-changes",
         light_client_proofs.get_voting_set_changes,
         "getLightSetChanges",
-        "Prove changes of the voting set",
+        "Get proofs of voting set changes",
         "Returns at most 32 changes.",
         parameters=[
             Parameter(
-                "after", between(0, INT_MAX), "Number of the last known voting set; 0 for the genesis.", default=0
+                "after",
+                between(0, INT_MAX),
+                "Number of the last voting set known to the client; 0 for the genesis set.",
+                default=0,
             )
         ],
         errors=[503],
@@ -172,7 +184,7 @@ ROUTES: Final = (
         "getLightHeaders",
         "List signed headers of the best chain",
         parameters=[
-            Parameter("from", between(1, INT_MAX), "The first height.", default=1),
+            Parameter("from", between(1, INT_MAX), "Height of the first header to return.", default=1),
             Parameter("count", between(1, HEADERS_MAX), "Maximum number of headers.", default=HEADERS_MAX),
         ],
         errors=[503],
@@ -227,7 +239,10 @@ ROUTES: Final = (
         "Get a signed checkpoint (C2SP tlog-checkpoint)",
         parameters=[
             Parameter(
-                "newest", between(0, 1), "1: the latest checkpoint, even if only an older one is cosigned.", default=0
+                "newest",
+                between(0, 1),
+                "Set to 1 to get the latest checkpoint, even if it has not been cosigned yet.",
+                default=0,
             )
         ],
         responses=file_response(
@@ -252,7 +267,7 @@ ROUTES: Final = (
                 "The index, e.g. `x001/234`, followed by `.p/WIDTH` for a partial tile.",
             ),
         ],
-        responses=file_response(_OCTETS, "The tile, which never changes."),
+        responses=file_response(_OCTETS, "The tile. Tiles are immutable."),
         errors=[404, 503],
         is_public=True,
     ),
@@ -274,8 +289,8 @@ ROUTES: Final = (
         streamed_responses.get_export,
         "getExport",
         "Export the chain for an audit",
-        "At most two exports run at a time. A client that reads nothing for ten minutes is disconnected.",
-        parameters=[Parameter("from", Number, "The first height; 0 is treated as 1.", default=1)],
+        ("At most two exports can run concurrently. Clients that stop reading for ten minutes are disconnected."),
+        parameters=[Parameter("from", Number, "Height of the first block to export; 0 is treated as 1.", default=1)],
         responses=file_response(_OCTETS, "Blocks and their transactions, up to the latest final block."),
         errors=[503],
         allows_head=False,
@@ -286,10 +301,13 @@ ROUTES: Final = (
         streamed_responses.get_archive,
         "getArchive",
         "Get an archive file",
-        "Each file covers 1,024 heights. Returns 404 until all of them are final.",
+        "Each file covers 1,024 blocks. Returns 404 until all of them are final.",
         parameters=[
             Parameter(
-                "number", between(0, 10**streamed_responses.NUMBER_DIGITS_MAX - 1), "The file's number.", example=0
+                "number",
+                between(0, 10**streamed_responses.NUMBER_DIGITS_MAX - 1),
+                "The archive file number.",
+                example=0,
             )
         ],
         responses=file_response(_OCTETS, "A compressed, self-verifying file; see docs/operate/archive.md."),

@@ -179,7 +179,7 @@ async def post_cosignatures(request: web.Request) -> Cosigned:
     notes = request.app[NOTES]
     key = _log_key(notes)
     if not notes.witnesses:
-        raise NotConfigured("no witnesses are configured", where="witnesses", hint="Start it with --witnesses")
+        raise NotConfigured("no witnesses are configured", where="witnesses", hint="Start the node with --witnesses")
     body = await read_body(request, content_type="text/plain", bytes_max=NOTE_BYTES_MAX)
     height, count = await notes.cosign(body, await _final_block(request.app[CONTEXT].reader), key)
     return Cosigned(height=height, cosignatures=count)
@@ -187,12 +187,16 @@ async def post_cosignatures(request: web.Request) -> Cosigned:
 
 def _log_key(notes: SignedCheckpoints) -> LogKey:
     if notes.key is None:
-        raise NotConfigured("this node has no log key", where="checkpoint_key", hint="Start it with --checkpoint-key")
+        raise NotConfigured(
+            "this node has no checkpoint signing key",
+            where="checkpoint_key",
+            hint="Start the node with --checkpoint-key",
+        )
     return notes.key
 
 
 async def _final_block(reader: ProofReader) -> FinalBlock:
     view = await asyncio.to_thread(reader.final_block)
     if view is None:
-        raise NotFound("nothing is final yet", where="checkpoint")
+        raise NotFound("no block is final yet", where="checkpoint")
     return view

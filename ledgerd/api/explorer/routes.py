@@ -9,7 +9,7 @@ from ledgerd.api.parameters import BLOCK, Number, count_parameter
 from ledgerd.http.routes import Content, Parameter, Route, file_response, text
 from ledgerd.schemas.types import matching
 
-_FILE: Final = Parameter("file", text(matching(r"^[a-z0-9_]+\.(css|html|js|svg)$", "app.js")), "The file's name.")
+_FILE: Final = Parameter("file", text(matching(r"^[a-z0-9_]+\.(css|html|js|svg)$", "app.js")), "The file name.")
 _NOT_MODIFIED: Final = {304: Content(None, "Not modified.")}
 _FILE_RESPONSES: Final = {
     200: Content(str, media_types=["text/javascript", "text/css", "image/svg+xml", "text/html"]),
@@ -23,13 +23,15 @@ ROUTES: Final = (
         endpoints.get_search,
         "getSearch",
         "Search by id or name",
-        "Returns at most 20 results. Record keys are found only for the last few minutes.",
+        "Returns at most 20 results. A search by record key covers only the last few minutes.",
         parameters=[
             Parameter(
                 "q",
                 text(matching(r"^\s*\S([\s\S]{0,198}\S)?\s*$", "carrier")),
-                "A height, member, public key, record (`TX/INDEX` or record key), or at least 4 digits of the id "
-                "of a block, transaction, key or statement.",
+                (
+                    "A block height, member name, public key, record (`TX/INDEX` or record key), or at least "
+                    "the first 4 digits of a block, transaction, key or statement id."
+                ),
                 is_required=True,
             )
         ],
@@ -67,7 +69,7 @@ ROUTES: Final = (
         page.get_page,
         "getPage",
         "Open the explorer",
-        "The public address serves the page for customers instead.",
+        "On the public address, this route serves the customer page instead.",
         responses=file_response("text/html", "The page.") | _NOT_MODIFIED,
         errors=[429],
     ),
@@ -76,7 +78,7 @@ ROUTES: Final = (
         "/explorer/{file}",
         page.get_file,
         "getPageFile",
-        "Get a file of the explorer",
+        "Get a static file of the explorer",
         parameters=[_FILE],
         responses=_FILE_RESPONSES | {302: Content(None, "The file is in a subdirectory; see `Location`.")},
         errors=[404],
@@ -87,7 +89,7 @@ ROUTES: Final = (
         "/explorer/{directory}/{file}",
         page.get_file,
         "getPageFileInDirectory",
-        "Get a file in a subdirectory of the explorer",
+        "Get a static file from an explorer subdirectory",
         parameters=[Parameter("directory", text(matching("^[a-z]+$", "settlement")), "The subdirectory."), _FILE],
         responses=_FILE_RESPONSES,
         errors=[404],

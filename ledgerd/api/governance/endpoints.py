@@ -130,10 +130,10 @@ def state_proof(reader: ProofReader, key: StateKey) -> schemas.StateProof:
     view = reader.final_block()
     if view is None:
         raise NotFound(
-            "nothing is final yet",
+            "no block is final yet",
             where="height",
             actual=0,
-            hint="Retry once a block is final; until then the state is that of the genesis file",
+            hint="Retry once a block is final. Until then, the genesis file defines the state",
         )
     path = state_path(*key)
     value, proof = view.tree.get(path), view.tree.prove(path)

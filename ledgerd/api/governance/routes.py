@@ -74,9 +74,9 @@ ROUTES: Final = (
         "/v1/decisions",
         endpoints.post_decisions,
         "postDecisions",
-        "Consent to a decision, or withdraw consent",
+        "Approve a decision, or withdraw an approval",
         body=Content(
-            Binary, "A `Decisions` peer message, see docs/spec/protocol.md.", media_types=["application/msgpack"]
+            Binary, "A `Decisions` peer message; see docs/spec/protocol.md.", media_types=["application/msgpack"]
         ),
         roles=["transactions"],
         errors=[422, 503, 507],
@@ -86,7 +86,7 @@ ROUTES: Final = (
         "/v1/state",
         endpoints.get_state_entry,
         "getState",
-        "Prove an entry of the final state",
+        "Get a proof of an entry in the final state",
         parameters=[
             Parameter(
                 "key",

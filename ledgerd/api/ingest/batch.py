@@ -215,10 +215,10 @@ def _batch_response(batch: _DocumentResults, *, is_array: bool) -> web.Response:
         stored = [_stored_view(outcome) for outcome in batch.outcomes if isinstance(outcome, StoredRecordResult)]
         return json_response(schemas.RecordResults(stored), status=status)
     if batch.count > 1:
-        others = "the others are on disk" if batch.kept_count else "nothing was kept"
+        others = "the rest were stored" if batch.kept_count else "nothing was stored"
         error = SomeRecordsRefused(
-            f"{batch.refused_count} of {batch.count} were refused, {others}",
-            hint="Fix the records listed in refused and resubmit; duplicates are ignored",
+            f"{batch.refused_count} of {batch.count} records were rejected; {others}",
+            hint='Fix the records listed in the "refused" field and resubmit. Duplicates are ignored',
         )
     results = [
         _stored_view(outcome) if isinstance(outcome, StoredRecordResult) else refused_view(outcome)

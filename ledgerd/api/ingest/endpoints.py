@@ -146,10 +146,10 @@ def _batch_response(
     error = lasting[0] if lasting else errors[0]
     # If all errors are temporary, the response is that for a single transaction: wait, and send the same again.
     if lasting and len(documents) > 1:
-        others = "the others are on disk" if len(errors) < len(documents) else "nothing was kept"
+        others = "the rest were stored" if len(errors) < len(documents) else "nothing was stored"
         error = SomeRecordsRefused(
-            f"{len(errors)} of {len(documents)} were refused, {others}",
-            hint="Fix the refused transactions in results and resubmit; duplicates are ignored",
+            f"{len(errors)} of {len(documents)} transactions were rejected; {others}",
+            hint=('Fix the rejected transactions listed in the "results" field and resubmit. Duplicates are ignored'),
         )
     return problem_response(error, results=documents)
 

@@ -156,7 +156,7 @@ def private_part_view(view: PrivateView) -> PrivateShown:
         erasure = view.erased[name]
         document[name] = ShreddedField(
             shredded_ms=(erasure.time_ms or None if erasure else None),
-            reason=(erasure.reason if erasure else "its key is gone; when and why is not known here"),
+            reason=(erasure.reason if erasure else "the encryption key was deleted; the time and reason are unknown"),
             leaf=(view.leaves[index].hex() if view.leaves else None),
         )
     return PrivateShown(**document)

@@ -37,7 +37,7 @@ _EXAMPLE_CDR: Final = {
 def stored_responses(kind: Any) -> dict[int, Content]:
     """Return the responses to a submission."""
     return {
-        200: Content(kind, "Everything was already stored."),
+        200: Content(kind, "All items were already stored."),
         201: Content(kind, "Stored on disk; at least one item is new."),
     }
 
@@ -49,8 +49,11 @@ ROUTES: Final = (
         endpoints.post_records,
         "postRecords",
         "Submit records",
-        "One record, or an array of up to 64 MiB. The request succeeds only if every record is stored. Otherwise "
-        "the valid records are kept, and the problem document lists the others.",
+        (
+            "Accepts one record, or an array of up to 64 MiB. The request succeeds only if every record is "
+            "stored. Otherwise, the valid records are still stored, and the error response lists the "
+            "rejected ones."
+        ),
         body=Content(RecordIn | list[RecordIn], example={"record": EXAMPLE_RECORD}),
         responses=stored_responses(RecordResult | RecordResults | RecordCounts),
         roles=["cdr"],
@@ -62,7 +65,7 @@ ROUTES: Final = (
         endpoints.post_kamailio,
         "postKamailio",
         "Submit Kamailio CDRs",
-        "One CDR, or an array of up to 64 MiB. A CDR that is submitted again is reported as `already stored`.",
+        "Accepts one CDR, or an array of up to 64 MiB. A resubmitted CDR is reported as `already stored`.",
         body=Content(Cdr | list[Cdr], example=_EXAMPLE_CDR),
         responses=stored_responses(RecordResult | RecordResults | RecordCounts),
         roles=["cdr"],

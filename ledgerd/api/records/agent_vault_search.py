@@ -95,7 +95,7 @@ def _records_of_party(
         return calls
     names = [name for name, _ in calls]
     if after not in names:
-        raise FieldError("invalid cursor", where="after", expected="after from the previous response")
+        raise FieldError("invalid cursor", where="after", expected='the "after" value from the previous response')
     return calls[names.index(after) + 1 :]
 
 
@@ -104,7 +104,7 @@ def _parse_cursor(after: object) -> int | None:
     if after is None:
         return None
     if not (isinstance(after, str) and _NUMBER.fullmatch(after)):
-        raise FieldError("invalid cursor", where="after", expected="after from the previous response")
+        raise FieldError("invalid cursor", where="after", expected='the "after" value from the previous response')
     return int(after)
 
 

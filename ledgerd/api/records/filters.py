@@ -144,7 +144,10 @@ def _sip_filter(name: str, text: str) -> Condition:
     match = _SIP.fullmatch(text.lower())
     if match is None:
         raise FieldError(
-            "invalid SIP response code", where=name, expected="486, or 4xx for a class", actual=text[:TEXT_MAX]
+            "invalid SIP response code",
+            where=name,
+            expected="a code such as 486, or a class such as 4xx",
+            actual=text[:TEXT_MAX],
         )
     if match[2] == "xx":
         least = int(match[1]) * 100

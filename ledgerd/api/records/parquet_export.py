@@ -53,7 +53,7 @@ def find_part(session: Session, after: int, last: int, records_max: int) -> Part
     dropped_height = session.snapshot.progress.dropped_height
     if 0 < after < dropped_height:
         what = f"the records up to block {dropped_height} are past the retention period"
-        raise FieldError(what, where="after", hint="Delete the unfinished export, and start again")
+        raise FieldError(what, where="after", hint="Delete the incomplete export and start again")
     height, rows = last, 0
     for block_height, count in _block_sizes(session, after, last):
         if rows and rows + count > records_max:

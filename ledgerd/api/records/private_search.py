@@ -68,7 +68,9 @@ async def post_find(request: web.Request) -> OwnRecords:
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
     if context.writer is None:
         raise NotConfigured(
-            "this node has no vault", where="member_secret", hint="Search at the node or agent that received the calls"
+            "this node has no vault",
+            where="member_secret",
+            hint="Run the search on the node or agent that received the calls",
         )
     region = context.parts.profile.region if context.parts.profile is not None else ""
     criteria = parse_search(parse_json(body), region)
@@ -100,7 +102,7 @@ def parse_search(document: object, region: str) -> RecordSearch:
     until_ms = read_time_ms("until", terms.until) if terms.until else FOREVER_MS
     if from_ms >= until_ms:
         raise FieldError(
-            "must be greater than from",
+            'must be later than "from"',
             where="until",
             expected=f"more than {terms.since or '1970-01-01'}",
         )
@@ -147,7 +149,7 @@ class _SearchRun:
             if search.call_id:
                 looked_at += 1
                 if looked_at > CALLS_MAX and not is_by_time:
-                    hint = "Narrow the period with from and until"
+                    hint = 'Narrow the period with the "from" and "until" parameters'
                     raise FieldError("too many calls to search", where="call_id", hint=hint)
                 if looked_at > CALLS_MAX:
                     # A search until this time repeats the calls of the last millisecond, and still gets further.

@@ -22,13 +22,13 @@ _FILTERS: Final = (
     Parameter("from", Moment, "Only calls set up at or after this time.", example="2026-11-21"),
     Parameter("until", Moment, "Only calls set up before this time.", example="2026-11-21T18:30:00Z"),
     Parameter("service", Service, "The type of call."),
-    Parameter("leg", Leg, "The leg that the carrier carried."),
+    Parameter("leg", Leg, "The call leg that the carrier handled."),
     Parameter("sip", text(matching("^[1-6]([0-9]{2}|xx)$")), "The final SIP response code, e.g. `486` or `4xx`."),
     Parameter("zone", text(matching("^[A-Z]{2}(-[A-Z0-9]{1,3})?$")), "The grid zone, e.g. `GB` or `US-CA`."),
     Parameter(
         "codec",
         text(choices(*dict.fromkeys(codec.name for codec in CODECS.values()))),
-        "The codec, with any packet time and loss concealment.",
+        "The codec. Matches all packet times and loss concealment variants.",
     ),
     Parameter("mos_method", text(choices(*_MOS_METHODS, "none")), "The MOS method; `none` for records without a MOS."),
     *(
@@ -37,7 +37,7 @@ _FILTERS: Final = (
         for side in ("above", "below")
     ),
     Parameter(
-        "counts", Literal["yes", "no", "any"], "`yes` excludes duplicates; `no` returns only them.", default="yes"
+        "counts", Literal["yes", "no", "any"], "`yes` excludes duplicates; `no` returns only duplicates.", default="yes"
     ),
 )
 
@@ -48,20 +48,23 @@ ROUTES: Final = (
         record_endpoints.get_records,
         "findRecords",
         "Search final records",
-        "A record must match every filter. All pages of a search show the chain as it was at the first page.",
+        (
+            "Returns records that match all filters. All pages of a search reflect the chain at the time of "
+            "the first request."
+        ),
         parameters=[
             *_FILTERS,
             Parameter(
                 "order",
                 text(choices(*ORDERS)),
-                "By setup time, or lowest MOS first. `worst` omits calls without a MOS.",
+                "Sort order: by setup time, or lowest MOS first. `worst` omits calls without a MOS.",
                 default="newest",
             ),
             Parameter("limit", between(1, RECORDS_MAX), "Records per page.", default=RECORDS_DEFAULT),
             Parameter(
                 "page",
                 text(matching("^[A-Za-z0-9_-]{1,200}$")),
-                "`next_page` of the previous response. The filters and the order must not change.",
+                ("The `next_page` value from the previous response. The filters and sort order must not change."),
             ),
         ],
         errors=[503],
@@ -72,8 +75,10 @@ ROUTES: Final = (
         record_endpoints.get_export,
         "exportRecords",
         "Export final records as Parquet",
-        "The export is in chain order, in parts that contain whole blocks. `ledgerctl export` downloads and joins "
-        "them.",
+        (
+            "Records are exported in chain order, in parts that contain whole blocks. `ledgerctl export` "
+            "downloads and merges the parts."
+        ),
         parameters=[
             *_FILTERS,
             Parameter("after", _Height, "Height of the last block of the previous part."),
@@ -81,8 +86,11 @@ ROUTES: Final = (
         ],
         responses=file_response(
             record_endpoints.PARQUET,
-            "One part. Its metadata has `chain_id`, `height` (its last block), `to_height`, and the progress in "
-            "`records` and `all_records`. Request the next part until `height` equals `to_height`.",
+            (
+                "One part of the export. Its metadata contains `chain_id`, `height` (the part's last block), "
+                "`to_height`, and the progress in `records` and `all_records`. Request further parts until "
+                "`height` equals `to_height`."
+            ),
         ),
         errors=[503],
     ),
@@ -92,8 +100,10 @@ ROUTES: Final = (
         downloads.get_csv,
         "downloadCsv",
         "Download final records as CSV",
-        "Text that starts with `=`, `+`, `-` or `@` is prefixed with an apostrophe. An interrupted download is "
-        "incomplete.",
+        (
+            "Text that starts with `=`, `+`, `-` or `@` is prefixed with an apostrophe. If the download is "
+            "interrupted, the file is incomplete."
+        ),
         parameters=_FILTERS,
         responses=file_response("text/csv", "All matching records, in chain order."),
         errors=[503],
@@ -104,7 +114,7 @@ ROUTES: Final = (
         downloads.get_jsonl,
         "downloadJsonLines",
         "Download final records as JSON Lines",
-        "An interrupted download is incomplete.",
+        "If the download is interrupted, the file is incomplete.",
         parameters=_FILTERS,
         responses=file_response("application/jsonl", "All matching records, in chain order."),
         errors=[503],
@@ -131,8 +141,10 @@ ROUTES: Final = (
         private_search.post_find,
         "findOwnRecords",
         "Find your own records by number or Call-ID",
-        "Searches the calls that this node received. A search by `call_id` alone covers at most 10,000 calls per "
-        "request; continue with `looked_back_to_ms` as `until`.",
+        (
+            "Searches the calls that were submitted to this node. A search by `call_id` alone covers at most "
+            "10,000 calls per request. To continue, pass the returned `looked_back_to_ms` as `until`."
+        ),
         body=Content(FindRequest, example={"number": "+44 20 7183 8750", "from": "2026-11-01"}),
         roles=["private"],
         errors=[503],

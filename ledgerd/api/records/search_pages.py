@@ -173,11 +173,11 @@ def _read_token(text: str, query: bytes, height: int) -> PageToken:
         raise FieldError("invalid page token", where="page", expected="next_page from the previous response")
     if token.query != query:
         raise FieldError(
-            "the token belongs to a different query",
+            "the page token belongs to a different query",
             where="page",
             hint="Use the same filters and order, or start again",
         )
     if token.to_height > height:
-        what = "this node is behind the node that issued the token"
+        what = "this node is behind the node that issued the page token"
         raise FieldError(what, where="page", expected=f"height {token.to_height}", actual=height, hint="Retry later")
     return token

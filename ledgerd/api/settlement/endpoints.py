@@ -225,7 +225,7 @@ async def post_corrections(request: web.Request) -> web.Response:
     _check_partner(correction.partner)
     days = _read_period(correction.period)
     if bool(correction.changes) == (correction.file is not None):
-        raise FieldError("exactly one of changes and file is required", where="body")
+        raise FieldError('exactly one of "changes" and "file" is required', where="body")
     return await _service_response(request_page, WebPageRequest("correct", days=days, correction=correction))
 
 

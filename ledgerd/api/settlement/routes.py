@@ -25,18 +25,20 @@ _PERIODS: Final = (
     "(`2027-01-05..2027-01-31`)."
 )
 _PERIOD: Final = Parameter("period", str, _PERIODS, is_required=True, example="2027-01")
-_PARTNER: Final = Parameter("partner", str, "The other member.", is_required=True, example="beta")
+_PARTNER: Final = Parameter("partner", str, "The partner's member name.", is_required=True, example="beta")
 _PARTNER_FILTER: Final = Parameter("partner", str, "Only results for this partner.")
 _DIRECTION: Final = Parameter("direction", Literal["incoming", "outgoing"], "Only calls in this direction.")
 _DESTINATION: Final = Parameter("destination", str, "Only calls to this destination.")
-_DRAFT: Final = Parameter("draft", bool, "Return the statement that you would send, even if one exists.", default=False)
+_DRAFT: Final = Parameter(
+    "draft", bool, "Return a new draft of your statement, even if a statement already exists.", default=False
+)
 _STATEMENT: Final = (_PARTNER, _PERIOD, _DRAFT)
 _ADDRESSES: Final = (
     Parameter("ours", str, "Your name, address and bank account, one line each. Defaults to your member name."),
     Parameter("theirs", str, "The partner's name, address and bank account."),
 )
-_DISPUTE_ID: Final = Parameter("dispute_id", Id, "Id of the dispute.")
-_OFFER: Final = (_PARTNER, Parameter("offer_id", Id, "Id of the offer."))
+_DISPUTE_ID: Final = Parameter("dispute_id", Id, "The dispute id.")
+_OFFER: Final = (_PARTNER, Parameter("offer_id", Id, "The offer id."))
 _WAIT_S: Final = int(page_requests.SIGNING_WAIT_S)
 _WAIT: Final = Parameter(
     "wait", between(0, _WAIT_S), "Seconds to wait for the change to become final.", default=_WAIT_S
@@ -46,7 +48,7 @@ _DIFFERENCES: Final = (
     _PARTNER_FILTER,
     Parameter("trunk", str, "Only calls on this trunk."),
     _DESTINATION,
-    Parameter("reason", str, "Only calls with this `why`, or with this `outcome` if `why` is null."),
+    Parameter("reason", str, "Only calls whose `why` field has this value, or whose `outcome` does if `why` is null."),
     _DIRECTION,
     Parameter(
         "order",
@@ -54,15 +56,19 @@ _DIFFERENCES: Final = (
         "Sort order of the calls. A leading hyphen reverses it.",
         default=endpoints.LATEST,
     ),
-    Parameter("after", text(matching("^[0-9a-f]{64}/[0-9]{1,4}$")), "A record of the previous page's last call."),
+    Parameter(
+        "after",
+        text(matching("^[0-9a-f]{64}/[0-9]{1,4}$")),
+        "Pagination cursor: a record of the last call on the previous page.",
+    ),
     Parameter("limit", between(1, endpoints.DIFFERENCES_MAX), "Maximum number of calls.", default=PAGE_CALLS),
 )
 _MESSAGE_FILTERS: Final = (
     MEMBER_FILTER,
-    Parameter("from", Number, "The first height."),
+    Parameter("from", Number, "The block height to start from."),
     count_parameter(messages_and_disputes.COUNT_MAX),
 )
-_WHOLE_BLOCKS: Final = "A page always ends with a complete block, so it may have more than `count` results."
+_WHOLE_BLOCKS: Final = "Pages always end at a block boundary, so a page may contain more than `count` results."
 _EXAMPLE: Final = {"partner": "beta", "period": "2027-01"}
 _EXAMPLE_DECK: Final = {"name": "rates.csv", "data": "cHJlZml4LHJhdGUKNDQsMC4wMTAwCg=="}
 
@@ -263,8 +269,10 @@ ROUTES: Final = (
         endpoints.post_signature,
         "exchangeSignature",
         "Sign with a governance key that the client holds",
-        "Poll while a request with `browser_key` is in progress. Sign each `message` with ECDSA and SHA-256 (`r "
-        "|| s`, low s), and send the signature with the next poll.",
+        (
+            "Poll this route while a request with `browser_key` is in progress. Sign each `message` with "
+            "ECDSA and SHA-256 (`r || s`, low s), and send the signature with the next poll."
+        ),
         body=Content(page_requests.SignatureRequest, example={"session": "9f86d081884c7d659a2feaa0c55ad015"}),
         responses={200: Content(page_responses.MessageToSign)},
         roles=[endpoints.DISPUTING_ROLE],
@@ -304,7 +312,7 @@ ROUTES: Final = (
         "getRateNotice",
         "Get the changes in a rate notice",
         NoticeDetails,
-        Parameter("notice_id", Id, "Id of the notice."),
+        Parameter("notice_id", Id, "The rate notice id."),
     ),
     _post(
         "/corrections",
@@ -324,7 +332,7 @@ ROUTES: Final = (
         "List the calls of a correction",
         page_responses.CorrectedCalls,
         _PARTNER,
-        Parameter("correction_id", Id, "Id of the correction."),
+        Parameter("correction_id", Id, "The correction id."),
     ),
     _post(
         "/notes",
@@ -343,14 +351,14 @@ ROUTES: Final = (
         "Accept, reject or withdraw a note",
         NoteView,
         _PARTNER,
-        Parameter("note_id", Id, "Id of the note."),
+        Parameter("note_id", Id, "The note id."),
         body=Content(page_requests.NoteStepRequest, example={"step": "accept", "amount": "12.50"}),
     ),
     _get(
         "/calls/{tx_id}/{index}",
         endpoints.get_call,
         "getSettledCall",
-        "Compare both records of a call, given either of them",
+        "Compare the two records of a call",
         page_responses.SettledCall,
         TX_ID,
         INDEX,
@@ -417,7 +425,11 @@ ROUTES: Final = (
         endpoints.get_dispute_evidence,
         "getDisputeEvidence",
         "Download the evidence of a dispute",
-        {200: Content(JsonObject, "The file for the arbiter. It contains the link keys of the disputed days.")},
+        {
+            200: Content(
+                JsonObject, "The evidence file for the arbiter. It contains the link keys for the disputed days."
+            )
+        },
         _DISPUTE_ID,
         roles=[endpoints.DISPUTING_ROLE],
     ),
@@ -433,7 +445,7 @@ ROUTES: Final = (
         "/balances",
         endpoints.post_balance_step,
         "stateBalance",
-        "Send a statement, or agree to the partner's",
+        "Send a statement, or approve the partner's statement",
         StatedBalance,
         body=Content(page_requests.BalanceRequest, example={**_EXAMPLE, "step": "send"}),
     ),
@@ -451,7 +463,7 @@ ROUTES: Final = (
         "/workbook",
         endpoints.get_workbook,
         "getWorkbook",
-        "Download a period's statement and differences for Excel",
+        "Download a period's statement and differences as an Excel workbook",
         file_response(endpoints.WORKBOOK, "The workbook."),
         _PERIOD,
         _PARTNER_FILTER,
@@ -463,7 +475,7 @@ ROUTES: Final = (
         "getSettlementTask",
         "Wait for a change to become final",
         {200: Content(_TaskResult, "The result of the original request."), 202: _PENDING},
-        Parameter("task_id", str, "From the 202 response.", example="9f86d081884c7d659a2feaa0c55ad015"),
+        Parameter("task_id", str, "The task id from the 202 response.", example="9f86d081884c7d659a2feaa0c55ad015"),
         _WAIT,
     ),
 )

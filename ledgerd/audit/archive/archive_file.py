@@ -254,7 +254,7 @@ class ArchiveReader(FrameReader):
         Raises StoreDamaged, IndexError.
         """
         if not self.span.first_height <= height <= self.span.last_height:
-            raise IndexError(f"no block {height} in {self.name}")
+            raise IndexError(f"block {height} is not in {self.name}")
         chunks = [item for item in self._read_index()[1] if item.first_height <= height]
         chunk = max(chunks, key=lambda item: item.first_height, default=None)
         if chunk is not None:

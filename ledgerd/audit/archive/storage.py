@@ -306,7 +306,9 @@ def check_chain_id(archive: ArchiveReader, chain_id: bytes) -> None:
 def check_storage_has_files(storage: ArchiveStorage, name: str) -> None:
     """Raise StoreError if there are no files, although ``name`` was stored earlier: perhaps a disk is not mounted."""
     if not storage.exists(name) and not storage.names():
-        raise StoreError("the archive has no files", where=storage.name, hint="Check that its disk is mounted")
+        raise StoreError(
+            "the archive contains no files", where=storage.name, hint="Check that the archive's disk is mounted"
+        )
 
 
 def open_storage(target: str) -> ArchiveStorage:

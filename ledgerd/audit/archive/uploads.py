@@ -32,9 +32,7 @@ def upload(store: Any, file: Path, path: str) -> None:
         store.put_file(str(file), path)
     except FileNotFoundError:
         bucket = path.lstrip("/").partition("/")[0]
-        raise FileNotFoundError(
-            f"bucket or container {bucket} does not exist and is not created automatically"
-        ) from None
+        raise FileNotFoundError(f"bucket or container {bucket} does not exist; create it first") from None
 
 
 def _is_object_store(store: Any) -> bool:

@@ -292,4 +292,4 @@ def _record_totals(tx: CheckedTransaction, bitmap: bytes, raw: bytes) -> Totals:
 
 def _check_equal(name: str, expected: object, actual: object) -> None:
     if expected != actual:
-        raise InvalidProof("does not match the computed value", where=name, expected=expected, actual=actual)
+        raise InvalidProof("the value does not match the computed value", where=name, expected=expected, actual=actual)

@@ -179,7 +179,7 @@ class ChainAuditor:
             raise InvalidBlock(
                 "the last block has no finality proof",
                 where="finality",
-                expected="a certificate on a link from it to its child, and that child's header",
+                expected="a certificate linking the block to its child, and the child's header",
                 actual=(f"the chain's own certificates prove finality up to height {self.last.finality.final.height}"),
             )
         certificate = decode_part(proof.certificate, Certificate, "final_certificate")

@@ -153,7 +153,7 @@ class DaskPool(Pool):
     def _lost_error(self, future: Any) -> WorkInterrupted:
         """Return the error for a task that the cluster did not complete."""
         if future.status != "error":
-            return WorkInterrupted("the Dask cluster abandoned a task", where=self._address, actual=future.status)
+            return WorkInterrupted("the Dask cluster aborted a task", where=self._address, actual=future.status)
         error = future.exception()
         return WorkInterrupted("a Dask worker failed", where=self._address, actual=f"{type(error).__name__}: {error}")
 

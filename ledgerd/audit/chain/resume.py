@@ -179,7 +179,9 @@ class ResumeFile:
             raise ConfigError("invalid resume file", where=str(self._path), expected="a file created by --resume")
         if actual[len(MAGIC) :][:2] != VERSION.to_bytes(2):
             raise ConfigError(
-                "it was written by a different release", where=str(self._path), hint="Delete it and restart the audit"
+                "the resume file was written by a different release",
+                where=str(self._path),
+                hint="Delete it and restart the audit",
             )
         if actual != expected:
             raise ConfigError(

@@ -190,9 +190,9 @@ class _AuditRun:
             return None
         ends_at = self.source.head.final_height
         if ends_at < saved.point.height:
-            expected = f"block {saved.point.height}:{saved.point.block_id.hex()}, which was verified before"
+            expected = f"previously verified block {saved.point.height}:{saved.point.block_id.hex()}"
             return Difference(
-                ends_at + 1, "block", "the chain is truncated", expected, f"nothing above height {ends_at}"
+                ends_at + 1, "block", "the chain is truncated", expected, f"no blocks above height {ends_at}"
             )
         self.resume.continue_after(self.auditor)
         if rows is not None and saved.rows is not None:
@@ -228,7 +228,7 @@ class _AuditRun:
             raise ConfigError(
                 "the node joined from a later snapshot and does not have this block",
                 where="--since",
-                expected=f"a block from {chain.height} on",
+                expected=f"a block at height {chain.height} or above",
                 actual=earlier,
                 hint="Audit a node that has all blocks",
             )
@@ -238,7 +238,7 @@ class _AuditRun:
                 return Difference(
                     chain.height,
                     "history_root",
-                    "the history up to this block differs from the known one",
+                    "the history up to this block differs from the trusted history",
                     expected,
                     actual,
                 )
@@ -274,9 +274,9 @@ class _AuditRun:
             return Difference(height, "head.final_id", what, report.head_id.hex(), head.final_id.hex())
         for known in sorted(self.known, key=lambda known_: known_.height):
             if known.height > height:
-                expected = f"block {known.height}:{known.block_id.hex() if known.block_id else '?'}, which is known"
+                expected = f"trusted block {known.height}:{known.block_id.hex() if known.block_id else '?'}"
                 return Difference(
-                    height + 1, "block", "the chain is truncated", expected, f"nothing above height {height}"
+                    height + 1, "block", "the chain is truncated", expected, f"no blocks above height {height}"
                 )
         base = read_audit_start(self.source.store) if self.source.store is not None and not report.blocks else None
         try:
@@ -315,7 +315,7 @@ def _check_can_continue(saved: SavedAudit, source: ChainSource, known: Sequence[
             raise ConfigError(
                 f"the saved audit is past height {block.height} and did not check this block",
                 where="--resume",
-                hint="Audit without --resume, or give only blocks above the saved height",
+                hint="Run the audit without --resume, or specify only blocks above the saved height",
             )
 
 
@@ -326,13 +326,13 @@ def _compare_known(known: Sequence[KnownBlock], chain: ChainState) -> Difference
     """
     for block in known:
         if block.height == chain.height and block.block_id not in {None, chain.block_id}:
-            what, field = "the block differs from the known block at this height", "block_id"
+            what, field = "the block differs from the trusted block at this height", "block_id"
             if not chain.height:
-                what, field = "the chain id differs from the known one", "chain_id"
+                what, field = "the chain id differs from the trusted chain id", "chain_id"
             return Difference(chain.height, field, what, (block.block_id or b"").hex(), chain.block_id.hex())
         # The history of a block contains the blocks below it.
         if block.height == chain.history.size and block.history_root not in {None, root := chain.history.root()}:
-            what = "the history up to this block differs from the known one"
+            what = "the history up to this block differs from the trusted history"
             return Difference(block.height, "history_root", what, (block.history_root or b"").hex(), root.hex())
     return None
 

@@ -59,7 +59,7 @@ def main() -> None:
     except OSError:
         status = 1
     except Exception as error:  # noqa: BLE001 - a traceback is no answer; this line is what to report
-        print(f"ledger-verify: a worker: {type(error).__name__}: {error}", file=sys.stderr, flush=True)  # noqa: T201
+        print(f"ledger-verify: worker failed: {type(error).__name__}: {error}", file=sys.stderr, flush=True)  # noqa: T201
         status = 1
     # Exit at once, without waiting for the reading thread or for buffers that nobody reads.
     os._exit(status)

@@ -176,7 +176,9 @@ class LightClient:
             _check_equal(header, "height", point.height + 1, header.height)
             _check_equal(header, "parent_id", point.block_id, header.parent_id)
             if header.slot <= slot:
-                raise _header_error(header, "slot", "the slot is not after the parent's", f"> {slot}", header.slot)
+                raise _header_error(
+                    header, "slot", "the block's slot is not later than its parent's slot", f"> {slot}", header.slot
+                )
             point, slot = point_of(header), header.slot
         # [REJECT] The last of them is in the history of the final block
         if path is not None:
@@ -236,7 +238,7 @@ def check_history(earlier: Checkpoint, later: Header, path: Sequence[bytes] | No
         leaf = merkle.leaf_hash(earlier.block_id)
         merkle.verify_inclusion(leaf, earlier.height, later.height, path, later.history_root)
     except InvalidProof as error:
-        what = f"its history does not include block {earlier.height}: {error.what}"
+        what = f"the chain's history does not include block {earlier.height}: {error.what}"
         raise _header_error(later, "history_root", what, error.expected, error.actual) from None
 
 

@@ -189,7 +189,9 @@ class Follower(SourceHistory):
             raise InvalidProof(
                 "the node reports a voting set change without a proof",
                 where=f"set {old.set_id + 1}",
-                expected=f"a final block whose state has the change, certified by set {old.set_id} and the new one",
+                expected=(
+                    f"a final block whose state contains the change, certified by set {old.set_id} and the new set"
+                ),
             )
         for proof in changes:
             old = self.client.trusted

@@ -83,7 +83,7 @@ def find_fork(lower: SourceHistory, higher: SourceHistory) -> Fork:
             differs = middle
     sides = _fork_side(lower, differs), _fork_side(higher, differs)
     if sides[0].header == sides[1].header:
-        raise InvalidProof("the histories were reported to differ, but are the same", where=f"height {differs}")
+        raise InvalidProof("the histories were reported to differ, but are identical", where=f"height {differs}")
     return _find_culprits(lower, higher, differs, sides)
 
 

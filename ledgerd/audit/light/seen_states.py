@@ -77,7 +77,7 @@ def parse_seen_state(text: str, *, where: str) -> SeenState:
         raw = b""
     if not height.isascii() or not height.isdecimal() or len(height) > HEIGHT_DIGITS_MAX or len(raw) != 32:
         raise ConfigError(
-            "invalid block reference", where=where, expected="HEIGHT:ID, the id as 64 hex digits", actual=text
+            "invalid block reference", where=where, expected="HEIGHT:ID, where ID is 64 hex digits", actual=text
         )
     return SeenState(f"block {height}", int(height), raw)
 
@@ -94,7 +94,9 @@ def read_seen_state(data: bytes, genesis: Genesis, *, where: str) -> SeenState:
         raise ConfigError(
             f"invalid reference to this chain: {error.sentence()}",
             where=where,
-            expected="HEIGHT:ID, or a file: a checkpoint, the --json report of an audit, a receipt, or a note",
+            expected=(
+                "HEIGHT:ID, or a file containing a checkpoint, an audit's --json report, a receipt or a signed note"
+            ),
         ) from None
 
 
@@ -158,9 +160,9 @@ def check_chain_extends(genesis: Genesis, source: LightSource, seen: Sequence[Se
     follower.catch_up()
     highest = max((state.height for state in seen), default=0)
     if follower.is_behind or client.point.height < highest:
-        actual = "nothing up to it" if follower.is_behind else f"height {client.point.height}"
+        actual = "no block at that height" if follower.is_behind else f"height {client.point.height}"
         raise NodeBehind(
-            "the node has not reached the height seen earlier",
+            "the node has not reached the previously seen height",
             where=source.name,
             expected=f"height {highest}",
             actual=actual,
@@ -272,7 +274,7 @@ def check_note(
     trusted = {signature.trusted.set_id: signature.trusted for signature in _trusted_clients(genesis, checkpoints)}
     number = proof.voting.set_id
     if number not in trusted:
-        return CheckedNote(head, signed, None, f"its certificate is from unknown voting set {number}")
+        return CheckedNote(head, signed, None, f"the header's certificate is from unknown voting set {number}")
     # [REJECT] A quorum made its block final
     check_final_block(proof, trusted[number], chain_id, where="final")
     return CheckedNote(head, signed, number, "")

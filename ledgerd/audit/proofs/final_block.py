@@ -95,7 +95,7 @@ class ProofReader:
                 new_point = read_final_point(self._store)
                 if new_point is not None and new_point.block_id == point.block_id:
                     break
-        raise StoreDamaged(problem, where=f"height {height}", hint="Audit it with ledger-verify")
+        raise StoreDamaged(problem, where=f"height {height}", hint="Audit the store with ledger-verify")
 
     def set_changes(self, after: int = 0, *, count: int | None = None) -> list[VotingProof]:
         """Return the proofs of changes of the voting set after set number ``after``, at most ``count``; None: all."""

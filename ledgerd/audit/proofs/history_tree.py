@@ -139,7 +139,7 @@ class HistoryTree:
         Raises IndexError unless 0 <= height < size, StoreDamaged if blocks are missing.
         """
         if not 0 <= height < size:
-            raise IndexError(f"no block {height} in a history of {size}")
+            raise IndexError(f"block {height} is out of range for a history of {size} blocks")
         with self._lock:
             self._restore()
             return self._path(height, size)

@@ -29,7 +29,7 @@ def parse_private_fields(text: str) -> tuple[str, ...]:
     names = PRIVATE_FIELDS if text == "all" else text.split(",")
     for name in names:
         if name not in PRIVATE_FIELDS:
-            expected = f"all, or some of {', '.join(PRIVATE_FIELDS)}"
+            expected = f""""all", or any of {", ".join(PRIVATE_FIELDS)}"""
             raise FieldError("unknown private field", where="reveal", expected=expected, actual=name)
     return tuple(name for name in PRIVATE_FIELDS if name in names)
 

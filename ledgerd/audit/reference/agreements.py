@@ -217,7 +217,7 @@ def _continue_dispute(dispute: Any, own: int, payload: Any, chain_id: bytes, tim
     else:
         is_allowed = stage == (REJECTED if step == REFER else REFERRED) and rules.arbiter is not None
     if not is_allowed:
-        raise Refused("step", "this member cannot take this step at this stage")
+        raise Refused("step", "this member is not allowed to perform this action at this stage of the dispute")
     dispute = dispute._replace(changed_ms=time_ms)
     due_ms = time_ms + rules.answer_days * DAY_MS
     if step == REJECT:

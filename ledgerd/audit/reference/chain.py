@@ -265,7 +265,7 @@ class Chain:
             return self.justified, self.final
         with within("certificate"):
             if certificate.t_height not in self.links:
-                raise Refused("t_height", "the target is not an ancestor above the last certified block")
+                raise Refused("t_height", "the target must be an ancestor block above the last certified block")
             source, target, sets = self.links[certificate.t_height]
             expect("t_id", certificate.t_id, target.block_id)
             expect("s_height", certificate.s_height, source.height)
@@ -304,7 +304,7 @@ class Chain:
     def check_end(self, head: Any, raw_child: bytes | None, raw_certificate: bytes | None) -> None:
         """Check that the export ends where it says, and that its last block is final."""
         if head.final_height != self.height:
-            raise Refused("block", f"blocks up to {head.final_height} were announced", self.height + 1)
+            raise Refused("block", f"expected blocks up to height {head.final_height}", self.height + 1)
         expect("head.final_id", head.final_id, self.block_id)
         if not self.height:
             return
@@ -366,7 +366,7 @@ def rule_terms_of(state: State) -> tuple[Any, str, list[Any]]:
 def begin_chain(export: ExportReader, genesis: Any, rules: CheckRecord | None) -> Chain:
     """Return the chain at height 0. Raises Refused, Unusable."""
     if export.genesis != encode(genesis):
-        raise Refused("genesis", "the export's genesis differs from the given one", 0)
+        raise Refused("genesis", "the export's genesis differs from the specified genesis file", 0)
     chain = Chain(genesis, rules or make_record_check(genesis))
     if export.head.first_height != 1:
         raise Refused("head", "the chain does not start at the first block", 1)

@@ -65,7 +65,7 @@ def _grant_ranges(state: State, own: str, payload: Any, time_ms: int) -> None:
         holder = entry.member_id if entry else None
         if holder == new_holder:
             if not has_wished:
-                raise Refused("prefixes", "the range is already assigned this way")
+                raise Refused("prefixes", "the number range already has this assignment")
         elif _holder_of_shorter_prefix(state, prefix) == own or (new_holder is None and holder == own):
             ranges[prefix] = RANGE_ENTRY(new_holder, 0, own) if new_holder else None
         else:

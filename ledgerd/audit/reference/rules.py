@@ -247,7 +247,7 @@ def load_tables(pin: Any, carbon_basis: str, *, data: Path = DATA) -> PinnedTabl
     for table_id, table_hash in pin.tables:
         basis, columns, rows = _read_table(table_id, data)
         if basis not in {NONE, carbon_basis}:
-            raise Unusable(f"table {table_id} has basis {basis}, but the chain has {carbon_basis}")
+            raise Unusable(f"table {table_id} uses the {basis} carbon basis, but the chain uses {carbon_basis}")
         if tagged_hash("table", [table_id, basis, list(columns), [list(row) for row in rows]]) != table_hash:
             raise Unusable(f"the chain pins a different table {table_id}")
         pinned[table_id] = rows

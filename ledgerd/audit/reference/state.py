@@ -210,7 +210,7 @@ def _check_genesis(genesis: Any) -> None:
     for member in genesis.members:
         roles = {key_id_of(key.public_key): key.roles for key in member.keys}
         if len(roles) != len(member.keys) or key_ids & roles.keys():
-            raise Refused("members", "a key occurs twice")
+            raise Refused("members", "duplicate key")
         if any(load_key(key.public_key) is None for key in member.keys):
             raise Refused("members", "invalid P-256 public key")
         if member.candidate and not roles.get(member.candidate.key_id, 0) & NODE:
@@ -339,7 +339,7 @@ def _delegate(state: State, member_id: str, parts: list[Any]) -> None:
 
 def _propose(state: State, member_id: str, proposal: Any, tx_id: bytes, height: int, time_ms: int) -> None:
     if not time_ms < proposal.expires_ms <= time_ms + PROPOSAL_LIFETIME_MS_MAX:
-        raise Refused("expires_ms", "expired, or open for more than 30 days")
+        raise Refused("expires_ms", "the proposal has expired, or would be open for more than 30 days")
     for key, entry in state.scan("proposal"):
         if entry.proposal.expires_ms <= time_ms:
             state.put(key, None)

@@ -82,7 +82,7 @@ def check_transaction(data: bytes, state: State, chain_id: bytes, check_record: 
         raise Refused("transaction", "too large")
     envelope, signature, items = decode(data, TRANSACTION)
     if envelope.chain_id != chain_id:
-        raise Refused("envelope.chain_id", "it belongs to a different chain")
+        raise Refused("envelope.chain_id", "the transaction belongs to a different chain")
     if not is_kind_allowed(envelope.kind, state.protocol.version):
         raise Refused("envelope.kind", "this transaction kind is not enabled on this chain")
     if not 1 <= envelope.expires_ms - envelope.created_ms <= LIFETIME_MS_MAX:
@@ -243,7 +243,7 @@ def _check_proposal(proposal: Any, version: int) -> None:
         if load_key(key.public_key) is None:
             raise Refused(f"proposal.keys[{index}].public_key", "invalid P-256 public key")
     if len({key.public_key for key in proposal.keys}) != len(proposal.keys):
-        raise Refused("proposal.keys", "a key occurs twice")
+        raise Refused("proposal.keys", "duplicate key")
     if proposal.keys and not any(key.roles & GOVERN for key in proposal.keys):
         raise Refused("proposal.keys", "a key with the govern role is required")
     if proposal.action == 6 and version < 3:
@@ -269,7 +269,7 @@ def _check_evidence(evidence: Any, chain_id: bytes, version: int) -> None:
         is_fault = first.header.slot == second.header.slot and first.header != second.header
         signed = [(s.header.producer_key_id, tagged_hash("header", s.header), s.signature) for s in (first, second)]
     if not is_fault:
-        raise Refused("evidence", "the two do not contradict each other")
+        raise Refused("evidence", "the two messages do not contradict each other")
     if any(header.header.chain_id != chain_id for header in evidence.headers):
         raise Refused("headers.header.chain_id", "the evidence belongs to a different chain")
     for key_id, digest, signature in signed:
@@ -334,7 +334,7 @@ class BlockApplier:
             apply_transaction(self.state, tx, self.height, self.time_ms)
         flags = [self.index.add(entry) for entry in tx.entries]
         if flags and all(flags):
-            raise Refused("tx_id", "all of its records are duplicates")
+            raise Refused("tx_id", "all records in the transaction are duplicates")
         counting = [entry for entry, is_void in zip(tx.entries, flags, strict=True) if not is_void]
         self.sums.add(counting)
         self.sums.void += len(flags) - len(counting)

@@ -43,7 +43,7 @@ def required_voting_sets(voting: Any) -> list[VotingSet]:
 def check_certificate(certificate: Any, sets: list[VotingSet], chain_id: bytes) -> None:
     """Check that a certificate has the votes of a quorum of each voting set in ``sets``. Raises Refused."""
     if certificate.t_height <= certificate.s_height:
-        raise Refused("t_height", "the target is not above the source")
+        raise Refused("t_height", "the vote's target block must be higher than its source block")
     if [part.set_id for part in certificate.parts] != [set_id for set_id, _ in sets]:
         raise Refused("parts", "signed by the wrong voting sets")
     digest = vote_hash(chain_id, certificate)
@@ -73,7 +73,7 @@ def check_voting_proof(proof: Any, trusted: VotingSet, chain_id: bytes) -> Votin
         raise Refused("voting", "the current voting set differs from the trusted one")
     link = certificate.s_height, certificate.s_id, certificate.t_height
     if link != (header.height, tagged_hash("header", header), header.height + 1):
-        raise Refused("certificate", "does not make this block final")
+        raise Refused("certificate", "the certificate does not finalise this block")
     try:
         check_certificate(certificate, required_voting_sets(voting), chain_id)
     except Refused as error:

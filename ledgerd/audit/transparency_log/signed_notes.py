@@ -111,7 +111,7 @@ class LogKey:
             raise ConfigError(
                 "invalid log key",
                 where=where,
-                expected="an unencrypted PEM key on Ed25519",
+                expected="an unencrypted Ed25519 private key in PEM format",
                 hint="Create one with: ledgerctl keygen --log FILE",
             )
         return cls(key)
@@ -275,7 +275,7 @@ def parse_tree_head(text: str) -> TreeHead:
     """Parse the text of a note; extension lines are ignored. Raises EncodingError."""
     lines = text.removesuffix("\n").split("\n")
     if len(lines) < 3 or not all(lines):
-        raise EncodingError("invalid checkpoint", where="note", expected="lines of origin, size and root")
+        raise EncodingError("invalid checkpoint", where="note", expected="three lines: origin, tree size and root hash")
     origin, digits, root_text = lines[:3]
     is_number = digits.isascii() and digits.isdigit() and len(digits) < 20 and str(int(digits)) == digits
     if not is_number or int(digits) > SIZE_MAX:

@@ -23,9 +23,10 @@ STATES: Final = (*(status.value for status in SigningStatus), CLOCK_OFF)
 _REASONS: Final = {
     SigningStatus.AWAITING_REPORTS: "the node has just started and has not voted yet",
     SigningStatus.NEW: "the key has not been used with this data directory before",
-    SigningStatus.RECORD_LOST: "this data directory has no record of the votes its key has cast",
+    SigningStatus.RECORD_LOST: "this data directory has no record of the votes cast with the node key",
     SigningStatus.RECORD_OUTDATED: (
-        "its key has signed more than this data directory records, which indicates a restored backup or a second node"
+        "the node key has signatures that this data directory has no record of, which indicates a "
+        "restored backup or a second node using the key"
     ),
 }
 
@@ -58,7 +59,7 @@ def describe_signing(engine: Engine, wait: SigningWait, *, is_clock_off: bool) -
         allowed_ms = engine.genesis.parameters.slot_ms // 4
         what = f"its clock to be within {allowed_ms} ms of its peers'"
         return SigningPermission(
-            CLOCK_OFF, "its clock is off by more than half a slot, so it does not seal blocks", what
+            CLOCK_OFF, "the node's clock is off by more than half a slot, so it is not sealing blocks", what
         )
     until_ms = None if wait.until_slot is None else block_time_ms(engine.genesis, wait.until_slot)
     parts = []
@@ -66,7 +67,7 @@ def describe_signing(engine: Engine, wait: SigningWait, *, is_clock_off: bool) -
         some = "1 more producer" if wait.reports == 1 else f"{wait.reports} more producers"
         parts.append(f"{some} to report which of its signatures they have seen")
     if wait.height:
-        parts.append(f"block {wait.height}, which is final at its peers")
+        parts.append(f"block {wait.height}, which its peers have finalised")
     end = f"slot {wait.until_slot}"
     if wait.final_slot is not None:
         parts.append(f"a block sealed after slot {wait.final_slot} to be final, or {end}")

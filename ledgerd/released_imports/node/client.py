@@ -15,7 +15,7 @@ from ledgerd.remote import response_fault as fault_of
 
 __all__ = ["DEFAULT_URL", "RECORDS_PER_REQUEST", "ApiFault", "Client", "Handed", "fault_of", "read_events", "what_of"]
 
-warnings.warn("node.client is now ledgerd.remote; ledgerd.Client does more", DeprecationWarning, stacklevel=2)
+warnings.warn("node.client is now ledgerd.remote; prefer ledgerd.Client", DeprecationWarning, stacklevel=2)
 
 
 class Client(remote.Client):

@@ -168,7 +168,7 @@ async def test_a_record_is_shown_with_what_is_suspicious_in_it(api):
             "field": "sip_code",
             "value": 486,
             "bound": "200..299 for an answered call",
-            "message": "The call was answered, but its final response is the failure 486: confirm that the call"
+            "message": "The call was answered, but its final response 486 indicates failure: confirm that the call"
             " took place before charging for it",
         }
     ]
@@ -336,7 +336,9 @@ async def test_a_call_from_a_clock_ahead_is_taken_when_its_time_has_come(api):
 
 
 async def test_a_refused_submit_key_is_the_nodes_fault_and_not_the_records(api):
-    api.node.failure = UnusableTransaction("the key may not submit for this member", where="envelope.key_id")
+    api.node.failure = UnusableTransaction(
+        "the key is not authorised to submit for this member", where="envelope.key_id"
+    )
     status, problem = await api.post("/v1/records", [document(1), document(2)])
     assert (status, problem["type"]) == (503, "urn:ledgerd:problem:not-signed")
     api.node.failure = None
@@ -472,7 +474,7 @@ async def test_shredded_record_gives_the_reason_and_the_rest_is_provable(api):
     api.vault.erasure.erase_party("+442071838750", reason="asked to by letter", now_ms=NOW_MS)
     _, owner = await api.get(stored["url"], **OWNER)
     gone = owner["private"]["caller"]
-    assert (gone["shredded_ms"], gone["reason"]) == (None, "a caller or callee asked for it")
+    assert (gone["shredded_ms"], gone["reason"]) == (None, "requested by the caller or callee")
     assert {name for name, field in owner["private"].items() if "value" in field} == {"callee"}
     leaves = [bytes.fromhex(field["leaf"]) for name, field in owner["private"].items() if name != "callee"]
     callee = PrivateField("callee", bytes.fromhex(body["private"]["callee"]["salt"]), b"")
@@ -596,7 +598,7 @@ async def test_health_is_honest(api, monkeypatch):
     assert await api.get("/healthz") == (200, {"status": "ok", "head_height": 0, "final_height": 0})
     monkeypatch.setattr(api.node, "_sync_state", lambda _now_ms: SyncState("syncing", 40, 52))
     status, health = await api.get("/healthz")
-    assert (status, health["reason"]) == (503, "40 blocks behind, at 0 of 52")
+    assert (status, health["reason"]) == (503, "40 blocks behind (at height 0 of 52)")
     for state in ("alone", "stalled"):
         monkeypatch.setattr(api.node, "_sync_state", lambda _now_ms, state=state: SyncState(state, 0, 0))
         status, health = await api.get("/healthz")

@@ -253,7 +253,9 @@ def test_a_user_records_the_calls_that_it_made_as_they_were(node: DevNode, tmp_p
         node.client.get(f"/v1/calls/{call_id}/ended?sip_code={sip_code}")
     assert "this call was not answered" in told(anna, "/record", record(anna, other))
     long_ago = {"setup_ms": end_ms - 50_000, "answer_ms": end_ms - 50_000}
-    assert "the recorded duration exceeds the call's" in told(anna, "/record", record(anna, one, **long_ago))
+    assert "the recorded duration exceeds the duration of the call" in told(
+        anna, "/record", record(anna, one, **long_ago)
+    )
     assert "does not match the user" in told(bert, "/record", record(bert, one))
     assert "has not notified a user of this call" in told(bert, "/record", record(bert, one, leg="terminating"))
     # Nor does a receipt show that she called somebody else.

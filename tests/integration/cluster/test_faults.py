@@ -467,7 +467,7 @@ def _lie_about_votes(liar: OddPeer, lies: Lies, honest: list[LocalNode], target:
     liar.tell(target, Votes([lies.vote(b"\x01" * 32, height=height, key=PrivateKey.generate())]))
     _await_rejection(honest[1], "invalid signature")
     liar.tell(target, Votes([lies.vote(b"\x01" * 32, height=height, source_height=height)]))
-    _await_rejection(honest[1], "t_height: the target is not above the source")
+    _await_rejection(honest[1], "t_height: the vote's target block must be higher than its source block")
     # A vote of nobody's that is late besides is no fault: nothing is charged for it.
     liar.tell(target, Votes([msgspec.structs.replace(lies.vote(b"\x01" * 32, height=1), key_id=bytes(20))]))
     liar.tell(target, Votes([lies.vote(b"\x02" * 32, height=height), lies.vote(b"\x03" * 32, height=height)]))

@@ -135,7 +135,7 @@ def test_the_second_node_is_tried_where_the_first_does_not_answer(chain: Chain, 
     assert walked
     nodes = ["--node", "http://127.0.0.1:1", "--node", chain.url]
     assert chain.ctl("candidate", "stand", "--node-key", chain.data / "dev" / "node.pem", *nodes, *chain.govern)
-    assert "does not answer" in chain.refused("candidate", "withdraw", *nodes[:2], *chain.govern)
+    assert "no response from the node" in chain.refused("candidate", "withdraw", *nodes[:2], *chain.govern)
 
 
 @pytest.mark.parametrize(

@@ -217,7 +217,7 @@ def _as_text(change: Callable[[dict], None]) -> Callable[[dict], str]:
             _as_text(lambda d: d["members"][0].update(weight=101)),
             (
                 "genesis.json: chain_id: the chain_id in the file does not match its contents",
-                "The file was edited after it was made",
+                "The file has been modified",
             ),
         ),
         (_as_text(lambda d: d["members"].reverse()), ("genesis.json: members: members must be sorted and unique",)),
@@ -286,8 +286,8 @@ def test_a_strangers_key(start: Start, place: ClusterNode, tmp_path: Path) -> No
         "--key: the node key does not belong to a member of this chain",
         "expected a node key of a member",
         stranger.key_id.hex(),
-        "Start with the member's node key",
-        "A member that joined after genesis needs --await-admission",
+        "Use the member's node key",
+        "A member that joined after genesis must pass --await-admission",
     )
 
 
@@ -307,7 +307,9 @@ def test_a_submit_key_that_may_not(
 
 def test_a_log_key_that_is_none(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     done = start(*alone(place, tmp_path), "--checkpoint-key", place.home / "node.pem")
-    assert_refused(done, "node.pem: invalid log key", "an unencrypted PEM key on Ed25519", "ledgerctl keygen --log")
+    assert_refused(
+        done, "node.pem: invalid log key", "an unencrypted Ed25519 private key in PEM format", "ledgerctl keygen --log"
+    )
     done = start(*alone(place, tmp_path), "--checkpoint-key", tmp_path / "missing.pem")
     assert_refused(done, "cannot read the log key", "ledgerctl keygen --log")
 
@@ -449,7 +451,7 @@ def test_another_chains_directory(start: Start, used: Cluster, network: Cluster,
         "--data: the data directory belongs to a different chain",
         f"expected chain {chain_id_of(network.genesis).hex()}",
         f"found chain {chain_id_of(used.genesis).hex()}",
-        "Use the genesis file that it was created with, or a different directory",
+        "Use the genesis file that the directory was created with, or choose a different directory",
     )
 
 
@@ -479,7 +481,7 @@ def test_a_store_of_another_version(start: Start, used: Cluster, tmp_path: Path)
         done,
         f"{data}: unsupported store format version",
         f"expected {FORMAT_VERSION}, found {FORMAT_VERSION + 1}",
-        "Run the newer release",
+        "Use the newer ledgerd release",
     )
 
 
@@ -513,7 +515,7 @@ def test_flipped_bytes_in_a_table(start: Start, used: Cluster, tmp_path: Path, d
         data / "db",
         "LevelDB detected corruption",
         cause,
-        "or move everything except the vault and archive directories out",
+        "Alternatively, move everything except the vault and archive directories out",
     )
 
 
@@ -524,7 +526,10 @@ def test_a_flipped_byte_in_the_log(start: Start, used: Cluster, tmp_path: Path) 
     content[len(content) // 2] ^= 1
     log.write_bytes(content)
     assert_refused(
-        start(*alone(place, tmp_path)), data / "db", "LevelDB detected corruption", "Restore it from a backup"
+        start(*alone(place, tmp_path)),
+        data / "db",
+        "LevelDB detected corruption",
+        "Restore the data directory from a backup",
     )
 
 
@@ -534,14 +539,16 @@ def test_a_segment_cut_short(start: Start, used: Cluster, tmp_path: Path) -> Non
     size = segment.stat().st_size
     os.truncate(segment, size - 1)
     done = start(*alone(place, tmp_path))
-    assert_refused(done, segment, "a segment is truncated", f"expected {size} bytes, found {size - 1} bytes")
+    assert_refused(done, segment, "a segment file is truncated", f"expected {size} bytes, found {size - 1} bytes")
 
 
 def test_a_segment_gone(start: Start, used: Cluster, tmp_path: Path) -> None:
     place, data = copied(used, tmp_path)
     (segment,) = (data / "segments").glob("*.seg")
     segment.unlink()
-    assert_refused(start(*alone(place, tmp_path)), segment, "a segment is missing", "Restore it from a backup")
+    assert_refused(
+        start(*alone(place, tmp_path)), segment, "a segment file is missing", "Restore the data directory from a backup"
+    )
 
 
 def test_a_vault_of_another_secret(start: Start, used: Cluster, tmp_path: Path) -> None:

@@ -105,8 +105,8 @@ def test_an_address_where_nobody_listens_and_one_that_never_answers() -> None:
         assert time.monotonic() - begun < 10
     assert status == 1
     assert [each["about"] for each in findings] == list(urls)
-    assert findings[0]["what"] == "the node does not answer: Connection refused"
-    assert findings[1]["what"].startswith("the node does not answer: ")
+    assert findings[0]["what"] == "no response from the node: Connection refused"
+    assert findings[1]["what"].startswith("no response from the node: ")
 
 
 def test_one_that_answers_a_byte_at_a_time_is_given_up() -> None:

@@ -196,7 +196,8 @@ def test_plain_certificates_of_a_named_authority_are_accepted(
     _, error = run(capsys, monkeypatch, ledgerctl.main, *words)
     assert re.search(r"the certificate is not trusted: (Missing Authority Key|CA cert does not include key)", error)
     assert (
-        "Python 3.13 and later accept such a certificate only from an authority that you name with --ca-file" in error
+        "3.13 and later accept this kind of certificate only if you specify its certificate authority with --ca-file"
+        in error
     )
 
 

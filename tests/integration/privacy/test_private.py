@@ -388,7 +388,7 @@ def forget_and_verify(folder: Path, cluster: Cluster, vault: Vault, record: tupl
     spool = vault.folder.parent
     assert [path for path, data in files_in(spool).items() if hashed in data or hashed.hex().encode() in data] == []
     for name in ("caller", "call_id", "from_tag", "addresses", "raw"):
-        assert shown[name] == "(shredded: a caller or callee asked for it)"
+        assert shown[name] == "(shredded: requested by the caller or callee)"
     assert shown["callee"] == CALLEE
     disclosed.write_text(vault.said("disclose", key, "--field", "callee"))
     checked = run("agent", "vault", "check", str(disclosed), "--commitment", commitment.hex())
@@ -398,7 +398,7 @@ def forget_and_verify(folder: Path, cluster: Cluster, vault: Vault, record: tupl
     forget_the_rest(folder, vault)
     assert f"of period {month} forgotten" in vault.said("shred", "--period", month, "--reason", "audit over")
     shown = json.loads(vault.said("show", key, "--json"))
-    assert shown["caller"] == shown["callee"] == "(shredded: a caller or callee asked for it)"
+    assert shown["caller"] == shown["callee"] == "(shredded: requested by the caller or callee)"
     for place in cluster.nodes:
         audit = run("verify", str(place.data), "--genesis", str(cluster.genesis_file))
         assert (audit.returncode, audit.stdout.startswith("OK")) == (0, True), audit.stdout + audit.stderr

@@ -141,7 +141,7 @@ def test_nobody_answers_himself_or_goes_to_an_arbiter_that_there_is_not() -> Non
     course = Course(agreed(arbiter=None))
     dispute = course.open(0)
     for own, step in ((0, Step.ACCEPT), (0, Step.REJECT), (0, Step.COUNTER), (1, Step.WITHDRAW), (1, Step.REFER)):
-        with pytest.raises(UnusableTransaction, match="cannot take this step"):
+        with pytest.raises(UnusableTransaction, match="not allowed to perform this action"):
             course.go_on(own, step, dispute)
     course.go_on(1, Step.REJECT, dispute)
     with pytest.raises(UnusableTransaction, match="at this stage"):

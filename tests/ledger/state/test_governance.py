@@ -201,7 +201,7 @@ def test_a_key_of_an_open_proposal_is_taken_by_nobody() -> None:
     state = apply(STATE, "alba", admit(), tx=1)
     for payload in (KeyChanges([add(NEW)]), KeyChanges([rotate(CIMA, NEW)])):
         assert refusal(state, "cima", payload) == KNOWN
-        with pytest.raises(UnusableTransaction, match="An open proposal would admit a member with it"):
+        with pytest.raises(UnusableTransaction, match="The key is reserved by an open proposal to admit a member"):
             apply(state, "cima", payload)
     later = NOW_MS + DAY_MS
     assert ("key", NEW.key_id) in changes(state, "cima", KeyChanges([add(NEW)]), now=later)
@@ -406,7 +406,7 @@ def test_removed_member_has_no_vote_and_returns_without_its_history() -> None:
     assert back.members["dora"] == MemberEntry(50, HEIGHT)
     assert back.key_with_role(DORA.key_id, Role.NODE) is None
     # Faults proven before it came back are settled, and its old key stays its own.
-    assert refusal(back, "alba", double_vote(DORA, HEIGHT))[1] == "the member has been readmitted since this fault"
+    assert refusal(back, "alba", double_vote(DORA, HEIGHT))[1] == "the member was readmitted after this fault occurred"
     assert apply(back, "alba", double_vote(DORA, HEIGHT + 1)).struck == {"dora": EjectionEntry(HEIGHT, 0)}
 
 

@@ -152,5 +152,5 @@ def test_records_that_come_again_are_refused_by_the_rows_alone(many: list[list[t
     known.minutes = seen.overlay.minutes
     newcomer = BodyBuilder(builder.state_after(), 2, NOW_MS, RecordsOnBranch(index, [known]), read)
     for tx in taken:
-        with pytest.raises(UnusableTransaction, match="all of its records are duplicates"):
+        with pytest.raises(UnusableTransaction, match="all records in the transaction are duplicates"):
             newcomer.add(tx)

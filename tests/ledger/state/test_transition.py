@@ -172,7 +172,7 @@ def test_a_transaction_without_a_record_that_counts_is_refused_and_changes_nothi
     before = (list(builder.body), builder.totals(), {m: set(k) for m, k in builder.seen.overlay.minutes.items()})
     with pytest.raises(UnusableTransaction) as caught:
         builder.add(taken.take([at(1, 1, 0), at(1, 1, 7)]))
-    assert (caught.value.what, caught.value.where) == ("all of its records are duplicates", "tx_id")
+    assert (caught.value.what, caught.value.where) == ("all records in the transaction are duplicates", "tx_id")
     assert (builder.body, builder.totals(), builder.seen.overlay.minutes) == before
     assert len(builder.seen.overlay.tx_ids) == 1
 

@@ -127,7 +127,7 @@ def test_a_torn_tail_is_cut_off(path: Path) -> None:
 def test_a_segment_shorter_than_its_tail_is_damage(path: Path) -> None:
     segment = path / "segments" / "00000000.seg"
     os.truncate(segment, segment.stat().st_size - 1)
-    with pytest.raises(StoreDamaged, match=r"is truncated .* Restore it from a backup") as caught:
+    with pytest.raises(StoreDamaged, match=r"is truncated .* Restore the data directory from a backup") as caught:
         LevelStore(path)
     assert caught.value.where == str(segment)
 
@@ -152,7 +152,7 @@ def test_every_segment_is_checked_at_opening(tmp_path: Path, small_segments: Non
 def test_a_segment_that_goes_missing_while_open_is_named(path: Path) -> None:
     store = LevelStore(path)
     (path / "segments" / "00000000.seg").unlink()
-    with pytest.raises(StoreDamaged, match=r"00000000\.seg: a segment is missing"):
+    with pytest.raises(StoreDamaged, match=r"00000000\.seg: a segment file is missing"):
         store.body(tx(1))
     store.close()
 
@@ -279,7 +279,7 @@ def test_damage_found_while_reading_names_the_directory(path: Path) -> None:
     ]
     assert store.get(height_key(1900)) == bytes(100)
     for use in uses:
-        with pytest.raises(StoreDamaged, match="Restore it from a backup") as caught:
+        with pytest.raises(StoreDamaged, match="Restore the data directory from a backup") as caught:
             use()
         assert caught.value.where == str(path / "db")
     store.close()
@@ -291,7 +291,7 @@ def test_damage_found_while_reading_names_the_directory(path: Path) -> None:
 @pytest.mark.parametrize(
     ("line", "kind", "hint"),
     [
-        ("ledgerd store 4\n", StoreVersion, "Run the newer release"),
+        ("ledgerd store 4\n", StoreVersion, "Use the newer ledgerd release"),
         ("ledgerd store 1\n", StoreVersion, "Move everything except the vault and archive directories out"),
         ("ledgerd store x\n", StoreDamaged, "Restore it"),
         ("ledgerd store 1", StoreDamaged, "Restore it"),
@@ -409,7 +409,7 @@ def test_pipe_in_place_of_a_file_does_not_block(path: Path, evidence: LevelStore
     (path / "LOCK").unlink()
     os.mkfifo(path / "LOCK")
     copy_for_audit(path, tmp_path / "second")
-    with pytest.raises(StoreDamaged, match="a segment is missing"):
+    with pytest.raises(StoreDamaged, match="a segment file is missing"):
         LevelStore(tmp_path / "second", create=False, bodies_from=path)
 
 

@@ -102,5 +102,5 @@ def test_a_place_beyond_the_file_or_of_another_transaction_has_no_body(tmp_path:
     path, [first, second] = written(tmp_path, [b"one", b"two"])
     assert bodies_at(path, [first._replace(end=1 << 31)]) == [None]
     assert bodies_at(path, [first._replace(tx_id=second.tx_id), second]) == [None, b"two"]
-    with pytest.raises(StoreDamaged, match="a segment is missing"):
+    with pytest.raises(StoreDamaged, match="a segment file is missing"):
         bodies_at(tmp_path / "missing", [first])

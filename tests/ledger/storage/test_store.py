@@ -154,7 +154,7 @@ def test_drop_range_leaves_the_stores_own_rows(store: Store) -> None:
 
 @pytest.mark.parametrize("row_key", [b"", b"\x00tail", b"\x0f", transaction_key(bytes(32))])
 def test_the_stores_own_keys_are_refused_and_nothing_is_written(store: Store, row_key: bytes) -> None:
-    with pytest.raises(ValueError, match="the store alone"):
+    with pytest.raises(ValueError, match="reserved for the store"):
         store.write(WriteBatch(puts=[(meta("a"), b"1"), (row_key, b"x")], bodies=[(bytes(32), b"body")]))
     assert (store.get(meta("a")), store.has_body(bytes(32))) == (None, False)
 

@@ -133,7 +133,7 @@ def test_a_lost_segment_is_found(store: LevelStore, tmp_path: Path) -> None:
     segments_of(tmp_path)[1].unlink()
     assert sum(read_all(store))
     assert store.damage is not None
-    assert store.damage.what == "a segment is missing"
+    assert store.damage.what == "a segment file is missing"
 
 
 def test_a_sector_that_cannot_be_read_is_damage(store: LevelStore, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -131,7 +131,7 @@ def test_a_node_at_rest_with_the_spool_of_its_agent(node: Path, tmp_path: Path) 
     restored(file.getvalue(), tmp_path / "new")
     assert Spool(tmp_path / "new" / "spool", reserve_bytes=0).backlog == 1
     shutil.rmtree(tmp_path / "spool")
-    with pytest.raises(LedgerError, match="Mount its disk"):
+    with pytest.raises(LedgerError, match="Mount the disk that contains it"):
         write_backup(tmp_path / "data", io.BytesIO(), with_chain=False, now_ms=NOW_MS)
     save_spool_path(tmp_path / "data", None)
     write_backup(tmp_path / "data", io.BytesIO(), with_chain=False, now_ms=NOW_MS)

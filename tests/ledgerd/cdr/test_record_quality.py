@@ -374,11 +374,9 @@ def test_counters_of_another_stream_are_no_reason_to_distrust_the_rest():
     assert record.quality is None
     assert warnings == [
         (
-            "quality left out: 500 packets were expected, but 290 received and 0 lost are 290: check for counters "
-            "from the other direction, or from another call (quality.packets_expected is 500, "
-            "expected 290, or less with "
-            "duplicates "
-            "and nothing lost)"
+            "quality left out: 500 packets were expected, but 290 received and 0 lost add up to 290: "
+            "check for counters from the other direction, or from another call (quality.packets_expected is 500, "
+            "expected 290, or less if there were duplicates and no loss)"
         )
     ]
     record, _ = built(found, heard(QualityMethod.MEASURED, observer=Observer.UNKNOWN))

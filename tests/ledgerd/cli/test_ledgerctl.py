@@ -250,7 +250,7 @@ def test_genesis_new_takes_keys_for_each_role(ctl, tmp_path: Path) -> None:
         (["--endpoint", "a"], "invalid ID=VALUE pair", "--endpoint"),
         (["--endpoint", "a=http://x"], "invalid format", "members[0].candidate.endpoint"),
         (["--zone", "b=GB"], "no such member", "--endpoint, --zone or --observer"),
-        (["--observer", "a"], "the genesis has no producer candidates", "members"),
+        (["--observer", "a"], "the genesis file lists no producer candidates", "members"),
         (["--start", "soon"], "invalid time", "--start"),
     ],
 )
@@ -324,7 +324,8 @@ def test_network_new_takes_epochs_short_enough_to_be_watched(ctl, tmp_path: Path
 
 def test_a_sentence_that_stands_alone_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
     reason = (
-        "its key has signed more than this data directory records, which indicates a restored backup or a second node"
+        "the node key has signatures that this data directory has no record of, "
+        "which indicates a restored backup or a second node using the key"
     )
     print_facts({"reason": reason})
     assert " ".join(capsys.readouterr().out.split()) == f"reason {reason}"
@@ -647,7 +648,7 @@ def test_unresolvable_name_gets_a_readable_error(monkeypatch: pytest.MonkeyPatch
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
-    with pytest.raises(ApiFault, match="the node does not answer: Name or service not known"):
+    with pytest.raises(ApiFault, match="no response from the node: Name or service not known"):
         Client("http://nowhere.example:8080").get("/v1/status")
 
 

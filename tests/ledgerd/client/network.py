@@ -17,7 +17,7 @@ Node = Callable[[Request], tuple[int, Any] | tuple[int, Any, str]]
 
 def silent(_request: Request) -> tuple[int, Any]:
     """A node that is down."""
-    raise NoAnswer("the node does not answer: Connection refused")
+    raise NoAnswer("no response from the node: Connection refused")
 
 
 def problem(status: int, code: str, **facts: Any) -> tuple[int, Any]:

@@ -89,7 +89,7 @@ def certificate_fault(message: str) -> ssl.SSLCertVerificationError:
         (http.client.RemoteDisconnected("x"), "the connection was closed"),
         (aiohttp.ServerDisconnectedError(), "the connection was closed"),
         (aiohttp.ClientPayloadError("x"), "the response was incomplete"),
-        (OSError("odd"), "the node does not answer: odd"),
+        (OSError("odd"), "no response from the node: odd"),
     ],
 )
 def test_no_response_error_gives_the_reason_and_the_fix(error: Exception, words: str) -> None:

@@ -56,7 +56,7 @@ def test_what_is_signed(vector: dict[str, Any]) -> None:
         verify(certificate.public_key, "jointcall", [CHAIN_ID, msgpack.unpackb(encoded)], signed.signature)
         check_signature(read.call, signed, chain_id=CHAIN_ID)
         check_certificate(certificate, CARRIER, chain_id=CHAIN_ID)
-        with pytest.raises(InvalidReceipt, match="did not sign the certificate"):
+        with pytest.raises(InvalidReceipt, match="was not signed with the carrier's key"):
             check_certificate(certificate, bytes.fromhex(certificate.public_key), chain_id=CHAIN_ID)
         with pytest.raises(InvalidReceipt):
             check_signature(read.call, signed, chain_id=bytes(32))
@@ -83,7 +83,7 @@ def test_a_changed_measurement_and_a_signature_of_ones_own(tmp_path: Path) -> No
     mine = sign_joint_call(changed, "caller", key=key, certificate=certificate, chain_id=CHAIN_ID)
     check_signature(changed, mine, chain_id=CHAIN_ID)
     # The carrier's signature is over the public key.
-    with pytest.raises(InvalidReceipt, match="did not sign the certificate"):
+    with pytest.raises(InvalidReceipt, match="was not signed with the carrier's key"):
         check_certificate(certificate, CARRIER, chain_id=CHAIN_ID)
 
 

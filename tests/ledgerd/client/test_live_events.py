@@ -119,7 +119,7 @@ def test_a_node_that_was_never_there_is_told_and_one_that_was_is_waited_for(capl
     with caplog.at_level(logging.WARNING):
         assert network.run(following.wait_for_node()) == URL
     assert [record.getMessage() for record in caplog.records] == [
-        "trying again: the node does not answer: Connection refused"
+        "trying again: no response from the node: Connection refused"
     ]
     assert list(network.run(following.missed_heights())) == [4, 5]
 

@@ -79,7 +79,7 @@ def test_reason_for_waiting_is_reported_once(caplog: pytest.LogCaptureFixture) -
     for _ in range(2):
         network.run(nodes.ask(HEAD))
     assert [record.getMessage() for record in caplog.records] == [
-        "trying again: the node does not answer: Connection refused"
+        "trying again: no response from the node: Connection refused"
     ] * 2
 
 

@@ -51,7 +51,7 @@ def test_every_call_has_its_line_whatever_became_of_the_answer():
     assert said == [
         "a call from +4470112233 by bravo: refused",
         "b call from +4470112234 by bravo: rejected too late: the call is already ringing",
-        "c call from withheld by bravo: the call is ringing because the answer was not delivered: it is down",
+        "c call from withheld by bravo: the call is ringing because the decision could not be delivered: it is down",
         "d call from +4420112234 by bravo: taken",
         "d arrived: altered",
         "d ended: 486",

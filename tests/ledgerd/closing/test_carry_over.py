@@ -152,7 +152,7 @@ def test_every_call_is_billed_once_whichever_of_its_records_were_final(story):
     transfers = [story.transfer(side, successor) for side, successor in zip(sides, new.both, strict=True)]
     said = [run(transfer) for transfer in transfers * 2]
     assert said[:2] == said[2:]
-    assert "only if beta carries over too" in said[0]
+    assert "only if beta also runs the carry-over" in said[0]
     assert "by alpha DIFFERS" in said[1]
     (note,) = read_notes(new.beta.client, "alpha")
     answer_note(new.beta.client, "alpha", note.id, "accept")
@@ -193,10 +193,10 @@ def test_calls_beyond_the_record_window_are_refused_until_they_are_left_out(stor
     side.record([Cdr("a", at(1), 100, True), Cdr("b", at(2), 20, True)], is_final=True)
     new = story.found("new", at(5), window_days=4)
     transfer, height = story.transfer(side, new.alpha), len(new.chain.blocks)
-    with pytest.raises(ConfigError, match="2027-01-01 are older than the successor's record window"):
+    with pytest.raises(ConfigError, match="2027-01-01 are older than the successor chain's record window"):
         run(transfer)
     assert len(new.chain.blocks) == height
     said = run(transfer, OPEN)
     assert "on the successor: 1 record " in said
-    assert "before 2027-01-02: 1 call of open periods: beta pays alpha 1.00 EUR" in said
+    assert "before 2027-01-02 are not carried over: 1 call in open periods: beta pays alpha 1.00 EUR" in said
     assert run(transfer) == said

@@ -103,7 +103,7 @@ def test_the_report_keeps_apart_what_is_final_and_what_one_member_states():
     assert lines[3].startswith("  2 records, ")
     assert lines[4:] == [
         "NOT AGREED, stated by alfa alone and not checked:",
-        "  2 calls of open periods: alfa pays bravo 0.03 EUR. 1 call without a price counted as zero.",
+        "  2 calls in open periods: alfa pays bravo 0.03 EUR. 1 unpriced call counted as zero.",
     ]
 
 
@@ -141,7 +141,7 @@ def other_items():
         (lambda: archive(statements=[AGREED, ONLY_SENT]), "no final block shows that both members signed"),
         (lambda: archive(statements=[statement_of(DAY, 125_100)]), "no final block shows that both members signed"),
         (lambda: archive(key=SUBMIT_KEYS["charlie"]), "not signed with a member's submit key"),
-        (lambda: archive(key=SUBMIT_KEYS["bravo"]), "transactions of another member"),
+        (lambda: archive(key=SUBMIT_KEYS["bravo"]), "transactions from another member"),
         (lambda: archive(transactions=[other_items()]), "items_root"),
         (lambda: archive(transactions=[make_raw(GENESIS, [8], now_ms=GENESIS_MS, chain_id=bytes(32))]), "chain_id"),
     ],

@@ -199,8 +199,8 @@ def test_what_a_node_fetches_that_was_away_does_not_wait_for_finality() -> None:
 
 
 def test_without_any_answer_only_that_is_said() -> None:
-    found = examine(Answers([], silent=[NoAnswer("http://x:1", "the node does not answer", "start it")]))
-    assert found == [Finding(Level.BAD, "answer", "http://x:1", "the node does not answer", "start it")]
+    found = examine(Answers([], silent=[NoAnswer("http://x:1", "no response from the node", "start it")]))
+    assert found == [Finding(Level.BAD, "answer", "http://x:1", "no response from the node", "start it")]
 
 
 # -- each by itself --------------------------------------------------------------------------------------------------

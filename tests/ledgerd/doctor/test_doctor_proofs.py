@@ -41,7 +41,7 @@ def forked() -> Cluster:
 
 
 def no_answer(_question: str, _answer: Any) -> Any:
-    raise ApiFault("the node does not answer: refused", status=0)
+    raise ApiFault("no response from the node: refused", status=0)
 
 
 def follower(cluster: Cluster, genesis: Genesis, name: str = "http://a") -> tuple[Follower, PeerSource]:
@@ -64,7 +64,7 @@ def test_false_proof_is_distinguished_from_no_response(cluster: Cluster, genesis
 
     other, source = follower(cluster, genesis)
     source.forge = no_answer
-    assert _follow_with_proofs(other) == ProofResult(0, missing_answer="the node does not answer: refused")
+    assert _follow_with_proofs(other) == ProofResult(0, missing_answer="no response from the node: refused")
 
 
 def test_nodes_of_one_history_do_not_conflict(cluster: Cluster, genesis: Genesis) -> None:
@@ -92,7 +92,7 @@ def test_node_that_is_silent_during_comparison_is_reported(cluster: Cluster, you
         assert not _follow_with_proofs(each).false_answer
     source.forge = no_answer
     (unknown,) = _compare_histories([high, low])
-    assert unknown == HistoryConflict(("http://b", "http://a"), "the node does not answer: refused", is_proven=False)
+    assert unknown == HistoryConflict(("http://b", "http://a"), "no response from the node: refused", is_proven=False)
     (finding,) = findings_of_chain(Answers((), conflicts=[unknown]))
     assert (finding.level, finding.about) == (Level.WARN, "http://b and http://a")
-    assert finding.what == "could not confirm a common history: the node does not answer: refused"
+    assert finding.what == "could not confirm a common history: no response from the node: refused"

@@ -181,7 +181,7 @@ async def test_data_that_no_peer_has_is_named_and_nothing_is_left_behind(place: 
     place.peer.lacks = {item.tx_id for item in block.body}
     spoil(place.folder / SECOND, "missing")
     assert len(damages(place.files.check_files())) == 1
-    with pytest.raises(StoreError, match="no peer has a transaction"):
+    with pytest.raises(StoreError, match="a transaction in the damaged archive file is not available"):
         await place.keeper.repair(1)
     assert [*place.files.damaged] == [1]
     assert read_dropped_blocks(place.store) == DroppedBlocksRow(FLOOR, FLOOR)
@@ -192,7 +192,7 @@ async def test_data_that_no_peer_has_is_named_and_nothing_is_left_behind(place: 
 async def test_forged_data_is_not_stored(place: Place) -> None:
     place.peer.is_liar = True
     spoil(place.folder / SECOND, "missing")
-    with pytest.raises(StoreError, match="no peer has a block"):
+    with pytest.raises(StoreError, match="a block in the damaged archive file is not available"):
         await place.keeper.repair(1)
     assert not (place.folder / SECOND).exists()
 
@@ -218,7 +218,7 @@ async def test_a_disk_that_is_not_mounted_is_no_damage(place: Place) -> None:
     """Nobody fetches a year of blocks into an empty folder."""
     for path in place.folder.iterdir():
         path.unlink()
-    with pytest.raises(StoreError, match="Check that its disk is mounted") as caught:
+    with pytest.raises(StoreError, match="Check that the archive's disk is mounted") as caught:
         list(place.files.check_files())
     assert not isinstance(caught.value, StoreDamaged)
     assert place.files.damaged == {}

@@ -237,11 +237,11 @@ async def test_nothing_goes_where_the_archive_is_not_mounted(
     floor = read_dropped_blocks(store).floor
     (tmp_path / "archive").rename(tmp_path / "the disk")
     (tmp_path / "archive").mkdir()
-    with pytest.raises(LedgerError, match="the archive has no files"):
+    with pytest.raises(LedgerError, match="the archive contains no files"):
         await keeper(store, genesis, place, tmp_path).archive_next_file()
     assert (read_dropped_blocks(store).floor, place.names()) == (floor, [])
     # It is told as soon as it is so, not only once something is old enough to go there.
-    with pytest.raises(LedgerError, match="the archive has no files"):
+    with pytest.raises(LedgerError, match="the archive contains no files"):
         await keeper(store, genesis, place, tmp_path, keep_ms=None).archive_next_file()
     (tmp_path / "archive").rmdir()
     (tmp_path / "the disk").rename(tmp_path / "archive")

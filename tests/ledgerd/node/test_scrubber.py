@@ -72,7 +72,9 @@ async def test_everything_is_read_and_damage_is_reported_once(told: list[tuple[s
     for _ in range(2):
         await scrubber.run_round()
     assert disk.read == 2 * [(part, number) for part in ("store", "vault") for number in range(10)]
-    from_peers = "a row is damaged. A running node fetches it from its peers. If none of them has it, restore a backup"
+    from_peers = (
+        "a row is damaged. A running node fetches the damaged data from its peers. If no peer has it, restore a backup"
+    )
     assert told == [("store damaged", from_peers), ("scrub found damage", "a call is damaged")]
     assert scrubber.status().found == [from_peers, "a call is damaged"]
     assert scrubber.status().finished_ms == 1_000

@@ -266,5 +266,5 @@ def test_the_log_of_a_node_that_repairs_itself_sends_nobody_to_a_backup_first() 
     assert damage.sentence().startswith("db: LevelDB detected corruption (found bad block). Restore it from a backup")
     said = describe_damage(damage)
     assert said.startswith(
-        "db: LevelDB detected corruption (found bad block). A running node fetches it from its peers"
+        "db: LevelDB detected corruption (found bad block). A running node fetches the damaged data from its peers"
     )

@@ -114,7 +114,7 @@ def test_submitted_transactions_in_no_block_are_queued_again(tmp_path: Path) -> 
 
 def test_other_errors_are_not_for_new_rows(tmp_path: Path) -> None:
     assert not is_index_damage(
-        StoreDamaged("a segment is missing", where=str(tmp_path / "segments" / "1.seg")), tmp_path
+        StoreDamaged("a segment file is missing", where=str(tmp_path / "segments" / "1.seg")), tmp_path
     )
     assert not is_index_damage(StoreError("disk write failed", where=str(tmp_path / "db")), tmp_path)
 
@@ -153,14 +153,14 @@ def test_of_nodes_that_are_all_damaged_a_quorum_always_stays(voters: int, away_s
 @pytest.mark.parametrize(
     ("others", "reason"),
     [
-        (VotingSetView(0, 5, 0, 4, {b"a": 5, b"b": 5, b"c": 5}), "no block has become final"),
+        (VotingSetView(0, 5, 0, 4, {b"a": 5, b"b": 5, b"c": 5}), "no new block has been finalised"),
         (VotingSetView(0, 6, 0, 4, {b"a": 6, b"b": 6, b"c": 5}), "2 are voting"),
         (VotingSetView(0, 6, 0, 4, {b"a": 6, b"b": 7}), "2 are voting"),
         (
             VotingSetView(HEARTBEAT, 6, 0, 4, {b"a": 6, b"b": 6, b"c": 6}),
-            "another node's turn, and its own begins in 110 s",
+            "this node's turn begins in 110 s",
         ),
-        (VotingSetView(0, 6, 1, 4, {b"a": 6, b"b": 6, b"c": 6}), "another node's turn, and its own begins in 30 s"),
+        (VotingSetView(0, 6, 1, 4, {b"a": 6, b"b": 6, b"c": 6}), "this node's turn begins in 30 s"),
         (VotingSetView(0, 6, 0, 4, {b"a": 6, b"b": 6, b"c": 6}), ""),
         (VotingSetView(HEARTBEAT, 6, None, 4, {b"a": 6, b"b": 6, b"c": 6}), ""),
     ],
@@ -168,7 +168,8 @@ def test_of_nodes_that_are_all_damaged_a_quorum_always_stays(voters: int, away_s
 def test_it_says_why_a_node_has_to_stay(others: VotingSetView, reason: str) -> None:
     leave = NodeStopCondition(HEARTBEAT)
     assert (
-        leave.reason_to_wait(others._replace(final_height=5), lambda _keys: True) == "no block has become final since"
+        leave.reason_to_wait(others._replace(final_height=5), lambda _keys: True)
+        == "no new block has been finalised yet"
     )
     found = leave.reason_to_wait(others, lambda keys: len(keys) >= 3)
     assert reason in found

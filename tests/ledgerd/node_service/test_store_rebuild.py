@@ -109,4 +109,6 @@ def test_it_is_for_damaged_rows_and_up_to_the_operator(tmp_path: Path) -> None:
     assert can_rebuild(replace(config, rebuild="keep"), rows)
     assert not can_rebuild(replace(config, rebuild="no"), rows)
     assert not can_rebuild(replace(config, peers=()), rows)
-    assert not can_rebuild(config, StoreDamaged("a segment is missing", where=str(tmp_path / "segments" / "0.seg")))
+    assert not can_rebuild(
+        config, StoreDamaged("a segment file is missing", where=str(tmp_path / "segments" / "0.seg"))
+    )

@@ -22,7 +22,7 @@ def answers(monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, Any]]:
 
     def ask(_self: object, url: str, _request: Request) -> Answer:
         if not left:
-            raise NoAnswer("the node does not answer: Connection refused", where=url, hint="Is it running?")
+            raise NoAnswer("no response from the node: Connection refused", where=url, hint="Is it running?")
         status, document = left.pop(0)
         return Answer(url, status, json.dumps(document).encode())
 
@@ -39,7 +39,7 @@ def test_a_node_is_asked_once(answers: list[tuple[int, Any]]) -> None:
 
 @pytest.mark.usefixtures("answers")
 def test_silence_is_an_error_of_the_ledger() -> None:
-    with pytest.raises(LedgerError, match=r"http://a:1: the node does not answer: .*\. Is it running\?") as caught:
+    with pytest.raises(LedgerError, match=r"http://a:1: no response from the node: .*\. Is it running\?") as caught:
         Client(URL).get("/v1/head")
     assert isinstance(caught.value, ApiFault)
     assert (caught.value.status, caught.value.code) == (0, "api")

@@ -12,7 +12,7 @@ from ledgerd.remote.quorum import CLOSE_HINT, describe_missing_approvals, missin
 
 def test_in_a_chain_of_two_the_partner_is_named_with_the_way_out():
     lines = missing_approval_lines({"alpha": 100, "beta": 100}, ["alpha"])
-    assert lines == ["Waiting for the approval of beta", CLOSE_HINT]
+    assert lines == ["Waiting for approval from beta", CLOSE_HINT]
 
 
 @given(st.dictionaries(st.sampled_from("PQRSTU"), st.integers(1, 9), min_size=1), st.sets(st.sampled_from("PQRSTU")))

@@ -94,7 +94,7 @@ def test_every_kind_of_entry_has_a_name() -> None:
 
 
 def test_before_anything_is_final_there_is_nothing_to_prove() -> None:
-    with pytest.raises(NotFound, match="nothing is final yet"):
+    with pytest.raises(NotFound, match="no block is final yet"):
         ask(Bench(4), WHO)
 
 

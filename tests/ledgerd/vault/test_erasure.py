@@ -367,7 +367,7 @@ def test_a_damaged_record_under_a_hold_stops_the_shredding_that_would_lose_it(ke
     keeper.put(1)
     keeper.vault.erasure.holds.place(reason="dispute", who="billing", now_ms=NOW_MS, records=[key(1)])
     keeper.vault._db.execute("UPDATE record SET rest_body = x'00'")
-    with pytest.raises(StoreDamaged, match="under a hold"):
+    with pytest.raises(StoreDamaged, match="on hold"):
         keeper.vault.erasure.erase_party(ANNA, reason="asked to", now_ms=NOW_MS)
     assert keeper.vault.erasure.has_data_of(ANNA)
 

@@ -115,7 +115,7 @@ def test_a_line_that_changed_or_went_since_the_start_is_damage(tmp_path: Path) -
     lines = file.path.read_bytes().splitlines(keepends=True)
     file.path.write_bytes(lines[1] + lines[0])
     for subject in subjects:
-        with pytest.raises(StoreDamaged, match="key of a subject is missing"):
+        with pytest.raises(StoreDamaged, match="data subject's key is missing"):
             file.ensure_keys({subject})
     file.path.unlink()
     with pytest.raises(StoreDamaged, match="key file is missing"):

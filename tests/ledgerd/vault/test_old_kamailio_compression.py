@@ -41,5 +41,5 @@ def test_compressed_data_can_always_be_read() -> None:
 def test_a_whole_cdr() -> None:
     packed = bytes.fromhex(WHOLE_CDR["packed"])
     assert decompress(packed) == part(WHOLE_CDR["document"].encode(), WHOLE_CDR["beside"])
-    with pytest.raises(ValueError, match="invalid packed part"):
+    with pytest.raises(ValueError, match="invalid compressed private part"):
         decompress(packed[:-1])

@@ -87,10 +87,12 @@ class Catalogue:
         is_authentic = row is not None and hmac.compare_digest(row[1], self._mac(row[0], self._files_mac))
         # Two equal entries would cancel each other in the XOR.
         if not is_authentic or len(set(entries)) != len(entries):
-            raise StoreVersion("its catalogue was edited, or belongs to another chain, version or member secret")
+            raise StoreVersion(
+                "the table's catalogue was modified, or belongs to a different chain, version or member secret"
+            )
         progress = msgspec.msgpack.decode(row[0], type=Progress)
         if not is_on_chain(progress):
-            raise StoreVersion("its last block is not in this node's chain")
+            raise StoreVersion("the table's last block is not in this node's chain")
         decode = msgspec.msgpack.Decoder(RecordFile | SumsFile).decode
         return Snapshot(progress).changed(progress, (), [decode(entry) for entry in entries])
 
@@ -202,7 +204,7 @@ class Catalogue:
     def require_intact(self, files: Sequence[TableFile]) -> None:
         """Raise StoreError if one of the files is known to be damaged."""
         if self.damaged and any(file.name in self.damaged for file in files):
-            raise StoreError("the table of records is damaged and is being repaired", hint="Retry in a minute")
+            raise StoreError("the records table is damaged and is being repaired", hint="Retry in a minute")
 
 
 def _stamp_of(path: Path | str) -> int:

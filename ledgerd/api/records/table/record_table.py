@@ -147,7 +147,7 @@ class RecordTable:
             reason = str(error).partition("\n")[0]
             get_log("records").error("query failed", error=reason)
             hint = "Retry in a minute. If it fails again, see `query failed` in the node's log"
-            raise StoreError("the table of records cannot be read or written", hint=hint) from None
+            raise StoreError("the records table cannot be read or written", hint=hint) from None
 
     @contextmanager
     def disk_errors(self) -> Iterator[None]:
@@ -156,7 +156,7 @@ class RecordTable:
             yield
         except (OSError, sqlite3.Error) as error:
             reason = error.strerror if isinstance(error, OSError) else error
-            raise StoreError(f"the table of records cannot be updated: {reason}", where=str(self._directory)) from None
+            raise StoreError(f"the records table cannot be updated: {reason}", where=str(self._directory)) from None
 
     def has_free_space(self) -> bool:
         """Return whether the table may write files."""
@@ -167,7 +167,7 @@ class RecordTable:
         free = free_bytes(self.catalogue().directory)
         if free < FREE_BYTES_MIN:
             raise StoreError(
-                "the table of records cannot be updated: no free space",
+                "the records table cannot be updated: not enough disk space",
                 where=str(self._directory),
                 expected=f"{FREE_BYTES_MIN >> 20} MiB free",
                 actual=f"{free >> 20} MiB",
@@ -223,7 +223,10 @@ class RecordTable:
         if session.snapshot.records or floor <= session.snapshot.progress.height + 1:
             raise error
         session.catalogue.commit(height=floor - 1, block_id=b"", from_height=floor)
-        hint = "to include them, stop the node, delete the directory records, and start the node with its archive"
+        hint = (
+            "To include archived records, stop the node, delete the records directory, and restart the node "
+            "with its archive"
+        )
         get_log("records").warning("record table: archived records missing", error=error.sentence(), hint=hint)
 
     def _delete_legacy_database(self) -> None:

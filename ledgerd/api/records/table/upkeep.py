@@ -111,7 +111,7 @@ class Upkeep:
         catalogue, sums = session.catalogue, session.snapshot.sums
         if not catalogue.damaged or not any(file.name in catalogue.damaged for file in sums):
             return False
-        get_log("records").warning("record table: rebuilding", error="its sums differ from the chain's")
+        get_log("records").warning("record table: rebuilding", error="the table's totals do not match the chain")
         catalogue.commit(remove=sums, summed_height=0)
         return True
 
@@ -125,7 +125,7 @@ class Upkeep:
         if session.catalogue.verify(file):
             # The operator has restored it, or the disk has recovered.
             return True
-        reason = f"its records differ from the chain's in blocks {file.first_height} to {file.last_height}"
+        reason = f"the table's records do not match the chain in blocks {file.first_height} to {file.last_height}"
         get_log("records").warning("record table: rebuilding", error=reason)
         self._table.require_free_space()
         rebuild_file(session, self._table.blocks, file)

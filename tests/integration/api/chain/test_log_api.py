@@ -449,7 +449,7 @@ async def test_from_the_command_line_again_and_again(log: Log, tmp_path: Path) -
             said = [await asyncio.to_thread(process.stdout.readline)]
             log.witness.origin = "another"
             async with asyncio.timeout(30):
-                while "error: the witness does not know this chain" not in errors.read_text():  # noqa: ASYNC110 - a file
+                while "error: the witness does not recognise this chain" not in errors.read_text():  # noqa: ASYNC110 - a file
                     await asyncio.sleep(0.05)
             log.witness.origin = log_name_of(log.cluster.peers[0].engine.chain_id)
             said.append(await asyncio.to_thread(process.stdout.readline))

@@ -71,7 +71,7 @@ async def test_a_span_of_time_narrows_it_down(api):
     assert (await find(api, number=CALLER, until=str(oldest)))["records"] == []
     for span in ({"until": "1969-12-31"}, {"from_": "2026-11-22", "until": "2026-11-21"}):
         problem = await find(api, 400, number=CALLER, **span)
-        assert problem["detail"].startswith("until: must be greater than from (expected more than ")
+        assert problem["detail"].startswith('until: must be later than "from" (expected more than ')
 
 
 async def test_erased_data_stays_erased(api):
@@ -80,7 +80,7 @@ async def test_erased_data_stays_erased(api):
     api.vault.erasure.erase_party(OTHER, reason="letter 5", now_ms=NOW_MS)
     assert (await find(api, number=OTHER))["records"] == []
     _, record = await api.get(f"/v1/records/{before['tx_id']}/{before['index']}", **OWNER)
-    assert record["private"]["caller"]["reason"] == "a caller or callee asked for it"
+    assert record["private"]["caller"]["reason"] == "requested by the caller or callee"
     assert OTHER not in json.dumps(record)
     assert own_calls._table_row(record)["caller"] == "forgotten"
 
@@ -106,7 +106,7 @@ async def test_bounds_are_told(api, monkeypatch):
     assert (len(found["records"]), found["has_more"]) == (4, True)
     monkeypatch.setattr(module, "CALLS_MAX", 3)
     assert (await find(api, 400, call_id="x", number=CALLER))["detail"] == (
-        "call_id: too many calls to search. Narrow the period with from and until"
+        'call_id: too many calls to search. Narrow the period with the "from" and "until" parameters'
     )
 
 

@@ -174,7 +174,7 @@ async def test_a_page_of_another_query_is_refused(api):
     for other in ({"leg": "terminating"}, {}, {"leg": "originating", "order": "oldest"}):
         problem = await api.ask(400, page=page, **other)
         assert problem["detail"] == (
-            "page: the token belongs to a different query. Use the same filters and order, or start again"
+            "page: the page token belongs to a different query. Use the same filters and order, or start again"
         )
     for wrong in ("", "x", page[:-3], page + "AA", "é", "a" * 5000):
         assert (await api.ask(400, leg="originating", page=wrong))["field"] == "page"

@@ -184,7 +184,7 @@ def test_invalid_resume_file_is_refused(parts: Parts, tmp_path: Path, data_dir: 
     with pytest.raises(ConfigError, match="invalid resume file"):
         ResumeFile(file, genesis)
     file.write_bytes(MAGIC + b"\0\7" + bytes(32))
-    with pytest.raises(ConfigError, match="it was written by a different release"):
+    with pytest.raises(ConfigError, match="the resume file was written by a different release"):
         ResumeFile(file, genesis)
     file.write_bytes(MAGIC + b"\0\1" + bytes(32))
     with pytest.raises(ConfigError, match="a different chain"):

@@ -713,4 +713,4 @@ def test_a_well_made_shorter_chain_is_found_by_a_known_head(parts: Parts, rules:
     assert (short.ok, short.height, short.final_height) == (True, 11, 11)
     report = verify_chain(parts.to_source(), parts.genesis, rules=rules, known=[known])
     assert (found(report), report.height) == ((12, "block"), 11)
-    assert report.first_difference.actual == "nothing above height 11"
+    assert report.first_difference.actual == "no blocks above height 11"

@@ -178,7 +178,7 @@ def test_a_subject_is_found_and_forgotten_however_it_is_written(commands: Comman
     assert said.startswith("2 records of this subject forgotten\n")
     found = json.loads(commands.said("show", key(1).hex(), "--json"))
     # Neither letter nor day: whoever knows of the letter would learn whose call this was.
-    assert found["caller"] == "(shredded: a caller or callee asked for it)"
+    assert found["caller"] == "(shredded: requested by the caller or callee)"
     assert found["callee"] == BEN
     assert ANNA not in commands.said("log")
     (done,) = json.loads(commands.said("log", "--json"))
@@ -392,7 +392,7 @@ def test_locked_or_missing_vault_is_reported(commands: Commands, tmp_path: Path)
     error = commands.refused("log")
     assert isinstance(error, StoreLocked)
     assert "the vault is in use by another process" in str(error)
-    assert "Stop the node or agent that uses it, run the command, and start it again" in str(error)
+    assert "Stop the node or agent that uses the vault, run the command, then restart it" in str(error)
     running.close()
     commands.folder = tmp_path / "elsewhere"
     assert isinstance(commands.refused("log"), ConfigError)

@@ -52,7 +52,7 @@ def run(sources: dict[str, PeerSource], genesis: Genesis, tmp_path: Path, monkey
 
 
 def no_answer(_question: str, _answer: Any) -> Any:
-    raise ApiFault("the node does not answer: refused", status=0)
+    raise ApiFault("no response from the node: refused", status=0)
 
 
 def test_once(run: Run, cluster: Cluster) -> None:
@@ -106,7 +106,7 @@ def test_one_that_does_not_answer(run: Run, sources: dict[str, PeerSource]) -> N
     sources["http://b"].forge = no_answer
     status, lines, err = run("http://a", "http://b", "--once")
     assert (status, lines[-1].endswith("; 1 of 2 nodes agree")) == (3, True)
-    assert "http://b: the node does not answer: refused\n" in err
+    assert "http://b: no response from the node: refused\n" in err
     assert run("http://b", "--once")[:2] == (3, [])
 
 

@@ -255,7 +255,7 @@ def test_a_file_that_is_no_transaction(ctl: Ctl, tmp_path: Path) -> None:
 
 def test_nobody_answers(ctl: Ctl) -> None:
     status, said, error = ctl("delegate", "--none", "--key", KEY, "--node", "http://127.0.0.1:1")
-    assert (status, said, "the node does not answer" in error) == (1, "", True)
+    assert (status, said, "no response from the node" in error) == (1, "", True)
 
 
 class FakeClient(Client):
@@ -364,7 +364,7 @@ def test_what_is_said_of_an_open_proposal() -> None:
     answers = {"/v1/proposals": {"proposals": [entry]}, "/v1/members": {"members": members}}
     signer = TransactionSubmitter([FakeClient(answers)], PrivateKey.from_seed(b"x"))
     first, missing, second = proposal_status_lines(signer, "ab" * 32, 5)
-    assert missing == "Waiting for the approval of a weight of 67 from delta (100), gamma (100)"
+    assert missing == "Waiting for approval from a weight of 67 from delta (100), gamma (100)"
     assert "alpha, beta, weight 200 of the 267 needed" in first
     assert second.endswith(f"ledgerctl approve {'ab' * 32}")
 

@@ -113,7 +113,7 @@ def test_written_rules_come_and_go() -> None:
     assert make_decision(state, NOTHING._replace(dropped=("short",))).written == []
     with pytest.raises(ConfigError, match="unknown rule"):
         make_decision(state, NOTHING._replace(dropped=("long",)))
-    with pytest.raises(ConfigError, match="changes nothing"):
+    with pytest.raises(ConfigError, match="contains no changes"):
         make_decision(state, NOTHING._replace(written=(short,)))
 
 

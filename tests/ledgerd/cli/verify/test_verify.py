@@ -107,7 +107,7 @@ def test_a_receipt_of_another_chain(run: Run, receipt: Path, genesis: Genesis, t
     other = tmp_path / "other.json"
     other.write_bytes(genesis_to_json(msgspec.structs.replace(genesis, name="another")))
     status, out, _ = run("receipt", receipt, "--genesis", other)
-    verdict = "NOT OK: receipt, field chain_id: the receipt is for a different chain from the genesis file (expected "
+    verdict = "NOT OK: receipt, field chain_id: the receipt and the genesis file belong to different chains (expected "
     assert (status, out.startswith(verdict)) == (1, True)
 
 
@@ -229,7 +229,7 @@ def test_what_an_audit_keeps_is_what_the_next_one_needs(
     plain = note.read_text().replace("\n14\n", "\n13\n").splitlines(keepends=True)
     note.write_text("".join(plain[:5]))
     status, out, _ = run("chain", export, "--since", note)
-    what = "the history up to this block differs from the known one"
+    what = "the history up to this block differs from the trusted history"
     wanted = f"NOT OK: height 13, field history_root: {what}: expected {head.root.hex()}"
     assert (status, out.startswith(wanted)) == (1, True)
     note.write_text("".join(plain[:5]).replace("\n13\n", "\n15\n"))
@@ -283,12 +283,12 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["note", "TEXT"], "not a note of a ledgerd log"),
         (["compare", "http://a"], "nothing to compare"),
         (["compare", "EXPORT", "EXPORT"], "invalid API URL"),
-        (["compare", "http://127.0.0.1:1", "http://127.0.0.1:2", "--genesis", "GENESIS"], "the node does not answer"),
+        (["compare", "http://127.0.0.1:1", "http://127.0.0.1:2", "--genesis", "GENESIS"], "no response from the node"),
         (["consistency", "http://127.0.0.1:1"], "--since is required"),
         (["consistency", "http://127.0.0.1:1", "--since", f"1:{'00' * 32}"], "a genesis file is required"),
         (
             ["consistency", "http://127.0.0.1:1", "--since", f"1:{'00' * 32}", "--genesis", "GENESIS"],
-            "the node does not answer",
+            "no response from the node",
         ),
         ([], "Missing argument"),
     ],

@@ -82,5 +82,5 @@ def test_signatures_of_another_call_or_number(genesis: Genesis) -> None:
         assert refused.value.where.endswith(where)
     forged = json.loads(BOTH["text"])
     forged["joint_call"]["signatures"][0]["certificate"]["signature"] = "11" * 64
-    with pytest.raises(InvalidProof, match="did not sign the certificate"):
+    with pytest.raises(InvalidProof, match="was not signed with the carrier's key"):
         lines(genesis, json.dumps(forged), BOTH["call"])

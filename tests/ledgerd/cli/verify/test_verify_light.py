@@ -103,7 +103,7 @@ def run(
 
 
 def no_answer(_question: str, _answer: Any) -> Any:
-    raise ApiFault("the node does not answer: refused", status=0)
+    raise ApiFault("no response from the node: refused", status=0)
 
 
 def block_at(source: PeerSource, height: int) -> str:
@@ -180,7 +180,7 @@ def test_another_history_than_the_one_seen(
     report = json.loads(Path("verdict").read_bytes())
     assert (status, report["ok"], out.startswith("NOT OK: http://a: height ")) == (1, False, True)
     what = {
-        "checkpoint": "height 44, field history_root: its history does not include block 41",
+        "checkpoint": "height 44, field history_root: the chain's history does not include block 41",
         "plain note": "the history does not extend the one seen at block 44",
     }.get(seen, "the final block differs from the one seen earlier")
     assert what in out
@@ -223,7 +223,7 @@ def test_a_node_that_is_behind_is_no_verdict(
     sources[A] = PeerSource(young.peers[0], genesis, name=A)
     for seen in ("far", block_at(sources[B], 59)):
         status, out, err = run("consistency", A, "--since", seen, "--save-checkpoint", "other")
-        assert (status, out, "the node has not reached the height seen earlier" in err) == (2, "", True)
+        assert (status, out, "the node has not reached the previously seen height" in err) == (2, "", True)
     assert not Path("other").exists()
 
 
@@ -232,7 +232,7 @@ def test_a_lie_and_no_answer(run: Run, sources: dict[str, PeerSource]) -> None:
     assert run("consistency", B, "--since", block_at(sources[B], 5), "--save-checkpoint", "far")[0] == 0
     sources[B].forge = no_answer
     status, _, err = run("consistency", B, "--since", "far")
-    assert (status, "the node does not answer: refused" in err) == (2, True)
+    assert (status, "no response from the node: refused" in err) == (2, True)
     Path("note").write_bytes(make_note(sources[A].final(), LogKey.generate()).to_bytes())
     sources[A].forge = lambda question, answer: [*answer, bytes(32)] if question == "consistency" else answer
     status, out, _ = run("consistency", A, "--since", "note")
@@ -308,9 +308,9 @@ def test_a_node_that_lies_or_does_not_answer(run: Run, sources: dict[str, PeerSo
     sources[B].forge = no_answer
     status, out, err = run("compare", A, B, "--json", "report")
     genesis, *silent = err.splitlines()
-    assert (status, out, silent) == (2, "", ["http://b: the node does not answer: refused"])
+    assert (status, out, silent) == (2, "", ["http://b: no response from the node: refused"])
     assert genesis.startswith("genesis: genesis.json; chain ")
-    assert json.loads(Path("report").read_bytes())["nodes"][1]["what"] == "the node does not answer: refused"
+    assert json.loads(Path("report").read_bytes())["nodes"][1]["what"] == "no response from the node: refused"
     sources[B].forge = lambda question, answer: answer[:-1] if question == "history" else answer
     status, out, _ = run("compare", A, B)
     assert (status, out.startswith("NOT OK: http://b: height ")) == (1, True)
@@ -418,7 +418,7 @@ def test_a_note_by_its_certificate_and_by_keys(
     keys = [log.note_key(origin).to_text(), witness.note_key("witness.example/w1", COSIGNATURE).to_text()]
     # Voting set 4: it is known by whoever kept a checkpoint of it.
     status, _, err = run("note", "note")
-    assert (status, "its certificate is from unknown voting set 4" in err) == (2, True)
+    assert (status, "the header's certificate is from unknown voting set 4" in err) == (2, True)
     assert run("consistency", A, "--since", block_at(sources[A], 5), "--save-checkpoint", "far")[0] == 0
     status, out, _ = run("note", "note", "--since", "far", "--key", keys[0], "--key", keys[1], "--json", "report")
     root = sources[A].peer.engine.final.block.sealed.header.history_root.hex()

@@ -87,7 +87,7 @@ def test_another_genesis(run: Run, export: Path, tmp_path: Path, genesis: Genesi
     status, out, _ = run("reference", export, "--genesis", path)
     assert (status, out) == (
         1,
-        "NOT OK: height 0, field genesis: the export's genesis differs from the given one\n",
+        "NOT OK: height 0, field genesis: the export's genesis differs from the specified genesis file\n",
     )
 
 

@@ -50,7 +50,7 @@ def make_engine(number: int = 0) -> Engine:
             SigningWait(SigningStatus.AWAITING_REPORTS, reports=1),
             "1 more producer to report which of its signatures they have seen",
         ),
-        (SigningWait(SigningStatus.AWAITING_REPORTS, height=70), "block 70, which is final at its peers"),
+        (SigningWait(SigningStatus.AWAITING_REPORTS, height=70), "block 70, which its peers have finalised"),
         (
             SigningWait(SigningStatus.NEW, reports=1, until_slot=90),
             "1 more producer to report which of its signatures they have seen",
@@ -64,7 +64,7 @@ def make_engine(number: int = 0) -> Engine:
             SigningWait(SigningStatus.RECORD_OUTDATED, reports=1, height=70, until_slot=90),
             (
                 "1 more producer to report which of its signatures they have seen, "
-                "and block 70, which is final at its peers, "
+                "and block 70, which its peers have finalised, "
                 "and slot 90"
             ),
         ),

@@ -254,7 +254,7 @@ async def test_the_last_disk_space_is_left_to_the_ledger(history, tmp_path, monk
         await history.add_block(0)
         with monkeypatch.context() as patch:
             patch.setattr(record_table, "free_bytes", lambda _: record_table.FREE_BYTES_MIN - 1)
-            with pytest.raises(StoreError, match="no free space"):
+            with pytest.raises(StoreError, match="not enough disk space"):
                 table.step()
             check_table(table, history.rows)
         assert not table.step()
