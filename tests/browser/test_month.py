@@ -16,7 +16,7 @@ from playwright.async_api import expect
 from python_calamine import CalamineWorkbook
 
 from tests.browser.kit import BROWSER
-from tests.browser.month_kit import CALLS, MONTH, RATES, Analyst, Call, post_calls, three_carriers, write_deck
+from tests.browser.month_kit import CALLS, CHAIN_MS, MONTH, RATES, Analyst, Call, post_calls, three_carriers, write_deck
 from tests.browser.test_looks import HIDDEN_CELLS
 
 pytestmark = [*BROWSER, pytest.mark.timeout(900)]
@@ -66,7 +66,7 @@ async def test_a_month_with_a_transit_carrier(browser, network, tmp_path):
         await raise_a_rate(gamma, beta, tmp_path)
         for name in ("alpha", "beta"):
             post_calls(network.carriers[name], [LATE])
-        await alpha.take_task("Late calls")
+        await alpha.take_task(re.compile(f"Late calls.*{LATE.charge('beta')}"))
         await alpha.sees("On the next statement", f"{LATE.charge('beta')}\xa0EUR")
         await audit(alpha, network.tokens["audit-alpha"], digest)
         assert faults == []
@@ -77,14 +77,15 @@ async def test_a_month_with_a_transit_carrier(browser, network, tmp_path):
 
 async def correct_a_call(gamma, beta):
     await gamma.go("Calls")
-    await gamma.sees("duration differs")
-    await gamma.page.get_by_role("table", name="Calls that differ").locator("tbody a").first.click()
+    row = gamma.page.get_by_role("table", name="Calls that differ").get_by_role("row", name="duration differs")
+    await gamma.reload_until(row)
+    await row.get_by_role("link").first.click()
     await gamma.sees("+447700900009", "+442079460123", "9@alpha.example")
     await gamma.page.get_by_label("Duration, seconds").fill(str(60 * CALLS[9].minutes - 5))
     await gamma.page.get_by_label("Reason for the correction").fill("BYE was lost")
     await gamma.press("Send the correction")
     await gamma.sees("Correction by gamma")
-    await beta.take_task("gamma changed 1 record")
+    await beta.take_task("gamma corrected 1 record")
     await beta.sees("BYE was lost", "billing-gamma", "UK mobile")
 
 
@@ -119,11 +120,12 @@ async def agree_on_a_note(gamma, beta):
 async def settle_with_a_gap(gamma, beta):
     """Neither side can sign without accepting the unpriced calls, and the signature says so."""
     amount = total("gamma") - NOTE
-    await gamma.take_task("with beta has no statement yet")
+    await gamma.take_task("with beta has no statement for")
+    await gamma.reload_until(gamma.page.get_by_role("button", name=f"Send: beta pays you {amount}"))
     await gamma.page.get_by_label("Continue without 2 unpriced calls").check()
     await gamma.press(f"Send: beta pays you {amount}")
     await gamma.sees("awaiting approval")
-    await beta.take_task("gamma sent its statement")
+    await beta.take_task("gamma sent a statement")
     await beta.sees("The amounts agree")
     await beta.press(f"Approve: you pay gamma {amount}")
     await expect(beta.page.get_by_label("Continue without 2 unpriced calls")).to_be_focused()
@@ -135,10 +137,10 @@ async def settle_with_a_gap(gamma, beta):
 
 
 async def settle_a_dispute(alpha, beta):
-    await beta.take_task("with alpha has no statement yet")
+    await beta.take_task("with alpha has no statement for")
     await beta.press(f"Send: alpha pays you {total('beta')}")
     await beta.sees("awaiting approval")
-    await alpha.take_task("beta sent its statement")
+    await alpha.take_task("beta sent a statement")
     await alpha.sees(f"Accept differences of up to {CLAIM}", "In beta's favour")
     await alpha.page.get_by_role("link", name="Open a dispute").click()
     await alpha.sees(f"+{CLAIM}\xa0EUR for 2 calls")
@@ -146,7 +148,7 @@ async def settle_a_dispute(alpha, beta):
     await alpha.press("Open the dispute")
     await alpha.sees("Waiting for beta")
     await beta.go("To do")
-    await beta.sees("Answer by", "29 days left")
+    await beta.sees("Respond by", "29 days left")
     await beta.take_task(f"alpha claims {CLAIM}")
     await beta.sees(COMMENT, "billing-alpha for alpha claims")
     await expect(beta.region("Calls in this dispute").locator("tbody tr")).to_have_count(2)
@@ -208,7 +210,7 @@ async def check_the_margin(beta):
     margin = sum(call.charge("beta") - call.charge("gamma") for call in priced)
     await beta.go("Transit")
     await expect(beta.region("Totals")).to_contain_text(f"+{margin}\xa0EUR")
-    await beta.sees("The margin leaves out 2 calls")
+    await beta.sees("The margin excludes 2 calls")
     await expect(beta.page.locator("tbody tr").first).to_contain_text(re.compile("alphagammaGermany Berlin.*\u2212"))
 
 
@@ -233,7 +235,7 @@ async def raise_a_rate(gamma, beta, folder):
 async def audit(alpha, token, digest):
     """A read-only user finds the statement by its digest, but sees no numbers and can sign nothing."""
     await alpha.press("Sign out")
-    await expect(alpha.page.get_by_role("button", name="Sign in")).to_be_visible()
+    await expect(alpha.page.get_by_role("button", name="Sign in")).to_be_visible(timeout=CHAIN_MS)
     await alpha.page.get_by_role("searchbox").fill(digest)
     await alpha.page.keyboard.press("Enter")
     await alpha.sees("agreed between alpha and beta")
@@ -244,7 +246,7 @@ async def audit(alpha, token, digest):
     await alpha.sees("audit-alpha for alpha (read-only)", "Statement with beta", digest)
     await alpha.region("Lines").get_by_role("link", name="Dispute").click()
     await alpha.region("Calls in this dispute").get_by_role("link").first.click()
-    await alpha.sees("your token also needs the private role")
+    await alpha.sees("use a token that also has the private role")
     await alpha.page.set_viewport_size({"width": 360, "height": 780})
     for section in ("To do", "Statements", "Disputes", "Corrections", "Rates", "Transit"):
         await alpha.go(section)
