@@ -35,7 +35,7 @@ def read_config(path: Path) -> str:
         with path.open("rb") as file:
             return decode_lenient(file.read(CONFIG_BYTES_MAX))
     except OSError as error:
-        raise ConfigError(f"cannot be read: {error.strerror}", where=str(path)) from None
+        raise ConfigError(f"cannot read the file: {error.strerror}", where=str(path)) from None
 
 
 def database_source(description: str, address: str, password: str, notes: tuple[str, ...] = ()) -> CallSource:
