@@ -292,7 +292,7 @@ def _r_step_violation(r_milli: int) -> Violation:
         "quality.r_milli",
         r_milli,
         f"a multiple of {WHOLE_R_MILLI}",
-        (f"R is {format_milli(r_milli)}, but FreeSWITCH reports only whole numbers: check the platform and method"),
+        f"R is {format_milli(r_milli)}, but FreeSWITCH reports only whole numbers: check the platform and method",
     )
 
 

@@ -142,7 +142,7 @@ def _check_switches(record: StreamRecord, _parameters: Mapping[str, int]) -> Vio
         "stream.switches",
         switches,
         f">= {versions - 1}",
-        (f"{switches} quality switches are too few for {versions} renditions: count all switches, or send null"),
+        f"{switches} quality switches are too few for {versions} renditions: count all switches, or send null",
     )
 
 

@@ -204,7 +204,7 @@ class LevelStore(Store):
                     "LevelDB write failed",
                     where=str(self._path / "db"),
                     actual=failure.actual,
-                    hint=("Restart the program. The write will have been applied either completely or not at all"),
+                    hint="Restart the program. The write will have been applied either completely or not at all",
                 )
             self._failure = failure
             raise failure from error

@@ -110,7 +110,7 @@ class _NodeCollector(Collector):
         is_changing = governed.voting.pending is not None
         yield _gauge(
             "ledgerd_voting_set_changing",
-            ("1 while a voting set change is pending. This takes at most a few minutes if the producers are online."),
+            "1 while a voting set change is pending. This takes at most a few minutes if the producers are online.",
             is_changing,
         )
         yield _gauge("ledgerd_members", "Number of members on the chain.", len(governed.members))
@@ -274,7 +274,7 @@ class _NodeCollector(Collector):
             last.add_metric([voter.member_id], self._node.last_vote_height(voter.key_id) or 0)
         sealed = CounterMetricFamily(
             "ledgerd_slots_sealed",
-            ("Slots in which each `producer` sealed a block, up to the latest final block. Resets every epoch."),
+            "Slots in which each `producer` sealed a block, up to the latest final block. Resets every epoch.",
             labels=["producer"],
         )
         missed = CounterMetricFamily(
@@ -306,7 +306,7 @@ class _NodeCollector(Collector):
         )
         height = GaugeMetricFamily(
             "ledgerd_peer_head_height",
-            ("Latest block height reported by each `producer`'s node. Absent while that node is disconnected."),
+            "Latest block height reported by each `producer`'s node. Absent while that node is disconnected.",
             labels=["producer"],
         )
         for voter in engine.head.chain.state.voting.producers:
@@ -407,7 +407,7 @@ class _NodeCollector(Collector):
             ),
             (
                 "ledgerd_event_loop_lag_seconds",
-                ("Event loop lag, sampled every second; high values delay blocks and votes."),
+                "Event loop lag, sampled every second; high values delay blocks and votes.",
                 counters.loop_lag_s,
             ),
         ):

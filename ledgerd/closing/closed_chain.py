@@ -179,9 +179,9 @@ def _open_vaults(stack: ExitStack, files: ChainFiles, secret: bytes) -> tuple[li
             what = f"the agent has not processed {format_count(spool.backlog, 'CDR')} yet"
             raise ConfigError(what, where=str(agent.spool), hint="Run the agent and its node for a minute, then retry")
         with closing(DeadLetterQueue(agent.spool)) as letters:
-            counts = {"dead letter": len(letters), "part of an incomplete call": PendingDocuments(vault).count}
+            counts = {"dead letter": len(letters), "partial CDR": PendingDocuments(vault).count}
         left_behind += [
-            f"{agent.spool}: {count:,} x {kind}, without a record. Send these CDRs to the successor"
+            f"{agent.spool}: {format_count(count, kind)} not recorded. Send these CDRs to the successor chain"
             for kind, count in counts.items()
             if count
         ]

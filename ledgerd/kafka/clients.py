@@ -283,7 +283,7 @@ def explain_error(error: Exception, address: TopicAddress, group: str = "") -> E
                 OSError,
             ),
             "cannot connect to any broker",
-            ("Check that the brokers are running, that the address is correct, and that the TLS settings match"),
+            "Check that the brokers are running, that the address is correct, and that the TLS settings match",
         ),
     )
     for kinds, what, hint in words:

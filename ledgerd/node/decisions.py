@@ -186,7 +186,7 @@ class DecisionStore:
             raise UnusableTransaction(
                 "too many open decisions",
                 where="decisions",
-                expected=(f"at most {MEMBER_DECISIONS_MAX} approved by the same members, and {DECISIONS_MAX} in total"),
+                expected=f"at most {MEMBER_DECISIONS_MAX} approved by the same members, and {DECISIONS_MAX} in total",
                 hint="Withdraw your approval of another decision first: ledgerctl upgrade withdraw",
             )
 

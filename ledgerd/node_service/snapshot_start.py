@@ -61,7 +61,7 @@ async def join_by_snapshot(
         )
     if not will_allow_snapshots(genesis):
         raise ConfigError(
-            ("this chain does not support snapshots: it was founded at version 1 without the call-shape rules"),
+            "this chain does not support snapshots: it was founded at version 1 without the call-shape rules",
             where="--initial-sync",
             hint="Start without --initial-sync to fetch every block",
         )

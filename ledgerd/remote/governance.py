@@ -167,7 +167,7 @@ def not_final_error(progress: TransactionProgress, tx_id: str, expires: str) -> 
     """Return the error for a transaction that was accepted but is not final; ``expires``: its expiry, as text."""
     if progress.state == "expired":
         return LedgerError(
-            ("the transaction expired, either because it was no longer valid or because no block was sealed"),
+            "the transaction expired, either because it was no longer valid or because no block was sealed",
             where=tx_id,
             hint="Run ledgerctl status to see what has changed, then sign the transaction again",
         )

@@ -167,7 +167,7 @@ ROUTES: Final = (
             Parameter(
                 "carbon",
                 between(0, 100),
-                ("Weight of emissions in the ranking, as a percentage. The remaining weight is given to quality."),
+                "Weight of emissions in the ranking, as a percentage. The remaining weight is given to quality.",
                 default=HALF,
             ),
         ],

@@ -118,7 +118,7 @@ ROUTES: Final = (
             Parameter(
                 "keys",
                 text(matching("^[0-9a-f]{40}(,[0-9a-f]{40}){0,3}$")),
-                ("Up to 4 additional key ids, separated by commas. The receipt then also proves who owns these keys."),
+                "Up to 4 additional key ids, separated by commas. The receipt then also proves who owns these keys.",
             ),
         ],
         responses={200: Content(JsonObject, "A self-contained proof for `ledger-verify`; see docs/spec/protocol.md.")},
@@ -289,7 +289,7 @@ ROUTES: Final = (
         streamed_responses.get_export,
         "getExport",
         "Export the chain for an audit",
-        ("At most two exports can run concurrently. Clients that stop reading for ten minutes are disconnected."),
+        "At most two exports can run concurrently. Clients that stop reading for ten minutes are disconnected.",
         parameters=[Parameter("from", Number, "Height of the first block to export; 0 is treated as 1.", default=1)],
         responses=file_response(_OCTETS, "Blocks and their transactions, up to the latest final block."),
         errors=[503],

@@ -64,7 +64,7 @@ ROUTES: Final = (
             Parameter(
                 "page",
                 text(matching("^[A-Za-z0-9_-]{1,200}$")),
-                ("The `next_page` value from the previous response. The filters and sort order must not change."),
+                "The `next_page` value from the previous response. The filters and sort order must not change.",
             ),
         ],
         errors=[503],

@@ -180,7 +180,7 @@ class ChainAuditor:
                 "the last block has no finality proof",
                 where="finality",
                 expected="a certificate linking the block to its child, and the child's header",
-                actual=(f"the chain's own certificates prove finality up to height {self.last.finality.final.height}"),
+                actual=f"the chain's own certificates prove finality up to height {self.last.finality.final.height}",
             )
         certificate = decode_part(proof.certificate, Certificate, "final_certificate")
         child = decode_part(proof.child, SealedHeader, "child")

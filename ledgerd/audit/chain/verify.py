@@ -306,7 +306,7 @@ def _check_can_continue(saved: SavedAudit, source: ChainSource, known: Sequence[
             "the resume file belongs to a different source type",
             where="--resume",
             expected="a data directory" if saved.rows is not None else "an export or a node",
-            hint=("A data directory's indexes can be verified only by an audit that read the directory from the start"),
+            hint="A data directory's indexes can be verified only by an audit that read the directory from the start",
         )
     height = saved.point.height
     for block in known:
