@@ -374,11 +374,9 @@ def test_counters_of_another_stream_are_no_reason_to_distrust_the_rest():
     assert record.quality is None
     assert warnings == [
         (
-            "quality left out: 500 packets were expected, but 290 received and 0 lost are 290: check for counters "
-            "from the other direction, or from another call (quality.packets_expected is 500, "
-            "expected 290, or less with "
-            "duplicates "
-            "and nothing lost)"
+            "quality left out: 500 packets were expected, but 290 received and 0 lost add up to 290: "
+            "check for counters from the other direction, or from another call (quality.packets_expected is 500, "
+            "expected 290, or less if there were duplicates and no loss)"
         )
     ]
     record, _ = built(found, heard(QualityMethod.MEASURED, observer=Observer.UNKNOWN))
@@ -447,7 +445,7 @@ def test_coarse_clocks_do_not_put_times_out_of_order(step_ms, answer_after_ms, e
     record, _, warnings = build_record(call, CarrierProfile(KEY), SALTS)
     assert (record.answer_ms - setup_ms, record.end_ms - setup_ms) == expected
     assert warnings == [
-        f"times rounded to {step_ms} ms were out of order: the later events were moved to match the earlier ones"
+        f"times rounded to {step_ms} ms were out of order: the later events were adjusted to match the earlier ones"
     ]
     assert RULES.check_record(record) is None
 
