@@ -58,12 +58,10 @@ def test_both_signed_or_only_one(genesis: Genesis) -> None:
 def test_a_carrier_that_genesis_does_not_know(genesis: Genesis) -> None:
     later = replace(genesis, members=[replace(member, keys=member.keys[:1]) for member in genesis.members])
     said = lines(later, ONE["text"], ONE["call"])
-    assert (
-        said[1] == f"the callee signed the call; not checked, because the key is unavailable: who certified +{CALLEE}"
-    )
+    assert said[1] == f"the callee signed the call; the key is not available to check the certificate for +{CALLEE}"
     for role, by in (
         (Role.SUBMIT, "a key of dora certified"),
-        (Role.NODE, "not checked, because the key is unavailable: who certified"),
+        (Role.NODE, "the key is not available to check the certificate for"),
     ):
         said = lines(later, ONE["text"], ONE["call"], [KeyEntry("dora", SUBMIT_KEY, role, KeyStatus.ACTIVE)])
         assert said[1] == f"the callee signed the call; {by} +{CALLEE}"
@@ -82,5 +80,5 @@ def test_signatures_of_another_call_or_number(genesis: Genesis) -> None:
         assert refused.value.where.endswith(where)
     forged = json.loads(BOTH["text"])
     forged["joint_call"]["signatures"][0]["certificate"]["signature"] = "11" * 64
-    with pytest.raises(InvalidProof, match="did not sign the certificate"):
+    with pytest.raises(InvalidProof, match="was not signed with the carrier's key"):
         lines(genesis, json.dumps(forged), BOTH["call"])
