@@ -19,6 +19,9 @@ from ledgerd.remote.api_client import ApiFault, Client
 from ledgerd.remote.quorum import describe_missing_votes
 
 POLL_S: Final = 0.2
+LAG_BLOCKS_MAX: Final = 4
+"""A node with more unfinal blocks than this is stalled, rather than waiting for the last votes."""
+LAG_WAIT_S: Final = 3.0
 ENDED_STATES: Final = frozenset({"final", "expired", "void"})
 TOKEN_REFUSED_STATUSES: Final = frozenset({401, 403})
 """HTTP statuses with which a node refuses the access token, so that another node may still accept the transaction."""
@@ -161,6 +164,23 @@ def wait_until_final(client: Client, tx_id: str, *, timeout_s: float) -> Transac
         if time.monotonic() >= deadline:
             return TransactionProgress(promise["state"], promise["height"], describe_missing_votes(client))
         time.sleep(POLL_S)
+
+
+def wait_for_last_votes(client: Client, *, timeout_s: float = LAG_WAIT_S) -> None:
+    """Wait briefly for transactions that may already be final on other nodes. Raises ApiFault.
+
+    Nodes receive the deciding votes at slightly different times. Without this wait, a command that immediately follows
+    a partner's could miss its result. Only a block with a child can be final elsewhere.
+    """
+    tips, deadline = client.get("/v1/head"), time.monotonic() + timeout_s
+    final, unfinal = tips["final"]["height"], tips["head"]["height"] - tips["final"]["height"]
+    if not 2 <= unfinal <= LAG_BLOCKS_MAX:
+        return
+    sealed = client.get(f"/v1/headers?from={final + 1}&count={unfinal - 1}")["headers"]
+    wanted = max((each["header"]["height"] for each in sealed if each["header"]["tx_count"]), default=final)
+    while final < wanted and time.monotonic() < deadline:
+        time.sleep(POLL_S / 4)
+        final = client.get("/v1/head")["final"]["height"]
 
 
 def not_final_error(progress: TransactionProgress, tx_id: str, expires: str) -> LedgerError:

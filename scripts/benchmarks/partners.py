@@ -30,7 +30,7 @@ from ledgerd.carrier.trunks_file import write_trunks
 from ledgerd.carrier_service.chain_settings import settlement_settings
 from ledgerd.carrier_service.main import THREADS_MAX, running_service
 from ledgerd.remote import Client
-from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.file_limit import raise_file_limit
 from ledgerd.runtime.keyfile import read_key
@@ -181,7 +181,9 @@ def _agree(hub: Carrier, deck: Path, partner: Carrier) -> None:
     ours, theirs = _governing(hub.chain(partner.name)), _governing(partner.chain())
     theirs.publish_mailbox_key()
     terms = ProposedTerms(first_day=format_day(now_ms() // DAY_MS - 1))
+    wait_for_last_votes(ours.signer.clients[0], timeout_s=WAIT_S)
     offer = send_offer(ours, draft_offer(hub.name, partner.name, terms, prices=deck, their_prices=deck))
+    wait_for_last_votes(theirs.signer.clients[0], timeout_s=WAIT_S)
     theirs.accept_offer(hub.name, offer.terms.hex())
 
 

@@ -24,7 +24,7 @@ from ledger.errors import LedgerError
 from ledger.state_entries import DisputeRules, OverdueOutcome
 from ledger.time_units import DAY_MS
 from ledgerd.remote import Client
-from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import new_token, read_key, read_secret, read_tokens
 from ledgerd.settlement.documents.terms import PriceRow, Rounding, Terms, price_list_digest
@@ -114,8 +114,11 @@ def agree(places: tuple[ClusterNode, ...]) -> list[Path]:
     theirs.publish_mailbox_key()
     rules = DisputeRules(30, OverdueOutcome.DROPPED, None)
     first_day = now_ms() // DAY_MS - 1
+    wait_for_last_votes(ours.signer.clients[0])
     offer = ours.offer_agreement(theirs.member_id, terms, [(deck, None)], first_day=first_day, days=1, disputes=rules)
+    wait_for_last_votes(theirs.signer.clients[0])
     theirs.accept_offer(ours.member_id, offer.terms.hex())
+    wait_for_last_votes(ours.signer.clients[0])
     ours.update_reference_keys_with(theirs.member_id)
     return [place.home / "settle" for place in places]
 

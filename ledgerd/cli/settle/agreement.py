@@ -64,7 +64,7 @@ class SettlementOptions:
         """Return a client for this member. signs: whether it needs the govern key. Raises ConfigError."""
         from ledger.errors import ConfigError
         from ledgerd.cli.common.options import make_clients
-        from ledgerd.remote.governance import TransactionSubmitter
+        from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
         from ledgerd.runtime.keyfile import read_key, read_secret
         from ledgerd.settlement.ledger.settlement_client import SettlementClient
 
@@ -78,6 +78,7 @@ class SettlementOptions:
         member_id = next((each["member_id"] for each in known if each["key_id"] == submit.key_id.hex()), None)
         if member_id is None:
             raise ConfigError("this key is not registered on the chain", where="--submit-key", actual=submit.key_id)
+        wait_for_last_votes(clients[0])
         # The govern key is usually offline.
         govern = read_key(self.key, is_dev=True) if signs and self.key is not None else submit
         submit_signer = TransactionSubmitter(clients, submit, member_id=member_id)
