@@ -10,6 +10,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from ledgerd.settlement.web import open_checks, server
+from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio
 OWN = {"X-Requested-With": "ledger-settle"}
@@ -78,7 +79,7 @@ async def test_an_unused_check_expires(tmp_path, monkeypatch):
         check = await open_check(client)
         await asyncio.sleep(0.05)
         assert (await client.get(check, headers=OWN)).status == 200
+        assert list(tmp_path.iterdir())
         monkeypatch.setattr(server, "IDLE_MINUTES", 0)
-        await asyncio.sleep(0.05)
+        await until(lambda: not list(tmp_path.iterdir()))
         assert (await client.get(check, headers=OWN)).status == 404
-        assert list(tmp_path.iterdir()) == []

@@ -92,17 +92,21 @@ async def test_damage_that_peers_can_repair_is_reported_by_the_repairer(told: li
 async def test_scrubbing_resumes_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scrubber_module, "SAVE_S", 0)
     disk = Disk({})
-    task = asyncio.create_task(disk.scrubber().run())
-    while len(disk.read) < 14:  # noqa: ASYNC110 - a counter
-        await asyncio.sleep(0.001)
-    task.cancel()
-    await asyncio.wait([task])
+
+    async def keep_and_stop(row):
+        disk.row = row
+        if len(disk.read) == 14:
+            raise asyncio.CancelledError
+
+    monkeypatch.setattr(disk, "keep", keep_and_stop)
+    with pytest.raises(asyncio.CancelledError):
+        await disk.scrubber().run_round()
     last, disk.read = disk.read[-1], []
     again = disk.scrubber()
     assert again.status().finished_ms is None
     await again.run_round()
-    assert [(part, number) for part, number in disk.read if (part, number) < last] == []
-    assert disk.read[-1] == ("vault", 9)
+    assert last == ("vault", 3)
+    assert disk.read == [("vault", number) for number in range(4, 10)]
     assert again.status().finished_ms == 1_000
 
 
