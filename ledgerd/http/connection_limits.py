@@ -3,7 +3,7 @@
 aiohttp has no such limits. Without them, anybody who reaches the port could use up all files that the process may open,
 which the store needs as well.
 
-Source: docs/operate/network.md, "How many connections".
+Source: docs/operate/network.md, "Connection limits".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Answers peers' requests for snapshots and archived blocks, which are read in threads, because it takes long.
 
-Source: docs/spec/protocol.md, "Snapshots"; docs/operate/archive.md, "Reading what was dropped".
+Source: docs/spec/protocol.md, "Snapshots"; docs/operate/archive.md, "Read archived blocks".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Consensus uses the store itself, because it needs no old blocks and must not wai
 class. In the event loop, reading an archived block raises ArchiveUnavailable, and the caller has to load it in a thread
 first.
 
-Source: docs/operate/archive.md, "Reading what was dropped".
+Source: docs/operate/archive.md, "Read archived blocks".
 """
 
 from __future__ import annotations

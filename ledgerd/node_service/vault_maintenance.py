@@ -1,6 +1,6 @@
 """Background tasks for the vault of a node: retention, and reporting erasures to the chain.
 
-Source: docs/operate/privacy.md, "What the chain says of it".
+Source: docs/operate/privacy.md, "Erasure receipts".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Says whom a change is waiting for: members that have not approved it, and producers that do not vote.
 
-Source: docs/operate/members.md, "When a change waits".
+Source: docs/operate/members.md, "Pending changes".
 """
 
 from __future__ import annotations

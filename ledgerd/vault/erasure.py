@@ -8,7 +8,7 @@ hold with keys of their own; save the proofs of the other records' remaining fie
 fields and their index entries. After a crash it continues when the vault is opened. The chain has only salted
 commitments, so it stays unchanged and valid.
 
-Source: docs/operate/privacy.md, "To forget".
+Source: docs/operate/privacy.md, "Erase personal data".
 """
 
 from __future__ import annotations

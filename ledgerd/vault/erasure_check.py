@@ -3,7 +3,7 @@
 A key of an erased party may still exist, because later calls of the party use it. It is only reported if no record
 needs it. The check changes nothing.
 
-Source: docs/operate/privacy.md, "To prove that it is forgotten".
+Source: docs/operate/privacy.md, "Verify an erasure".
 """
 
 from __future__ import annotations

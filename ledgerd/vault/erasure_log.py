@@ -2,7 +2,7 @@
 
 The entries are written in the same commit as the erasure, so a crash cannot separate them.
 
-Source: docs/operate/privacy.md, "What the chain says of it".
+Source: docs/operate/privacy.md, "Erasure receipts".
 """
 
 from __future__ import annotations

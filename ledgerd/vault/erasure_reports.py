@@ -2,7 +2,7 @@
 
 A report is stored in the same commit that marks its log entries as reported. So no erasure is lost or reported twice.
 
-Source: docs/operate/privacy.md, "What the chain says of it".
+Source: docs/operate/privacy.md, "Erasure receipts".
 """
 
 from __future__ import annotations

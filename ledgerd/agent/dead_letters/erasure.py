@@ -7,7 +7,7 @@ of its call, or else by the day on which it arrived. Unclear cases are left to t
 A dispute hold protects the data of disputed calls from erasure. A dead letter under such a hold is marked in the file,
 and erased when the hold is released.
 
-Source: docs/operate/privacy.md, "To forget".
+Source: docs/operate/privacy.md, "Erase personal data".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 These transactions are not in the outbox, so a problem with a report does not delay records. A report is signed again
 only when a node has a final block that is later than the expiry of its transaction. No later block can contain it.
 
-Source: docs/operate/privacy.md, "What the chain says of it".
+Source: docs/operate/privacy.md, "Erasure receipts".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Errors are sent back to the sender of a document and written to logs. If the col
 number may be where a time is expected. Errors therefore only show the form of a value, with 0 for each digit and x for
 each letter. The value itself is in the document, which only the dead letters contain.
 
-Source: docs/operate/privacy.md, "What is where".
+Source: docs/operate/privacy.md, "Where data is stored".
 """
 
 from __future__ import annotations

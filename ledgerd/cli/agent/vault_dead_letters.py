@@ -1,6 +1,6 @@
 """Deletes the dead letters of persons or months that are deleted from a vault, and prints what was deleted.
 
-Source: docs/operate/privacy.md, "To forget".
+Source: docs/operate/privacy.md, "Erase personal data".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledger-agent vault verify``: checks that deleted fields are gone, and that the remaining ones match the chain.
 
-Source: docs/operate/privacy.md, "To prove that it is forgotten".
+Source: docs/operate/privacy.md, "Verify an erasure".
 """
 
 from __future__ import annotations

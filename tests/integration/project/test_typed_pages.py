@@ -89,9 +89,9 @@ OTHER_ANSWERS = {
     ("docs/audit/large-audits.md", "Interrupt and resume"): "after Ctrl-C",
     ("docs/settle/disputes.md", "1. Verify their receipt"): "of a partner's call",
     ("docs/operate/troubleshooting.md", "The node does not sign"): "of a node that lost its disk",
-    ("docs/operate/privacy.md", "To forget"): "of other calls",
-    ("docs/operate/privacy.md", "To prove that it is forgotten"): "where something was deleted",
-    ("docs/operate/privacy.md", "What the chain says of it"): "where something was deleted",
+    ("docs/operate/privacy.md", "Erase personal data"): "of other calls",
+    ("docs/operate/privacy.md", "Verify an erasure"): "where something was deleted",
+    ("docs/operate/privacy.md", "Erasure receipts"): "where something was deleted",
 }
 """Sections that show what is printed in another situation."""
 NEED_JQ = {("docs/connect/calls.md", "Where to send a call")}
