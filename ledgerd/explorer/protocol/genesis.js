@@ -66,7 +66,7 @@ async function checkMember(member, seen) {
     rolesOf.set(keyId, key.roles);
   }
   if (member.candidate && !((rolesOf.get(toHex(member.candidate.key_id)) ?? 0) & ROLE.node)) {
-    refuse("the candidate's key must be a key of the member with the node role", `${where}.candidate.key_id`);
+    refuse("a candidate's key must belong to that member and have the node role", `${where}.candidate.key_id`);
   }
 }
 

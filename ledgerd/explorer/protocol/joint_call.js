@@ -97,7 +97,7 @@ export async function checkCertificate(certificate, publicKey, { chainId }) {
   const { signature, ...signed } = asStruct(NumberCertificate, certificate);
   const message = taggedBytes("usercard", encode([chainId, ...Object.values(signed)]));
   if (!(await isValidSignature(publicKey, message, signature))) {
-    throw new ProofError("the carrier's key did not sign the certificate", { where: "certificate.signature" });
+    throw new ProofError("the certificate was not signed with the carrier's key", { where: "certificate.signature" });
   }
 }
 
@@ -179,7 +179,7 @@ export function readJointCall(raw) {
   if (!holdsJointCall(raw)) return null;
   const { signatures } = fromReadable(SignedCall, parsed(raw)[FIELD], FIELD);
   if (new Set(signatures.map((one) => one.side)).size < signatures.length) {
-    throw new ProofError("one side signed twice", { where: `${FIELD}.signatures` });
+    throw new ProofError("the same party signed twice", { where: `${FIELD}.signatures` });
   }
   const { call, signatures: entries } = JSON.parse(raw)[FIELD];
   return { call, signatures: entries };

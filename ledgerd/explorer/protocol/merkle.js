@@ -53,7 +53,7 @@ export async function rootFromPath(leaf, index, size, path) {
   }
   let node = leaf;
   for (const sibling of path) {
-    if (last === 0n) throw new ProofError("the path is too long", { where: "path", actual: `${path.length} hashes` });
+    if (last === 0n) throw new ProofError("the Merkle path is too long", { where: "path", actual: `${path.length} hashes` });
     if (position & 1n || position === last) {
       node = await nodeHash(sibling, node);
       // The last node of a level may have no sibling; it is then also in the next level. Skip such levels.
@@ -67,7 +67,7 @@ export async function rootFromPath(leaf, index, size, path) {
     position >>= 1n;
     last >>= 1n;
   }
-  if (last) throw new ProofError("the path is too short", { where: "path", actual: `${path.length} hashes` });
+  if (last) throw new ProofError("the Merkle path is too short", { where: "path", actual: `${path.length} hashes` });
   return node;
 }
 
@@ -88,7 +88,7 @@ export function statePath(...key) {
  * siblings: from the root downwards. */
 export async function verifyPresence(root, path, value, siblings) {
   if (siblings.length > 256) {
-    throw new ProofError("the path is too long", { where: "siblings", expected: "<= 256", actual: siblings.length });
+    throw new ProofError("the Merkle path is too long", { where: "siblings", expected: "<= 256", actual: siblings.length });
   }
   let node = await sha256(LEAF, path, value);
   for (let depth = siblings.length - 1; depth >= 0; depth--) {
