@@ -67,7 +67,7 @@ def test_dpkgs_shell_can_read_what_it_runs(name: str) -> None:
 
 
 def test_invalid_command_line_is_reported_and_builds_nothing() -> None:
-    for arguments, said in ((["--colour"], "unknown argument: --colour"), (["--out"], "--out needs a value")):
+    for arguments, said in ((["--colour"], "unknown argument: --colour"), (["--out"], "--out requires a value")):
         done = subprocess.run([ROOT / "scripts" / "package", *arguments], capture_output=True, text=True, check=False)
         assert (done.returncode, done.stdout) == (2, "")
         assert done.stderr.startswith(said)
