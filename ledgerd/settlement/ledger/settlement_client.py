@@ -485,7 +485,7 @@ class SettlementClient:
         if is_awaited:
             followed = signer.wait_until_final(client, transaction, timeout_s=TIMEOUT_S)
             if followed.state != "final":
-                raise not_final_error(followed, kind.name.lower(), "an hour from now")
+                raise not_final_error(followed, tx_id_of(transaction.envelope).hex(), "an hour from now")
         return tx_id_of(transaction.envelope)
 
     def _state_entry(self, key: str, kind: Any) -> Any:

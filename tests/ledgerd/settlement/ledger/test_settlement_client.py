@@ -10,12 +10,12 @@ import pytest
 
 from ledger.codec import Wire, encode
 from ledger.crypto import PrivateKey, is_valid_signature
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, LedgerError
 from ledger.readable_json import to_readable
 from ledger.state.agreements import EncryptedMessage, offer_digest
 from ledger.state_entries import DisputeRules, MailboxEntry, MemberEntry, OverdueOutcome, ProtocolEntry
 from ledger.transaction import Kind, make_transaction
-from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter
 from ledgerd.settlement.documents.encrypted_messages import decrypt_message, recover_message_key
 from ledgerd.settlement.documents.terms import ConditionalPriceRow, PriceConditions, Rounding, Terms
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
@@ -98,3 +98,13 @@ def test_prices_that_depend_on_the_call_need_version_3(tmp_path: Path) -> None:
     signer.state["protocol"] = ProtocolEntry(3, 2, 2)
     alba.offer_agreement("bora", TERMS, [deck], first_day=20_000, days=3, disputes=rules)
     assert [kind for kind, _ in signer.signed] == [Kind.MAILBOX, Kind.LETTER, Kind.LETTER]
+
+
+def test_a_timeout_names_the_transaction_id(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    fake = FakeSigner({"member/bora": MemberEntry(50, 40), "mailbox/bora": MailboxEntry(BOX.public_key)})
+    monkeypatch.setattr(fake, "wait_until_final", lambda *_, **__: TransactionProgress("stored", None))
+    signer = cast("TransactionSubmitter", fake)
+    alba = SettlementClient(signer, signer, tmp_path / "settle", b"s" * 32)
+    rules = DisputeRules(30, OverdueOutcome.DROPPED, None)
+    with pytest.raises(LedgerError, match=r"ledgerctl show tx [0-9a-f]{64}\b"):
+        alba.offer_agreement("bora", TERMS, [], first_day=20_000, days=3, disputes=rules)
