@@ -50,7 +50,7 @@ def test_a_call_that_lasted_too_long_for_the_chain_to_remember(lasted_ms: int, i
 def test_a_window_that_was_widened_does_not_bring_back_what_the_chain_forgot() -> None:
     record = make_record(setup_ms=OLDEST_MS, answer_ms=0, end_ms=OLDEST_MS)
     check_valid(record, rules=Rules(), parameters=PARAMETERS, now_ms=NOW_MS, horizon_ms=OLDEST_MS)
-    with pytest.raises(TooLate, match=r"keeps records \(expected \d{4}-\d\d-\d\dT[\d:]+Z or later, found \d{4}-"):
+    with pytest.raises(TooLate, match=r"retention period \(expected \d{4}-\d\d-\d\dT[\d:]+Z or later, found \d{4}-"):
         check_valid(record, rules=Rules(), parameters=PARAMETERS, now_ms=NOW_MS, horizon_ms=OLDEST_MS + 1)
 
 

@@ -85,8 +85,8 @@ def test_a_preview_names_no_option(carriers, deck):
     offer = draft(deck)
     preview = describe_draft(carriers.alpha.client, offer)
     assert "--holiday" in offer.notes[-1]
-    assert preview.notes[-1].endswith("holidays: none given")
-    assert preview.decks[0].conditions.endswith("holidays: none given")
+    assert preview.notes[-1].endswith("holidays: none")
+    assert preview.decks[0].conditions.endswith("holidays: none")
 
 
 def test_an_offer_cannot_be_swapped_for_one_with_the_same_id(carriers, deck):

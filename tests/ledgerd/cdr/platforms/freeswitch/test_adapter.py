@@ -509,11 +509,11 @@ BILLION_LAUGHS = b"""<?xml version="1.0"?><!DOCTYPE cdr [<!ENTITY a "ha"><!ENTIT
         (b"<cdr/><cdr/>", "invalid XML"),
         (b"", "invalid XML"),
         (b"<a>" * 100_000, "invalid XML"),
-        (b"<a>" * 50_000 + b"</a>" * 50_000, "missing"),
-        (b"<cdr>" + b"<a/>" * 90_000 + b"</cdr>", "missing"),
-        (b"<cdr>" + b" " * 2**20 + b"</cdr>", "too long"),
-        (b"<cdr/>", "missing"),
-        (b'<?xml version="1.0" encoding="utf-16"?><cdr/>', "missing"),
+        (b"<a>" * 50_000 + b"</a>" * 50_000, "missing value"),
+        (b"<cdr>" + b"<a/>" * 90_000 + b"</cdr>", "missing value"),
+        (b"<cdr>" + b" " * 2**20 + b"</cdr>", "the CDR is too long"),
+        (b"<cdr/>", "missing value"),
+        (b'<?xml version="1.0" encoding="utf-16"?><cdr/>', "missing value"),
     ],
 )
 def test_xml_refused(document, what):
