@@ -1,6 +1,6 @@
 """The agent's HTTP API: receives CDRs, and serves health and metrics. Its ingest routes work like a node's.
 
-Source: docs/connect/agent.md, "Answers".
+Source: docs/connect/agent.md, "HTTP responses".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A few kilobytes of gzip can hold millions of rows. Rejecting each one would take minutes and fill the dead letters.
 
-Source: docs/connect/agent.md, "Answers".
+Source: docs/connect/agent.md, "HTTP responses".
 """
 
 from __future__ import annotations

@@ -305,7 +305,7 @@ class NodeConfig:
     stir_cps_list: Path | None = option(
         None, parse_path, "JSON file that maps called numbers to STIR call placement services."
     )
-    """For networks that drop STIR signatures in transit. See docs/connect/calls.md, "Signatures that get lost"."""
+    """For networks that drop STIR signatures in transit. See docs/connect/calls.md, "Out-of-band signatures"."""
     stir_cps_listen: Address | None = option(
         None, parse_address, "HOST:PORT where other networks post STIR signatures of calls to your numbers."
     )

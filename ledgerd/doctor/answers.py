@@ -3,7 +3,7 @@
 Most governance answers are decoded as ``ledgerd.schemas`` declares them. The types here are for answers that the API
 builds from other types, or that have grown between releases: they have only the fields that the doctor uses.
 
-Source: docs/develop/api.md, "Read the chain"; docs/connect/agent.md, "Answers".
+Source: docs/develop/api.md, "Read the chain"; docs/connect/agent.md, "HTTP responses".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """HTTP endpoints that search the calls of an agent and assign its trunks. They need a token with the role private.
 
-Source: docs/connect/agent.md, "Where calls went"; docs/settle/records.md, "By number or Call-ID".
+Source: docs/connect/agent.md, "Call destinations"; docs/settle/records.md, "By number or Call-ID".
 """
 
 from __future__ import annotations

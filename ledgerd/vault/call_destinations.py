@@ -5,7 +5,7 @@ hashes of the number and the minute. By these hashes it finds the partner's reco
 of the two carriers differ. Full numbers are returned only for a single call, whose page a user with the role private
 has opened.
 
-Source: docs/connect/agent.md, "Where calls went".
+Source: docs/connect/agent.md, "Call destinations".
 """
 
 from __future__ import annotations

@@ -230,9 +230,9 @@ def with_erasure(desk: Desk) -> None:
 
 
 PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
-    ("docs/connect/agent.md", "Answers"): with_sample,
+    ("docs/connect/agent.md", "HTTP responses"): with_sample,
     ("docs/connect/agent.md", "Dead letters"): with_dead_letter,
-    ("docs/connect/agent.md", "Files by hand"): with_master,
+    ("docs/connect/agent.md", "Submit files manually"): with_master,
     ("docs/connect/agent.md", "Five minutes"): as_its_own,
     ("docs/connect/agent.md", "Try a file"): with_sample,
     ("docs/settle/analysis.md", "Analyse an export"): with_question,

@@ -2,7 +2,7 @@
 
 The result has the number of CDRs that were stored on disk, that are unreadable, and that were not sent.
 
-Source: docs/connect/agent.md, "Files by hand".
+Source: docs/connect/agent.md, "Submit files manually".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Accepts CDRs: stores each one on disk, in the spool or as a dead letter, or tells the sender to keep it.
 
-Source: docs/connect/agent.md, "Answers".
+Source: docs/connect/agent.md, "HTTP responses".
 """
 
 from __future__ import annotations

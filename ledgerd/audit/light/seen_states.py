@@ -3,7 +3,7 @@
 The earlier state may be given by a checkpoint, an audit report, a receipt, a signed note of the transparency log, or a
 block's height and id.
 
-Source: docs/audit/light-client.md, "Since the last time"; docs/audit/transparency-log.md.
+Source: docs/audit/light-client.md, "Check consistency"; docs/audit/transparency-log.md.
 """
 
 from __future__ import annotations

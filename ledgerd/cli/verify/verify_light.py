@@ -1,6 +1,6 @@
 """The checks of ``ledger-verify`` that need no blocks: proofs from nodes, and signed notes.
 
-Source: docs/audit/light-client.md, "Since the last time", "Comparing nodes"; docs/audit/transparency-log.md.
+Source: docs/audit/light-client.md, "Check consistency", "Comparing nodes"; docs/audit/transparency-log.md.
 """
 
 from __future__ import annotations

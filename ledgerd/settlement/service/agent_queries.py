@@ -1,6 +1,6 @@
 """Asks a member's agents for the called numbers of its calls with a partner, which are not on the chain.
 
-Source: docs/connect/agent.md, "Where calls went".
+Source: docs/connect/agent.md, "Call destinations".
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ ELSEWHERE = {
     ("docs/audit/audit.md", "Receipts"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
     ("docs/audit/audit.md", "Showing who called whom"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
     ("docs/connect/connect.md", "Five minutes"): (2, "tests/integration/agent/test_connect.py"),
-    ("docs/audit/light-client.md", "Since the last time"): (1, f"{VERIFY}/test_verify_light.py"),
+    ("docs/audit/light-client.md", "Check consistency"): (1, f"{VERIFY}/test_verify_light.py"),
     ("docs/audit/light-client.md", "Comparing nodes"): (1, f"{VERIFY}/test_verify_light.py"),
     ("docs/audit/transparency-log.md", "Publish signed notes"): (1, f"{VERIFY}/test_verify_light.py"),
     ("docs/audit/audit-checks.md", "A second implementation"): (2, f"{VERIFY}/test_verify_reference.py"),

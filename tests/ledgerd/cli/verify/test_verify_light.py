@@ -378,7 +378,7 @@ def test_the_commands_of_the_guide(
     sources[urls["a"]] = PeerSource(young.peers[0], genesis, name=urls["a"])
     sources[urls["c"]] = PeerSource(forked.peers[0], genesis, name=urls["c"])
     Path("chain.export").write_bytes(b"".join(export_chain(young.peers[0].store, genesis)))
-    (kept, _), (since, said) = commands_of("Since the last time")
+    (kept, _), (since, said) = commands_of("Check consistency")
     assert run(*kept[1:])[0] == 0
     sources[urls["a"]] = PeerSource(sources[A].peer, genesis, name=urls["a"])
     status, out, _ = run(*since[1:])
