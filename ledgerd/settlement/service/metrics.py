@@ -106,8 +106,8 @@ class SettlementMetrics(Collector):
         calls = GaugeMetricFamily(
             "ledger_settle_calls",
             (
-                "Calls in the last 24 hours, by `partner` and `outcome`. See docs/settle/partners.md, "
-                '"Follow the calls".'
+                "Calls in the last 24 hours, by `partner` and `outcome`. "
+                'See docs/settle/partners.md, "Follow the calls".'
             ),
             labels=["partner", "outcome"],
         )
