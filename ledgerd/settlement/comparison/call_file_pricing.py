@@ -287,8 +287,11 @@ class PricedFiles:
         begun = "coalesce(start_ms, answer_ms)"
         names = " and ".join(side.file.file for side in self.sides.values())
         first, last = self.first_row(f"SELECT min({begun}), max({begun}) FROM ours")
-        days = "" if first is None else " to ".join(dict.fromkeys((format_utc(first)[:10], format_utc(last)[:10])))
-        return f"{names}: calls from {days}" if days else names
+        if first is None:
+            return names
+        first_day, last_day = format_utc(first)[:10], format_utc(last)[:10]
+        days = f"on {first_day}" if first_day == last_day else f"from {first_day} to {last_day}"
+        return f"{names}: calls {days}"
 
     def first_row(self, query: str) -> Any:
         """Return the first row of a query's result."""

@@ -109,7 +109,7 @@ def _choose_stated(
     reading = (
         f"the invoice is assumed to cover {chosen}"
         if chosen
-        else f"the invoice states no period, so all calls from {calls} are included"
+        else f"the invoice states no period, so all calls are included ({calls})"
     )
     guess = Guess(PERIOD, reading, alternatives[:ALTERNATIVES_MAX], confirm={"period": (chosen or calls).option})
     return chosen, [guess] if alternatives else []

@@ -56,7 +56,7 @@ def test_tables_and_files(day: tuple[Path, dict[str, object]], tmp_path: Path) -
         summary = dict(
             row[:2] for row in book.get_sheet_by_name("Summary").to_python() if len(row) > 1 and row[1] != ""
         )
-        assert ["ours.csv and theirs.csv: calls from 2026-12-10"] in [
+        assert ["ours.csv and theirs.csv: calls on 2026-12-10"] in [
             row[:1] for row in book.get_sheet_by_name("Summary").to_python()
         ]
         assert summary["amount_ours"] == float(str(truth["amount_ours"]))
