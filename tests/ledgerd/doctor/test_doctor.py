@@ -535,7 +535,7 @@ def test_too_few_peers_are_bad_and_one_that_is_not_there_is_a_warning() -> None:
 def test_one_sided_connection_is_reported() -> None:
     nodes = [node("alpha"), with_peers("beta", "gamma", "delta"), node("gamma"), node("delta")]
     found = [(each.about, each.what) for each in told(Answers(nodes)) if "but not the other way round" in each.what]
-    assert found == [("alpha http://alpha:8080", "it lists beta as a peer, but not the other way round")]
+    assert found == [("alpha http://alpha:8080", "the node lists beta as a peer, but not the other way round")]
 
 
 def test_of_two_nodes_of_one_member_nobody_says_which_is_meant() -> None:

@@ -226,7 +226,7 @@ def test_holds_and_retention(commands: Commands) -> None:
     assert commands.said("release", "1", "--by", "legal") == "hold 1 is released\n"
     assert "by legal" in commands.said("holds")
     assert "audit over" in json.loads(commands.said("show", key(1).hex(), "--json"))["caller"]
-    assert "for ever" in commands.said("retention", "--days", "0", "--apply")
+    assert "forever" in commands.said("retention", "--days", "0", "--apply")
 
 
 def test_expired_data_is_shredded(commands: Commands, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -246,7 +246,7 @@ def test_a_month_is_kept_until_its_bill_stands(commands: Commands, monkeypatch: 
     )
     assert isinstance(commands.refused("retention", "--keep", "soon"), ConfigError)
     assert isinstance(commands.refused("retention", "--keep", "2 years", "--days", "3"), ConfigError)
-    assert "for ever" in commands.said("retention", "--keep", "forever")
+    assert "forever" in commands.said("retention", "--keep", "forever")
 
 
 def cdr(caller: str, callee: str = BEN) -> bytes:

@@ -211,14 +211,14 @@ def test_what_people_see() -> None:
         "decision 5d01",
         "  changes       protocol version 2 instead of 1",
         f"  changes       heartbeat_slots 77 instead of {WORLD.genesis.parameters.heartbeat_slots}",
-        "  takes effect  between 2026-11-24 10:00:05 UTC and 2026-11-24 10:01:45 UTC; waits for consents",
+        "  takes effect  between 2026-11-24 10:00:05 UTC and 2026-11-24 10:01:45 UTC; waiting for consents",
         "  approved by   alpha, beta: weight 200 of 400, 267 needed",
         "  waiting for   gamma",
         "  ready         alpha",
         "  not ready     beta, gamma",
     ]
     one["decision"] = to_readable(Decision(1, 2, None, None, 41, INT_MAX))
-    assert " and 9999-12-31 23:59:59 UTC; waits" in _decision_lines(one, state, weights)[3]
+    assert " and 9999-12-31 23:59:59 UTC; waiting" in _decision_lines(one, state, weights)[3]
 
 
 def test_signer_sees_the_change_to_each_rule() -> None:
