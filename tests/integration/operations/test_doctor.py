@@ -49,13 +49,13 @@ FULL = {
     "version": "0.1.0", "disk_free_bytes": 7,
 }  # fmt: skip
 STRANGERS: dict[str, tuple[Answer, str]] = {
-    "page": ((200, "text/html", b"<!doctype html><title>It works"), "a web page (HTTP 200), not a ledgerd"),
+    "page": ((200, "text/html", b"<!doctype html><title>It works"), "received a web page (HTTP 200), not a ledgerd"),
     "login": ((401, "text/html", b"<html>"), "the server requires authentication (HTTP 401)"),
     "elsewhere": ((302, "text/plain", b""), "the server returned a redirect (HTTP 302)"),
     "other": ((200, "application/json", b'{"status": "UP"}'), "the status response does not match this release"),
-    "list": ((200, "application/json", b"[]"), "HTTP 200 with 2 bytes, not a ledgerd response"),
-    "bytes": ((200, "application/json", b"\xff\x00"), "HTTP 200 with 2 bytes, not a ledgerd response"),
-    "deep": ((200, "application/json", b"[" * 100_000), "HTTP 200 with 100000 bytes, not a ledgerd response"),
+    "list": ((200, "application/json", b"[]"), "received HTTP 200 with 2 bytes, not a ledgerd response"),
+    "bytes": ((200, "application/json", b"\xff\x00"), "received HTTP 200 with 2 bytes, not a ledgerd response"),
+    "deep": ((200, "application/json", b"[" * 100_000), "received HTTP 200 with 100000 bytes, not a ledgerd response"),
     "name": ((421, "application/problem+json", PROBLEM), "the server returned 421: not that name"),
 }
 

@@ -199,7 +199,7 @@ def test_show_a_record_for_people(node: LocalNode, handed: list[dict[str, Any]])
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
-        (("block", "999999"), "no block at this height"),
+        (("block", "999999"), "there is no block at this height"),
         (("block", "xyz"), "invalid path"),
         (("tx", "../status"), "invalid path"),
         (("record", "00" * 32 + "/0"), "transaction not found"),

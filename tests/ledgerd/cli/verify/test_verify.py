@@ -194,7 +194,7 @@ def test_known_heads(run: Run, export: Path, original: Parts, tmp_path: Path, ok
     status, out, _ = run("chain", export, "--since", f"20:{'ab' * 32}")
     assert (
         status,
-        out.startswith("NOT OK: height 15, field block: the chain is truncated: expected block 20:abab"),
+        out.startswith("NOT OK: height 15, field block: the chain is truncated: expected trusted block 20:abab"),
     ) == (
         1,
         True,
