@@ -135,7 +135,7 @@ async def test_invalid_filter_shows_an_error_beside_it(
         await show(page, node, f"{view}?sip=9xx&zone=GB")
         await expect(page.get_by_role("alert")).to_contain_text("invalid SIP response code")
         await expect(page.get_by_label("SIP response")).to_have_attribute("aria-invalid", "true")
-        await expect(page.get_by_label("SIP response")).to_have_accessible_description(re.compile("486, or 4xx"))
+        await expect(page.get_by_label("SIP response")).to_have_accessible_description(re.compile("such as 4xx"))
         await expect(page.get_by_label("Grid zone")).to_have_value("GB")
     faults.clear()
 

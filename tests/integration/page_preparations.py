@@ -102,7 +102,7 @@ def without_letters(desk: Desk) -> None:
 
 def with_numbers(desk: Desk) -> None:
     """Hold the range of the page."""
-    desk.govern(desk.alpha, "numbers", "grant", "alpha", "+4420", or_not="already assigned")
+    desk.govern(desk.alpha, "numbers", "grant", "alpha", "+4420", or_not="already has this assignment")
 
 
 def without_numbers(desk: Desk) -> None:

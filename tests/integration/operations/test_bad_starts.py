@@ -488,7 +488,7 @@ def test_a_store_of_another_version(start: Start, used: Cluster, tmp_path: Path)
 def test_a_format_line_that_is_none(start: Start, used: Cluster, tmp_path: Path) -> None:
     place, data = copied(used, tmp_path)
     (data / "FORMAT").write_bytes(b"\xff\x00 hello")
-    assert_refused(start(*alone(place, tmp_path)), data / "FORMAT", "invalid FORMAT file", "Restore it")
+    assert_refused(start(*alone(place, tmp_path)), data / "FORMAT", "invalid FORMAT file", "Restore the data")
 
 
 FOOTER = 48

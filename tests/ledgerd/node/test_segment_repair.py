@@ -263,7 +263,7 @@ async def test_a_crash_on_the_way_loses_nothing(
 
 def test_the_log_of_a_node_that_repairs_itself_sends_nobody_to_a_backup_first() -> None:
     damage = StoreDamaged("LevelDB detected corruption", where="db", actual="bad block", hint=REPAIR)
-    assert damage.sentence().startswith("db: LevelDB detected corruption (found bad block). Restore it from a backup")
+    assert damage.sentence().startswith("db: LevelDB detected corruption (found bad block). Restore the data directory")
     said = describe_damage(damage)
     assert said.startswith(
         "db: LevelDB detected corruption (found bad block). A running node fetches the damaged data from its peers"

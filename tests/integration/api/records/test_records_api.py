@@ -185,7 +185,7 @@ SENSELESS: list[tuple[dict[str, Any], str]] = [
     ({"carrier": "carrer-b"}, "carrier: unknown carrier (expected carrier-b)"),
     ({"service": "voise"}, "service: unknown service (expected voice, found voise)"),
     ({"leg": "x"}, "leg: unknown leg (expected one of originating, terminating, transit, found x)"),
-    ({"sip": "4x"}, "sip: invalid SIP response code (expected 486, or 4xx for a class, found 4x)"),
+    ({"sip": "4x"}, "sip: invalid SIP response code (expected a code such as 486, or a class such as 4xx, found 4x)"),
     ({"zone": "Britain"}, "zone: invalid grid zone (expected a country or region, e.g. GB or US-CA, found Britain)"),
     ({"codec": "g729b"}, "codec: unknown codec (expected g729, found g729b)"),
     ({"mos_method": "g107.1"}, "mos_method: unknown method (expected g107_1, found g107.1)"),
