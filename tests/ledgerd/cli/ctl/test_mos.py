@@ -132,7 +132,7 @@ def test_the_list_has_every_voice_codec() -> None:
         (("--codec", "nonsense"), "--codec", "PCMU, PCMA, G729A"),
         (("--codec", "H264"), "--codec", "PCMU, PCMA, G729A"),
         (("--codec", "opus"), "--codec", "--ie and --bpl"),
-        (("--codec", "G729"), "--codec", "no confirmed Bpl"),
+        (("--codec", "G729"), "--codec", "no confirmed values are available for Bpl"),
         (("--codec", "PCMU", "--ptime", "25"), "--ptime", "20, 10, 30"),
         (("--codec", "G726-32", "--plc"), "--plc", "G726-32"),
         (("--codec", "PCMU", "--method", "guess"), "--method", "rtpengine-13"),
