@@ -113,12 +113,12 @@ def test_signing_keys_are_checked_against_the_state_before_the_block() -> None:
     builder.add(signer.sign("bora", KeyChanges([rotate])))
     signer.keys = dict(builder.state.keys)
     by_new = signer.sign("bora", CandidateChange(None), NEW)
-    with pytest.raises(UnusableTransaction, match="may not govern"):
+    with pytest.raises(UnusableTransaction, match="not authorised to govern"):
         builder.add(by_new)
     builder.add(signer.sign("bora", Delegations([])))
     following = builder_on(builder.state)
     following.add(by_new)
-    with pytest.raises(UnusableTransaction, match="may not govern"):
+    with pytest.raises(UnusableTransaction, match="not authorised to govern"):
         following.add(signer.sign("bora", Delegations([])))
 
 
@@ -127,7 +127,7 @@ def test_another_role_does_not_govern(roles: int) -> None:
     signer, builder = Signer(), builder_on()
     builder.add(signer.sign("bora", KeyChanges([KeyChange(KeyOperation.ADD, NEW.public_key, roles, None)])))
     signer.keys = dict(builder.state.keys)
-    with pytest.raises(UnusableTransaction, match="may not govern"):
+    with pytest.raises(UnusableTransaction, match="not authorised to govern"):
         builder_on(builder.state).add(signer.sign("bora", Delegations([]), NEW))
 
 

@@ -280,7 +280,7 @@ def test_a_key_that_ended_is_judged_by_the_block() -> None:
 
 
 def test_a_key_that_is_not_known_is_ignored() -> None:
-    with pytest.raises(UnusableTransaction, match="may not govern"):
+    with pytest.raises(UnusableTransaction, match="not authorised to govern"):
         check(sign(GOOD["withdraw"], Kind.CANDIDATE, SUBMIT_KEY))
 
 

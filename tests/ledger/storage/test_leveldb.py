@@ -293,10 +293,10 @@ def test_damage_found_while_reading_names_the_directory(path: Path) -> None:
     [
         ("ledgerd store 4\n", StoreVersion, "Use the newer ledgerd release"),
         ("ledgerd store 1\n", StoreVersion, "Move everything except the vault and archive directories out"),
-        ("ledgerd store x\n", StoreDamaged, "Restore it"),
-        ("ledgerd store 1", StoreDamaged, "Restore it"),
-        ("ledgerd store 15", StoreDamaged, "Restore it"),
-        ("", StoreDamaged, "Restore it"),
+        ("ledgerd store x\n", StoreDamaged, "Restore the data"),
+        ("ledgerd store 1", StoreDamaged, "Restore the data"),
+        ("ledgerd store 15", StoreDamaged, "Restore the data"),
+        ("", StoreDamaged, "Restore the data"),
     ],
 )
 def test_another_format_version_is_refused(path: Path, line: str, kind: type[StoreError], hint: str) -> None:
