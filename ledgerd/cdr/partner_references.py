@@ -168,8 +168,7 @@ class PartnerReferences:
         source = self.partner_at(address)
         if source and len(self.partners) == 1:
             return CallPartners(source)
-        sent_to = None if raw.startswith("<") else _SENT_TO.search(raw)
-        target = self.partner_at(sent_to[1]) if sent_to else ""
+        target = self._partner_sent_to(raw)
         if source and target:
             return CallPartners(source, "" if target == source else target)
         if (target and len(self.partners) == 1) or not any(each.fields for each in self.partners):
@@ -201,6 +200,33 @@ class PartnerReferences:
             return False
         first, onward, _ = self.find_partners(address, raw)
         return member_id == (self.partner_at(address) or onward or first)
+
+    def trunk_direction(self, member_id: str, address: str, raw: str) -> str | None:  # noqa: ARG002
+        """Return ``direction_by_trunks`` where trunks decide the direction of calls; None where the leg does."""
+        return None
+
+    def direction_by_trunks(self, member_id: str, address: str, raw: str) -> str:
+        """Return INCOMING or OUTGOING if the trunks show at which end of a call a partner is; otherwise empty.
+
+        A well-known field shows its usual end, however it is assigned. A field assigned in both directions shows none.
+        """
+        if self.partner_at(address) == member_id:
+            return INCOMING
+        partner = next((each for each in self.partners if each.member_id == member_id), None)
+        by_field: dict[tuple[str, ...], set[str]] = {}
+        for match, _ in _matching_fields(partner, _parse_cdr(raw)) if partner and partner.fields else ():
+            if direction := _USUAL_DIRECTIONS.get(match.path[-1], match.direction):
+                by_field.setdefault(match.path, set()).add(direction)
+        if {INCOMING} in by_field.values():
+            return INCOMING
+        if {OUTGOING} in by_field.values() or self._partner_sent_to(raw) == member_id:
+            return OUTGOING
+        first, onward, _ = self.find_partners(address, raw)
+        return {first: INCOMING, onward: OUTGOING}.get(member_id, "") if onward and not by_field else ""
+
+    def _partner_sent_to(self, raw: str) -> str:
+        sent_to = None if raw.startswith("<") else _SENT_TO.search(raw)
+        return self.partner_at(sent_to[1]) if sent_to else ""
 
     def partner_at(self, address: str) -> str:
         """Return the member id of the partner that an IP address belongs to; empty if there is none."""
@@ -326,6 +352,7 @@ def _partners_by_fields(partners: Sequence[Partner], raw: str, source: str, targ
     return CallPartners(first, "", is_ambiguous=len(others) > 1)
 
 
+@lru_cache(maxsize=1)  # Several questions about one call follow each other.
 def _parse_cdr(raw: str) -> dict[str, object]:
     """Return the fields of a call's documents. If several have a field, the first value that is not empty counts."""
     fields: dict[str, object] = {}

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from ledger.errors import FieldError
 from ledger.partner_references import ReferencedCall, compute_reference_tokens, secret_on_day
 from ledger.time_units import DAY_MS, MINUTE_MS
-from ledgerd.cdr.partner_references import PartnerReferences
+from ledgerd.cdr.partner_references import OUTGOING, PartnerReferences
 from ledgerd.vault.vault import Vault
 
 CALLS_MAX: Final = 1_000
@@ -69,6 +69,8 @@ class CallDestination(msgspec.Struct, frozen=True):
     """With ``recognise``: whether the present configuration recognises the call as one with the partner."""
     is_unassigned: bool = False
     """Whether none of the partner's present trunks matches the call, so that ``source`` and ``trunk`` are unknown."""
+    trunk_direction: str | None = None
+    """``incoming`` or ``outgoing`` by the partner's trunks, empty if they show neither; null if the leg decides."""
 
 
 class CallDestinations(msgspec.Struct, frozen=True):
@@ -145,7 +147,9 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
         trunk = linking.partner_trunk_of(query.member_id, address, raw)
         is_recognised = query.recognise and linking.find_partners(address, raw).first == query.member_id
         is_unassigned = not source and not trunk and not linking.is_with_partner(query.member_id, address, raw)
-        found.append(replace(called, trunk=trunk, is_recognised=is_recognised, is_unassigned=is_unassigned))
+        direction = OUTGOING if source == "own" else linking.trunk_direction(query.member_id, address, raw)
+        called = replace(called, trunk=trunk, trunk_direction=direction)
+        found.append(replace(called, is_recognised=is_recognised, is_unassigned=is_unassigned))
     return CallDestinations(found)
 
 

@@ -53,6 +53,10 @@ class ChainReferences(PartnerReferences):
         """Return whether a call came from a partner. The other end of a transit call may show this."""
         return self.everyone.is_from_partner(member_id, address, raw)
 
+    def trunk_direction(self, member_id: str, address: str, raw: str) -> str | None:
+        """Return the direction of a call with a partner by the trunks; empty if they show none."""
+        return self.everyone.direction_by_trunks(member_id, address, raw)
+
     def _on_chain(self, found: CallPartners) -> CallPartners:
         members = {partner.member_id for partner in self.partners}
         first, onward, *_ = (*(name for name in found[:2] if name in members), "", "")

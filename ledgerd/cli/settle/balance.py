@@ -118,7 +118,7 @@ def send(
     accept_unexplained: AcceptUnexplained = "",
 ) -> None:
     """Send a partner your statement of a period, and record its digest on the chain."""
-    from ledgerd.settlement.accounts.views import Approval
+    from ledgerd.settlement.accounts.views import DOUBT_KINDS, Approval
     from ledgerd.settlement.documents.balance import describe_balance, statement_gaps, statement_lines
     from ledgerd.settlement.ledger.account_views import review_statement
     from ledgerd.settlement.ledger.statements import send_statement
@@ -129,7 +129,8 @@ def send(
     with open_tables(at.folder, settlement) as tables, _naming_options():
         sent = send_statement(settlement, tables, partner, days, approval)
         found = review_statement(settlement, tables, partner, days, ours=True)
-        gaps = [*statement_gaps(sent.details), *read_left_out(tables, days)]
+        doubts = [gap for gap in found.gaps if gap.kind in DOUBT_KINDS]
+        gaps = [*doubts, *statement_gaps(sent.details), *read_left_out(tables, days)]
     typer.echo(f"Sent to {partner}: {describe_balance(sent.statement, sent.details)}")
     _print_lines(statement_lines(sent.statement, sent.details))
     for gap in gaps:

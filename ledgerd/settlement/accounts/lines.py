@@ -99,6 +99,18 @@ def _make_line(entry: Entry, members: Sequence[str], amount: str) -> Line:
 
 def make_gap(kind: GapKind, calls: int, seconds: int) -> Gap:
     """Return a gap, described with its count and minutes."""
+    return Gap(kind, calls, seconds, f"{_GAP_WORDS[kind]}: {_count_calls(calls)}, {_count_minutes(seconds)}")
+
+
+def describe_size(calls: int, seconds: int) -> str:
+    """Return a number of calls with their minutes, for use inside a sentence."""
+    return f"{_count_calls(calls)} ({_count_minutes(seconds)})"
+
+
+def _count_calls(calls: int) -> str:
+    return f"{calls:,} {'call' if calls == 1 else 'calls'}"
+
+
+def _count_minutes(seconds: int) -> str:
     minutes, tenths = divmod((seconds + 3) // 6, 10)
-    size = f"{calls:,} {'call' if calls == 1 else 'calls'}, {minutes:,}.{tenths} minutes"
-    return Gap(kind, calls, seconds, f"{_GAP_WORDS[kind]}: {size}")
+    return f"{minutes:,}.{tenths} minutes"

@@ -7,11 +7,15 @@ Source: docs/settle/balances.md.
 
 from __future__ import annotations
 
-from typing import Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-GapKind = Literal["unpriced", "waiting", "unread", "no-partner", "streaming", "frozen"]
+GapKind = Literal[
+    "unpriced", "waiting", "unread", "no-partner", "streaming", "frozen", "direction", "reversed", "one-sided"
+]
+DOUBT_KINDS: Final = ("direction", "reversed", "one-sided")
+"""The kinds of gaps that put an amount in doubt, and whose calls may be in it."""
 
 
 class Approval(msgspec.Struct, frozen=True):
@@ -59,18 +63,21 @@ class Line(msgspec.Struct, frozen=True):
 
 
 class Gap(msgspec.Struct, frozen=True):
-    """Calls that are not in an amount."""
+    """Calls that are not in an amount, or that put it in doubt."""
 
     kind: GapKind
     """``waiting``: for the other carrier's record. ``no-partner``, ``streaming``: records that were left out.
 
     ``frozen``: billed calls that a backdated agreement cannot price again.
+
+    The amount is in doubt with ``direction``: our trunks do not confirm the direction of these calls; ``reversed``: the
+    partner's statement has them in the other direction; ``one-sided``: only one carrier records a direction.
     """
     calls: int
     """0 for ``unread``: the number is unknown."""
     seconds: int
     text: str
-    """The gap in words, with count and minutes."""
+    """The gap in words, with count and minutes; for a doubt also with its cause and the repair."""
 
 
 class KnownDifference(msgspec.Struct, frozen=True):

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, cast
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.accounts.views import Payment, StatementReview
+from ledgerd.settlement.accounts.views import DOUBT_KINDS, Payment, StatementReview
 from ledgerd.settlement.documents.fonts import LATIN, Font, find_fonts
 from ledgerd.settlement.documents.statement_rows import STATES, SignedRow, line_rows, minutes_of
 
@@ -70,9 +70,7 @@ def render_balance_pdf(
         _write_row(page, [names[member] if names[member] != member else "" for member in members], _PARTIES, size=10)
     for payment in review.payments:
         _write_payment(page, review, payment)
-    _write_heading(page, "Not included in this amount")
-    for text in [gap.text for gap in review.gaps] or ["No calls were left out."]:
-        _write_row(page, [text[:1].upper() + text[1:]], _FULL, colour=_WARN if review.gaps else _INK)
+    _write_gaps(page, review)
     if signatures:
         _write_signatures(page, signatures, actors)
     if review.state != "draft":
@@ -123,6 +121,16 @@ def _new_page(fonts: Sequence[Font]) -> FPDF:
     for number, font in enumerate(fonts):
         page.add_font(f"{FONT_PREFIX}{number}", fname=font.path, collection_font_number=font.number)
     return page
+
+
+def _write_gaps(page: FPDF, review: StatementReview) -> None:
+    for gap in review.gaps:
+        if gap.kind in DOUBT_KINDS:
+            _write_row(page, [f"{gap.text}."], _FULL, is_bold=True, colour=_WARN)
+    left_out = [gap.text for gap in review.gaps if gap.kind not in DOUBT_KINDS]
+    _write_heading(page, "Not included in this amount")
+    for text in left_out or ["No calls were left out."]:
+        _write_row(page, [text[:1].upper() + text[1:]], _FULL, colour=_WARN if left_out else _INK)
 
 
 def _write_payment(page: FPDF, review: StatementReview, payment: Payment) -> None:

@@ -31,6 +31,7 @@ from ledgerd.settlement.accounts.views import (
     StatementReview,
 )
 from ledgerd.settlement.documents.balance import statement_gaps, statement_lines, statement_payments
+from ledgerd.settlement.ledger.account_doubts import find_doubts
 from ledgerd.settlement.ledger.account_state import AccountState, find_unfinished, open_account
 from ledgerd.settlement.ledger.correction_history import list_corrections
 from ledgerd.settlement.ledger.dispute_history import member_index
@@ -58,7 +59,7 @@ def read_account(settlement: SettlementClient, tables: DatabaseReader, partner: 
         adjustments = draft_statement(account.books, None, Basis(account.own)).entries if account.is_synced else []
         first_day = min((terms.first_day for terms in account.terms), default=today)
         days = first_day - 1, today + 1
-        gaps = [*make_gaps(account.sums, days), *read_left_out(account.tables, days)]
+        gaps = [*find_doubts(account), *make_gaps(account.sums, days), *read_left_out(account.tables, days)]
         reports = [report for member in account.members for report in deletion_reports(account.mail, member)]
         if (frozen := account.books.frozen_calls(reports)).calls:
             gaps.append(make_gap("frozen", frozen.calls, frozen.seconds))
@@ -130,7 +131,7 @@ def review_statement(
             our_lines=make_lines(compared, account.members),
             our_payments=make_payments(compared, account.members),
             differences=known_differences(draft, account.threshold_on(days[1])),
-            gaps=[*_draft_gaps(account, draft), *left_out],
+            gaps=[*find_doubts(account, days), *_draft_gaps(account, draft), *left_out],
             obstacles=[each for each in obstacles if review.state != "sent" or not each.accept],
         )
 

@@ -52,6 +52,7 @@ from ledgerd.settlement.ledger.statement_history import SentStatement, chain_day
 from ledgerd.settlement.live.account_calls import ChargedCalls
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.disputed_calls import iter_calls_unknown_to_partner
+from ledgerd.settlement.live.live_matching import INCOMING
 from ledgerd.settlement.periods import Days, format_period, overlaps
 
 NO_APPROVAL: Final = Approval()
@@ -184,18 +185,22 @@ def list_unreported_prices(
 ) -> list[MessageContents]:
     """Return messages with the destination and price of the calls whose called number the partner does not know.
 
-    Calls are left out that the partner already has at their present price. The most expensive come first, and no more
-    than fit into PRICE_MESSAGES_MAX messages: the others follow once those have been sent.
+    Calls are left out that the partner already has with their present price and direction. The most expensive come
+    first, and no more than fit into PRICE_MESSAGES_MAX messages: the others follow once those have been sent.
     """
     side = member_index(own, partner)
     unknown = iter_calls_unknown_to_partner(tables, partner, days, own=side)
     if (first := next(unknown, None)) is None:
         return []
-    reported = {one.place: one.units for one in find_reported_prices(partner, own, read_mail())}
+    reported = {
+        one.place: (one.units, other_side(side) if one.direction == INCOMING else side)
+        for one in find_reported_prices(partner, own, read_mail())
+    }
     unreported = (
         call
         for call in chain([first], unknown)
-        if (record := call.sides[side]) is not None and reported.get(record.record_place) != record.amount
+        if (record := call.sides[side]) is not None
+        and reported.get(record.record_place) != (record.amount, call.charged_by)
     )
     calls = list(islice(unreported, PRICE_MESSAGES_MAX * MESSAGE_CALLS_MAX))
     return [MessageContents(calls=CallList(part)) for part in split_for_messages(calls) if part]

@@ -10,13 +10,14 @@ from typing import Any, Final, NamedTuple
 
 from ledger.time_units import DAY_MS
 from ledgerd.settlement.accounts.books import Basis
+from ledgerd.settlement.accounts.directions import AssumedCalls, find_assumed
 from ledgerd.settlement.accounts.entries import SIDES, Side
 from ledgerd.settlement.accounts.lines import make_gap
 from ledgerd.settlement.accounts.views import Gap
 from ledgerd.settlement.documents.statement import StatementLine
 from ledgerd.settlement.documents.sum_tree import CallRow
 from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.live.live_matching import INCOMING
+from ledgerd.settlement.live.live_matching import ASSUMED_MARK, INCOMING
 from ledgerd.settlement.live.open_records import SHIFT_MS_MAX
 from ledgerd.settlement.live.partner_records import ChainEvent
 from ledgerd.settlement.periods import Calendar, Days
@@ -141,8 +142,25 @@ def read_left_out(tables: DatabaseReader, days: Days) -> list[Gap]:
     return [make_gap(*row) for row in tables.fetch_rows(query, days)] if tables.is_current_format else []
 
 
+def read_assumed_calls(tables: DatabaseReader, partner: str, today: int, cut_off: int = 0) -> list[AssumedCalls]:
+    """Return by day the answered calls whose direction our trunks do not confirm, before and after a block."""
+    if not tables.is_current_format:
+        return []
+    # DuckDB turns the prefix into a range, by which it skips the calls of all other trunks.
+    rows = tables.fetch_rows(
+        f"""SELECT {day_sql(read_calendar(tables, partner), today)} AS day,
+                coalesce(max(greatest(height_ours, height_theirs)), 0), min(start_ms) // {DAY_MS}, count(*),
+                CAST(sum(greatest(seconds_ours, seconds_theirs)) AS BIGINT),
+                trim(substr(max(trunk), {len(ASSUMED_MARK) + 1}))
+            FROM book.call_row WHERE trunk LIKE '{ASSUMED_MARK}%' AND {_IS_BILLABLE}
+            GROUP BY day, greatest(height_ours, height_theirs) > {cut_off}""",
+        {"partner": partner},
+    )
+    return [AssumedCalls(*row) for row in rows]
+
+
 def read_gaps(tables: DatabaseReader, partner: str, days: Days) -> list[Gap]:
-    """Return the calls of a period that lack a price or the other carrier's record, and those that were left out."""
+    """Return the calls of a period that lack a price, a second record or a direction, and those that were left out."""
     rows = tables.fetch_rows(
         f"""SELECT CASE WHEN outcome = 'waiting' THEN 'waiting' ELSE 'unpriced' END AS kind, count(*),
                 CAST(sum(greatest(seconds_ours, seconds_theirs)) AS BIGINT)
@@ -150,7 +168,8 @@ def read_gaps(tables: DatabaseReader, partner: str, days: Days) -> list[Gap]:
             GROUP BY kind ORDER BY kind""",
         {"partner": partner},
     )
-    return [*(make_gap(*row) for row in rows), *read_left_out(tables, days)]
+    assumed = [each for each in read_assumed_calls(tables, partner, days[1]) if days[0] <= each.day <= days[1]]
+    return [*find_assumed(assumed), *(make_gap(*row) for row in rows), *read_left_out(tables, days)]
 
 
 class OwnRecord(NamedTuple):

@@ -34,6 +34,8 @@ STREAMING: Final = "streaming"
 """Reason to ignore our own records: streaming sessions name no partner."""
 NO_PARTNER: Final = "no-partner"
 """Reason to ignore our own records: they name no carrier with an agreement."""
+ASSUMED_MARK: Final = "(direction assumed)"
+"""Precedes the trunk of a call whose direction the assigned trunks do not confirm."""
 
 _NO_TERMS: Final = PartnerTerms("", 0)
 
@@ -61,6 +63,8 @@ class HashedCalledNumber(NamedTuple):
     """Whether the call went to the partner, even if its leg is terminating."""
     is_unassigned: bool = False
     """Whether none of the partner's present trunks matches the call, so that the agent cannot tell its direction."""
+    trunk_direction: str | None = None
+    """The direction that the partner's trunks show; empty if they show none, None if the agent relies on the leg."""
 
 
 UNKNOWN_NUMBER: Final = HashedCalledNumber("", None, 0, [], is_from_partner=False)
@@ -219,6 +223,8 @@ class LiveMatcher:
             is_terminating = records[index].leg == Leg.TERMINATING and not called.is_to_partner
             leg.direction = INCOMING if called.is_from_partner or is_terminating else OUTGOING
             leg.prefix, leg.trunk = called.prefix or None, called.trunk or None
+            if called.trunk_direction not in {None, leg.direction} and (called.trunk_direction or not is_terminating):
+                leg.trunk = f"{ASSUMED_MARK} {called.trunk}".rstrip()
             leg.number, leg.first_minute, leg.minutes = called.number, called.first_minute, called.minutes
             leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), leg.direction)
             leg.units, leg.destination = self._price(leg, leg, leg.origin)
@@ -249,7 +255,10 @@ class LiveMatcher:
                     minute, minutes = record.start_ms // MINUTE_MS, [] if token is None else [token]
                     numbers[place] = HashedCalledNumber(prefix, token, minute, minutes, is_from_partner=False)
                 numbers[place] = numbers[place]._replace(
-                    is_from_partner=direction == INCOMING, is_to_partner=direction == OUTGOING, trunk=trunk
+                    is_from_partner=direction == INCOMING,
+                    is_to_partner=direction == OUTGOING,
+                    trunk=trunk,
+                    trunk_direction=None,
                 )
         return numbers
 

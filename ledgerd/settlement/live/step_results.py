@@ -135,7 +135,7 @@ def store_reported_prices(
             FROM (SELECT reported.* REPLACE (term.agreement AS agreement, term.currency AS currency)
                 FROM reported JOIN term USING (partner, direction)) known
             WHERE record.partner = known.partner AND record.place = known.place AND record.agreement = known.agreement
-                AND NOT is_ours AND price IS DISTINCT FROM {unmatched}
+                AND NOT is_ours AND (price IS DISTINCT FROM {unmatched} OR record.direction <> known.direction)
             RETURNING record.partner, start_ms // {DAY_MS}""").fetchall()
         changed += db.execute(f"""UPDATE book.settled SET price_theirs = {_price_sql("units")} FROM reported
             WHERE settled.partner = reported.partner AND record_theirs = place AND why = 'called number'

@@ -112,4 +112,5 @@ def _make_hashed_called_number(called: CallDestination) -> HashedCalledNumber:
         called.is_recognised,
         is_to_partner=called.source == "own",
         is_unassigned=called.is_unassigned,
+        trunk_direction=called.trunk_direction,
     )

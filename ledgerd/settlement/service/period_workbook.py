@@ -11,7 +11,7 @@ from decimal import Decimal
 from io import BytesIO
 from typing import Any, Final
 
-from ledgerd.settlement.accounts.views import StatementReview
+from ledgerd.settlement.accounts.views import DOUBT_KINDS, StatementReview
 from ledgerd.settlement.documents.statement_rows import STATES, SignedRow, describe_payments, line_rows, minutes_of
 from ledgerd.settlement.live.billing_totals import line_amounts, read_destination_lines
 from ledgerd.settlement.live.call_database import DatabaseReader
@@ -75,7 +75,8 @@ def _line_rows(review: StatementReview) -> Iterable[Sequence[Any]]:
             payment.currency,
         )
     for gap in review.gaps:
-        yield *names, f"Not included: {gap.text}", None, gap.calls, float(minutes_of(gap.seconds))
+        text = gap.text if gap.kind in DOUBT_KINDS else f"Not included: {gap.text}"
+        yield *names, text, None, gap.calls, float(minutes_of(gap.seconds))
 
 
 def _signature_rows(statements: Sequence[SignedStatement]) -> Iterable[Sequence[Any]]:

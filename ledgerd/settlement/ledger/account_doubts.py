@@ -1,0 +1,74 @@
+"""Collects the evidence that an account has calls in the wrong direction, or with the wrong partner.
+
+Source: docs/settle/balances.md, "Amounts in doubt".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from ledger.time_units import DAY_MS
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.accounts.books import BilledStatement, CallGroup
+from ledgerd.settlement.accounts.directions import find_assumed, find_one_sided, find_reversed, is_to_be_billed
+from ledgerd.settlement.accounts.entries import other_side
+from ledgerd.settlement.accounts.views import Gap
+from ledgerd.settlement.ledger.account_state import AccountState
+from ledgerd.settlement.live.account_calls import read_assumed_calls
+from ledgerd.settlement.live.call_sums import make_call_groups, read_call_sums
+from ledgerd.settlement.periods import Days, overlaps
+
+
+def find_doubts(account: AccountState, days: Days | None = None) -> Iterator[Gap]:
+    """Yield the reasons why the amount of an open period is in doubt; with None, why any amount of the account is."""
+    books, today = account.books, account.calendar.day_of(now_ms())
+    # The partner has confirmed the direction of the calls that an agreed statement has billed.
+    cut_off = max((each.height for each in books.in_force), default=0)
+    assumed = read_assumed_calls(account.tables, account.partner, today, cut_off)
+    yield from find_assumed([each for each in assumed if is_to_be_billed(books, each.day, each.height, days)])
+    statements = [
+        each
+        for each in _partner_statements(account)
+        if days is None or overlaps(each.days, days) or each.days[0] in books.closed_by
+    ]
+    groups = _groups_at_cut_offs(account, statements)
+    for statement in statements:
+        yield from find_reversed(groups, statement, account.calendar.start_ms(statement.days[0]) // DAY_MS)
+    yield from find_one_sided(books, days, today)
+
+
+def _partner_statements(account: AccountState) -> Iterator[BilledStatement]:
+    """Yield the partner's statements that still show how it sees its calls: they were not read again since."""
+    partner, books = other_side(account.own), account.closed
+    pending = [
+        BilledStatement(sent.digest, days, sent.basis, sent.cut_off, sent.entries)
+        for days, sent in account.history.pending(partner).items()
+        if books.open_parts(days) == [days]
+    ]
+    changes = [change for terms in account.terms for change in terms.changes]
+    for statement in (*books.in_force, *pending):
+        first, last = statement.days
+        utc_days = account.calendar.start_ms(first) // DAY_MS, (account.calendar.start_ms(last + 1) - 1) // DAY_MS
+        is_outdated = any(
+            change.height > statement.height
+            and overlaps((change.first_day, utc_days[1] if change.last_day is None else change.last_day), utc_days)
+            for change in changes
+        )
+        # Release 1.0.0 dates calls by its own clock, so its statement may have other calls.
+        if statement.basis.sender == partner and not statement.basis.is_legacy and not is_outdated:
+            yield statement
+
+
+def _groups_at_cut_offs(account: AccountState, statements: Sequence[BilledStatement]) -> Sequence[CallGroup]:
+    """Return the calls in groups that do not mix those of a statement with later ones."""
+    groups, breakdown = account.books.groups, account.breakdown
+    cut_offs = {
+        each.height
+        for each in statements
+        if each.height not in breakdown.cut_offs
+        and any(each.days[0] <= group.day <= each.days[1] and max(group.heights) > each.height for group in groups)
+    }
+    if not cut_offs:
+        return groups
+    breakdown = breakdown._replace(cut_offs={*breakdown.cut_offs, *cut_offs})
+    return make_call_groups(read_call_sums(account.tables, breakdown), breakdown)
