@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgspec
+import tomlkit
 
 from ledger.errors import ConfigError
 from ledgerd.runtime.keyfile import read_small_file
 from ledgerd.runtime.spelling import suggest_name
-from ledgerd.runtime.toml_writer import format_toml
 from ledgerd.settlement.prices.price_list_reader import DeckTerms
 from ledgerd.settlement.reading.choices import Choices
 
@@ -63,12 +63,14 @@ def parse_profile(data: bytes, name: str) -> Profile:
         # Windows editors write a byte order mark, and some write UTF-16.
         table = tomllib.loads(data.decode("utf-16" if data[:2] in {b"\xff\xfe", b"\xfe\xff"} else "utf-8-sig"))
     except (ValueError, RecursionError) as error:
-        raise ConfigError("not a supplier profile", where=name, expected="TOML in UTF-8", actual=error) from None
+        raise ConfigError("invalid supplier profile", where=name, expected="TOML in UTF-8", actual=error) from None
     letter = table.pop(_LETTER, {})
     known = [field for field in Choices.__struct_fields__ if field not in NOT_SAVED]
     for key in table:
         if key in NOT_SAVED:
-            raise ConfigError(f"{key} belongs to a single check, not in a profile", where=name, hint="Remove it")
+            raise ConfigError(
+                f"{key} applies to a single check and cannot be set in a profile", where=name, hint="Remove it"
+            )
         if key not in known:
             raise ConfigError("unknown key", where=name, expected=suggest_name(key, known), actual=key)
     try:
@@ -89,4 +91,4 @@ def format_profile(profile: Profile) -> str:
     table = {name: value for name, value in choices.items() if name not in NOT_SAVED and value != defaults[name]}
     if letter := msgspec.to_builtins(profile.letter):
         table[_LETTER] = letter
-    return _COMMENT + format_toml(table)
+    return _COMMENT + tomlkit.dumps(table)

@@ -15,6 +15,8 @@ export const listing = (caption, columns, rows, empty) => (rows.length ? table(c
 export const tag = (text, kind = "") => h("span", { class: `tag ${kind}` }, text);
 export const capitalised = (text) => text.replace(/^./, (first) => first.toUpperCase());
 export const minutes = (seconds) => new Intl.NumberFormat("en", { minimumFractionDigits: 1, maximumFractionDigits: 1 }).format(seconds / 60);
+export const CYCLES = { day: "Daily", week: "Weekly", "half-month": "Twice a month", month: "Monthly" };
+
 export const utcMinute = (ms) => `${f.utcHour(ms)} UTC`;
 
 /** Return an amount with a proper minus sign. */
@@ -37,10 +39,10 @@ export const offerPath = ({ partner, id }) => `settlement/offer/${partner}/${id}
 
 const OFFER_STATES = { agreed: ["accepted", "good"], declined: ["declined", "bad"], expired: ["expired", ""], void: ["superseded", ""], earlier: ["superseded", ""] };
 
-export const offerTag = ({ state, sender, partner }) => tag(...OFFER_STATES[state] ?? (sender === partner ? ["to review", "warn-tag"] : ["awaiting answer", ""]));
+export const offerTag = ({ state, sender, partner }) => tag(...OFFER_STATES[state] ?? (sender === partner ? ["to review", "warn-tag"] : ["awaiting response", ""]));
 
 const PERIOD_STATES = {
-  running: ["running", ""], due: ["ready to send", "warn-tag"], draft: ["draft", ""], sent: ["awaiting approval", ""], received: ["to review", "warn-tag"],
+  running: ["in progress", ""], due: ["ready to send", "warn-tag"], draft: ["draft", ""], sent: ["awaiting approval", ""], received: ["to review", "warn-tag"],
   agreed: ["agreed", "good"], superseded: ["superseded", ""],
 };
 
@@ -58,4 +60,4 @@ export const signatureList = (signatures, amount) => h("ol", { class: "course" }
   signature.overrides.map((override) => h("p", { class: "warn" }, capitalised(override))))));
 
 /** Return a warning for each partner whose account could not be read, so that a short list never looks complete. */
-export const problemBanners = (problems) => problems.map(({ partner, text }) => h("p", { class: "banner warn", role: "alert" }, `The account with ${partner} could not be read: ${text}`));
+export const problemBanners = (problems) => problems.map(({ partner, text }) => h("p", { class: "banner warn", role: "alert" }, `The account with ${partner} could not be loaded: ${text}`));
