@@ -56,7 +56,7 @@ class TableFile:
         title: name of the spreadsheet's sheet, or of the file in an archive, if there are several.
         above: the lines above the column names.
         others: further tables with the same columns.
-        left_out: titles of sheets and files that have other columns.
+        unread_parts: the sheets and files that have other columns: the title of each, and its text.
     """
 
     name: str
@@ -68,7 +68,7 @@ class TableFile:
     title: str = ""
     above: tuple[str, ...] = ()
     others: tuple[TableFile, ...] = ()
-    left_out: tuple[str, ...] = ()
+    unread_parts: tuple[tuple[str, Path], ...] = ()
 
     @property
     def is_unnamed(self) -> bool:
@@ -108,7 +108,7 @@ class TableFile:
         read = [sheet.title for sheet in (self, *self.others) if sheet.title]
         return [
             f"{what}{', '.join(names)}"
-            for what, names in (("read from ", read), ("not read: ", self.left_out))
+            for what, names in (("read from ", read), ("not read: ", [title for title, _ in self.unread_parts]))
             if names
         ]
 
@@ -159,8 +159,8 @@ def open_table(
                 hint="Compare each file separately",
             )
     joined = [part for sheet in others for part in (sheet, *sheet.others)]
-    left_out = [title for sheet in (first, *others) for title in sheet.left_out]
-    return replace(first, others=(*first.others, *joined), left_out=tuple(left_out))
+    unread = [part for sheet in (first, *others) for part in sheet.unread_parts]
+    return replace(first, others=(*first.others, *joined), unread_parts=tuple(unread))
 
 
 def _open_file(file: Path, vocabulary: ColumnVocabulary, folder: Path, user_columns: Collection[str]) -> TableFile:
@@ -190,15 +190,15 @@ def _open_file(file: Path, vocabulary: ColumnVocabulary, folder: Path, user_colu
         for sheet in found
     ]
     same = [sheet for sheet in found if _has_same_columns(main, sheet)]
-    titles = [sheet.title for sheet in found if sheet not in same]
+    unread = [(sheet.title, sheet.path) for sheet in found if sheet not in same]
     for title, path, _ in refused:
         if path.stat().st_size and _is_continuation(main, path):
             same.append(replace(main, title=title, path=path, head_lines=0, above=()))
         else:
-            titles.append(title)
+            unread.append((title, path))
     order = [title for title, _ in texts]
     first, *others = sorted(same, key=lambda sheet: order.index(sheet.title)) if len(texts) > 1 else same
-    return replace(first, others=tuple(others), left_out=tuple(titles))
+    return replace(first, others=tuple(others), unread_parts=tuple(unread))
 
 
 def _has_same_columns(table: TableFile, other: TableFile) -> bool:

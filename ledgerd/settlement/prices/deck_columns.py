@@ -36,7 +36,7 @@ NOT_CHARGED: Final = re.compile(
     r"internal|lat\w*|lon\w*)\b"
 )
 """Names of amounts that are not part of a call's charge."""
-_NOT_SECONDS: Final = re.compile(r"\b(?:id|priority|weight|tier|level|capacity|channels|length|quality|buy\w*)\b")
+NOT_SECONDS: Final = re.compile(r"\b(?:id|priority|weight|tier|level|capacity|channels|length|quality|buy\w*)\b")
 
 
 class ColumnDoubt(NamedTuple):
@@ -208,7 +208,7 @@ class DeckColumns:
         rates = guess_columns(self._names, DECK_COLUMNS).get("rate", ())
         columns = [column for column in self._amount_columns() if self._share(column, _is_not_zero)]
         for column in [column for column in columns if column not in rates or not self._is_varied(column)][:2]:
-            if _is_unnamed(self._names[column]) and "fee" not in self.candidates:
+            if is_unnamed(self._names[column]) and "fee" not in self.candidates:
                 self.candidates["fee"] = [column]
                 self._doubt(column, "is a connection fee", {"fee": NO_COLUMN})
             else:
@@ -233,7 +233,7 @@ class DeckColumns:
             if self._has_seconds(column)
             and not self._share(column, _DECIMAL.search)
             and self._share(column, _is_not_zero) > 1 / 2
-            and not _NOT_SECONDS.search(split_column_name(self._names[column]))
+            and not NOT_SECONDS.search(split_column_name(self._names[column]))
         ]
         # A column of ones may be a flag, and a minimum is at least as long as the increment.
         columns.sort(key=lambda column: -sum(sum(parse_durations(cell) or ()) for cell in self._cells[column]))
@@ -260,14 +260,15 @@ class DeckColumns:
         self.doubted.add(column)
         field = next(iter(other))
         confirm = {field: self._names[self.candidates[field][0]] if field in self.candidates else NO_COLUMN}
-        self.doubts.append(ColumnDoubt(f"{name if _is_unnamed(name) else f'column {name}'} {assumed}", other, confirm))
+        self.doubts.append(ColumnDoubt(f"{name if is_unnamed(name) else f'column {name}'} {assumed}", other, confirm))
 
 
 def _digits(cell: str) -> str:
     return re.sub(r"\.0$|\D", "", cell).removeprefix("00")
 
 
-def _is_unnamed(name: str) -> bool:
+def is_unnamed(name: str) -> bool:
+    """Return whether a column has only its number for a name."""
     return bool(re.fullmatch(r"column [0-9]+", name))
 
 

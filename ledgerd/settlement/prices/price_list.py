@@ -205,7 +205,9 @@ def _load_deck(
     notes += _notes_on_unused_columns(sheet, rows, accounted | doubts.keys())
     terms = db.execute(f"SELECT DISTINCT minimum_s, increment_s, grace_s FROM price_list_row WHERE part = {number}")
     seconds = {value for row in terms.fetchall() for value in row}
-    guesses = [*column_guesses(reader, columns.doubts), *doubts.values(), *unused.note_guesses(seconds)]
+    claimed = {found[0] for field, found in columns.candidates.items() if field not in {"origin", "status"}}
+    comments = unused.read_comments(db, rows, claimed | columns.doubted | doubts.keys())
+    guesses = [*column_guesses(reader, columns.doubts), *doubts.values(), *unused.note_guesses(seconds, comments)]
     return _Deck(reader, reading, guesses, notes)
 
 

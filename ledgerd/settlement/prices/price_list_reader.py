@@ -181,6 +181,10 @@ class PriceListReader:
     def _surcharge_columns(self) -> set[int]:
         return {self._found["surcharge"][0]} if self.has_surcharge else set()
 
+    def column_of(self, fact: str) -> int | None:
+        """Return the number of the column for a field; None if there is none."""
+        return self._found[fact][0] if fact in self._found else None
+
     def column_name(self, fact: str) -> str:
         """Return the name of the column for a field, such as ``rate``; empty if there is none."""
         return self.sheet.names[self._found[fact][0]] if fact in self._found else ""

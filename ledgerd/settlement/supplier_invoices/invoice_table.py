@@ -139,7 +139,8 @@ class InvoiceTable:
         """Return the columns of amounts that are not read, as far as they concern the lines for calls."""
         calls = {(line.part, line.number) for line in lines if line.kind == CALLS}
         rows = [at for at, row in enumerate(self._rows) if (row.part, row.number) in calls]
-        return UnusedColumns(self.columns, self.minutes, rows)
+        tax = sum(line.amount for line in lines if line.kind == line_kinds.TAX) / 10**CALL_PLACES
+        return UnusedColumns(self.columns, self.minutes, rows, tax)
 
     def describe_columns(self) -> tuple[ColumnReading, ...]:
         """Return which columns were read."""

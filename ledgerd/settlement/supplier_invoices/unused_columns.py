@@ -26,8 +26,10 @@ _NO_CHARGE: Final = re.compile(
     r"\b(?:asr|acd|aloc|ner|pdd|mos|avg|average|share|percent\w*|prev\w*|prior|last|margin|profit|exchange|fx|per|"
     r"in[ck]l\w*|gross|brutto\w*|ttc)\b"
 )
+_WITH_SURCHARGE: Final = re.compile(r"\bin[ck]l\w* (?:surcharge|fee|\w*schlag)")
 _FINAL: Final = re.compile(r"total|amount|\bnet|\bsum|betrag|gesamt|montant|import[eo]|bedrag|^column ")
 _FEE: Final = re.compile(r"fee|charge|levy|uplift|markup|schlag|gebühr|frais|recargo|toeslag")
+_TAX_NAME: Final = re.compile(r"\b(?:gross|brutto\w*|brut[oe]?|ttc|ht|net(?:to|o)?|netto\w+|\w*steuer)\b")
 _DEDUCTED: Final = re.compile(r"nachlass|sconto|korting|desconto|bundle|allowance|saving|inclusive|included|free")
 
 Figures = Sequence[float]
@@ -36,9 +38,14 @@ Figures = Sequence[float]
 class UnusedColumns:
     """The columns of amounts that are not read, with their figures in the lines for calls."""
 
-    def __init__(self, columns: InvoiceColumns, minutes: MinutesReading | None, rows: Sequence[int]) -> None:
-        """Collect the figures. minutes: the durations that are used. rows: the indexes of the lines for calls."""
-        self._columns, self._amount = columns, columns.chosen["amount"]
+    def __init__(
+        self, columns: InvoiceColumns, minutes: MinutesReading | None, rows: Sequence[int], tax: float
+    ) -> None:
+        """Collect the figures.
+
+        minutes: the durations that are used. rows: the indexes of the lines for calls. tax: the sum of the tax lines.
+        """
+        self._columns, self._amount, self._tax = columns, columns.chosen["amount"], tax
         amounts = columns.amounts()
         self._amounts = [float(amounts[at] or 0) for at in rows]
         self._minutes = [float(minutes.seconds[at] or 0) / 60 if minutes else 0.0 for at in rows]
@@ -58,7 +65,7 @@ class UnusedColumns:
             one, other = self._figures[first], self._figures[second]
             if not _are_sum(self._amounts, one, other):
                 continue
-            is_tax = self._is_gross(second) and not _FEE.search(self._columns.names[first].lower())
+            is_tax = self._is_gross(second, first) and not _FEE.search(self._columns.names[first].lower())
             if second < self._amount or is_tax:
                 # The amount is made of them, or they are the tax and the amount with it.
                 left = [at for at in left if at not in {first, second}]
@@ -88,7 +95,7 @@ class UnusedColumns:
         name, amount = self._columns.names[column], self._columns.names[self._amount]
         words = split_column_name(name)
         return (
-            bool(_NO_CHARGE.search(words))
+            bool(_NO_CHARGE.search(_WITH_SURCHARGE.sub("", words)))
             or line_kinds.kind_by_words(words) in {line_kinds.TAX, line_kinds.BALANCE}
             or len({find_currency(name), find_currency(amount)} - {""}) > 1
         )
@@ -113,15 +120,31 @@ class UnusedColumns:
             )
         )
 
-    def _is_gross(self, column: int) -> bool:
-        """Return whether a column has the amounts with the same percentage added to each."""
+    def _is_gross(self, column: int, added: int | None = None) -> bool:
+        """Return whether a column has the amounts with tax. added: the column with the difference, if there is one.
+
+        The same percentage on each amount may be a surcharge as well, so a name or a tax line must show that it is tax.
+        """
         factor, (low, high) = sum(self._figures[column]) / (sum(self._amounts) or 1), TAX_FACTORS
-        return low < factor < high and _are_equal(self._figures[column], [factor * net for net in self._amounts])
+        if not (low < factor < high and _are_equal(self._figures[column], [factor * net for net in self._amounts])):
+            return False
+        names = [split_column_name(name) for name in self._columns.names]
+        taxes = [at for at, name in enumerate(names) if _TAX_NAME.search(name) or _is_tax(name)]
+        if added is not None and added not in taxes and any(at in self._figures for at in taxes):
+            return False
+        difference = sum(self._figures[column]) - sum(self._amounts)
+        has_tax_line = abs(self._tax - difference) <= ROUNDING * len(self._amounts)
+        return bool(taxes) or has_tax_line
 
     def _may_be_included(self, column: int) -> bool:
         """Return whether a column leads up to a final amount, which is more than minutes times rate."""
         is_final = _FINAL.search(split_column_name(self._columns.names[self._amount]))
         return column < self._amount and bool(is_final) and not self._columns.is_product
+
+
+def _is_tax(name: str) -> bool:
+    """Return whether a column's name mentions tax, also as included or excluded."""
+    return any(line_kinds.kind_by_words(word) == line_kinds.TAX for word in name.split())
 
 
 def _mostly(results: Iterable[bool]) -> bool:
