@@ -29,7 +29,7 @@ _NO_CHARGE: Final = re.compile(
 _WITH_SURCHARGE: Final = re.compile(r"\bin[ck]l\w* (?:surcharge|fee|\w*schlag)")
 _FINAL: Final = re.compile(r"total|amount|\bnet|\bsum|betrag|gesamt|montant|import[eo]|bedrag|^column ")
 _FEE: Final = re.compile(r"fee|charge|levy|uplift|markup|schlag|gebühr|frais|recargo|toeslag")
-_TAX_NAME: Final = re.compile(r"\b(?:gross|brutto\w*|brut[oe]?|ttc|ht|net(?:to|o)?|netto\w+|\w*steuer)\b")
+_TAX_NAME: Final = re.compile(r"\b(?:gross|brut\w*|ttc|ht|neto?|nett\w*|\w*steuer)\b")
 _DEDUCTED: Final = re.compile(r"nachlass|sconto|korting|desconto|bundle|allowance|saving|inclusive|included|free")
 
 Figures = Sequence[float]

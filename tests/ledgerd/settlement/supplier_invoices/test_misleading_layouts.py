@@ -6,6 +6,7 @@ import pytest
 
 from ledgerd.settlement.reading.choices import Choices, add_options
 from ledgerd.settlement.supplier_invoices.invoice_check import check_invoice
+from ledgerd.settlement.supplier_invoices.line_kinds import kind_by_words
 
 DECK = "prefix,destination,rate,increment\n49,Germany,0.10,1/1\n33,France,0.20,1/1\n34,Spain,0.30,1/1\n"
 NUMBERS = ("+493012345", *["+33142345"] * 2, *["+34915123"] * 3)
@@ -113,11 +114,26 @@ def with_columns(names, *cells):
         (with_columns("Rebate,Levy", "0.10,0.01", "0.40,0.07", "0.90,0.02"), 1270),
         (with_columns("In bundle,Payable", "1.00,0.00", "0.00,4.00", "2.00,7.00"), 1100),
         (with_columns("Regulatory fee,Due", "0.05,1.05", "0.20,4.20", "0.45,9.45"), 1470),
+        (with_columns("Regulatory recovery,Total", "0.05,1.05", "0.20,4.20", "0.45,9.45"), 1470),
+        (with_columns("Billed", "1.05", "4.20", "9.45"), 1470),
+        (with_columns("Billed", "1.05", "4.20", "9.45") + "\nVAT 5%,,0.70,", None),
         (with_columns("Adó,Bruttó", "0.27,1.27", "1.08,5.08", "2.43,11.43"), None),
         (with_columns("So far,Anteil", "1.00,7.14", "5.00,28.57", "14.00,64.29"), None),
         (with_columns("ASR,Discount", "55.10,0.00", "61.25,0.00", "48.00,0.00"), None),
     ],
-    ids=["surcharge", "negative", "discount", "allowance", "no tax", "tax", "running total", "statistics"],
+    ids=[
+        "surcharge",
+        "negative",
+        "discount",
+        "allowance",
+        "no tax",
+        "unknown name",
+        "only a sum",
+        "tax line",
+        "tax",
+        "running total",
+        "statistics",
+    ],
 )
 def test_an_unused_column_of_amounts_is_explained_or_priced(invoice, other, tmp_path):
     assert check(tmp_path, invoice) == (1400, 1400, ["discounts and surcharges"] if other else [])
@@ -127,6 +143,18 @@ def test_an_unused_column_of_amounts_is_explained_or_priced(invoice, other, tmp_
         for options, amount in ((doubt.alternative.options, other), (doubt.guess.confirm, 1400)):
             columns = add_options(Choices(), options).invoice_columns
             assert check(tmp_path, invoice, invoice_columns=columns) == (amount, 1400, [])
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"),
+    [
+        ("Surcharge (before VAT)", "other charges"),
+        ("Tax recovery surcharge", "other charges"),
+        ("VAT on surcharges", "tax"),
+    ],
+)
+def test_a_surcharge_that_mentions_tax_is_not_tax(name, kind):
+    assert kind_by_words(name) == kind
 
 
 def test_nine_for_an_outside_line_before_national_and_international_numbers(tmp_path):
