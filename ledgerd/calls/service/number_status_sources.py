@@ -22,6 +22,7 @@ from ledgerd.calls.service.number_responder import NumberResponder
 from ledgerd.calls.ttl_cache import TTLCache
 from ledgerd.client.tls import make_tls_context
 from ledgerd.runtime.clock import steady_ms
+from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.logs import get_log, run_in_background
 
 SQLITE_HEAD: Final = b"SQLite format 3\0"
@@ -70,7 +71,7 @@ def _is_database(path: Path) -> bool:
         with path.open("rb") as file:
             return file.read(len(SQLITE_HEAD)) == SQLITE_HEAD
     except OSError as error:
-        raise ConfigError(f"cannot be read: {error.strerror}", where=str(path)) from None
+        raise ConfigError(f"cannot read the file: {error.strerror}", where=str(path)) from None
 
 
 class NumberStatusFile:
@@ -113,9 +114,9 @@ def _read_file(path: Path) -> StatusLookup:
         with path.open(encoding="utf-8", newline="") as text:
             return read_statuses(text, where=str(path))
     except OSError as error:
-        raise ConfigError(f"cannot be read: {error.strerror}", where=str(path)) from None
+        raise ConfigError(f"cannot read the file: {error.strerror}", where=str(path)) from None
     except (UnicodeDecodeError, csv.Error):
-        raise ConfigError("neither a CSV file nor an SQLite database", where=str(path)) from None
+        raise ConfigError("the file is neither a CSV file nor an SQLite database", where=str(path)) from None
 
 
 class NumberStatusDatabase:
@@ -135,7 +136,9 @@ class NumberStatusDatabase:
         if others:
             expected = "digits with the country code, e.g. +442079460101"
             raise ConfigError(
-                f"numbers in an invalid format: {others}", where=f"{path}: table numbers", expected=expected
+                f"invalid number format in {format_count(others, 'row')}",
+                where=f"{path}: table numbers",
+                expected=expected,
             )
 
     def _connect(self) -> sqlite3.Connection:

@@ -78,10 +78,11 @@ def find_reversed(groups: Sequence[CallGroup], statement: BilledStatement, first
         # As many calls may be reversed in each direction, which only the seconds show.
         if calls > 0 or (calls == 0 and seconds > 0):
             calls, seconds = max(calls, 1), max(seconds, 0)
+            direction = "outgoing" if side == basis.sender else "incoming"
             text = (
-                f"Amount in doubt: by the partner's statement of {format_period(statement.days)}, both of you have at "
-                f"least {describe_size(calls, seconds)} as {'outgoing' if side == basis.sender else 'incoming'}. "
-                f"Correct the trunk's direction on the side where it is wrong, {_REPAIR} {format_day(first_utc_day)}"
+                f"Amount in doubt: the partner's statement for {format_period(statement.days)} shows that you both "
+                f"count at least {describe_size(calls, seconds)} as {direction}. "
+                f"Find and correct the trunk with the wrong direction, {_REPAIR} {format_day(first_utc_day)}"
             )
             yield Gap("reversed", calls, seconds, text)
             return
@@ -107,8 +108,8 @@ def find_one_sided(books: Books, days: Days | None, today: int) -> Iterator[Gap]
             direction = "incoming" if side == books.own else "outgoing"
             since = f" after {format_day(last_paired[side])}" if last_paired[side] else ""
             text = (
-                f"Amount in doubt: no {direction} call{since} was recorded by both of you, but "
-                f"{describe_size(total.calls, total.seconds)} by only one. Check on both sides that the trunks of both "
+                f"Amount in doubt: every {direction} call{since} was recorded by only one carrier, "
+                f"{describe_size(total.calls, total.seconds)} in total. Check on both sides that the trunks for both "
                 "directions are assigned to the right partner, and withdraw any calls that went to the wrong one"
             )
             yield Gap("one-sided", total.calls, total.seconds, text)

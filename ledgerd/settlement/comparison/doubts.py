@@ -27,6 +27,12 @@ MISREAD_CALLS: Final = 3
 """If at least this many calls, and a larger share, differ for one reason, a column was probably misread."""
 INCOMPLETE_SHARE: Final = 0.5
 """If a smaller share of the calls is in both files, the called number was probably misread, or calls are missing."""
+_DIFFERENCE_WORDS: Final = {
+    "answered": "answer status",
+    "talk": "duration",
+    "time-out": "duration",
+    "origin": "caller origin",
+}
 
 
 class RatedCalls(Protocol):
@@ -170,7 +176,7 @@ def doubts_on_matches(files: RatedCalls) -> Iterator[Guess]:
     query = "SELECT count(*), why FROM difference WHERE outcome = 'differs' GROUP BY why ORDER BY 1 DESC, 2"
     count, why = files.first_row(query) or (0, "")
     if count >= MISREAD_CALLS and count > MISREAD_SHARE * pairs:
-        differ = f"{count:,} of the {pairs:,} calls in both files differ in {why}"
+        differ = f"{count:,} of the {pairs:,} calls in both files differ in {_DIFFERENCE_WORDS.get(why, why)}"
         yield Guess("matches", differ + _describe_misread_column(files, why))
 
 

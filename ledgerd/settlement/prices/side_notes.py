@@ -36,7 +36,7 @@ def read_side_notes(sheet: TableFile) -> Iterator[tuple[str, str]]:
     """Yield each line of text outside a deck's table, after words for where it is."""
     for title, path in sheet.unread_parts[:PARTS_MAX]:
         yield from ((f"in {title}", line) for line in _read_lines(path))
-    yield from (("in a note on a cell", text) for text in _read_cell_notes(Path(sheet.name)))
+    yield from (("attached to a cell", text) for text in _read_cell_notes(Path(sheet.name)))
 
 
 def _read_lines(path: Path) -> Iterator[str]:

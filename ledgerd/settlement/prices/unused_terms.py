@@ -136,7 +136,8 @@ class UnusedTerms:
                 field = find_field(text, note.seconds or seconds)
                 if field and field not in self._given:
                     quoted = f'"{text[:160]}" {note.where}'.rstrip()
-                    doubts[text] = self._doubt(DECK_NOTE, f"{self._file} says {quoted}, which is not applied", field)
+                    reading = f"{self._file} contains the note {quoted}, which is not applied"
+                    doubts[text] = self._doubt(DECK_NOTE, reading, field)
                 if len(doubts) == QUOTED_MAX:
                     return list(doubts.values())
         return list(doubts.values())

@@ -39,7 +39,7 @@ _STEPS: Final = {
     "reject": "Rejected",
     "counter": "Made an offer in",
     "withdraw": "Withdrew",
-    "refer": "Referred to the arbiter",
+    "refer": "Requested arbitration of",
     "decide": "Submitted the award in",
     "propose": "Proposed",
 }

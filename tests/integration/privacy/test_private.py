@@ -369,7 +369,7 @@ def forget_the_rest(folder: Path, vault: Vault) -> None:
         "undecided": {},
     }
     assert CALLEE.encode() in (home / "spool" / "dead" / "letters.jsonl").read_bytes()
-    assert f"dead letter {held} forgotten" in vault.said("release", "1", "--by", "legal")
+    assert f"dead letter {held} deleted" in vault.said("release", "1", "--by", "legal")
     files = files_in(home)
     assert home / "spool" / "dead" / "letters.jsonl" in files
     told = {str(path): told_in(data) for path, data in files.items()}
@@ -381,14 +381,14 @@ def forget_and_verify(folder: Path, cluster: Cluster, vault: Vault, record: tupl
     (key, month), disclosed = record, folder / "callee.json"
     assert json.loads(vault.said("show", key, "--json"))["caller"] == CALLER
     said = vault.said("shred", "--subject", "-", "--reason", "letter of 21 November", stdin=f"sip:{CALLER}@any.test\n")
-    assert said.startswith(f"{CALLS + len(ODD) + 1} records of this subject forgotten\n")
+    assert said.startswith(f"{CALLS + len(ODD) + 1} records of this subject erased\n")
     shown = json.loads(vault.said("show", key, "--json"))
     # Nor has whoever has the secret anything on the disk to compare the number with.
     hashed = KeyedHashes(vault.secret()).party_hash(CALLER.encode())
     spool = vault.folder.parent
     assert [path for path, data in files_in(spool).items() if hashed in data or hashed.hex().encode() in data] == []
     for name in ("caller", "call_id", "from_tag", "addresses", "raw"):
-        assert shown[name] == "(shredded: a caller or callee asked for it)"
+        assert shown[name] == "(shredded: requested by the caller or callee)"
     assert shown["callee"] == CALLEE
     disclosed.write_text(vault.said("disclose", key, "--field", "callee"))
     checked = run("agent", "vault", "check", str(disclosed), "--commitment", commitment.hex())
@@ -396,9 +396,9 @@ def forget_and_verify(folder: Path, cluster: Cluster, vault: Vault, record: tupl
     refused = vault.run("disclose", key, "--field", "caller")
     assert (refused.returncode, "this field was erased" in refused.stderr) == (1, True)
     forget_the_rest(folder, vault)
-    assert f"of period {month} forgotten" in vault.said("shred", "--period", month, "--reason", "audit over")
+    assert f"of period {month} erased" in vault.said("shred", "--period", month, "--reason", "audit over")
     shown = json.loads(vault.said("show", key, "--json"))
-    assert shown["caller"] == shown["callee"] == "(shredded: a caller or callee asked for it)"
+    assert shown["caller"] == shown["callee"] == "(shredded: requested by the caller or callee)"
     for place in cluster.nodes:
         audit = run("verify", str(place.data), "--genesis", str(cluster.genesis_file))
         assert (audit.returncode, audit.stdout.startswith("OK")) == (0, True), audit.stdout + audit.stderr

@@ -241,14 +241,14 @@ def test_genesis_new_takes_keys_for_each_role(ctl, tmp_path: Path) -> None:
         (["--record-window-days", "9" * 30], "Expected int <=", "parameters.record_window_ms"),
         (["--member", "b:1"], "invalid member", "--member"),
         (["--member", "b:x:02"], "invalid member", "--member"),
-        (["--member", "b:1:"], "a member needs a node key", "--member b"),
+        (["--member", "b:1:"], "a node key is required for each member", "--member b"),
         (["--member", "b:1:/no/such/file"], "cannot read the public key", "--member b"),
         (["--member", "B:1:{a}"], "invalid format", "members[0].member_id"),
         (["--member", "b:1:{a}"], "each key must be listed once, under one member", "members.b.keys[0]"),
         (["--endpoint", "a"], "invalid ID=VALUE pair", "--endpoint"),
         (["--endpoint", "a=http://x"], "invalid format", "members[0].candidate.endpoint"),
         (["--zone", "b=GB"], "no such member", "--endpoint, --zone or --observer"),
-        (["--observer", "a"], "the genesis has no producer candidates", "members"),
+        (["--observer", "a"], "the genesis file lists no producer candidates", "members"),
         (["--start", "soon"], "invalid time", "--start"),
     ],
 )
@@ -322,7 +322,8 @@ def test_network_new_takes_epochs_short_enough_to_be_watched(ctl, tmp_path: Path
 
 def test_a_sentence_that_stands_alone_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
     reason = (
-        "its key has signed more than this data directory records, which indicates a restored backup or a second node"
+        "the node key has signatures that this data directory has no record of, "
+        "which indicates a restored backup or a second node using the key"
     )
     print_facts({"reason": reason})
     assert " ".join(capsys.readouterr().out.split()) == f"reason {reason}"
@@ -465,7 +466,7 @@ def test_a_cdr_of_kamailio_is_no_record() -> None:
 @pytest.mark.parametrize(("state", "is_late"), [("accepted", True), ("final", False), ("void", False)])
 def test_what_is_not_as_far_as_asked_is_said(capsys: pytest.CaptureFixture[str], state: str, *, is_late: bool) -> None:
     assert print_summary({"stored": 1}, {"aa": state}, "final") is not is_late
-    assert ("not all final in time" in capsys.readouterr().err) is is_late
+    assert ("were not final in time" in capsys.readouterr().err) is is_late
 
 
 @pytest.mark.parametrize("form", ["[%s]", "%s"])
@@ -627,7 +628,7 @@ def test_unresolvable_name_gets_a_readable_error(monkeypatch: pytest.MonkeyPatch
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
-    with pytest.raises(ApiFault, match="the node does not answer: Name or service not known"):
+    with pytest.raises(ApiFault, match="no response from the node: Name or service not known"):
         Client("http://nowhere.example:8080").get("/v1/status")
 
 

@@ -52,15 +52,15 @@ def run(sources: dict[str, PeerSource], genesis: Genesis, tmp_path: Path, monkey
 
 
 def no_answer(_question: str, _answer: Any) -> Any:
-    raise ApiFault("the node does not answer: refused", status=0)
+    raise ApiFault("no response from the node: refused", status=0)
 
 
 def test_once(run: Run, cluster: Cluster) -> None:
     status, lines, err = run("http://a", "--once")
     assert (status, len(lines)) == (0, 4 + 59 + 1)
-    assert lines[0] == "voters set 1 follows at height 17: +echo -delta; 4 vote"
-    assert lines[1] == "voters set 2 follows at height 33: other keys; 4 vote"
-    assert lines[2] == "voters set 3 follows at height 41: -charlie; 3 vote"
+    assert lines[0] == "voters set 1 takes over at height 17: +echo -delta; 4 voting"
+    assert lines[1] == "voters set 2 takes over at height 33: keys changed; 4 voting"
+    assert lines[2] == "voters set 3 takes over at height 41: -charlie; 3 voting"
     assert lines[4].startswith("final        1 slot 0 ")
     assert lines[4].endswith(("by alfa", "by bravo", "by charlie", "by delta"))
     final = cluster.peers[0].engine.final.block_id.hex()
@@ -106,7 +106,7 @@ def test_one_that_does_not_answer(run: Run, sources: dict[str, PeerSource]) -> N
     sources["http://b"].forge = no_answer
     status, lines, err = run("http://a", "http://b", "--once")
     assert (status, lines[-1].endswith("; 1 of 2 nodes agree")) == (3, True)
-    assert "http://b: the node does not answer: refused\n" in err
+    assert "http://b: no response from the node: refused\n" in err
     assert run("http://b", "--once")[:2] == (3, [])
 
 
@@ -139,8 +139,8 @@ def test_two_histories_are_reported_with_their_proof(
     assert lines[at].startswith(
         "NOT OK: http://b and http://a: height 15: two different blocks are final at the same height (expected "
     )
-    assert lines[at + 1].startswith("Proven to have voted for both: ")
-    assert "The chain tolerates 1 faulty, but there are " in lines[at + 1]
+    assert lines[at + 1].startswith("Producers proven to have voted for both histories: ")
+    assert "exceeds what the chain tolerates (1)." in lines[at + 1]
     document = json.loads("\n".join(lines[at + 2 :]))
     assert document["headers"][1] == to_readable(sources["http://a"].headers(15, 1)[0].header)
     assert [sorted(part) for part in document["proofs"]] == [["certificate", "header", "siblings", "voting"]] * 2
@@ -161,7 +161,7 @@ def test_a_node_behind_the_checkpoint(
     sources["http://a"] = PeerSource(young.peers[0], genesis, name="http://a")
     status, lines, err = run("http://a", "--once", "--checkpoint", file)
     assert (status, lines) == (3, [])
-    assert "http://a: behind height 59, so nothing of it was verified" in err
+    assert "http://a: behind height 59, so this node was not verified" in err
 
 
 def test_it_follows_until_interrupted(

@@ -179,9 +179,9 @@ def test_what_is_proposed(ctl: Ctl, tmp_path: Path, name: str) -> None:
 @pytest.mark.parametrize(
     ("count", "said"),
     [
-        (1, "With 1 seat the chain tolerates no failure\n"),
-        (2, "With 2 seats the chain tolerates no failure\n"),
-        (3, "With 3 seats the chain tolerates no failure\n"),
+        (1, "With 1 seat the chain tolerates no failures\n"),
+        (2, "With 2 seats the chain tolerates no failures\n"),
+        (3, "With 3 seats the chain tolerates no failures\n"),
         (4, "With 4 seats the chain tolerates 1 failure\n"),
         (7, "With 7 seats the chain tolerates 2 failures\n"),
         (21, "With 21 seats the chain tolerates 6 failures\n"),
@@ -255,7 +255,7 @@ def test_a_file_that_is_no_transaction(ctl: Ctl, tmp_path: Path) -> None:
 
 def test_nobody_answers(ctl: Ctl) -> None:
     status, said, error = ctl("delegate", "--none", "--key", KEY, "--node", "http://127.0.0.1:1")
-    assert (status, said, "the node does not answer" in error) == (1, "", True)
+    assert (status, said, "no response from the node" in error) == (1, "", True)
 
 
 class FakeClient(Client):
@@ -312,11 +312,11 @@ def test_a_proposal_is_found_by_its_beginning() -> None:
         (
             "alpha beta gamma delta",
             "delta",
-            "without delta as a producer, the chain tolerates no failure: one producer",
+            "without delta as a producer, the chain tolerates no failures, so finality stops",
         ),
         ("alpha beta gamma delta", "3", "without delta as a producer, the chain tolerates no failure"),
         ("a b c d e f g", "g", "without g as a producer, the chain tolerates 1 failure. It currently tolerates 2"),
-        ("alpha beta gamma delta", "", "with 3 seats, the chain tolerates no failure: one producer"),
+        ("alpha beta gamma delta", "", "with 3 seats, the chain tolerates no failures, so finality stops"),
         ("alpha beta gamma", "", ""),
         # Somebody else gets the seat, or nothing changes.
         ("alpha beta gamma delta more", "delta", ""),
@@ -364,7 +364,7 @@ def test_what_is_said_of_an_open_proposal() -> None:
     answers = {"/v1/proposals": {"proposals": [entry]}, "/v1/members": {"members": members}}
     signer = TransactionSubmitter([FakeClient(answers)], PrivateKey.from_seed(b"x"))
     first, missing, second = proposal_status_lines(signer, "ab" * 32, 5)
-    assert missing == "Waiting for the approval of a weight of 67 from delta (100), gamma (100)"
+    assert missing == "Waiting for approval from a weight of 67 from delta (100), gamma (100)"
     assert "alpha, beta, weight 200 of the 267 needed" in first
     assert second.endswith(f"ledgerctl approve {'ab' * 32}")
 
@@ -375,7 +375,7 @@ def test_what_is_said_of_a_proposal_that_was_carried_out() -> None:
         TransactionSubmitter([FakeClient(answers)], PrivateKey.from_seed(b"x")), "ab" * 32, 7
     )
     assert first == "Applied at height 7"
-    assert second.startswith("A change of weights or seats takes effect at the next election, in the first block from")
+    assert second.startswith("Changes to weights or seats take effect at the next election, in the first block from")
 
 
 def test_what_is_said_of_a_transaction_that_was_not_final() -> None:

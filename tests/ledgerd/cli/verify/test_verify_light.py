@@ -103,7 +103,7 @@ def run(
 
 
 def no_answer(_question: str, _answer: Any) -> Any:
-    raise ApiFault("the node does not answer: refused", status=0)
+    raise ApiFault("no response from the node: refused", status=0)
 
 
 def block_at(source: PeerSource, height: int) -> str:
@@ -180,7 +180,7 @@ def test_another_history_than_the_one_seen(
     report = json.loads(Path("verdict").read_bytes())
     assert (status, report["ok"], out.startswith("NOT OK: http://a: height ")) == (1, False, True)
     what = {
-        "checkpoint": "height 44, field history_root: its history does not include block 41",
+        "checkpoint": "height 44, field history_root: the chain's history does not include block 41",
         "plain note": "the history does not extend the one seen at block 44",
     }.get(seen, "the final block differs from the one seen earlier")
     assert what in out
@@ -212,7 +212,11 @@ def test_two_histories_of_one_voting_set_are_blamed(run: Run, sources: dict[str,
     assert run("consistency", B, "--since", f"0:{chain_id_of(genesis).hex()}", "--save-checkpoint", "far")[0] == 0
     status, out, _ = run("consistency", A, "--since", "far", "--json", "verdict")
     # Of the history seen there is one certificate left: that of the checkpoint.
-    assert (status, "Proven to have voted for both: alfa, bravo. The chain tolerates 1 faulty" in out) == (1, True)
+    assert (
+        status,
+        "Producers proven to have voted for both histories: alfa, bravo. "
+        "The number of faulty producers (2) exceeds what the chain tolerates (1)" in out,
+    ) == (1, True)
     assert accused(json.loads(Path("verdict").read_bytes())) == ["alfa", "bravo"]
 
 
@@ -223,7 +227,7 @@ def test_a_node_that_is_behind_is_no_verdict(
     sources[A] = PeerSource(young.peers[0], genesis, name=A)
     for seen in ("far", block_at(sources[B], 59)):
         status, out, err = run("consistency", A, "--since", seen, "--save-checkpoint", "other")
-        assert (status, out, "the node has not reached the height seen earlier" in err) == (2, "", True)
+        assert (status, out, "the node has not reached the previously seen height" in err) == (2, "", True)
     assert not Path("other").exists()
 
 
@@ -232,7 +236,7 @@ def test_a_lie_and_no_answer(run: Run, sources: dict[str, PeerSource]) -> None:
     assert run("consistency", B, "--since", block_at(sources[B], 5), "--save-checkpoint", "far")[0] == 0
     sources[B].forge = no_answer
     status, _, err = run("consistency", B, "--since", "far")
-    assert (status, "the node does not answer: refused" in err) == (2, True)
+    assert (status, "no response from the node: refused" in err) == (2, True)
     Path("note").write_bytes(make_note(sources[A].final(), LogKey.generate()).to_bytes())
     sources[A].forge = lambda question, answer: [*answer, bytes(32)] if question == "consistency" else answer
     status, out, _ = run("consistency", A, "--since", "note")
@@ -295,7 +299,8 @@ def test_where_two_histories_part(run: Run, sources: dict[str, PeerSource], fork
     assert lines[1] == f"The histories diverge at height 21: {c} and {a}."
     # The voters of height 21, though on one side bravo has another key since, and charlie was struck.
     assert lines[2].startswith(
-        "Proven to have voted for both: alfa, bravo, charlie, echo. The chain tolerates 1 faulty"
+        "Producers proven to have voted for both histories: alfa, bravo, charlie, echo. "
+        "The number of faulty producers (4) exceeds what the chain tolerates (1)"
     )
     report = json.loads(Path("report").read_bytes())
     parting = report["conflict"]["first_difference"]
@@ -308,9 +313,9 @@ def test_a_node_that_lies_or_does_not_answer(run: Run, sources: dict[str, PeerSo
     sources[B].forge = no_answer
     status, out, err = run("compare", A, B, "--json", "report")
     genesis, *silent = err.splitlines()
-    assert (status, out, silent) == (2, "", ["http://b: the node does not answer: refused"])
+    assert (status, out, silent) == (2, "", ["http://b: no response from the node: refused"])
     assert genesis.startswith("genesis: genesis.json; chain ")
-    assert json.loads(Path("report").read_bytes())["nodes"][1]["what"] == "the node does not answer: refused"
+    assert json.loads(Path("report").read_bytes())["nodes"][1]["what"] == "no response from the node: refused"
     sources[B].forge = lambda question, answer: answer[:-1] if question == "history" else answer
     status, out, _ = run("compare", A, B)
     assert (status, out.startswith("NOT OK: http://b: height ")) == (1, True)
@@ -418,7 +423,7 @@ def test_a_note_by_its_certificate_and_by_keys(
     keys = [log.note_key(origin).to_text(), witness.note_key("witness.example/w1", COSIGNATURE).to_text()]
     # Voting set 4: it is known by whoever kept a checkpoint of it.
     status, _, err = run("note", "note")
-    assert (status, "its certificate is from unknown voting set 4" in err) == (2, True)
+    assert (status, "the header's certificate is from unknown voting set 4" in err) == (2, True)
     assert run("consistency", A, "--since", block_at(sources[A], 5), "--save-checkpoint", "far")[0] == 0
     status, out, _ = run("note", "note", "--since", "far", "--key", keys[0], "--key", keys[1], "--json", "report")
     root = sources[A].peer.engine.final.block.sealed.header.history_root.hex()
@@ -457,7 +462,7 @@ def test_a_note_is_held_against_checkpoints_alone(run: Run, sources: dict[str, P
     Path("note").write_bytes(make_note(sources[A].set_changes(0)[0], LogKey.generate()).to_bytes())
     assert run("note", "note")[0] == 0
     status, out, err = run("note", "note", "--since", f"5:{'00' * 32}")
-    assert (status, out, "--since: a note does not show what came before" in err) == (2, "", True)
+    assert (status, out, "--since: a signed note cannot prove the history before" in err) == (2, "", True)
 
 
 def test_a_note_whose_certificate_was_changed(run: Run, young: Cluster, genesis: Genesis) -> None:

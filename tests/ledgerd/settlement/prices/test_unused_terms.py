@@ -106,7 +106,7 @@ def workbook_doubts(folder, other_sheet, cell_note="", columns=None):
         ("Connection fee,0.02", "", "Connection fee"),
         ("Destination,Billing\nGambia,60/60", "", "Gambia"),
         ("Destination,Minimum,Increment\nGambia,60,60", "", "Gambia"),
-        ("", "Peak & off-peak calls are billed 60/60", '"Peak & off-peak calls are billed 60/60" in a note'),
+        ("", "Peak & off-peak calls are billed 60/60", '"Peak & off-peak calls are billed 60/60" attached'),
     ],
 )
 def test_a_term_elsewhere_in_a_workbook_is_quoted_until_it_is_confirmed(other_sheet, cell_note, quoted, tmp_path):
