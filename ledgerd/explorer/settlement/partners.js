@@ -5,7 +5,7 @@ import { emptyCell, muted, pageHeading } from "../lib/components.js";
 import { h, setContent, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { isAboutToken } from "../lib/sign_in.js";
-import { asSentence, listing, paymentsText, section, statementPath, tag } from "./parts.js";
+import { asSentence, doubtTag, listing, paymentsText, section, statementPath, tag } from "./parts.js";
 import { errorText, periodName } from "./settlement_api.js";
 import { findTasks, itemList, loadAccounts } from "./todo.js";
 
@@ -99,7 +99,7 @@ function partnerRow(partner, chain, book, { member, waiting }) {
   const entry = book?.partners?.find((each) => each.partner === partner);
   const period = (state) => {
     const row = account?.periods.find((each) => each.state === state);
-    return row ? [h("a", { href: chainUrl(chain, `#/${statementPath(partner, row.period)}`) }, periodName(row.period)), h("span", { class: "second" }, asSentence(paymentsText(row.payments, member)))] : emptyCell();
+    return row ? [h("a", { href: chainUrl(chain, `#/${statementPath(partner, row.period)}`) }, periodName(row.period)), h("span", { class: "second" }, asSentence(paymentsText(row.payments, member)), doubtTag(account, row))] : emptyCell();
   };
   const held = chain.state !== "closed" && waiting[partner];
   return [

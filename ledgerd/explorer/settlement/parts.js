@@ -61,3 +61,12 @@ export const signatureList = (signatures, amount) => h("ol", { class: "course" }
 
 /** Return a warning for each partner whose account could not be read, so that a short list never looks complete. */
 export const problemBanners = (problems) => problems.map(({ partner, text }) => h("p", { class: "banner warn", role: "alert" }, `The account with ${partner} could not be loaded: ${text}`));
+
+/** Return whether a gap puts an amount in doubt. The calls of all other gaps are missing from it. */
+export const isDoubt = (gap) => ["direction", "reversed", "one-sided"].includes(gap.kind);
+
+/** Return a banner for each reason why the amounts of an account or a statement are in doubt. */
+export const doubtBanners = (gaps, prefix = "") => gaps.filter(isDoubt).map((gap) => h("p", { class: "banner warn", role: "alert" }, `${prefix}${gap.text}.`));
+
+/** Return a tag for an amount that has not been agreed, if its account is in doubt. */
+export const doubtTag = ({ gaps }, { state }) => (state !== "agreed" && gaps.some(isDoubt) ? [" ", tag("in doubt", "warn-tag")] : null);

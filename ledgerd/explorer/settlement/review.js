@@ -8,7 +8,7 @@ import { isZero, money, periodName, refreshRegularly, requestFile, requestSettle
 import { disputesTable } from "./disputes.js";
 import { readOnlyNote, signingForm, submitForm } from "./forms.js";
 import { settlementPage } from "./frame.js";
-import { amountText, capitalised, minutes, paymentsText, periodTag, section, signatureList, statementPath } from "./parts.js";
+import { amountText, capitalised, doubtBanners, isDoubt, minutes, paymentsText, periodTag, section, signatureList, statementPath } from "./parts.js";
 import { gapList } from "./statements.js";
 
 const NAME_STORAGE_KEY = "ledgerd-name-";
@@ -58,7 +58,7 @@ function reviewView(review, disputes, session, onSigned) {
     heading,
     h("p", { class: "lead" }, periodTag(state), ` ${origin}. Calls from ${f.dayName(review.first_day)} to ${f.dayName(review.last_day)}, ${review.time_zone}.`),
     isSignable ? null : review.obstacles.map((obstacle) => h("p", { class: "banner warn" }, explanation(obstacle))),
-    amountsPanel(review, own), linesPanel(review, own), doubtsPanel(review),
+    doubtBanners(review.gaps), amountsPanel(review, own), linesPanel(review, own), doubtsPanel(review),
     related.length ? section("Disputes", null, disputesTable(related)) : null,
     isSignable ? (session.maySign ? approvalForm(review, own, onSigned) : readOnlyNote()) : null,
     review.signatures.length ? section("Signatures", null, signatureList(review.signatures, review.payments.map(neutralText).join(" and ") || "nothing to pay"),
@@ -145,7 +145,8 @@ function doubtsPanel({ partner, period, differences, gaps, state, lines, our_lin
     state === "agreed" ? null : [" · ", h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute")],
     [...closed].map((other) => [` · Calls in ${periodName(other)}: `, h("a", { href: viewUrl("settlement", { period: other, partner, order: "largest" }) }, "show"),
       ", ", h("a", { href: viewUrl("settlement/open", { partner, period: other }) }, "dispute")])));
-  return section("Differences and gaps", null, items.length ? h("ul", { class: "gaps" }, items) : null, gaps.length ? gapList(gaps, partner) : null,
+  return section("Differences and gaps", null, items.length ? h("ul", { class: "gaps" }, items) : null, gaps.some((gap) => !isDoubt(gap)) ? gapList(gaps, partner) : null,
+    gaps.some(isDoubt) ? h("p", { class: "note" }, "The amount is in doubt: see the warning above.") : null,
     items.length + gaps.length ? null : h("p", { class: "empty-note" }, state === "agreed" ? "No calls were left out of this statement." : "None. Both carriers' records agree, and every call has a price."));
 }
 

@@ -9,7 +9,7 @@ import {
   errorText, isZero, monthName, money, periodName, reasonText, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts,
 } from "./settlement_api.js";
 import { settlementPage } from "./frame.js";
-import { statementPath } from "./parts.js";
+import { doubtBanners, statementPath } from "./parts.js";
 import { differencesPanel, downloadRows } from "./settlement_calls.js";
 import { qualityPanel } from "./settlement_quality.js";
 
@@ -27,11 +27,11 @@ export const showSettlement = settlementPage("Calls", async (main, { query }, si
   let found = await request(query.period || "latest");
   const { period } = found;
   const chosen = { period, partner, ...filters };
-  const [sums, details] = [h("div"), h("div")];
+  const [doubts, sums, details] = [h("div"), h("div"), h("div")];
   const trouble = h("div", { role: "status" });
   setContent(main, pageHeading(`Calls with ${partner || "partners"}`),
     periodChoice(found, chosen, downloadButtons(`differences-${period}`, () => downloadRows(chosen, signal),
-      downloadButton("Excel", `settlement-${period}.xlsx`, () => requestFile(`/workbook${queryString({ period, partner })}`)))), trouble, sums, details);
+      downloadButton("Excel", `settlement-${period}.xlsx`, () => requestFile(`/workbook${queryString({ period, partner })}`)))), trouble, doubts, sums, details);
   const draw = () => {
     update(sums, totals(found, chosen));
     update(details, detailPanels(found, chosen));
@@ -43,6 +43,8 @@ export const showSettlement = settlementPage("Calls", async (main, { query }, si
     found = await request(period);
     draw();
   }).catch(() => {});
+  requestSettlement(`/accounts${queryString({ partner })}`, { signal })
+    .then(({ accounts }) => setContent(doubts, accounts.map((account) => doubtBanners(account.gaps, `Account with ${account.partner}. `)))).catch(() => {});
   // Only a current day or month is updated: past ones hardly change.
   if (today().startsWith(period)) {
     refreshRegularly(signal, async () => {

@@ -6,7 +6,7 @@ import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { periodName, requestSettlement } from "./settlement_api.js";
 import { settlementPage } from "./frame.js";
-import { CYCLES, amountText, asSentence, capitalised, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath } from "./parts.js";
+import { CYCLES, amountText, asSentence, capitalised, doubtBanners, isDoubt, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath } from "./parts.js";
 
 export const showStatements = settlementPage("Statements", async (page, { query, session }, signal) => {
   const { accounts, problems } = await requestSettlement(`/accounts${queryString({ partner: query.partner })}`, { signal });
@@ -18,6 +18,7 @@ export const showStatements = settlementPage("Statements", async (page, { query,
 
 function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, gaps }, own) {
   return section(`Account with ${partner}`, muted(`Billing cycle: ${CYCLES[cycle]}, ${zone}`),
+    doubtBanners(gaps),
     listing(`Periods with ${partner}`, [["Period"], ["Last day"], ["State"], ["Amount", "long"], ["Digest"]], periods.map((row) => [
       link(statementPath(partner, row.period), periodName(row.period)), row.last_day, periodTag(row.state),
       [asSentence(paymentsText(row.payments, own)), row.digest ? null : muted(" based on your records, before adjustments")],
@@ -25,11 +26,11 @@ function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, g
     adjustments.length ? [h("h3", null, "On the next statement"),
       listing(`Open adjustments with ${partner}`, [["Adjustment", "long"], ["Charged by"], ["Calls", "n"], ["Minutes", "n"], ["Amount", "n"]],
         adjustments.map((line) => [line.text, line.charged_by, f.count(line.calls), minutes(line.seconds), amountText(line.amount, line.currency)]))] : null,
-    gaps.length ? [h("h3", null, "Not billed"), gapList(gaps, partner)] : null);
+    gaps.some((gap) => !isDoubt(gap)) ? [h("h3", null, "Not billed"), gapList(gaps, partner)] : null);
 }
 
 /** Return the calls that an amount does not include. */
-export const gapList = (gaps, partner) => h("ul", { class: "gaps" }, gaps.map((gap) => h("li", null, capitalised(gap.text),
+export const gapList = (gaps, partner) => h("ul", { class: "gaps" }, gaps.filter((gap) => !isDoubt(gap)).map((gap) => h("li", null, capitalised(gap.text),
   gap.kind === "unpriced" ? [" ", h("a", { href: viewUrl("settlement/unpriced", { partner }) }, "Show these calls")] : null)));
 
 export const showUnpriced = settlementPage("Statements", async (page, { query }, signal) => {

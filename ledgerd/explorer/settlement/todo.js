@@ -7,7 +7,7 @@ import * as f from "../lib/format.js";
 import { errorText, money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { isRefused, mustAnswer, rejectionText } from "./disputes.js";
 import { settlementPage } from "./frame.js";
-import { CYCLES, asSentence, capitalised, listing, minutes, offerPath, paymentsText, paymentText, problemBanners, section, statementPath, tag, utcMinute } from "./parts.js";
+import { CYCLES, asSentence, capitalised, doubtTag, isDoubt, listing, minutes, offerPath, paymentsText, paymentText, problemBanners, section, statementPath, tag, utcMinute } from "./parts.js";
 
 const DAY_MS = 86_400_000;
 /** A deadline is highlighted this long before it ends. */
@@ -34,7 +34,7 @@ export const loadAccounts = async (request) => Object.assign({}, ...await Promis
 export function findTasks({ accounts, disputes, partners }, own) {
   const each = (items) => accounts.flatMap((account) => items(account, own));
   return [...disputeItems(disputes), ...partners.flatMap((partner) => agreementItems(partner, partners.length === 1)),
-    ...each(receivedItems), ...each(noteItems), ...each(dueItems), ...each(unpricedItems), ...each(lateItems)];
+    ...each(doubtItems), ...each(receivedItems), ...each(noteItems), ...each(dueItems), ...each(unpricedItems), ...each(lateItems)];
 }
 
 function overview(data, own) {
@@ -116,6 +116,11 @@ const noteItems = ({ partner, notes }, own) => notes.filter((note) => note.turn.
   href: `#/settlement/note/${note.id}`, action: "Respond",
 }));
 
+const doubtItems = ({ partner, gaps }) => gaps.filter(isDoubt).map((gap) => ({
+  kind: "In doubt", title: `The balance with ${partner} may be wrong`, detail: `${gap.text}.`,
+  isUrgent: true, href: viewUrl("settlement/statements", { partner }), action: "View",
+}));
+
 const unpricedItems = ({ partner, gaps }) => gaps.filter((gap) => gap.kind === "unpriced").map((gap) => ({
   kind: "Unpriced", title: `${f.plural(gap.calls, "call")} with ${partner} ${gap.calls === 1 ? "has" : "have"} no price`,
   detail: `${minutes(gap.seconds)} minutes are not billed.`, isUrgent: true, href: viewUrl("settlement/unpriced", { partner }), action: "View",
@@ -146,7 +151,7 @@ function correctionItems({ partner, corrections, periods, adjustments }) {
 
 /** Records that name no partner are the same for all accounts, and are listed once. */
 function gapItems(accounts) {
-  const texts = accounts.flatMap(({ partner, gaps }) => gaps.filter((gap) => gap.kind !== "unpriced")
+  const texts = accounts.flatMap(({ partner, gaps }) => gaps.filter((gap) => gap.kind !== "unpriced" && !isDoubt(gap))
     .map((gap) => (["no-partner", "streaming"].includes(gap.kind) ? gap.text : `${gap.text} (${partner})`)));
   return [...new Set(texts)].map((title) => ({ kind: "Not billed", title, detail: "" }));
 }
@@ -154,7 +159,7 @@ function gapItems(accounts) {
 function accountsPanel(accounts, own) {
   const cell = (account, state) => {
     const row = account.periods.find((period) => period.state === state);
-    return row ? [link(statementPath(account.partner, row.period), periodName(row.period)), h("span", { class: "second" }, paymentsText(row.payments, own))] : emptyCell();
+    return row ? [link(statementPath(account.partner, row.period), periodName(row.period)), h("span", { class: "second" }, paymentsText(row.payments, own), doubtTag(account, row))] : emptyCell();
   };
   return section("Accounts", null, listing("Accounts by partner", [["Partner"], ["Billing cycle"], ["Current period", "long"], ["Last agreed", "long"], ["Open adjustments", "n"]],
     accounts.map((account) => [h("a", { href: viewUrl("settlement/statements", { partner: account.partner }) }, account.partner), `${CYCLES[account.cycle]}, ${account.time_zone}`,
