@@ -148,7 +148,8 @@ def _read_spreadsheet(file: Path, folder: Path) -> list[tuple[str, Path]]:
         with CalamineWorkbook.from_path(str(file)) as book:
             for number, name in enumerate(book.sheet_names):
                 sheet = book.get_sheet_by_name(name)
-                if not sheet.total_height:
+                # A single row is no table, but beside other sheets it may be a note or a last call.
+                if not sheet.total_height and not (sheet.height and len(book.sheet_names) > 1):
                     continue
                 path = folder / f"{number}.csv"
                 with path.open("w", encoding="utf-8", newline="") as out:

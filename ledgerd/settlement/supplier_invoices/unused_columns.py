@@ -130,7 +130,7 @@ class UnusedColumns:
             return False
         names = [split_column_name(name) for name in self._columns.names]
         taxes = [at for at, name in enumerate(names) if _TAX_NAME.search(name) or _is_tax(name)]
-        if added is not None and added not in taxes and any(at in self._figures for at in taxes):
+        if added is not None and added not in taxes and any(at != column and at in self._figures for at in taxes):
             return False
         difference = sum(self._figures[column]) - sum(self._amounts)
         has_tax_line = abs(self._tax - difference) <= ROUNDING * len(self._amounts)

@@ -31,7 +31,6 @@ RATES = deck("0.60")
 RIGHT = {"incoming": {"channel": "PJSIP/peer-*"}, "outgoing": {"dstchannel": "PJSIP/peer-*"}}
 SWAPPED = {"incoming": {"route": "to-peer"}, "outgoing": {"route": "from-peer"}}
 ONLY_INCOMING = {"incoming": {"route": "*-peer"}}
-ONLY_OUTGOING = {"outgoing": {"route": "*-peer"}}
 UNASSIGNED = {"address": "198.51.100.1"}
 
 
@@ -119,28 +118,30 @@ def assert_repaired(traffic: Traffic) -> None:
     assert [(traffic.is_right(one), doubts(one)) for one in traffic.pair.both] == [(True, [])] * 2
 
 
-@pytest.mark.parametrize(
-    ("table", "ours", "theirs"),
-    [
-        ({"account": "peer"}, [("direction", 27)], []),
-        ({"incoming": {"account": "peer"}, "outgoing": {"account": "peer"}}, [("direction", 27)], []),
-        ({"incoming": RIGHT["outgoing"], "outgoing": RIGHT["incoming"]}, [("direction", 27)], []),
-        ({"outgoing": RIGHT["outgoing"]}, [("one-sided", 12)], [("one-sided", 12)]),
-        (UNASSIGNED, [("one-sided", 12), ("one-sided", 15)], [("one-sided", 12), ("one-sided", 15)]),
-    ],
-    ids=["no direction", "both directions", "swapped channels", "one direction", "unassigned"],
-)
-def test_a_wrong_assignment_puts_the_running_balance_in_doubt(
-    pair: Carriers, table: Any, ours: Any, theirs: Any
-) -> None:
-    traffic = Traffic(pair, str(table))
-    traffic.assign(pair.alpha, table)
+def test_an_unconfirmed_direction_puts_the_running_balance_in_doubt(pair: Carriers) -> None:
+    traffic, account = Traffic(pair, "unconfirmed"), {"account": "peer"}
+    swapped_channels = {"incoming": RIGHT["outgoing"], "outgoing": RIGHT["incoming"]}
+    for table in (account, {"incoming": account, "outgoing": account}, swapped_channels):
+        traffic.assign(pair.alpha, table)
+        traffic.make("alpha", 3)
+        traffic.make("beta", 2)
+        traffic.deliver()
+    assert [(traffic.is_right(one), kinds(one)) for one in pair.both] == [(False, [("direction", 15)]), (True, [])]
+    assert_repaired(traffic)
+
+
+def test_an_unassigned_direction_puts_both_balances_in_doubt(pair: Carriers) -> None:
+    traffic = Traffic(pair, "unassigned")
     traffic.make("alpha", 15)
     traffic.make("beta", 12)
+    for table, calls in ((UNASSIGNED, [12, 15]), ({"outgoing": RIGHT["outgoing"]}, [12])):
+        traffic.assign(pair.alpha, table)
+        traffic.deliver()
+        assert not traffic.is_right(pair.alpha)
+        assert [kinds(one) for one in pair.both] == [[("one-sided", count) for count in calls]] * 2
+    traffic.assign(pair.alpha, RIGHT)
     traffic.deliver()
-    assert [traffic.is_right(one) for one in pair.both] == [False, True]
-    assert [kinds(one) for one in pair.both] == [ours, theirs]
-    assert_repaired(traffic)
+    assert [(traffic.is_right(one), doubts(one)) for one in pair.both] == [(True, [])] * 2
 
 
 def test_an_assumed_direction_stays_in_doubt_until_the_calls_are_read_again(pair: Carriers) -> None:
@@ -182,8 +183,8 @@ def test_an_agreed_statement_confirms_an_assumed_direction(pair: Carriers) -> No
 
 @pytest.mark.parametrize(
     ("table", "sent", "expected", "direction"),
-    [(ONLY_OUTGOING, 5, 3, "outgoing"), (ONLY_INCOMING, 5, 5, "incoming"), (SWAPPED, 3, 1, "")],
-    ids=["both outgoing", "both incoming", "as many each way"],
+    [(ONLY_INCOMING, 5, 5, "incoming"), (SWAPPED, 3, 1, "")],
+    ids=["both incoming", "as many each way"],
 )
 def test_a_statement_shows_the_calls_that_both_have_in_one_direction(
     pair: Carriers, table: Any, sent: int, expected: int, direction: str
@@ -219,17 +220,16 @@ def test_calls_of_another_partner_are_in_doubt_until_they_are_withdrawn(pair: Ca
     assert [doubts(one) for one in pair.both] == [[], []]
 
 
-@pytest.mark.parametrize("seed", range(2))
-def test_missing_and_late_records_put_nothing_in_doubt(pair: Carriers, seed: int) -> None:
-    traffic, random = Traffic(pair, str(seed)), Random(seed)
+def test_missing_and_late_records_put_nothing_in_doubt(pair: Carriers) -> None:
+    traffic, random = Traffic(pair, "late"), Random(0)
     calls = [call for sender in ("alpha", "beta") for day in (19, 20) for call in traffic.make(sender, 20, day)]
     missing = {name: random.sample(calls, 25) for name in ("alpha", "beta")}
-    # One carrier has not delivered the last day at all.
-    missing["beta"] += traffic.make("alpha", 15, 31) + traffic.make("beta", 15, 31)
+    # One carrier has not delivered yesterday's calls at all.
+    missing["beta"] += traffic.make("alpha", 15, 33) + traffic.make("beta", 15, 33)
     traffic.deliver(**missing)
     for one in pair.both:
         send(pair, one, "2027-01")
-    for share in (1, 2):
-        assert [doubts(one) for one in pair.both] == [[], []]
-        traffic.deliver(**{name: late[share::3] for name, late in missing.items()})
+    sync(pair)
+    assert [doubts(one) for one in pair.both] == [[], []]
+    traffic.deliver(**{name: late[::3] for name, late in missing.items()})
     assert [doubts(one) for one in pair.both] == [[], []]
