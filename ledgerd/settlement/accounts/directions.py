@@ -59,8 +59,12 @@ def find_assumed(assumed: Sequence[AssumedCalls]) -> Iterator[Gap]:
     yield Gap("direction", calls, seconds, text)
 
 
-def find_reversed(groups: Sequence[CallGroup], statement: BilledStatement, first_utc_day: int) -> Iterator[Gap]:
-    """Yield the doubt about calls that a partner's statement has in the other direction.
+def find_reversed(
+    groups: Sequence[CallGroup], statement: BilledStatement, first_utc_day: int, *, is_outdated: bool
+) -> Iterator[Gap]:
+    """Yield the doubt about calls that a statement has in the other direction.
+
+    is_outdated: its calls were read again since, so the trunks may be right by now. Otherwise it is the partner's.
 
     Only calls that have not changed since the statement was made are compared. If both carriers agree on their
     directions, the statement has at least these in each direction, whatever is missing or late.
@@ -78,11 +82,14 @@ def find_reversed(groups: Sequence[CallGroup], statement: BilledStatement, first
         # As many calls may be reversed in each direction, which only the seconds show.
         if calls > 0 or (calls == 0 and seconds > 0):
             calls, seconds = max(calls, 1), max(seconds, 0)
-            direction = "outgoing" if side == basis.sender else "incoming"
+            size, period = describe_size(calls, seconds), format_period(statement.days)
             text = (
-                f"Amount in doubt: the partner's statement for {format_period(statement.days)} shows that you both "
-                f"count at least {describe_size(calls, seconds)} as {direction}. "
-                f"Find and correct the trunk with the wrong direction, {_REPAIR} {format_day(first_utc_day)}"
+                f"Amount in doubt: the statement for {period} is out of date, and has at least {size} in the wrong "
+                "direction. Send a new statement"
+                if is_outdated
+                else f"Amount in doubt: the partner's statement for {period} shows that you both count at least "
+                f"{size} as {'outgoing' if side == basis.sender else 'incoming'}. Find and correct the trunk with the "
+                f"wrong direction, {_REPAIR} {format_day(first_utc_day)}"
             )
             yield Gap("reversed", calls, seconds, text)
             return

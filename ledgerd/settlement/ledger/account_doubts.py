@@ -28,35 +28,48 @@ def find_doubts(account: AccountState, days: Days | None = None) -> Iterator[Gap
     yield from find_assumed([each for each in assumed if is_to_be_billed(books, each.day, each.height, days)])
     statements = [
         each
-        for each in _partner_statements(account)
+        for each in _statements_to_compare(account)
         if days is None or overlaps(each.days, days) or each.days[0] in books.closed_by
     ]
     groups = _groups_at_cut_offs(account, statements)
     for statement in statements:
-        yield from find_reversed(groups, statement, account.calendar.start_ms(statement.days[0]) // DAY_MS)
+        first_day, _ = _utc_days(account, statement.days)
+        yield from find_reversed(groups, statement, first_day, is_outdated=_is_outdated(account, statement))
     yield from find_one_sided(books, days, today)
 
 
-def _partner_statements(account: AccountState) -> Iterator[BilledStatement]:
-    """Yield the partner's statements that still show how it sees its calls: they were not read again since."""
-    partner, books = other_side(account.own), account.closed
+def _statements_to_compare(account: AccountState) -> Iterator[BilledStatement]:
+    """Yield the partner's statements that still show its view of the calls, and outdated ones in the account."""
+    partner, books, history = other_side(account.own), account.closed, account.history
+    listed = {sent.digest: sent for sent in history.latest_pending().values()}
     pending = [
-        BilledStatement(sent.digest, days, sent.basis, sent.cut_off, sent.entries)
-        for days, sent in account.history.pending(partner).items()
-        if books.open_parts(days) == [days]
+        BilledStatement(sent.digest, sent.days, sent.basis, sent.cut_off, sent.entries)
+        for sent in (listed | {sent.digest: sent for sent in history.pending(partner).values()}).values()
+        if books.open_parts(sent.days) == [sent.days]
     ]
-    changes = [change for terms in account.terms for change in terms.changes]
     for statement in (*books.in_force, *pending):
-        first, last = statement.days
-        utc_days = account.calendar.start_ms(first) // DAY_MS, (account.calendar.start_ms(last + 1) - 1) // DAY_MS
-        is_outdated = any(
-            change.height > statement.height
-            and overlaps((change.first_day, utc_days[1] if change.last_day is None else change.last_day), utc_days)
-            for change in changes
+        is_wanted = (
+            statement.digest in listed if _is_outdated(account, statement) else statement.basis.sender == partner
         )
         # Release 1.0.0 dates calls by its own clock, so its statement may have other calls.
-        if statement.basis.sender == partner and not statement.basis.is_legacy and not is_outdated:
+        if is_wanted and not statement.basis.is_legacy:
             yield statement
+
+
+def _is_outdated(account: AccountState, statement: BilledStatement) -> bool:
+    """Return whether an agreement or a correction has had the calls of a statement read again since it was made."""
+    first, last = _utc_days(account, statement.days)
+    return any(
+        change.height > statement.height
+        and change.first_day <= last
+        and (change.last_day is None or first <= change.last_day)
+        for terms in account.terms
+        for change in terms.changes
+    )
+
+
+def _utc_days(account: AccountState, days: Days) -> Days:
+    return account.calendar.start_ms(days[0]) // DAY_MS, (account.calendar.start_ms(days[1] + 1) - 1) // DAY_MS
 
 
 def _groups_at_cut_offs(account: AccountState, statements: Sequence[BilledStatement]) -> Sequence[CallGroup]:

@@ -194,7 +194,7 @@ def test_a_statement_shows_the_calls_that_both_have_in_one_direction(
     traffic.make("alpha", sent)
     traffic.make("beta", 3)
     traffic.deliver()
-    for one in pair.both:
+    for one in (pair.beta, pair.alpha):
         send(pair, one, "2027-01")
     # Late calls make the statements stale, but do not remove the doubt.
     traffic.make("alpha", 2)
@@ -205,9 +205,11 @@ def test_a_statement_shows_the_calls_that_both_have_in_one_direction(
         assert (doubt.kind, doubt.calls) == ("reversed", expected)
         assert f" as {direction}" in doubt.text
     traffic.repair()
-    assert [doubts(one) for one in pair.both] == [[], []]
-    settle(pair, pair.alpha, "2027-01")
-    assert all(map(traffic.is_right, pair.both))
+    # Both accounts still list the amount of alpha's statement.
+    assert [["out of date" in doubt.text for doubt in doubts(one)] for one in pair.both] == [[True]] * 2
+    send(pair, pair.alpha, "2027-01")
+    sync(pair)
+    assert [(traffic.is_right(one), doubts(one)) for one in pair.both] == [(True, [])] * 2
 
 
 def test_calls_of_another_partner_are_in_doubt_until_they_are_withdrawn(pair: Carriers) -> None:
