@@ -81,7 +81,7 @@ _CREDIT: Final = _words(
 
 
 _SURCHARGE: Final = _words(r"surcharges?|\w*(?:zu|auf)schlag|supplément|recargo|toeslag")
-_TAX_ON: Final = _words(r"(?:vat|tax|gst|mwst|ust|tva|iva|btw)[\W\d]*(?:on|auf|sur|sobre|over)")
+_STILL_TAX: Final = _words(r"(?:vat|tax|gst|mwst|ust|tva|iva|btw)[\W\d]*(?:on|auf|sur|sobre|over)|usf")
 _NUMBERS: Final = _words(r"numbers?|rufnummern?|numéros?|números?")
 _OUTBOUND: Final = _words(r"calls?|minutes?|outbound|outgoing|termination")
 _FREEPHONE: Final = _words(r"toll[ -]?free|free ?(?:phone|call)|0?80[08]|uifn|itfs")
@@ -95,7 +95,7 @@ def is_total(name: str) -> bool:
 def kind_by_words(text: str) -> str:
     """Return the kind that the words of a line or heading state, other than calls and totals; empty if none."""
     kind = next((kind for kind, words in _KINDS if words.search(text)), "")
-    return OTHER if kind == TAX and _SURCHARGE.search(text) and not _TAX_ON.search(text) else kind
+    return OTHER if kind == TAX and _SURCHARGE.search(text) and not _STILL_TAX.search(text) else kind
 
 
 def mentions_calls(text: str) -> bool:
