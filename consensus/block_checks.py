@@ -115,9 +115,7 @@ def check_carried_certificate(
     try:
         check_certificate(certificate, votable.voting, parent.chain.chain_id, verified_signature, is_valid)
     except InvalidVote as error:
-        raise InvalidBlock(
-            error.what, where=f"certificate.{error.where}", expected=error.expected, actual=error.actual
-        ) from None
+        raise InvalidBlock.from_error(error, where=f"certificate.{error.where}") from None
     return parent.finality.with_certificate_on(link)
 
 
@@ -167,4 +165,4 @@ class BlockValidator:
         except (InvalidTransaction, EncodingError, UnusableTransaction) as error:
             # [REJECT] Every transaction follows the rules in force, which may have changed since it arrived
             where = f"body[{index}].{error.where}"
-            raise InvalidBlock(error.what, where=where, expected=error.expected, actual=error.actual) from None
+            raise InvalidBlock.from_error(error, where=where) from None

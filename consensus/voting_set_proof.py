@@ -81,7 +81,5 @@ def check_voting_proof(
     try:
         check_certificate(certificate, [trusted, pending] if pending else [trusted], chain_id, is_valid=is_valid)
     except InvalidVote as error:
-        raise InvalidProof(
-            error.what, where=f"certificate.{error.where}", expected=error.expected, actual=error.actual
-        ) from None
+        raise InvalidProof.from_error(error, where=f"certificate.{error.where}") from None
     return pending

@@ -127,9 +127,7 @@ def decode_item(item: bytes, kind: type[T], where: str) -> T:
     try:
         return decode(item, kind)
     except EncodingError as error:
-        raise type(error)(
-            error.what, where=f"{where}.{error.where}", expected=error.expected, actual=error.actual, hint=error.hint
-        ) from None
+        raise type(error).from_error(error, where=f"{where}.{error.where}") from None
 
 
 def type_name(kind: Any) -> str:

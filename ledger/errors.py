@@ -31,7 +31,7 @@ If a peer sent the cause of an error, [REJECT] means that the peer is penalised,
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import Any, ClassVar, Self
 
 
 class LedgerError(Exception):
@@ -55,6 +55,12 @@ class LedgerError(Exception):
         self.actual = _printable(actual)
         self.hint = hint
         super().__init__(self.sentence())
+
+    @classmethod
+    def from_error(cls, error: LedgerError, **changes: Any) -> Self:
+        """Return an error of this class with the attributes of another, except for ``changes``."""
+        attributes = {name: getattr(error, name) for name in ("what", "where", "expected", "actual", "hint")}
+        return cls(**attributes | changes)
 
     def sentence(self) -> str:
         """Return the error as one readable line."""

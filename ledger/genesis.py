@@ -197,9 +197,7 @@ def genesis_from_json(data: bytes, *, where: str = "genesis.json") -> Genesis:
         genesis = decode(encode(genesis), Genesis)
     except LedgerError as error:
         place = f"{where}: {error.where}" if error.where else where
-        raise ConfigError(
-            error.what, where=place, expected=error.expected, actual=error.actual, hint=error.hint
-        ) from None
+        raise ConfigError.from_error(error, where=place) from None
     if is_stated and stated != chain_id_of(genesis).hex():
         raise ConfigError(
             "the chain_id in the file does not match its contents",

@@ -169,9 +169,7 @@ class Handshake:
         try:
             return decode_message(frame)
         except EncodingError as error:
-            raise PeerError(
-                error.what, where=f"handshake.{error.where}", expected=error.expected, actual=error.actual
-            ) from None
+            raise PeerError.from_error(error, where=f"handshake.{error.where}") from None
 
     def _check_hello(self, hello: Hello) -> None:
         # [REJECT] Both are on one chain.

@@ -446,7 +446,7 @@ def apply_block(
     # [REJECT] Every transaction may be in it
     if refusal is not None:
         where = f"body[{len(builder.body)}]" + ("" if isinstance(refusal, NoRoomInBlock) else f".{refusal.where}")
-        raise InvalidBlock(refusal.what, where=where, expected=refusal.expected, actual=refusal.actual)
+        raise InvalidBlock.from_error(refusal, where=where)
     header = block.sealed.header
     check_header_fields(
         header, make_header(parent, header.slot, header.producer_key_id, builder, block.sealed.certificate)

@@ -68,7 +68,7 @@ def read_trunks(carrier: Carrier) -> dict[str, list[Trunk]]:
         parse_partners(tables)
     except ConfigError as error:
         where = f"{carrier.trunks}: {error.where}"
-        raise ConfigError(error.what, where=where, expected=error.expected, actual=error.actual) from None
+        raise ConfigError.from_error(error, where=where) from None
     return {partner: trunks_in(table) for partner, table in tables.items()}
 
 

@@ -112,7 +112,7 @@ def node_options(options: Mapping[str, Any], file: Path) -> dict[str, Any]:
         try:
             load_config({name: value}, {})
         except ConfigError as error:
-            raise ConfigError(error.what, where=where, expected=error.expected, actual=error.actual) from None
+            raise ConfigError.from_error(error, where=where) from None
     return dict(options)
 
 

@@ -141,9 +141,7 @@ async def put_trunks(request: web.Request) -> Trunks:
         await asyncio.to_thread(write_trunks, service.carrier, partner, trunks)
         service.reload_trunks()
     except ConfigError as error:
-        raise FieldError(
-            error.what, where=error.where, expected=error.expected, actual=error.actual, hint=error.hint
-        ) from None
+        raise FieldError.from_error(error) from None
     return await get_trunks(request)
 
 

@@ -127,7 +127,7 @@ def verify_closing_archive(file: IO[bytes], *, name: str, trust: Callable[[Expor
             raise
         except LedgerError as error:
             where = f"{check.section}{': ' * bool(error.where)}{error.where}"
-            raise InvalidProof(error.what, where=where, expected=error.expected, actual=error.actual) from None
+            raise InvalidProof.from_error(error, where=where) from None
         members = sorted(auditor.chain.state.members)
     return ClosingReport(
         chain_id=chain_id_of(genesis).hex(),

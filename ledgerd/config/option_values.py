@@ -138,7 +138,7 @@ def parse_country_code(value: Any, *, where: str) -> str:
     try:
         check_region(text)
     except ConfigError as error:
-        raise ConfigError(error.what, where=where, expected=error.expected, actual=text) from None
+        raise ConfigError.from_error(error, where=where, actual=text) from None
     return text
 
 

@@ -441,9 +441,7 @@ class AdmissionQueue:
             try:
                 self._engine.rule_changes.check_support(tx.payload.decision)
             except ProgramTooOld as error:
-                raise UnusableTransaction(
-                    error.what, where="decision", expected=error.expected, actual=error.actual, hint=error.hint
-                ) from None
+                raise UnusableTransaction.from_error(error, where="decision") from None
 
     def _may_follow_other_rules(self, raw: bytes, sender: PeerId) -> bool:
         """Return whether a refused transaction may be valid under the older or newer rules that the peer uses."""

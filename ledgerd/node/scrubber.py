@@ -88,9 +88,7 @@ def pause_after(took_s: float, size: int, *, left_bytes: int, left_s: float, scr
 def describe_damage(error: LedgerError) -> str:
     """Return an error as text for the log of a node, which repairs a damaged store with data from its peers."""
     if isinstance(error, StoreDamaged):
-        error = StoreDamaged(
-            error.what, where=error.where, expected=error.expected, actual=error.actual, hint=FROM_PEERS
-        )
+        error = StoreDamaged.from_error(error, hint=FROM_PEERS)
     return error.sentence()
 
 

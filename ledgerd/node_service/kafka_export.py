@@ -270,9 +270,7 @@ def make_kafka_export(config: NodeConfig, node: Node, vault: Vault | None) -> Ka
         try:
             shown = private_fields_reader(vault, parse_private_fields(config.publish_fields))
         except FieldError as error:
-            raise ConfigError(
-                error.what, where="--publish-fields", expected=error.expected, actual=config.publish_fields
-            ) from None
+            raise ConfigError.from_error(error, where="--publish-fields", actual=config.publish_fields) from None
     found = KafkaExport(
         node.store,
         node.genesis,

@@ -115,7 +115,7 @@ class TrunkAssignments:
         try:
             parse_partners({partner: table_of(trunks)} if trunks else {})
         except LedgerError as error:
-            raise FieldError(error.what, expected=error.expected, actual=error.actual) from None
+            raise FieldError.from_error(error, where="") from None
         wanted = {(trunk.field, trunk.value) for trunk in trunks}
         for other, theirs in self._with_configured(self._stored).items():
             for trunk in theirs:

@@ -73,4 +73,4 @@ class ApiSource(LightSource):
 
 def _invalid_answer(error: EncodingError, name: str) -> InvalidProof:
     where = f"{name}.{error.where}" if error.where else name
-    return InvalidProof(error.what, where=where, expected=error.expected, actual=error.actual)
+    return InvalidProof.from_error(error, where=where)

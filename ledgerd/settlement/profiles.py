@@ -80,7 +80,7 @@ def parse_profile(data: bytes, name: str) -> Profile:
         raise ConfigError(f"invalid value: {error}".replace("$.", ""), where=name) from None
     except ConfigError as error:
         key = error.where.removeprefix("--").replace("-", "_")
-        raise ConfigError(error.what, f"{name}: {key}", error.expected, error.actual) from None
+        raise ConfigError.from_error(error, where=f"{name}: {key}") from None
     return profile
 
 

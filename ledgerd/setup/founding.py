@@ -87,7 +87,7 @@ def make_genesis(
         # Decode it again, to check types and limits as every node does when it reads the file.
         check_genesis(from_readable(to_readable(genesis), Genesis))
     except LedgerError as error:
-        raise ConfigError(error.what, where=error.where, expected=error.expected, actual=error.actual) from None
+        raise ConfigError.from_error(error) from None
     if (size := len(genesis_to_json(genesis))) > GENESIS_BYTES_MAX:
         raise ConfigError(
             "the genesis file would be too large",

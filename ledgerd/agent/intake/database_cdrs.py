@@ -108,7 +108,7 @@ def _text_to_documents(adapter: Adapter, text: bytes, table: CallTable) -> RowDo
         chunks = list(read_documents(adapter, io.BytesIO(text).read))
     except EncodingError as error:
         # The error concerns the whole table: it lacks columns that the mapping names.
-        raise ConfigError(error.what, where=table.name, expected=error.expected, actual=error.actual) from None
+        raise ConfigError.from_error(error, where=table.name) from None
     # Line numbers are removed, because the user never sees this text.
     return RowDocuments(
         adapter,

@@ -223,9 +223,7 @@ async def get_pop_ranking(request: web.Request) -> schemas.RankedPops:
         ranked = rank_pops([parse_pop(text) for text in query.getall("pop", [])], call, basis)
     except ConfigError as error:
         # The functions above are also used at the command line, where a wrong value is an error in the configuration.
-        raise FieldError(
-            error.what, where=error.where, expected=error.expected, actual=error.actual, hint=error.hint
-        ) from None
+        raise FieldError.from_error(error) from None
     return schemas.RankedPops(carbon_basis=basis, pops=[schemas.RankedPop(**pop._asdict()) for pop in ranked])
 
 

@@ -79,9 +79,7 @@ def _parts_of_json(document: object, version: int) -> tuple[CallRecord, PrivateP
         record = from_readable(document["record"], kind)
     except FieldError as error:
         where = "record" if error.where == kind.__name__ else f"record.{error.where}"
-        raise FieldError(
-            error.what, where=where, expected=error.expected, actual=error.actual, hint=error.hint
-        ) from None
+        raise FieldError.from_error(error, where=where) from None
     check_quality_method(record, version, where="record")
     private = document.get("private")
     return record, parse_private_part(private) if private is not None else None
@@ -142,7 +140,7 @@ def parse_private_part(document: object) -> PrivatePart:
         return make_private_part(values, salts)
     except FieldError as error:
         where = f"private.{error.where}"
-        raise FieldError(error.what, where=where, expected=error.expected, actual=error.actual) from None
+        raise FieldError.from_error(error, where=where) from None
 
 
 def private_part_view(view: PrivateView) -> PrivateShown:

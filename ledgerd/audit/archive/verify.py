@@ -161,9 +161,7 @@ def _check_keys(proof: ArchiveProof) -> dict[bytes, KeyEntry]:
             path, siblings = state_path("key", key_id), StateProof(tuple(key.siblings))
             verify_state_proof(proof.final.header.state_root, path, encode(key.entry), siblings)
         except InvalidProof as error:
-            raise InvalidProof(
-                error.what, where=f"keys[{number}]", expected=error.expected, actual=error.actual
-            ) from None
+            raise InvalidProof.from_error(error, where=f"keys[{number}]") from None
         keys[key_id] = key.entry
     return keys
 
@@ -207,7 +205,7 @@ class _BlockVerifier:
                 _check_equal("totals", sealed.header.totals, sum_totals(totals))
         except LedgerError as error:
             where = f"height {self.height}, field {error.where}"
-            raise InvalidProof(error.what, where=where, expected=error.expected, actual=error.actual) from None
+            raise InvalidProof.from_error(error, where=where) from None
         self._add_header(sealed.header)
 
     def _add_header(self, header: Header) -> None:

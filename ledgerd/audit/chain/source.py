@@ -195,7 +195,7 @@ class DirectorySource(ChainSource):
             self.close_store()
             where = ", ".join(find_damage_by_repair(self._copy / "db")) or where
         where, actual = (text.replace(str(self._copy), str(self._path)) for text in (where, error.actual))
-        return type(error)(error.what, where=where, expected=error.expected, actual=actual)
+        return type(error).from_error(error, where=where, actual=actual)
 
     def close_store(self) -> None:
         """Close the database in the temporary copy of the data directory."""

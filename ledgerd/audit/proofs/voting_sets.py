@@ -28,7 +28,7 @@ def check_final_block(proof: VotingProof, trusted: VotingSet, chain_id: bytes, *
     except InvalidProof as error:
         # All errors of the state proof are about its siblings.
         field = "siblings" if error.where in {"root", "path", "siblings"} else error.where
-        raise InvalidProof(error.what, where=f"{where}.{field}", expected=error.expected, actual=error.actual) from None
+        raise InvalidProof.from_error(error, where=f"{where}.{field}") from None
 
 
 def check_set_change(proof: VotingProof, trusted: VotingSet, chain_id: bytes, *, where: str) -> VotingSet:

@@ -43,4 +43,4 @@ def mask_values(error: E) -> E:
         actual = mask_text(actual)
     if _PRIVATE_LOOK.search(where):
         where = mask_text(where)
-    return type(error)(error.what, where=where, expected=error.expected, actual=actual, hint=error.hint)
+    return type(error).from_error(error, where=where, actual=actual)

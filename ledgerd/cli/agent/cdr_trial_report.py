@@ -125,9 +125,7 @@ class TrialReport:
         if self._is_masked or not refused.value:
             return _mask_error(error).sentence()
         found = f'"{refused.value[:VALUE_CHARACTERS_MAX]}"'
-        return LedgerError(
-            error.what, where=error.where, expected=error.expected, actual=found, hint=error.hint
-        ).sentence()
+        return LedgerError.from_error(error, actual=found).sentence()
 
     def print_report(self, source: str) -> None:
         """Print the report. source: the platform's name."""

@@ -109,7 +109,7 @@ def mos(
     except FieldError as error:
         where = f"--{error.where.replace('_', '-')}"
         hint = error.hint.replace("specify Ie and Bpl", "specify --ie and --bpl; see --list")
-        raise ConfigError(error.what, where=where, expected=error.expected, actual=error.actual, hint=hint) from None
+        raise ConfigError.from_error(error, where=where, hint=hint) from None
     if as_json:
         print_json(_rating_to_json(rating, row, network))
     else:

@@ -196,9 +196,7 @@ def parse_prefixes(texts: list[str]) -> list[str]:
         try:
             found.add(parse_prefix(text))
         except EncodingError as error:
-            raise ConfigError(
-                error.what, where="PREFIX", expected=error.expected, actual=text, hint=error.hint
-            ) from None
+            raise ConfigError.from_error(error, where="PREFIX", actual=text) from None
     if len(found) > PREFIXES_MAX:
         hint = f"For a file with one prefix per line: xargs -n {PREFIXES_MAX} ledgerctl numbers ... < FILE"
         expected = f"at most {PREFIXES_MAX}"

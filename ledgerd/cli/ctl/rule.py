@@ -47,7 +47,7 @@ def _parse_rule(name: str, text: str, *, is_flag: bool) -> WrittenRule:
     except EncodingError as error:
         where = ARGUMENTS.get(error.where, error.where)
         hint = "" if where == "NAME" else _mistake_hint(text)
-        raise ConfigError(error.what, where=where, expected=error.expected, actual=error.actual, hint=hint) from None
+        raise ConfigError.from_error(error, where=where, hint=hint) from None
     if _lacks_answer_check(root):
         typer.echo(
             ('note: answer_ms is 0 for unanswered calls; add "answer_ms > 0 and" to match only answered calls'),

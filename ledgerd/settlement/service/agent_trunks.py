@@ -64,6 +64,6 @@ def _post_to_all(agents: Sequence[Client], path: str, body: bytes) -> list[Trunk
         return [msgspec.convert(each.post(path, body, content_type="application/json"), TrunkList) for each in agents]
     except ApiFault as error:
         if error.status not in _PROBLEMS:
-            raise LedgerError(error.what, expected=error.expected, actual=error.actual, hint=error.hint) from None
+            raise LedgerError.from_error(error, where="") from None
         what, hint = _PROBLEMS[error.status]
         raise LedgerError(what, hint=hint) from None
