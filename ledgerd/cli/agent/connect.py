@@ -112,7 +112,7 @@ def connect(
     if config.exists() and not yes:
         if not sys.stdin.isatty():
             raise ConfigError("the file already exists", where=str(config), expected="--yes to replace it")
-        typer.confirm(f"\nOverwrite {config}? Settings are kept, but comments are lost", abort=True, err=True)
+        typer.confirm(f"\nAdd this source to {config}?", abort=True, err=True)
     with keep_owner(config.parent) if is_service else nullcontext():
         save_config(config, settings, password_file, found.password)
     _print_next_step(config, settings, is_service=is_service)
