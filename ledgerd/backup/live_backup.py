@@ -101,7 +101,7 @@ def _send_backup(connection: socket.socket, parts: BackupParts) -> None:
     with freeze_parts(parts, with_chain=with_chain) as still:
         _send(connection, encode(still.files))
         if _receive(connection) != b"O":
-            raise ConnectionAbortedError("gave up")
+            raise ConnectionAbortedError("the backup was cancelled")
         still.opened()
         connection.settimeout(RESPONSE_TIMEOUT_S)
         for portion in encode_rows(still.rows):
@@ -116,7 +116,7 @@ def _send_backup(connection: socket.socket, parts: BackupParts) -> None:
 def _receive(connection: socket.socket) -> bytes:
     said = connection.recv(1)
     if not said:
-        raise ConnectionAbortedError("gave up")
+        raise ConnectionAbortedError("the backup was cancelled")
     return said
 
 

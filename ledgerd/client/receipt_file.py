@@ -182,7 +182,7 @@ def read_file(data: bytes) -> tuple[ReceiptFile, Any]:
         raise InvalidReceipt("the string contains a lone surrogate", where="receipt") from None
     _check_same_types(document, msgspec.to_builtins(file), "")
     if file.personal_data != int(revealed is not None):
-        raise InvalidReceipt("1 if there are revealed fields, otherwise 0", where="personal_data")
+        raise InvalidReceipt("must be 1 if fields are revealed, and 0 otherwise", where="personal_data")
     return file, revealed
 
 

@@ -282,5 +282,5 @@ def _find_header(
         where=str(file),
         expected="a table with " + ", ".join(group[0] for group in vocabulary.needed),
         actual=next((line.strip() for line in lines if line.strip()), "nothing")[:200],
-        hint="Add a header row, or specify the columns with --columns FACT=COLUMN",
+        hint="Add a header row, or specify the columns with --columns FIELD=COLUMN",
     )

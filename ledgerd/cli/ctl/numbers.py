@@ -140,7 +140,7 @@ def points(
             raise ConfigError(
                 "no such point of interconnection",
                 where="NAME",
-                expected=", ".join(left) or "an existing point, but you have none",
+                expected=", ".join(left) or "a point that you have published",
                 actual=name,
             )
         left.pop(name, None)

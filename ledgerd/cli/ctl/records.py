@@ -43,7 +43,9 @@ class Filters:
     codec: Annotated[str, typer.Option(metavar="NAME", help="Codec, e.g. PCMA or opus.")] = ""
     mos_method: Annotated[
         str,
-        typer.Option(metavar="METHOD", help="MOS method, e.g. g107 or rtpengine_10; none selects calls without a MOS."),
+        typer.Option(
+            metavar="METHOD", help="MOS method, e.g. g107 or rtpengine_10, or 'none' for calls without a MOS."
+        ),
     ] = ""
     mos_above: Annotated[str, typer.Option(metavar="MOS", help="Only calls with a MOS above this value.")] = ""
     mos_below: Annotated[str, typer.Option(metavar="MOS", help="Only calls with a MOS below this value.")] = ""

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 def column_names_option(file: str) -> Any:
     """Return the option that names the columns of a file. ``file``: the file, as the help text calls it."""
-    return typer.Option(metavar="FACT=COLUMN", help=f"Specify a column in {file} that is not detected automatically.")
+    return typer.Option(metavar="FIELD=COLUMN", help=f"Specify a column in {file} that is not detected automatically.")
 
 
 @dataclass(frozen=True)
@@ -193,7 +193,7 @@ def parse_column_names(texts: list[str] | None, option: str) -> dict[str, str]:
         fact, equals, column = text.partition("=")
         if not (fact and equals and column):
             raise ConfigError(
-                "invalid column mapping", where=option, expected="FACT=COLUMN, e.g. called='B Number'", actual=text
+                "invalid column mapping", where=option, expected="FIELD=COLUMN, e.g. called='B Number'", actual=text
             )
         found[fact.strip()] = column.strip()
     return found

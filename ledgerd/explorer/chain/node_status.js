@@ -35,7 +35,7 @@ async function describeFault(status) {
     return ["warn", "This node is catching up.", `It is ${f.plural(behind, "block")} behind, so the latest calls are ` +
       "not shown yet."];
   }
-  if (state === "joining") return ["warn", "This node is waiting to be admitted.", "Its key does not belong to any known member of the chain."];
+  if (state === "joining") return ["warn", "This node is waiting to be admitted.", "This node's key does not belong to any known member of the chain."];
   if (state === "alone") {
     return ["bad", "This node has stopped.", `${since}${wait}: too few producers are connected to finalise blocks. ${RECORDS_ARE_SAFE}`];
   }

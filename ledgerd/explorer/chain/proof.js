@@ -252,7 +252,7 @@ const MEANINGS = {
     "chain's founders or from a member you trust."],
   file: ["This is not a valid receipt: a field is missing, misspelt or of the wrong type.", ASK_FOR_FILE],
   chain_id: ["The receipt and the genesis file belong to different chains.", "To verify the receipt, choose the genesis file of its chain."],
-  transaction: ["This receipt does not match the ledger: the call was changed after its carrier signed it.", DO_NOT_TRUST],
+  transaction: ["This receipt does not match the ledger: the record was changed after its carrier signed it.", DO_NOT_TRUST],
   block: ["The record's position, time or status in the receipt does not match the block.", DO_NOT_TRUST],
   key: ["The signing key did not belong to this carrier or was not allowed to sign records.", DO_NOT_TRUST],
   signature: ["The carrier did not sign this record: the signature does not match its key.", DO_NOT_TRUST],
