@@ -7,7 +7,10 @@ import shutil
 import textwrap
 from collections.abc import Callable
 
+import tomlkit
+
 from ledger.crypto import PrivateKey
+from ledgerd.runtime.keyfile import write_key
 from tests.integration.cluster_kit import Feeder
 from tests.integration.documented_commands import ROOT
 from tests.integration.typing_desk import CALLER, Desk, cdr_of
@@ -161,6 +164,17 @@ def without_keys(desk: Desk) -> None:
         (desk.terminal.folder / f"{name}.pub").unlink()
 
 
+def with_admitted_node(desk: Desk) -> None:
+    """Configure a node with an empty data directory and a registered key. Other sections revoke beta's first key."""
+    folder, key = desk.terminal.folder, PrivateKey.generate()
+    write_key(folder / "new.pem", key)
+    (folder / "new.pub").write_text(key.public_key.hex())
+    desk.govern(desk.beta, "key", "add", folder / "new.pub", "--role", "node")
+    config = tomlkit.parse((folder / "node.toml").read_text())
+    config.update(key=str(folder / "new.pem"), data=str(folder / "data"))
+    (folder / "node.toml").write_text(tomlkit.dumps(config))
+
+
 def with_members(desk: Desk) -> None:
     """Have the public keys that the founding members sent, in the place of ours."""
     for name in ("alpha", "beta", "gamma", "delta"):
@@ -259,6 +273,7 @@ PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
     ("docs/operate/members.md", "Change the rules"): with_decision,
     ("docs/start/join.md", "Found a chain"): with_members,
     ("docs/start/join.md", "Join a chain"): without_keys,
+    ("docs/start/join.md", "Join by a snapshot"): with_admitted_node,
     ("docs/operate/numbers.md", "Telephone numbers on the chain"): with_ranges,
     ("docs/start/install.md", "Start and stop"): with_new_node,
     ("docs/start/install.md", "Try it"): with_new_node,
