@@ -183,7 +183,7 @@ async def test_certificates_like_those_in_the_united_states(tmp_path):
     assert [(line["event"], line.get("number") or line["detail"]) for line in lines] == [
         ("STIR authority skipped", 2),
         ("STIR certificate rejected", "revoked"),
-        ("STIR certificate rejected", "not issued by an authority in stir_roots"),
+        ("STIR certificate rejected", "the certificate was not issued by an authority in stir_roots"),
     ]
 
 

@@ -113,7 +113,7 @@ def test_signer_is_limited_by_its_key_usage_and_its_authority():
             "the issuing authority is limited to the service provider code 1234",
         ),
         (delegated, "the certificate's key usage does not include digital signatures"),
-        (root.issue("no carrier"), "no valid service provider code (TNAuthorizationList)"),
+        (root.issue("no carrier"), "the certificate has no valid service provider code (TNAuthorizationList)"),
     ):
         path = TrustedAuthorities([root.certificate]).find_certificate_path(holder.chain, time.time())
         assert find_signer_problem(path) == problem
