@@ -154,8 +154,8 @@ def test_of_nodes_that_are_all_damaged_a_quorum_always_stays(voters: int, away_s
     ("others", "reason"),
     [
         (VotingSetView(0, 5, 0, 4, {b"a": 5, b"b": 5, b"c": 5}), "no new block has been finalised"),
-        (VotingSetView(0, 6, 0, 4, {b"a": 6, b"b": 6, b"c": 5}), "2 are voting"),
-        (VotingSetView(0, 6, 0, 4, {b"a": 6, b"b": 7}), "2 are voting"),
+        (VotingSetView(0, 6, 0, 4, {b"a": 6, b"b": 6, b"c": 5}), "only 2 voting"),
+        (VotingSetView(0, 6, 0, 4, {b"a": 6, b"b": 7}), "only 2 voting"),
         (
             VotingSetView(HEARTBEAT, 6, 0, 4, {b"a": 6, b"b": 6, b"c": 6}),
             "this node's turn begins in 110 s",
