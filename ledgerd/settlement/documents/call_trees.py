@@ -12,7 +12,6 @@ import os
 import tempfile
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import IO, Final, NamedTuple
@@ -35,8 +34,6 @@ from ledgerd.settlement.documents.sum_tree import (
 LEAVES_IN_MEMORY: Final = 2**19
 CHUNK_LEAVES: Final = 2**12
 """A power of two, so that each chunk of sorted leaves is a subtree. Only its root is kept."""
-THREADS: Final = 2
-"""Trees that are sorted and hashed at the same time; the C module releases the GIL for both."""
 _PREFIXES: Final = 2**64
 """Number of values of a digest's first 8 bytes."""
 
@@ -73,8 +70,7 @@ def build_call_trees(
             paths: list[dict[bytes, list[PathStep]]] = [{} for _ in keys]
             for row, pair in zip(rows, pairs, strict=True):
                 paths[row[0]] |= {pair[:NODE_BYTES]: [], pair[NODE_BYTES:]: []}
-            with ThreadPoolExecutor(THREADS) as threads:
-                roots = list(threads.map(_find_root, map(leaves.read_sorted, range(len(keys))), paths))
+            roots = [_find_root(leaves.read_sorted(tree), paths[tree]) for tree in range(len(keys))]
     except OSError as error:
         where, hint = str(directory or tempfile.gettempdir()), "A statement needs 112 bytes of free space per call"
         raise StoreError(f"cannot write a temporary file: {error.strerror}", where=where, hint=hint) from None
