@@ -162,11 +162,11 @@ _version() {
 
 # Fill _FOUND with the interpreters that can be used, newest first; explain and leave when there is none.
 _find_interpreters() {
-    local names=(python3.14 python3.13 python3.12 python3.11 python3 python) name path verdict seen=' ' notes=''
+    local names=(python3.14 python3.13 python3.12 python3.11 python3 python) paths path verdict seen=' ' notes=''
     [ -z "${LEDGERD_PYTHON:-}" ] || names=("$LEDGERD_PYTHON")
     _FOUND=()
-    for name in "${names[@]}"; do
-        path=$(command -v "$name") || continue
+    mapfile -t paths < <(_paths_of "${names[@]}")
+    for path in "${paths[@]}"; do
         verdict=$("$path" -I -c "$_PROBE" 2>/dev/null) || continue
         case $verdict in
             'ok '*)
@@ -182,6 +182,19 @@ _find_interpreters() {
         exit 2
     fi
 }
+
+# _paths_of NAME...: print the interpreters with these names. The distribution's own build comes first if it is on PATH and
+# has the headers for the C modules: it is optimised, and runs about a third faster than a default pyenv build.
+_paths_of() {
+    local name
+    for name in "$@"; do
+        if [ -z "${LEDGERD_PYTHON:-}" ] && [[ :$PATH: = *:/usr/bin:* ]] && [ -e "/usr/include/$name/Python.h" ]; then
+            command -v "/usr/bin/$name" || true
+        fi
+        command -v "$name" || true
+    done
+}
+
 # Prints "ok" and the real interpreter (so that two names for one are tried once), or what is wrong.
 _PROBE='
 import os, sys
