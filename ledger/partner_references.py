@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from ledger.batch_crypto import hmac_each
 from ledger.codec import encode
 from ledger.crypto import hmac_sha256
-from ledger.time_units import MINUTE_MS
+from ledger.util.time_units import MINUTE_MS
 
 TAG_BYTES: Final = 8
 CALL_BYTES: Final = 8

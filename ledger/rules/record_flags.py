@@ -16,7 +16,7 @@ from ledger.cdr import AudioBand, CallRecord, Levels, MosKind, Quality, QualityM
 from ledger.models import delay, emodel, rtpengine13_mos
 from ledger.models.tables import CODECS
 from ledger.rules.figure_formatting import format_decimal, format_milli, format_ms, format_percent
-from ledger.time_units import MINUTE_MS
+from ledger.util.time_units import MINUTE_MS
 
 SECOND_MS: Final = 1_000
 

@@ -22,7 +22,7 @@ from ledger.state.governance_payloads import TransactionContext
 from ledger.state.state import State
 from ledger.state_entries import AgreementEntry, AgreementNumber, Day, DisputeRules, MailboxEntry
 from ledger.storage.store import KeySpace
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 
 LETTER_BYTES_MAX: Final = 64 * 1024
 """Longest encrypted contents of a message."""

@@ -16,8 +16,8 @@ from ledger.genesis import Role
 from ledger.state.protocol_versions import role_of
 from ledger.state.state import State, StateKey
 from ledger.state_entries import ALL_MEMBERS, AllowanceEntry, DailyUsageEntry
-from ledger.time_units import DAY_MS
 from ledger.transaction import Envelope, Kind
+from ledger.util.time_units import DAY_MS
 
 SINCE_VERSION: Final = 3
 MEGABYTE: Final = 1_000_000

@@ -13,7 +13,7 @@ from ledger.state.daily_record_digests import AHEAD_SLOTS, earliest_setup_minute
 from ledger.state.protocol_versions import role_of
 from ledger.state.state import State
 from ledger.state.validation import CheckedTransaction, wrong_key_error
-from ledger.time_units import MINUTE_MS
+from ledger.util.time_units import MINUTE_MS
 
 
 def member_limits_in_block(parameters: Parameters) -> tuple[int, int]:

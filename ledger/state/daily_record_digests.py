@@ -20,7 +20,7 @@ from ledger.state.record_index import Overlay
 from ledger.state.record_pages import KEY_BYTES
 from ledger.state.state import State, StateKey
 from ledger.state_entries import DailyRecordDigest, RetentionEntry, UsedTransactionsEntry
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 
 DAY_MINUTES: Final = 1_440
 

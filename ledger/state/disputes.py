@@ -37,7 +37,7 @@ from ledger.state_entries import (
     StatementEntry,
 )
 from ledger.storage.store import KeySpace
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 
 KEPT_MS: Final = 90 * DAY_MS
 """How long the state keeps a dispute after its end."""

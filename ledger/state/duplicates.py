@@ -20,7 +20,7 @@ from ledger.block import EMPTY_TOTALS, MosTotal, Totals, totals_of
 from ledger.cdr import read_records, record_keys_of_calls
 from ledger.state.record_index import RecordsOnBranch
 from ledger.state.validation import EDGE_MS, CheckedTransaction
-from ledger.time_units import MINUTE_MS
+from ledger.util.time_units import MINUTE_MS
 
 ReadItems = Callable[[bytes], Sequence[bytes]]
 """Returns the encoded records of a checked transaction, given its id."""

@@ -17,7 +17,7 @@ from ledger.errors import FieldError, UnusableTransaction
 from ledger.state.governance_payloads import TransactionContext
 from ledger.state.state import State
 from ledger.storage.store import KeySpace
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 
 REQUEST: Final = "request"
 """The rule of an erasure at a person's request; other rules are retention times."""

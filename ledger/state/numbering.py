@@ -43,7 +43,7 @@ from ledger.state.agreements import check_member
 from ledger.state.decision import has_two_thirds
 from ledger.state.governance_payloads import TransactionContext
 from ledger.state.state import State, StateKey
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 
 PREFIXES_MAX: Final = 100
 """Most prefixes in one transaction."""

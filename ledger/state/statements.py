@@ -17,7 +17,7 @@ from ledger.state.agreements import check_members, pair_of
 from ledger.state.governance_payloads import TransactionContext
 from ledger.state.state import State
 from ledger.state_entries import Day, PeriodStatementDigests, StatementEntry
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 
 DAYS_KEPT: Final = 62
 """For how many days the state keeps the statement of a day; that of a month is kept longer."""

@@ -40,7 +40,6 @@ from ledger.signatures import SignatureToVerify
 from ledger.state.protocol_versions import is_in_use, read_payload, role_of, shorten_payload
 from ledger.state.state import State
 from ledger.state_entries import KeyEntry
-from ledger.time_units import MINUTE_MS
 from ledger.transaction import (
     LIFETIME_MS_MAX,
     TRANSACTION_BYTES_MAX,
@@ -50,6 +49,7 @@ from ledger.transaction import (
     read_envelopes,
     tx_id_of,
 )
+from ledger.util.time_units import MINUTE_MS
 
 if TYPE_CHECKING:
     from ledger import _records

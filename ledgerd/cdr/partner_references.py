@@ -31,7 +31,7 @@ from ledger.partner_references import (
     make_references,
     secret_on_day,
 )
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.joining import call_documents
 from ledgerd.cdr.platforms.freeswitch.encodings import is_b_leg, parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall

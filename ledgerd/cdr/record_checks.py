@@ -17,8 +17,8 @@ from ledger.merkle import root_of
 from ledger.rules.record_checks_in_c import check_records_in_c
 from ledger.state.daily_record_digests import AHEAD_SLOTS, CALL_MS_MAX, SINCE_VERSION
 from ledger.state.validation import Rules
-from ledger.time_units import MINUTE_MS
 from ledger.transaction import ITEMS_MAX
+from ledger.util.time_units import MINUTE_MS
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.runtime.clock import format_time
 

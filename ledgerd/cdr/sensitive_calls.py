@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError, EncodingError, LedgerError
-from ledger.time_units import MINUTE_MS
+from ledger.util.time_units import MINUTE_MS
 from ledgerd.cdr.emergency import is_emergency_call
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.cdr.partner_references import PartnerReferences, announcement_id

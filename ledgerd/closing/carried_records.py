@@ -25,8 +25,8 @@ from ledger.partner_references import (
     secret_on_day,
 )
 from ledger.readable_json import to_readable
-from ledger.time_units import DAY_MS
 from ledger.transaction import Transaction, tx_id_of
+from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.partner_references import announcement_id
 from ledgerd.cdr.sensitive_calls import is_reduced
 from ledgerd.closing.closed_chain import ClosedChain

@@ -17,7 +17,7 @@ from typing import Final
 import ledgerd
 from ledger.errors import ConfigError, LedgerError
 from ledger.partner_references import secret_on_day
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.closing.carried_records import CarriedRecord, RecordConverter, Selection, select_records
 from ledgerd.closing.close import ALL_DAYS
 from ledgerd.closing.closed_chain import ClosedChain

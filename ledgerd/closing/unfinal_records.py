@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from ledger.cdr import CallRecord, read_records
 from ledger.state.validation import record_keys
-from ledger.time_units import MINUTE_MS
 from ledger.transaction import Kind, Transaction
+from ledger.util.time_units import MINUTE_MS
 
 FindFinal = Callable[[int, AbstractSet[bytes]], AbstractSet[bytes]]
 """Returns those record keys that count in a final block, among calls that were set up in a minute."""

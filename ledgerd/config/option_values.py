@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.numbers import check_region
 
 _KEY_ID = re.compile(r"[0-9a-f]{40}")

@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 from ledger.cdr import Leg, Service
 from ledger.errors import ConfigError
 from ledger.number_entries import WarningReason
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.databases.address import DatabaseAddress, is_database_address, parse_database_address
 from ledgerd.config.option_values import (
     option,

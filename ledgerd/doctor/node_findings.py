@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from statistics import median_low
 from typing import Final
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.doctor.answers import Answers, NodeAnswers
 from ledgerd.doctor.findings import Finding, bad, duration_text, good, warn
 from ledgerd.doctor.time_left import check_disk

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.doctor.findings import Finding, Level, bad, bytes_text, duration_text, good, warn
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.disk_usage import DiskUsage

@@ -29,8 +29,8 @@ from ledger.state.protocol_versions import role_of
 from ledger.state.state import State
 from ledger.state.transition import check_payload
 from ledger.state.validation import CheckedTransaction
-from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, read_envelope, tx_id_of
+from ledger.util.time_units import DAY_MS
 from ledgerd.node.record_packer import Overloaded, Submission
 from ledgerd.node.transaction_checks import BYTES_MIN
 from ledgerd.runtime.clock import format_time, now_ms, steady_ms

@@ -24,7 +24,7 @@ from ledger.codec import decode
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreLocked
 from ledger.genesis import Genesis
 from ledger.partner_references import ReferenceSecret
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.config.options import Address
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.exported_chain import height_since, open_export

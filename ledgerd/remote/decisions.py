@@ -17,7 +17,7 @@ from ledger.readable_json import from_readable
 from ledger.rules.ruleset import default_rule_set_pin
 from ledger.state.decision import Decision, KeySignature, check_decision, decision_id_of, withdrawal_digest
 from ledger.state_entries import WrittenRule
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.remote.governance import TransactionSubmitter, send_to_any
 from p2p.messages import DecisionConsents, Decisions
 

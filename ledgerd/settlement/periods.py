@@ -10,7 +10,7 @@ from typing import Final, Literal, NamedTuple
 from zoneinfo import ZoneInfo
 
 from ledger.errors import ConfigError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 
 EPOCH: Final = date(1970, 1, 1)
 """The day from which other days are counted."""

@@ -28,7 +28,7 @@ from ledger.genesis import (
 )
 from ledger.readable_json import from_readable, to_readable
 from ledger.rules.ruleset import default_rule_set_pin
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 
 DEFAULT_PARAMETERS: Final = Parameters(
     slot_ms=1_000,

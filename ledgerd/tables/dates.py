@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final, Literal, NamedTuple
 
 from ledger.errors import FieldError
-from ledger.time_units import DAY_MS, MINUTE_MS
+from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.tables.cell_values import mask_text
 
 DAY_S: Final = 86_400

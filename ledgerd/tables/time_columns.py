@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from zoneinfo import ZoneInfo
 
 from ledger.errors import ConfigError, FieldError
-from ledger.time_units import DAY_MS, MINUTE_MS
+from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.tables.cell_lookup import NO_VALUE, DistinctValues, lookup_sql, quote_sql
 from ledgerd.tables.cell_values import clean_cell
 from ledgerd.tables.dates import ParsedTime, is_year_first, normalize_date, parse_date, split_zone_name

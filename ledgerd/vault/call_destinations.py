@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from ledger.errors import FieldError
 from ledger.partner_references import ReferencedCall, compute_reference_tokens, secret_on_day
-from ledger.time_units import DAY_MS, MINUTE_MS
+from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.cdr.partner_references import OUTGOING, PartnerReferences
 from ledgerd.vault.vault import Vault
 

@@ -13,7 +13,7 @@ from itertools import groupby
 from typing import Final
 
 from ledger.state.erasures import REQUEST, ErasureNote, make_erasure_note
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS shredding_rule (  -- of those that nobody asked for

@@ -36,7 +36,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError, StoreFull
 from ledger.storage.durable_files import replace_file, sync_directory
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.vault.hash_index import HashIndex, Notify
 from ledgerd.vault.index_runs import MARK_BYTES
 from ledgerd.vault.key_lines import (

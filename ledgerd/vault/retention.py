@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from ledger.errors import ConfigError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.vault.key_files import end_of_month_ms
 
 YEARS_MAX: Final = 100

@@ -38,8 +38,8 @@ from ledger.state.state import State
 from ledger.state.validation import CheckedTransaction, KeyOf, check_transaction
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import WriteBatch
-from ledger.time_units import DAY_MS, HOUR_MS
 from ledger.transaction import make_transaction
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.audit.chain.source import DirectorySource
 from ledgerd.audit.chain.verify import verify_chain
 from ledgerd.node_service.node import Node

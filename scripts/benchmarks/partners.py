@@ -21,7 +21,7 @@ from unittest.mock import patch
 from benchmarks.processes import end, rss_bytes, tree_cpu_s
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.intake.file_feed import AgentConnection
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.creation import create_carrier

@@ -27,8 +27,8 @@ from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis, chain_id_of
 from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_reference_tokens, make_references
 from ledger.state.validation import record_keys
-from ledger.time_units import DAY_MS, MINUTE_MS
 from ledger.transaction import make_transaction
+from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.commands import GC_OBJECTS
 from ledgerd.settlement.documents.terms import PriceRow

@@ -22,7 +22,7 @@ from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from ledger.errors import LedgerError
 from ledger.state_entries import DisputeRules, OverdueOutcome
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
 from ledgerd.runtime.clock import now_ms

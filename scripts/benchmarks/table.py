@@ -26,7 +26,7 @@ from benchmarks.traffic import DAY_MS, prepare_records, read_batches
 from ledger.genesis import Genesis
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import MemoryStore
-from ledger.time_units import HOUR_MS
+from ledger.util.time_units import HOUR_MS
 from ledgerd.api.records.columns import BLOCK_BITS, COLUMNS
 from ledgerd.api.records.figures import compute_figures
 from ledgerd.api.records.filters import read_filters

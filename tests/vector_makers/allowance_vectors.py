@@ -12,8 +12,8 @@ from ledger.state.decision import Decision
 from ledger.state.governance_payloads import Approval
 from ledger.state.state import State, StateKey, state_changes
 from ledger.state_entries import AllowanceEntry, DailyUsageEntry, ProposalAction, ProtocolEntry
-from ledger.time_units import DAY_MS
 from ledger.transaction import TRANSACTION_BYTES_MAX, Envelope, Kind
+from ledger.util.time_units import DAY_MS
 from tests.vector_makers.governance_vectors import Steps, amendment, proposal, refused_cases
 from tests.vector_makers.ledger_vectors import GENESIS_MS, sample_genesis
 

@@ -36,8 +36,8 @@ from ledger.state.protocol_versions import TransactionContext, apply_non_record_
 from ledger.state.state import State, state_changes, state_path
 from ledger.state.statements import StatementDigest
 from ledger.state_entries import Proposal, ProposalAction, RuleEffect, WrittenRule
-from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, make_transaction, tx_id_of
+from ledger.util.time_units import DAY_MS
 from tests.vector_makers.ledger_vectors import GENESIS_MS, NODE_KEYS, SUBMIT_KEY, sample_genesis
 
 CHAIN_ID = chain_id_of(sample_genesis())

@@ -11,7 +11,7 @@ from ledger.state.daily_record_digests import DAY_MINUTES, add_counted_records, 
 from ledger.state.record_index import Overlay
 from ledger.state.state import State, state_changes
 from ledger.state_entries import ProtocolEntry
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from tests.vector_makers.ledger_vectors import GENESIS_MS, sample_genesis
 
 DAY = GENESIS_MS // DAY_MS

@@ -21,7 +21,7 @@ from typing import Any, Final, TypeVar
 import structlog
 
 from ledger.errors import LedgerError, StoreError
-from ledger.time_units import HOUR_MS
+from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.intake.database_cdrs import adapter_for_mapping, rows_to_documents
 from ledgerd.agent.intake.followed_table import RowBatch, TableFollower
 from ledgerd.agent.intake.table_progress import RowTally, TableProgress

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.cdr.partner_references import ADDRESS_FIELD, CallPartners, PartnerReferences, parse_partners
 from ledgerd.cdr.platforms.parsed_calls import SourceCall

@@ -14,7 +14,7 @@ from aiohttp import web
 
 from ledger.errors import ConfigError, EncodingError, FieldError, LedgerError
 from ledger.readable_json import from_readable, to_readable
-from ledger.time_units import HOUR_MS
+from ledger.util.time_units import HOUR_MS
 from ledgerd.api.calls.call_endpoints import read_json_body
 from ledgerd.api.context import CONTEXT, Context
 from ledgerd.api.query_parameters import number_in

@@ -22,8 +22,8 @@ from ledger.errors import EncodingError, LedgerError
 from ledger.models.tables import CODECS
 from ledger.readable_json import to_readable
 from ledger.state.transition import block_time_ms
-from ledger.time_units import MINUTE_MS
 from ledger.transaction import Kind
+from ledger.util.time_units import MINUTE_MS
 from ledgerd.api import views
 from ledgerd.api.backend import Backend
 from ledgerd.api.context import CONTEXT, Context

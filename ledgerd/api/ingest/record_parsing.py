@@ -15,7 +15,7 @@ from ledger.commitment import PRIVATE_FIELDS, PrivatePart, make_private_part, pa
 from ledger.errors import EncodingError, FieldError, LedgerError
 from ledger.readable_json import from_readable
 from ledger.state.daily_record_digests import earliest_setup_minute
-from ledger.time_units import MINUTE_MS
+from ledger.util.time_units import MINUTE_MS
 from ledgerd.api.backend import Backend
 from ledgerd.api.record_intake import IncomingRecord
 from ledgerd.cdr.builder import CarrierProfile, build_record, fresh_salts

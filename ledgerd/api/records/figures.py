@@ -19,7 +19,7 @@ from aiohttp import web
 from ledger.errors import FieldError
 from ledger.models.rounding import divide_half_up
 from ledger.models.tables import CODECS
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.api.context import CONTEXT
 from ledgerd.api.records.filters import Filters
 from ledgerd.api.records.record_endpoints import QUERIES, TABLE, filters_of, sync_heights

@@ -19,8 +19,8 @@ from ledger.errors import EncodingError, InvalidProof
 from ledger.state.record_index import Overlay
 from ledger.state.state import EMPTY_STATE, State, changed_entry_rows, state_changes
 from ledger.storage.store import KeySpace, Store, height_key, record_keys_key, space_range
-from ledger.time_units import MINUTE_MS
 from ledger.transaction import Kind, Transaction
+from ledger.util.time_units import MINUTE_MS
 from ledgerd.audit.chain.report import Difference, difference_of
 from ledgerd.audit.proofs.voting_sets import check_set_change
 

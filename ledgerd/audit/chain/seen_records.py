@@ -19,7 +19,7 @@ from ledger.state.final_keys import FinalKeys
 from ledger.state.record_index import Overlay
 from ledger.state.record_pages import Row
 from ledger.storage.store import MemoryStore, Store, WriteBatch
-from ledger.time_units import MINUTE_MS
+from ledger.util.time_units import MINUTE_MS
 from ledgerd.audit.frames import HEADER_BYTES, FrameHeader, make_frame
 
 UNWRITTEN_KEYS_MAX: Final = 100_000

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from ledger.time_units import HOUR_MS
+from ledger.util.time_units import HOUR_MS
 
 WEEK_HOURS: Final = 168
 BASELINE_MS: Final = 30 * 24 * HOUR_MS

@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.calls.fraud.baseline import BASELINE_MS, DecayingSum, surprise_of_share
 from ledgerd.calls.fraud.detector_types import SURPRISE_MIN, Finding, LRUTable, ObservedCall, add_example
 

@@ -9,7 +9,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.calls.fraud.baseline import WeekProfile
 from ledgerd.calls.fraud.baseline_file import Baselines
 from ledgerd.calls.fraud.countries import country_code_of

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from ledger.time_units import DAY_MS, HOUR_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.calls.fraud.baseline import BASELINE_MS, DecayingSum, WeekProfile, surprise
 from ledgerd.calls.fraud.countries import number_block_of
 from ledgerd.calls.fraud.detector_types import SURPRISE_MIN, Finding, LRUTable, ObservedCall, add_example

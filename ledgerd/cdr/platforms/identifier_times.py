@@ -14,7 +14,7 @@ from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final, NamedTuple
 
 from ledger.errors import FieldError
-from ledger.time_units import HOUR_MS
+from ledger.util.time_units import HOUR_MS
 from ledgerd.cdr.platforms.local_times import possible_times
 from ledgerd.tables.dates import DateOrder
 

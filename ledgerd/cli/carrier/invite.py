@@ -13,8 +13,8 @@ import typer
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.state_entries import Proposal, ProposalAction
-from ledger.time_units import DAY_MS, HOUR_MS
 from ledger.transaction import Kind
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.invitations.inviter import Invitation, Inviter
 from ledgerd.carrier.invitations.messages import FOUNDER_WEIGHT

@@ -13,7 +13,7 @@ import typer
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.genesis import chain_id_of
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.invitations.messages import Offer

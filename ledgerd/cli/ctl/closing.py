@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from ledger.errors import ConfigError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.file_owner import keep_owner
 from ledgerd.cli.common.options import expand_option_classes, refuse_unused_options

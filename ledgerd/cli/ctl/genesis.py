@@ -21,7 +21,7 @@ from ledger.genesis import (
     genesis_to_json,
     rule_set_id_of,
 )
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import Json

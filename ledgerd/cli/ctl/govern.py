@@ -20,8 +20,8 @@ from ledger.errors import ConfigError, EncodingError
 from ledger.genesis import Candidate, MemberKey
 from ledger.state.governance_payloads import Approval, CandidateChange, DelegationPart, Delegations
 from ledger.state_entries import Proposal, ProposalAction
-from ledger.time_units import DAY_MS
 from ledger.transaction import TRANSACTION_BYTES_MAX, Kind, Transaction
+from ledger.util.time_units import DAY_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, make_clients

@@ -22,7 +22,7 @@ from ledger.crypto import PrivateKey, check_public_key
 from ledger.errors import BadSignature, ConfigError
 from ledger.number_entries import PREFIX_DIGITS_MAX
 from ledger.readable_json import to_readable
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.calls.numbers import digits_of
 from ledgerd.calls.registrations import NumberCertificate, make_certificate
 from ledgerd.calls.revoked_certificates import FILE_BYTES_MAX, Revocation, read_revocations

@@ -14,8 +14,8 @@ from ledger.errors import ConfigError, EncodingError
 from ledger.number_entries import CallCapacity, InterconnectionPoint, WarningReason
 from ledger.readable_json import from_readable
 from ledger.state.numbering import PREFIXES_MAX, AnnouncingChange, Grant, InterconnectionChange, WarningChange
-from ledger.time_units import DAY_MS
 from ledger.transaction import Kind
+from ledger.util.time_units import DAY_MS
 from ledgerd.calls.prefixes import format_prefix, parse_prefix
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time

@@ -15,7 +15,7 @@ from ledger.codec import decode, encode
 from ledger.errors import ConfigError, EncodingError
 from ledger.rules.written_rule_compiler import FIELDS, RuleNode, parse_rule
 from ledger.state_entries import RuleEffect, WrittenRule
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile

@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from ledger.state.decision import Decision
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import expand_option_classes

@@ -18,7 +18,7 @@ import msgspec
 from ledger.block import BodyItem
 from ledger.codec import decode
 from ledger.errors import ConfigError, LedgerError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.api.records.columns import BLOCK_BITS, COLUMNS, EXPORTED_COLUMNS, make_types_sql
 from ledgerd.api.records.duckdb_import import encode_rows, read_rows_sql
 from ledgerd.api.records.filters import Condition, Filters, read_filters, read_time_ms

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from ledger.block import Totals, is_void
 from ledger.models.rounding import divide_half_up
-from ledger.time_units import HOUR_MS, MINUTE_MS
+from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.node.monitoring.lean_records import LeanEnergy, LeanQuality, decode_record
 
 MINUTES_KEPT: Final = 60

@@ -21,7 +21,7 @@ from ledger.crypto import check_public_key
 from ledger.errors import ConfigError, LedgerError
 from ledger.state.agreements import Offer
 from ledger.state_entries import Day, DisputeRules, OverdueOutcome
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms

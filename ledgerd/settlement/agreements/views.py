@@ -17,7 +17,7 @@ import msgspec
 
 from ledger.state.agreements import pair_of
 from ledger.state_entries import AgreementEntry, DisputeRules
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.offers import OfferState, offer_state
 from ledgerd.settlement.agreements.proposal import DraftOffer

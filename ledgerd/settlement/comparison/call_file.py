@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import ConfigError
-from ledger.time_units import DAY_MS, MINUTE_MS
+from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.settlement.comparison.call_columns import CALL_COLUMNS
 from ledgerd.settlement.comparison.column_contents import FIRST_CELLS, Column, Sample
 from ledgerd.settlement.comparison.column_roles import CALL_TIMES, ColumnRoles, have_same_numbers, is_named_utc

@@ -26,7 +26,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.call_matching import RINGING_MS_MAX
 from ledgerd.settlement.comparison.call_labels import TIMED_OUT, direction_sql, is_answered_sql
 from ledgerd.settlement.reading.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE

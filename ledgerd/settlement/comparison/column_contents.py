@@ -9,7 +9,7 @@ from itertools import pairwise
 from statistics import median
 from typing import TYPE_CHECKING, Final
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.tables.cell_lookup import DISTINCT_CELLS_MAX
 from ledgerd.tables.duration_columns import DurationFormat, find_duration_formats, is_no_value
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX, is_phone_number

@@ -9,7 +9,7 @@ from functools import cached_property
 from statistics import fmean, median
 from typing import Final
 
-from ledger.time_units import MINUTE_MS
+from ledger.util.time_units import MINUTE_MS
 from ledgerd.settlement.comparison.column_contents import FITTING_SHARE, Column
 from ledgerd.settlement.comparison.column_roles import RINGING_MS_MAX, ColumnRoles
 from ledgerd.tables.duration_columns import DurationFormat, find_unit_in_name

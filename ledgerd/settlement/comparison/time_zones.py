@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
-from ledger.time_units import HOUR_MS
+from ledger.util.time_units import HOUR_MS
 from ledgerd.settlement.reading.assumptions import Alternative, Guess
 
 if TYPE_CHECKING:

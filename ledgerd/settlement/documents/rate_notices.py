@@ -16,7 +16,7 @@ from msgspec import Meta
 from msgspec.structs import astuple, replace
 
 from ledger.codec import U32, Bytes32, TimeMs, Wire
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.documents.account_messages import Actor
 from ledgerd.settlement.documents.terms import PRICE_ROWS_MAX, ConditionalPriceRow, PriceRow
 from ledgerd.settlement.prices.price_conditions import FALLBACK_CONDITIONS

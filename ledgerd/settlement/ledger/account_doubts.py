@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import BilledStatement, CallGroup
 from ledgerd.settlement.accounts.directions import find_assumed, find_one_sided, find_reversed, is_to_be_billed

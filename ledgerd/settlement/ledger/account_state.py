@@ -13,7 +13,7 @@ from typing import Final
 
 from ledger.state.agreements import pair_of
 from ledger.state.disputes import is_over
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis, Books, RateChange, Ruling
 from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry

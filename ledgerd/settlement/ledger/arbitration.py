@@ -21,8 +21,8 @@ from ledger.state.agreements import EncryptedMessage
 from ledger.state.disputes import DisputeStep, Step, award_digest
 from ledger.state.validation import record_keys
 from ledger.state_entries import AgreementEntry, DisputeEntry, DisputeStage, DisputeState, KeyEntry
-from ledger.time_units import DAY_MS
 from ledger.transaction import tx_id_of
+from ledger.util.time_units import DAY_MS
 from ledgerd.audit.receipts.receipt import ReceiptFacts, verify_receipt
 from ledgerd.remote.state_proofs import verify_state_answer
 from ledgerd.settlement.documents.claims import (

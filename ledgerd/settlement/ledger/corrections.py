@@ -14,7 +14,7 @@ from typing import Final, Literal, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_reference_tokens
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.accounts.views import CorrectionView
 from ledgerd.settlement.documents.account_messages import (
     CORRECTED_RECORDS_MAX,

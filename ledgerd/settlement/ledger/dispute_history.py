@@ -12,7 +12,7 @@ from ledger.errors import ConfigError
 from ledger.state.agreements import Offer, pair_of
 from ledger.state.disputes import dispute_at
 from ledger.state_entries import DisputeStage, DisputeState
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import ClaimedCall, Ruling
 from ledgerd.settlement.accounts.entries import Side

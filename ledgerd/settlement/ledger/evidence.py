@@ -24,8 +24,8 @@ from ledger.state.agreements import EncryptedMessage
 from ledger.state.disputes import DisputeStep
 from ledger.state.validation import record_keys
 from ledger.state_entries import Day
-from ledger.time_units import DAY_MS
 from ledger.transaction import Envelope
+from ledger.util.time_units import DAY_MS
 from ledgerd.audit.receipts.receipt_file import read_member_and_record
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.documents.claims import CallSide, DisputedCall

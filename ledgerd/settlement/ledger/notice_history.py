@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.documents.rate_notices import AppliedNotice, RateNotice, RatePart, SentNotice, apply_notice
 from ledgerd.settlement.documents.terms import PriceRow
 from ledgerd.settlement.ledger.settlement_client import Correspondence, ReceivedMessage

@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import astuple
 
 from ledger.errors import ConfigError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.documents.account_messages import clean_actor
 from ledgerd.settlement.documents.claims import split_for_messages

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from ledger.partner_references import move_secrets_forward
 from ledger.state.disputes import is_over
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.documents.encrypted_messages import MessageContents, ReferenceKeyDeletionNotice
 from ledgerd.settlement.ledger.key_store import KeyStore

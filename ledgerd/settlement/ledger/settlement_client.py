@@ -33,8 +33,8 @@ from ledger.state_entries import (
     StatementEntry,
 )
 from ledger.storage.durable_files import replace_file
-from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, tx_id_of
+from ledger.util.time_units import DAY_MS
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter, not_final_error
 from ledgerd.settlement.documents.account_messages import (

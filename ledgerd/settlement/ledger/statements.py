@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from ledger.codec import encode
 from ledger.errors import ConfigError, LedgerError
 from ledger.state.statements import DAYS_KEPT, DAYS_KEPT_OF_MONTHS, StatementDigest, is_month
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.entries import SIDES, other_side

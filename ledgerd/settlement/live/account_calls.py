@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.directions import AssumedCalls, find_assumed
 from ledgerd.settlement.accounts.entries import SIDES, Side

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from ledger.errors import ConfigError, StoreError, StoreLocked
 from ledger.partner_references import ReferenceSecret
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.live.database_schema import (
     FORMAT_VERSION,

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.schemas.types import choices
 from ledgerd.settlement.live.bulk_insert import json_rows
 from ledgerd.settlement.live.call_database import DatabaseReader

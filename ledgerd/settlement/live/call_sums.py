@@ -16,7 +16,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.accounts.books import CallGroup, Sums
 from ledgerd.settlement.accounts.entries import Side, other_side
 from ledgerd.settlement.accounts.lines import make_gap

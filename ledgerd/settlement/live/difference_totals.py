@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.live.billing_totals import CHARGES_SQL, Balance, make_balances
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.live_matching import INCOMING

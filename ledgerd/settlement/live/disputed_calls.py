@@ -11,7 +11,7 @@ from decimal import Decimal
 from typing import Any, Final, Literal, NamedTuple
 
 from ledger.state_entries import DisputeReason
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.documents.claims import CallSide, DisputedCall
 from ledgerd.settlement.live.account_calls import billable_sql
 from ledgerd.settlement.live.call_database import DatabaseReader

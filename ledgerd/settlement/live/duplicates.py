@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.call_matching import DUPLICATE_MS
 from ledgerd.settlement.live.open_records import integers_sql, join_integers
 from ledgerd.settlement.live.partner_records import RecordToMatch

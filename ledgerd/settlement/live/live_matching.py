@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from ledger.cdr import Leg
 from ledger.errors import StoreError
 from ledger.partner_references import UNKNOWN_ORIGIN
-from ledger.time_units import DAY_MS, MINUTE_MS
+from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.live.call_database import CallDatabase
 from ledgerd.settlement.live.call_prices import CallPricer, PriceError

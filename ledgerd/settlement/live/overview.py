@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.live.account_calls import IS_ANSWERED
 from ledgerd.settlement.live.billing_totals import CHARGES_SQL, Balance, make_balances
 from ledgerd.settlement.live.call_database import FOR_EVER_MS, DatabaseReader

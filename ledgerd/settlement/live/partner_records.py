@@ -31,8 +31,8 @@ from ledger.state.agreements import Agreement, EncryptedMessage
 from ledger.state.statements import StatementDigest
 from ledger.state.transition import block_time_ms
 from ledger.state.validation import record_keys
-from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, Transaction, tx_id_of
+from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED
 

@@ -13,7 +13,7 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.partner_references import UNKNOWN_ORIGIN
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.documents.rate_notices import SentNotice, rates_at
 from ledgerd.settlement.documents.terms import PriceConditions, PriceRow
 from ledgerd.settlement.live.call_database import DatabaseReader

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.live.bulk_insert import create_table
 from ledgerd.settlement.live.call_database import FOR_EVER_MS, CallDatabase, DatabaseReader
 from ledgerd.settlement.live.open_records import SHIFT_MS_MAX

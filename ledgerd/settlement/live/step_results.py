@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.live.bulk_insert import Rows, create_table, json_rows, short_name
 from ledgerd.settlement.live.call_database import CallDatabase
 from ledgerd.settlement.live.open_records import CallLeg, delete_records

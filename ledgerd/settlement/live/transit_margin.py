@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.money import format_total, to_call_units
 from ledgerd.settlement.periods import Days

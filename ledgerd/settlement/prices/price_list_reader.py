@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.money import RATE_PLACES
 from ledgerd.settlement.prices.increments import (
     PER_SECOND,

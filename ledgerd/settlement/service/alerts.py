@@ -22,7 +22,7 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.client.blocking_http import BlockingHttp
 from ledgerd.client.errors import NoAnswer, WrongArgument
 from ledgerd.client.node_requests import Request

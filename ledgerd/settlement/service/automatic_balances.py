@@ -15,7 +15,7 @@ from typing import Final, Literal
 import msgspec
 
 from ledger.errors import ConfigError, LedgerError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.accounts.entries import other_side
 from ledgerd.settlement.accounts.posting import deviation

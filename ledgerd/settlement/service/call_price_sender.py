@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ledger.errors import LedgerError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.documents.claims import CALL_MESSAGES_MAX
 from ledgerd.settlement.ledger.settlement_client import SettlementClient

@@ -16,7 +16,7 @@ import msgspec
 
 from ledger.state.disputes import dispute_at
 from ledger.state_entries import DisputeStage, DisputeState
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.ledger.dispute_history import DisputeCase, member_index, read_disputes
 from ledgerd.settlement.ledger.disputes import outcome_if_unanswered, reason_name
 from ledgerd.settlement.ledger.settlement_client import SettlementClient

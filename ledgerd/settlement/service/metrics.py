@@ -15,7 +15,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoM
 from prometheus_client.registry import Collector
 
 from ledger.errors import ConfigError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.config.options import Address
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.disk_usage import DiskMonitor, DiskUsage

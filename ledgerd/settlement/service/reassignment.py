@@ -15,7 +15,7 @@ from ledger.codec import decode
 from ledger.errors import ConfigError
 from ledger.genesis import Genesis
 from ledger.partner_references import secret_on_day
-from ledger.time_units import DAY_MS, MINUTE_MS
+from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.remote.exported_chain import height_since, open_export
 from ledgerd.settlement.accounts.views import CorrectionView
 from ledgerd.settlement.documents.account_messages import CorrectionKind

@@ -15,7 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from ledger.time_units import DAY_MS, HOUR_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.backup.installation import read_restore_time
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.clock import now_ms

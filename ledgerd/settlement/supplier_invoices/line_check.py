@@ -9,7 +9,7 @@ from fractions import Fraction
 from typing import Final, NamedTuple, Self
 
 from ledger.errors import ConfigError
-from ledger.time_units import HOUR_MS
+from ledger.util.time_units import HOUR_MS
 from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.comparison.call_file_pricing import PricedFiles, rate_calls
 from ledgerd.settlement.comparison.comparison import Comparison

@@ -11,7 +11,7 @@ from operator import add
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
-from ledger.time_units import HOUR_MS
+from ledger.util.time_units import HOUR_MS
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.settlement.reading.choices import Choices

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from harness.warm_start import run_program
 
 from ledger.errors import StoreError
-from ledger.time_units import DAY_MS, HOUR_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.periods import format_day
 from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database

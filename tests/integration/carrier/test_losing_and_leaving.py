@@ -10,7 +10,7 @@ from contextlib import ExitStack
 import msgspec
 import pytest
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.directory import Carrier
 from ledgerd.settlement.periods import format_day
 from tests.carrier_kit import FAST, make_carrier, make_chain

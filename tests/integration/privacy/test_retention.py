@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from ledger.commitment import PrivatePart, make_private_part
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
 from ledgerd.api.settlement.messages_and_disputes import find_erasures
 from ledgerd.config.options import Address, NodeConfig

@@ -5,7 +5,7 @@ import re
 import msgspec
 import pytest
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.service_findings import examine_service
 from ledgerd.runtime.clock import now_ms

@@ -19,7 +19,7 @@ from typer.testing import CliRunner
 
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.directory import ChainKeys
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.agent import agent

@@ -19,8 +19,8 @@ from ledger.state.transition import BodyBuilder, apply_block, genesis_chain, mak
 from ledger.state.validation import CheckedTransaction, check_transaction
 from ledger.state_entries import AllowanceEntry, DailyUsageEntry, Proposal, ProposalAction
 from ledger.storage.store import MemoryStore
-from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, make_transaction
+from ledger.util.time_units import DAY_MS
 from tests.ledger.ledger_samples import (
     GENESIS,
     GENESIS_MS,

@@ -21,8 +21,8 @@ from ledger.state.protocol_versions import (
     role_of,
 )
 from ledger.state.state import genesis_state
-from ledger.time_units import DAY_MS
 from ledger.transaction import Kind
+from ledger.util.time_units import DAY_MS
 from tests.ledger.ledger_samples import CHAIN_ID, GENESIS
 
 NOON_MS = int(datetime(2026, 11, 21, 12, tzinfo=UTC).timestamp() * 1000)

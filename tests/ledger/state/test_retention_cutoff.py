@@ -26,7 +26,7 @@ from ledger.state.transition import BodyBuilder
 from ledger.state.validation import CheckedTransaction, check_transaction
 from ledger.state_entries import ProtocolEntry, RetentionEntry, UsedTransactionsEntry
 from ledger.storage.store import MemoryStore
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from tests.ledger.ledger_samples import (
     CHAIN_ID,
     GENESIS,

@@ -27,7 +27,7 @@ from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.partner_references import NO_CALL, ReferenceSecret, ReferenceTokens, first_secret, read_references
 from ledger.rules.ruleset import RuleSet
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.building.build_results import BuiltRecord, PostponedDocument
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder

@@ -9,7 +9,7 @@ from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledger.state.daily_record_digests import drop_old_days, earliest_setup_minute
 from ledger.state.state import genesis_state
 from ledger.state_entries import ProtocolEntry
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.record_checks import (
     WINDOW_MARGIN_MS,
     TooLate,

@@ -11,8 +11,8 @@ from ledger.codec import decode, encode
 from ledger.errors import ConfigError
 from ledger.readable_json import from_readable
 from ledger.state.validation import record_keys
-from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, Transaction, tx_id_of
+from ledger.util.time_units import DAY_MS
 from ledgerd.client.submission import SubmitResult
 from ledgerd.closing import carry_over, final_account
 from ledgerd.closing.carry_over import AccountTransfer

@@ -13,8 +13,8 @@ from ledger.genesis import chain_id_of
 from ledger.state.agreements import AcceptedOffer, Agreement, Offer, offer_digest
 from ledger.state.decision import KeySignature
 from ledger.state.statements import StatementDigest
-from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, Transaction
+from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.export import export_chain
 from ledgerd.audit.frames import FrameReader, make_frame
 from ledgerd.closing.archive_file import MAGIC, ArchivedStatement, Closing, FrameType, OpenAmount, write_closing_archive

@@ -3,7 +3,7 @@
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
-from ledger.time_units import DAY_MS, HOUR_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.carrier.service_status import ServiceStatus, WaitingStatus
 from ledgerd.doctor.answers import AgentAnswers, Answers, HealthAnswer
 from ledgerd.doctor.examine import examine

@@ -6,7 +6,7 @@ import pytest
 
 from ledger.errors import AllowanceExceeded
 from ledger.state import allowance
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.simulator.sim_chain import SimChain
 from p2p.messages import Transactions

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from ledger.block import Vote
 from ledger.rules.record_flags import FLAGS
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime import disk_usage, node_counters
 from ledgerd.runtime.disk_usage import SAMPLE_MS, SAMPLES_MAX, DiskMonitor, DiskUsage, size_of
 from ledgerd.runtime.histogram import Histogram

@@ -29,8 +29,8 @@ from ledger.state import agreements, disputes, statements
 from ledger.state.governance_payloads import TransactionContext
 from ledger.state.validation import record_keys
 from ledger.state_entries import DisputeRules, KeyEntry, KeyStatus, MemberEntry, OverdueOutcome
-from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, Transaction, make_transaction, tx_id_of
+from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.programs import settlement_service

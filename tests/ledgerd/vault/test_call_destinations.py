@@ -11,7 +11,7 @@ from ledger.cdr import read_record, record_key_of
 from ledger.errors import FieldError
 from ledger.partner_references import ReferencedCall, compute_reference_tokens
 from ledger.rules.ruleset import RuleSet
-from ledger.time_units import MINUTE_MS
+from ledger.util.time_units import MINUTE_MS
 from ledgerd.agent.building.build_results import BuiltRecord
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder

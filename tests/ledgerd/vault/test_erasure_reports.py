@@ -10,7 +10,7 @@ import pytest
 
 from ledger.codec import decode, encode
 from ledger.state.erasures import REQUEST, ErasureNote, ErasureNotes, check_erasures, make_erasure_note
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.vault.erasure_log import save_erased_record_counts
 from ledgerd.vault.erasure_reports import ErasureTransaction
 from ledgerd.vault.key_files import end_of_month_ms

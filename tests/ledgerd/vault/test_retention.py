@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ledger.errors import ConfigError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.vault.key_files import end_of_month_ms
 from ledgerd.vault.retention import Retention, parse_retention
 from ledgerd.vault.vault import Vault

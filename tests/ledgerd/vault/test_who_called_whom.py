@@ -21,7 +21,7 @@ from ledger.partner_references import (
     move_secrets_forward,
     read_references,
 )
-from ledger.time_units import DAY_MS, MINUTE_MS
+from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.vault import party_index, party_index_merging
 from ledgerd.vault.key_lines import LINE_BYTES, SUBJECT_SLICE, WRAPPED_SLICE, make_key_name
 from ledgerd.vault.keyed_hashes import KeyedHashes

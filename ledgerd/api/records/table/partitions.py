@@ -22,7 +22,7 @@ from ledger.block import Block
 from ledger.errors import StoreDamaged, StoreError
 from ledger.genesis import Genesis
 from ledger.storage.store import Store
-from ledger.time_units import DAY_MS, HOUR_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.api.records.duckdb_import import encode_rows, read_rows_sql
 from ledgerd.api.records.table.connections import Session, read_files_sql
 from ledgerd.api.records.table.snapshot import RecordFile

@@ -12,7 +12,7 @@ import secrets
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from ledger.time_units import DAY_MS, HOUR_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.api.records.columns import BLOCK_BITS
 from ledgerd.api.records.filters import Condition, Filters
 from ledgerd.api.records.table.connections import Session, read_files_sql

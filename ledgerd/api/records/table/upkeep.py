@@ -17,7 +17,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.errors import LedgerError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.api.records.table.catalogue import Catalogue
 from ledgerd.api.records.table.connections import Session
 from ledgerd.api.records.table.partitions import close_partition, merge_small_segments, rebuild_file

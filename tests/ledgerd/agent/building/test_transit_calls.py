@@ -10,8 +10,8 @@ from ledger.cdr import Leg, read_records, record_key_of
 from ledger.codec import decode
 from ledger.partner_references import ReferenceSecret, read_references
 from ledger.rules.ruleset import RuleSet
-from ledger.time_units import DAY_MS
 from ledger.transaction import Transaction
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.building.record_builder import ChainRules
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import CallPartners, PartnerReferences, parse_partners

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from ledger.commitment import make_private_part
 from ledger.errors import StoreFull
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.dead_letters import queue as dead_letters
 from ledgerd.agent.dead_letters.erasure import (
     AS_PARTY,

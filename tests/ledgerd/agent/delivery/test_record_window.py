@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from ledger.time_units import HOUR_MS
+from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.delivery import record_window
 from ledgerd.agent.delivery.record_window import WaitingCallScanner
 from tests.ledgerd.agent.agent_kit import NOW_MS, World, cdr, opened, spooled

@@ -11,7 +11,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import StoreError, StoreFull
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.intake.document_reader import read_documents
 from ledgerd.agent.routing import seen_trunks

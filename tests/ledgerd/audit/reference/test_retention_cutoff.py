@@ -14,8 +14,8 @@ from ledger.state.decision import Decision
 from ledger.state.governance_payloads import DelegationPart, Delegations
 from ledger.state.state import State
 from ledger.storage.store import KeySpace, Store, space_range
-from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, make_transaction
+from ledger.util.time_units import DAY_MS
 from tests.ledger.ledger_samples import days_of_index
 from tests.ledgerd.audit.chains import (
     BOOK,

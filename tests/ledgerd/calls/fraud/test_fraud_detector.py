@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from ledger.errors import EncodingError
-from ledger.time_units import DAY_MS, HOUR_MS, MINUTE_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.calls.fraud.baseline import DecayingSum, surprise, surprise_of_share
 from ledgerd.calls.fraud.baseline_file import decode_baselines, encode_baselines
 from ledgerd.calls.fraud.countries import country_code_of, number_block_of, region_country_code

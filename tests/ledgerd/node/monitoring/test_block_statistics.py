@@ -13,7 +13,7 @@ from ledger.block import Totals, totals_of, void_bitmap
 from ledger.cdr import CallRecord, talk_ms
 from ledger.codec import encode
 from ledger.models.rounding import divide_half_up
-from ledger.time_units import HOUR_MS, MINUTE_MS
+from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.node.monitoring.block_statistics import (
     HOURS_KEPT,
     MINUTES_KEPT,

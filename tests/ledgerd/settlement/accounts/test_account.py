@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledger.state_entries import OverdueOutcome
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.views import Approval
 from ledgerd.settlement.documents.account_messages import billing_digest, default_billing

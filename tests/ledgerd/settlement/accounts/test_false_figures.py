@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.state.statements import StatementDigest
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.accounts.books import (
     Basis,
     BilledStatement,

@@ -10,7 +10,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from ledger.state.disputes import award_digest
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.accounts.books import (
     Basis,
     BilledStatement,

@@ -10,7 +10,7 @@ import pytest
 
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.agreements.browser_key import SignatureRelay
 from ledgerd.settlement.agreements.offers import decline_offer, record_step
 from ledgerd.settlement.agreements.proposal import draft_offer, parse_day, send_offer

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.documents.rate_notices import RateNotice, apply_notice
 from ledgerd.settlement.documents.terms import ConditionalPriceRow, PriceRow
 

@@ -9,7 +9,7 @@ from decimal import Decimal
 import msgspec
 import pytest
 
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.documents.account_messages import default_billing
 from ledgerd.settlement.documents.encrypted_messages import MessageContents
 from ledgerd.settlement.documents.rate_notices import RateNotice, RatePart

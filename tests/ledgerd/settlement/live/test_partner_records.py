@@ -14,8 +14,8 @@ from ledger.codec import ZERO32, encode
 from ledger.crypto import PrivateKey
 from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_reference_tokens, make_references
 from ledger.state.validation import record_keys
-from ledger.time_units import DAY_MS
 from ledger.transaction import make_transaction, tx_id_of
+from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch
 from tests.ledger.stream_samples import good_stream

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from ledger.state_entries import DisputeStage, OverdueOutcome
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.service.alerts import AlertSender
 from ledgerd.settlement.service.dispute_alerts import (

@@ -10,7 +10,7 @@ import pytest
 
 from ledger.partner_references import ReferenceSecret
 from ledger.state_entries import PeriodStatementDigests
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.documents.encrypted_messages import MessageContents
 from ledgerd.settlement.ledger.key_store import KeyStore
 from ledgerd.settlement.ledger.reference_key_deletion import (

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from ledger.cdr import CallRecord, talk_ms
 from ledger.codec import encode
-from ledger.time_units import DAY_MS, HOUR_MS
 from ledger.transaction import tx_id_of
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.api.records.figures import compute_figures
 from ledgerd.api.records.filters import read_filters
 from ledgerd.api.records.search_pages import ORDERS, read_page

@@ -14,7 +14,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from ledger.errors import FieldError, StoreError
-from ledger.time_units import DAY_MS, HOUR_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.api.records import downloads
 from ledgerd.api.records.filters import read_filters
 from ledgerd.api.records.parquet_export import find_part

@@ -18,7 +18,7 @@ from consensus.rows import DROPPED, DroppedBlocksRow
 from ledger.codec import encode
 from ledger.errors import ArchiveUnavailable, StoreDamaged, StoreError
 from ledger.storage.store import WriteBatch
-from ledger.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.api.records import duckdb_import
 from ledgerd.api.records.columns import transaction_rows
 from ledgerd.api.records.table import catalogue, connections, partitions, record_table, upkeep

@@ -1,0 +1,1 @@
+"""Small helpers that all packages share, and that know nothing about the chain."""
