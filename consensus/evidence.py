@@ -11,6 +11,7 @@ Source: docs/spec/consensus.md, "Faults and evidence".
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import OrderedDict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -30,6 +31,7 @@ from ledger.state.state import State
 from ledger.state.transition import ChainState
 from ledger.state.validation import KeyOf
 from ledger.storage.store import Store
+from ledger.util.caches import drop_oldest
 
 VOTES_REMEMBERED = 1_024
 """Maximum number of votes to remember of one key. Beyond it, the vote for the lowest block is dropped.
@@ -66,7 +68,7 @@ class FaultFinder:
 
     def __init__(self) -> None:
         self.final_height = 0
-        self._keys: dict[bytes, _SignedMessages] = {}
+        self._keys: OrderedDict[bytes, _SignedMessages] = OrderedDict()
 
     def add_vote(self, vote: Vote, public_key: bytes) -> Evidence | None:
         """Remember a verified vote; return evidence if it contradicts an earlier one."""
@@ -110,8 +112,7 @@ class FaultFinder:
         """Return the remembered messages of a key; if there are too many keys, forget the least recently used one."""
         signed = self._keys.pop(key_id, None) or _SignedMessages(public_key)
         self._keys[key_id] = signed
-        if len(self._keys) > KEYS_REMEMBERED:
-            del self._keys[next(iter(self._keys))]
+        drop_oldest(self._keys, KEYS_REMEMBERED)
         return signed
 
 

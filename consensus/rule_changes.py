@@ -9,6 +9,7 @@ Source: docs/spec/consensus.md, "Changing the rules".
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Iterable
 from typing import NamedTuple, Protocol
 
@@ -22,6 +23,7 @@ from ledger.block import Certificate, SealedHeader, block_id_of
 from ledger.errors import InvalidVote, ProgramTooOld
 from ledger.state.decision import Decision, SignedDecision, apply_decision, decision_id_of
 from ledger.state.state import State
+from ledger.util.caches import drop_oldest
 
 UNSUPPORTED_MAX = 1_024
 """Most unsupported blocks to remember: the certificate that decides about one is in one of the next few blocks."""
@@ -50,7 +52,7 @@ class UnsupportedBlocks:
         self._chain_id = chain_id
         self._votes = votes
         self._is_valid = is_valid
-        self._blocks: dict[bytes, _UnsupportedBlock] = {}
+        self._blocks: OrderedDict[bytes, _UnsupportedBlock] = OrderedDict()
 
     def __contains__(self, block_id: bytes) -> bool:
         return block_id in self._blocks
@@ -100,8 +102,7 @@ class UnsupportedBlocks:
 
     def _keep(self, block_id: bytes, block: _UnsupportedBlock) -> None:
         self._blocks[block_id] = block
-        if len(self._blocks) > UNSUPPORTED_MAX:
-            del self._blocks[next(iter(self._blocks))]
+        drop_oldest(self._blocks, UNSUPPORTED_MAX)
 
 
 class SupportedRules(Protocol):

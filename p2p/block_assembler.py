@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable
 
 from ledger.block import Block, SealedHeader, block_id_of, body_root
 from ledger.errors import InvalidBlock, PeerError
+from ledger.util.caches import drop_oldest
 from p2p import limits
 from p2p.inventory import Inventory
 from p2p.peer_scores import PeerId
@@ -86,8 +87,7 @@ class BlockAssembler:
         holders = self._seen.setdefault(block_id, set())
         if holder is not None:
             holders.add(holder)
-        if len(self._seen) > limits.BLOCKS_SEEN_MAX:
-            self._seen.popitem(last=False)
+        drop_oldest(self._seen, limits.BLOCKS_SEEN_MAX)
 
     def forget(self, block_id: bytes) -> None:
         """Forget a block that was refused or lacks its parent, so that another copy of it is processed."""

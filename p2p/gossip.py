@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from consensus.engine_output import Verdict
 from ledger.block import Block, SealedHeader, Vote, block_id_of
 from ledger.storage.store import read_if_available
+from ledger.util.caches import drop_oldest
 from p2p import limits
 from p2p.block_assembler import BlockAssembler
 from p2p.inventory import Inventory
@@ -321,10 +322,8 @@ class Gossip:
 
     def _mark_vote_seen(self, vote: Vote) -> None:
         self._votes_seen.setdefault(vote, set())
-        if len(self._votes_seen) > limits.VOTES_SEEN_MAX:
-            self._votes_seen.popitem(last=False)
+        drop_oldest(self._votes_seen, limits.VOTES_SEEN_MAX)
 
     def _remember_valid_vote(self, vote: Vote) -> None:
         self._valid_votes[vote] = None
-        if len(self._valid_votes) > limits.VOTES_TO_NEW_PEER_MAX:
-            self._valid_votes.popitem(last=False)
+        drop_oldest(self._valid_votes, limits.VOTES_TO_NEW_PEER_MAX)

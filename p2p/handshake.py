@@ -18,6 +18,7 @@ from ledger.codec import encode
 from ledger.crypto import PrivateKey, hash_of, is_valid_signature, key_id_of
 from ledger.errors import EncodingError, PeerError
 from ledger.state_entries import KeyEntry
+from ledger.util.caches import drop_oldest
 from p2p import limits
 from p2p.messages import VERSIONS, Close, Hello, Proof, decode_message, encode_message
 
@@ -76,8 +77,7 @@ class NonceMemory:
         if nonce in self._seen:
             return False
         self._seen[nonce] = None
-        if len(self._seen) > limits.NONCES_MAX:
-            self._seen.popitem(last=False)
+        drop_oldest(self._seen, limits.NONCES_MAX)
         return True
 
 

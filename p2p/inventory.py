@@ -16,6 +16,7 @@ from heapq import heappop, heappush
 from itertools import count
 
 from ledger.storage.store import read_if_available
+from ledger.util.caches import drop_oldest
 from p2p import limits
 from p2p.inventory_entries import (
     InventoryEntry,
@@ -294,8 +295,7 @@ class Inventory:
         if not invalid:
             self._remove_entry(tx_id)
             self._unusable[tx_id] = now_ms + limits.UNUSABLE_MS
-            if len(self._unusable) > limits.UNUSABLE_IDS_MAX:
-                self._unusable.popitem(last=False)
+            drop_oldest(self._unusable, limits.UNUSABLE_IDS_MAX)
             return
         peer = self._peers.get(sender)
         if peer is not None:

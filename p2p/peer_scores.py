@@ -9,6 +9,7 @@ from collections import OrderedDict
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
+from ledger.util.caches import drop_oldest
 from p2p import limits
 
 PeerId: TypeAlias = bytes
@@ -42,8 +43,7 @@ class PenaltyScores:
         """Penalise ``peer`` for an invalid message; ``reason`` is reported if this leads to a ban."""
         penalty = self._penalties.pop(peer, None) or _Penalty(0, now_ms)
         self._penalties[peer] = penalty
-        if len(self._penalties) > limits.SCORED_PEERS_MAX:
-            self._penalties.popitem(last=False)
+        drop_oldest(self._penalties, limits.SCORED_PEERS_MAX)
         forgiven = (now_ms - penalty.at_ms) // limits.SCORE_DECAY_MS
         penalty.points = max(0, penalty.points - forgiven) + limits.REJECT_SCORE
         penalty.at_ms = now_ms
@@ -83,8 +83,7 @@ class WastedTime:
         """Count CPU time wasted on ``peer``; a negative ``spent_us`` takes back time counted before."""
         entry = self._by_peer.pop(peer, None) or _WastedTime(0, now_ms)
         self._by_peer[peer] = entry
-        if len(self._by_peer) > limits.SCORED_PEERS_MAX:
-            self._by_peer.popitem(last=False)
+        drop_oldest(self._by_peer, limits.SCORED_PEERS_MAX)
         entry.wasted_us = max(0, self._left_us(entry, now_ms) + spent_us)
         entry.at_ms = now_ms
 

@@ -17,6 +17,7 @@ from ledger.block import Block, SealedHeader, block_id_of
 from ledger.codec import encode
 from ledger.errors import LedgerError, PeerError
 from ledger.storage.store import read_if_available
+from ledger.util.caches import drop_oldest
 from p2p import limits
 from p2p.chain_download import BranchSwitchError, ChainDownload, ChainView
 from p2p.messages import (
@@ -325,8 +326,7 @@ class Sync:
     def block_refused(self, block: Block, *, now_ms: int) -> None:
         """Note that the engine found a downloaded block invalid: its branch is not downloaded again."""
         self._refused[block_id_of(block.sealed.header)] = None
-        if len(self._refused) > limits.SYNC_BAD_BLOCKS_MAX:
-            self._refused.popitem(last=False)
+        drop_oldest(self._refused, limits.SYNC_BAD_BLOCKS_MAX)
         if self._download is not None:
             leader = self._peers.get(self._download.leader)
             if leader is not None:

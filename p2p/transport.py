@@ -25,6 +25,7 @@ from aiohttp import web
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, EncodingError, PeerError
 from ledger.state_entries import KeyEntry
+from ledger.util.caches import drop_oldest
 from p2p import limits
 from p2p.addresses import DialledPeers, announced_endpoint, check_url, host_in, is_loopback, is_remote
 from p2p.connection import (
@@ -225,8 +226,7 @@ class Transport:
     def ban(self, peer: PeerId, reason: str) -> None:
         """Close a peer's connection and refuse it for ``limits.BAN_MS``."""
         self._bans[peer] = asyncio.get_running_loop().time() + limits.BAN_MS / 1000
-        if len(self._bans) > limits.SCORED_PEERS_MAX:
-            self._bans.popitem(last=False)
+        drop_oldest(self._bans, limits.SCORED_PEERS_MAX)
         connection = self._connections.get(peer)
         if connection is not None:
             self._end_connection(connection, CloseReason(reason, CloseCode.BANNED))

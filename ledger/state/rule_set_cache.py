@@ -5,6 +5,7 @@ Source: docs/spec/protocol.md, "Decisions".
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final, Literal
 
@@ -18,6 +19,7 @@ from ledger.rules.record_checks_in_c import compile_rules_for_c
 from ledger.rules.ruleset import RuleSet
 from ledger.state.state import State
 from ledger.state_entries import WrittenRules
+from ledger.util.caches import drop_oldest
 
 KEPT_MAX: Final = 8
 """Most compiled rule sets in the cache: those of parallel branches, and of the last changes."""
@@ -72,7 +74,7 @@ class RuleSetCache:
     def __init__(self, newest: int = VERSION_NEWEST) -> None:
         self._newest = newest
         self.common_checks = NoRules(newest)
-        self._compiled: dict[tuple[bytes, str, int], RuleSet] = {}
+        self._compiled: OrderedDict[tuple[bytes, str, int], RuleSet] = OrderedDict()
         self._last: tuple[State, RuleSet] | tuple[None, None] = None, None
         """The last result, which is needed for all transactions between two blocks."""
 
@@ -88,9 +90,8 @@ class RuleSetCache:
         found = self._compiled.get(key)
         if found is None:
             found = self._compile(state)
-            while len(self._compiled) >= KEPT_MAX:
-                del self._compiled[next(iter(self._compiled))]
             self._compiled[key] = found
+            drop_oldest(self._compiled, KEPT_MAX)
         self._last = state, found
         return found
 

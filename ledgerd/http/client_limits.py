@@ -18,6 +18,7 @@ from typing import Any, Final, TypeAlias, cast
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from ledger.util.caches import drop_oldest
 from ledgerd.http.errors import TooManyRequests
 from ledgerd.http.json_responses import HttpConnection
 from ledgerd.runtime.clock import steady_ms
@@ -104,8 +105,7 @@ class ClientLimits:
     def _rate_limit_of(self, client: Network) -> RateLimit:
         found = self._asked.pop(client, None) or RateLimit(REQUESTS_AT_ONCE, REQUESTS_PER_S, 1_000)
         self._asked[client] = found
-        if len(self._asked) > CLIENTS_MAX:
-            self._asked.popitem(last=False)
+        drop_oldest(self._asked, CLIENTS_MAX)
         return found
 
 

@@ -9,6 +9,7 @@ Source: docs/develop/architecture.md, "Pure cores, one driver".
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol, TypeVar
@@ -20,6 +21,7 @@ from ledger.block import Block, Vote, block_id_of
 from ledger.errors import LedgerError, ProgramTooOld, StoreError, StoreFull, UnknownParent
 from ledger.state.validation import CheckedTransaction
 from ledger.storage.store import Store, WriteBatch
+from ledger.util.caches import drop_oldest
 from ledgerd.node.admission_queue import AdmissionQueue, ValidTransaction
 from ledgerd.node.evidence import log_fault
 from ledgerd.node.inbox import Inbox
@@ -100,8 +102,8 @@ class Driver:
         self.decisions = decisions
         self._rows = rows
         self.counters = NodeCounters()
-        self.accepted: dict[bytes, None] = {}
-        self.dropped: dict[bytes, str] = {}
+        self.accepted: OrderedDict[bytes, None] = OrderedDict()
+        self.dropped: OrderedDict[bytes, str] = OrderedDict()
         self.failure: StoreError | ProgramTooOld | None = None
         self.is_disk_full = False
         self.transport: Transport | None = None
@@ -521,7 +523,6 @@ class Driver:
                 c.submission.fail(error)
 
     @staticmethod
-    def _remember(memory: dict[bytes, T], tx_id: bytes, value: T) -> None:
+    def _remember(memory: OrderedDict[bytes, T], tx_id: bytes, value: T) -> None:
         memory[tx_id] = value
-        while len(memory) > REMEMBERED_MAX:
-            del memory[next(iter(memory))]
+        drop_oldest(memory, REMEMBERED_MAX)

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 from consensus.engine_output import Verdict
 from ledger.block import Block, block_id_of
+from ledger.util.caches import drop_oldest
 from ledgerd.runtime.clock import steady_ms
 from p2p import limits
 from p2p.messages import Message, Request
@@ -90,8 +91,7 @@ class Inbox:
                 self._add_wasted(peer_id, spent_us)
             elif isinstance(message, Block):
                 self._blocks_us[block_id_of(message.sealed.header)] = spent_us
-                if len(self._blocks_us) > limits.BLOCKS_WAITING_MAX:
-                    self._blocks_us.popitem(last=False)
+                drop_oldest(self._blocks_us, limits.BLOCKS_WAITING_MAX)
         self._size = 0
         self._requests.clear()
         self._drained.set()

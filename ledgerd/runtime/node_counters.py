@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
@@ -14,6 +15,7 @@ from ledger.cdr import CallRecord
 from ledger.rules.record_flags import FLAGS, flags_of
 from ledger.state.governance_payloads import FAULTS
 from ledger.state.transition import block_time_ms
+from ledger.util.caches import drop_oldest
 from ledgerd.runtime.histogram import BLOCK_BYTES, BLOCK_RECORDS, FINALITY_S, INGEST_S, LAG_S, Histogram
 
 VOTERS_MAX: Final = 4 * VOTING_SET_MAX
@@ -65,15 +67,14 @@ class NodeCounters:
     ingest_s: dict[str, Histogram] = field(default_factory=dict)
     ingest_requests: dict[tuple[str, int], int] = field(default_factory=dict)
     flagged: dict[str, int] = field(default_factory=lambda: dict.fromkeys(FLAGS, 0))
-    votes: dict[bytes, KeyVoteSummary] = field(default_factory=dict)
+    votes: OrderedDict[bytes, KeyVoteSummary] = field(default_factory=OrderedDict)
 
     def count_vote(self, vote: Vote) -> None:
         """Count a verified vote."""
         seen = self.votes.setdefault(vote.key_id, KeyVoteSummary())
         seen.count += 1
         seen.height = max(seen.height, vote.t_height)
-        if len(self.votes) > VOTERS_MAX:
-            del self.votes[next(iter(self.votes))]
+        drop_oldest(self.votes, VOTERS_MAX)
 
     def count_flags(self, record: CallRecord) -> None:
         """Count a new record that was submitted here under each of its flags, which mark suspicious calls."""

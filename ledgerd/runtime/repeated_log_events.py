@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import structlog
 
+from ledger.util.caches import drop_oldest
 from ledgerd.runtime.clock import steady_ms
 
 REPEATED_EVENTS: Final = frozenset(
@@ -109,8 +110,7 @@ class RepeatFilter:
         if met is None or now_ms - met.at_ms >= RESOLVED_AFTER_MS:
             met = _RepeatedEvent(now_ms)
         self._met[key], met.at_ms = met, now_ms
-        if len(self._met) > TOLD_MAX:
-            self._met.popitem(last=False)
+        drop_oldest(self._met, TOLD_MAX)
         if not met.reminder.is_due(now_ms):
             met.left_out += 1
             raise structlog.DropEvent

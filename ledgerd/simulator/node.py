@@ -6,6 +6,7 @@ write, and between two messages. Only the store survives a crash.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable
 from random import Random
 from typing import Any, Protocol
@@ -18,6 +19,7 @@ from ledger.errors import InvalidBlock, InvalidVote, ProgramTooOld, RuleViolatio
 from ledger.state.decision import decision_id_of
 from ledger.state.validation import CheckedTransaction
 from ledger.storage.store import KeySpace, WriteBatch
+from ledger.util.caches import drop_oldest
 from ledgerd.simulator.clock import NodeClock, SimClock
 from ledgerd.simulator.disk import Crashed, SimStore, WriteOutcome
 from ledgerd.simulator.network import (
@@ -138,7 +140,7 @@ class SimNode:
         self.starts = 0
         self._holders: dict[bytes, set[int]] = {}
         self._accepted: set[bytes] = set()
-        self._waiting: dict[bytes, tuple[Block, int]] = {}
+        self._waiting: OrderedDict[bytes, tuple[Block, int]] = OrderedDict()
         self._timer = self._timer_ms = 0
         self._final: object = None
 
@@ -159,7 +161,7 @@ class SimNode:
         self.starts += 1
         self.crash_after = None
         self.store.recover()
-        self._holders, self._accepted, self._waiting = {}, set(), {}
+        self._holders, self._accepted, self._waiting = {}, set(), OrderedDict()
         try:
             self.engine = self._make_engine()
         except ProgramTooOld as error:
@@ -418,8 +420,7 @@ class SimNode:
         missing = tuple(item.tx_id for item in block.body if not engine.has_transaction(item.tx_id))
         if missing:
             self._waiting[block_id_of(block.sealed.header)] = (block, sender)
-            while len(self._waiting) > WAITING_BLOCKS_MAX:
-                del self._waiting[next(iter(self._waiting))]
+            drop_oldest(self._waiting, WAITING_BLOCKS_MAX)
             self._answer(sender, WantTransactions(missing))
             return
         try:

@@ -16,6 +16,7 @@ from typing import Final, Literal
 from ledger.codec import Count, Wire, decode, encode
 from ledger.errors import BadSignature
 from ledger.storage.store import KeySpace
+from ledger.util.caches import drop_oldest
 from ledgerd.audit.proofs.final_block import FinalBlock
 from ledgerd.audit.transparency_log.chain_notes import finality_proof_in, log_name_of, make_note
 from ledgerd.audit.transparency_log.signed_notes import LogKey, Note, NoteKey, parse_note, parse_tree_head
@@ -90,8 +91,7 @@ class SignedCheckpoints:
         height = view.header.height
         if height not in self._notes:
             self._notes[height] = make_note(view.voting_proof(), key)
-            while len(self._notes) > NOTES_KEPT:
-                self._notes.popitem(last=False)
+            drop_oldest(self._notes, NOTES_KEPT)
         return self._notes[height]
 
     def note_to_publish(self, view: FinalBlock, key: LogKey) -> Note:

@@ -18,6 +18,7 @@ from aiohttp import web
 
 from consensus.rows import read_final_point
 from ledger.errors import EncodingError, LedgerError, StoreDamaged, StoreError
+from ledger.util.caches import drop_oldest
 from ledgerd.api.chain.checkpoints import NOTES_ROW, SignedCheckpoints
 from ledgerd.api.context import CONTEXT, Context
 from ledgerd.audit.proofs.final_block import FinalBlock, ProofReader
@@ -119,8 +120,7 @@ class MerkleTileReader:
         if tile.level:
             self._kept[key] = max(data, self._kept.get(key, b""), key=len)
             self._kept.move_to_end(key)
-            while len(self._kept) > TILES_KEPT:
-                self._kept.popitem(last=False)
+            drop_oldest(self._kept, TILES_KEPT)
         return data
 
 

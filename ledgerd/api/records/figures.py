@@ -19,6 +19,7 @@ from aiohttp import web
 from ledger.errors import FieldError
 from ledger.models.rounding import divide_half_up
 from ledger.models.tables import CODECS
+from ledger.util.caches import drop_oldest
 from ledger.util.time_units import DAY_MS
 from ledgerd.api.context import CONTEXT
 from ledgerd.api.records.filters import Filters
@@ -138,8 +139,7 @@ class FiguresCache:
             self._responses[key] = asyncio.ensure_future(compute())
             self._responses[key].add_done_callback(forget_failure)
         self._responses.move_to_end(key)
-        while len(self._responses) > RESPONSES_CACHED_MAX:
-            self._responses.popitem(last=False)
+        drop_oldest(self._responses, RESPONSES_CACHED_MAX)
         return await asyncio.shield(self._responses[key])
 
     def clear(self) -> None:

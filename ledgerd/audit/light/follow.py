@@ -5,6 +5,7 @@ Source: docs/audit/light-client.md, "Following a chain".
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Generator, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -14,6 +15,7 @@ from consensus.voting_set_proof import VotingProof
 from ledger.block import Header, SealedHeader
 from ledger.errors import InvalidProof, LedgerError
 from ledger.readable_json import to_readable
+from ledger.util.caches import drop_oldest
 from ledgerd.audit.light.client import HEADERS_MAX, HistoryMismatch, LightClient, LightSource, check_history, point_of
 from ledgerd.audit.light.fork import DoubleVoter, Fork, SourceHistory, certificates_in, find_double_voters, find_fork
 
@@ -117,7 +119,7 @@ class Follower(SourceHistory):
         super().__init__(client, source)
         self.is_behind = False
         self._all_headers = all_headers
-        self._recent: dict[int, SealedHeader] = {}
+        self._recent: OrderedDict[int, SealedHeader] = OrderedDict()
 
     def poll(self) -> Iterator[ChainEvent]:
         """Ask the source for its final block; yield headers and changes of the voting set since the last call.
@@ -232,8 +234,7 @@ class Follower(SourceHistory):
 
     def _remember(self, sealed: SealedHeader) -> None:
         self._recent[sealed.header.height] = sealed
-        if len(self._recent) > RECENT_MAX:
-            del self._recent[next(iter(self._recent))]
+        drop_oldest(self._recent, RECENT_MAX)
 
     # -- contradictions --------------------------------------------------------------------------------------------
 

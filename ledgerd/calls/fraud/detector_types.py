@@ -8,6 +8,8 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 import msgspec
 
+from ledger.util.caches import drop_oldest
+
 SURPRISE_MIN: Final = 6.0
 """Least result of ``surprise`` for an alarm: one in a million, or one false alarm in some days for 10,000 customers."""
 EXAMPLES_MAX: Final = 5
@@ -79,8 +81,7 @@ class LRUTable(Generic[T]):
         found = self._entries.get(name)
         if found is None:
             found = self._entries[name] = self._make()
-            if len(self._entries) > self._entries_max:
-                self._entries.popitem(last=False)
+            drop_oldest(self._entries, self._entries_max)
         else:
             self._entries.move_to_end(name)
         return found

@@ -9,6 +9,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from ledger.util.caches import drop_oldest
 from ledger.util.time_units import DAY_MS
 from ledgerd.calls.fraud.baseline import WeekProfile
 from ledgerd.calls.fraud.baseline_file import Baselines
@@ -88,8 +89,7 @@ class FraudDetector:
         self._open[call_handle] = ObservedCall(
             call_id or call_handle.hex(), caller, callee, self._line_of(caller), country, country != self._home, now_ms
         )
-        if len(self._open) > OPEN_MAX:
-            self._open.popitem(last=False)
+        drop_oldest(self._open, OPEN_MAX)
 
     def on_call_answered(self, call_handle: bytes, now_ms: int) -> list[Finding]:
         """Process the answer of a call; return new findings."""
@@ -118,8 +118,7 @@ class FraudDetector:
             key = finding.kind, finding.caller, "" if finding.caller else finding.callees
             last_ms, self._reported[key] = self._reported.get(key, now_ms - DAY_MS), now_ms
             self._reported.move_to_end(key)
-            if len(self._reported) > REPORTED_MAX:
-                self._reported.popitem(last=False)
+            drop_oldest(self._reported, REPORTED_MAX)
             if self._week.is_learned(now_ms) and now_ms >= last_ms + DAY_MS:
                 new.append(finding)
         return new

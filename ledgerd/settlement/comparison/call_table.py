@@ -26,7 +26,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.settlement.call_matching import RINGING_MS_MAX
 from ledgerd.settlement.comparison.call_labels import TIMED_OUT, direction_sql, is_answered_sql
 from ledgerd.settlement.reading.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
@@ -41,8 +41,6 @@ if TYPE_CHECKING:
     from ledgerd.settlement.comparison.column_contents import Column
     from ledgerd.tables.table_file import TableFile
 
-HOUR_MS: Final = 3_600_000
-"""A call that ends up to an hour before its answer, or lasts an hour too long, includes a change of summer time."""
 TALK_MS_MAX: Final = 31 * DAY_MS
 """A longer duration counts as unreadable."""
 TOTAL_ROWS_MAX: Final = 2
@@ -216,6 +214,7 @@ def _talk_sql(*, is_by_column: bool) -> str:
     """
     if is_by_column:
         return "CASE WHEN answer_ms IS NULL THEN 0 ELSE greatest(coalesce(talk_read, end_ms - answer_ms, 0), 0) END"
+    # A call that ends up to an hour before its answer, or lasts an hour too long, includes a change of summer time.
     return f"""CASE WHEN answer_ms IS NULL THEN 0
         WHEN end_ms - answer_ms BETWEEN {-HOUR_MS} AND -1000 THEN end_ms - answer_ms + {HOUR_MS}
         WHEN talk_read > 0 AND end_ms - answer_ms - talk_read BETWEEN {HOUR_MS - RINGING_MS_MAX} AND {HOUR_MS + 1000}

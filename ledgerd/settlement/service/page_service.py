@@ -8,6 +8,7 @@ from __future__ import annotations
 import secrets
 import threading
 import time
+from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -19,6 +20,7 @@ import msgspec
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.state_entries import DisputeStage, DisputeState
+from ledger.util.caches import drop_oldest
 from ledgerd.agent.routing.seen_trunks import TrunkList
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.accounts.views import StatementReview
@@ -86,7 +88,7 @@ class ResponseCache:
     """Caches responses that take long to create."""
 
     def __init__(self) -> None:
-        self._kept: dict[WebPageRequest, tuple[float, msgspec.Raw]] = {}
+        self._kept: OrderedDict[WebPageRequest, tuple[float, msgspec.Raw]] = OrderedDict()
         self._lock = threading.Lock()
 
     def get(self, request: WebPageRequest, make: Callable[[], Any]) -> msgspec.Raw:
@@ -97,9 +99,8 @@ class ResponseCache:
             if began_s >= good_until_s:
                 document = msgspec.Raw(msgspec.json.encode(make()))
                 ended_s = time.monotonic()
-                while len(self._kept) >= RESPONSES_MAX:
-                    del self._kept[next(iter(self._kept))]
                 self._kept[request] = ended_s + KEEP_FACTOR * (ended_s - began_s), document
+                drop_oldest(self._kept, RESPONSES_MAX)
             return document
 
     def clear(self) -> None:
