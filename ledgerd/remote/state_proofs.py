@@ -101,6 +101,17 @@ BYTES_PARTS: Final = {"key": 20, "proposal": 32, "counted": 4, "spent": 8}
 """The kinds of entries whose key has a byte string after the kind, with its length in bytes."""
 
 
+def state_key_pattern() -> str:
+    """Return a regular expression for the keys that ``parse_state_key`` accepts."""
+    forms = [
+        f"{kind}/[0-9a-f]{{{2 * BYTES_PARTS[kind]}}}"
+        if kind in BYTES_PARTS
+        else kind + r"/[\x00-.0-\x7f]{0,64}" * count
+        for kind, count in PARTS.items()
+    ]
+    return f"^({'|'.join(forms)})$"
+
+
 def parse_state_key(text: str) -> StateKey:
     """Parse a key such as ``KIND/PART``, with byte strings in hex. Raises EncodingError."""
     kind, *parts = text.split("/")

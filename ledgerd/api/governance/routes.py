@@ -7,13 +7,8 @@ from typing import Final
 from ledgerd.api.governance import double_signing, endpoints
 from ledgerd.api.parameters import MEMBER_FILTER
 from ledgerd.http.routes import Binary, Content, Parameter, Route, text
+from ledgerd.remote.state_proofs import state_key_pattern
 from ledgerd.schemas.types import MemberName, matching
-
-_NAME: Final = r"[\x00-.0-\x7f]{0,64}"
-_STATE_KEY: Final = (
-    f"^((member|candidate|struck)/{_NAME}|(delegation)/{_NAME}/{_NAME}"
-    "|key/[0-9a-f]{40}|proposal/[0-9a-f]{64}|parameters|rules|epoch|turns|voting)$"
-)
 
 ROUTES: Final = (
     Route(
@@ -90,7 +85,7 @@ ROUTES: Final = (
         parameters=[
             Parameter(
                 "key",
-                text(matching(_STATE_KEY, "member/alpha")),
+                text(matching(state_key_pattern(), "member/alpha")),
                 "The parts of the entry's key, joined by `/`, with ids in hex.",
                 is_required=True,
             )

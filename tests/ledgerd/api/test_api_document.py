@@ -21,6 +21,7 @@ from ledgerd.http import errors as http_errors
 from ledgerd.http.access import Tokens, host_name
 from ledgerd.http.errors import ApiError, Forbidden, Unauthorized, problem_of, status_of
 from ledgerd.http.json_responses import problem_response
+from ledgerd.remote.state_proofs import PARTS, parse_state_key
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import Token, new_token
 from tests.integration.openapi_check import faults
@@ -87,6 +88,18 @@ def test_the_record_in_the_document_is_the_record():
     schema = DOCUMENT["components"]["schemas"]["CallRecord"]
     assert tuple(schema["properties"]) == (*CallRecord.__struct_fields__, "link", "stream", "conference")
     assert tuple(schema["required"]) == CallRecord.__struct_fields__
+
+
+@pytest.mark.parametrize("kind", [*PARTS, "unknown"])
+def test_the_document_allows_exactly_the_state_keys_that_a_node_accepts(kind):
+    (parameter,) = DOCUMENT["paths"]["/v1/state"]["get"]["parameters"]
+    endings = ["", "/", "/alpha", "/alpha/beta", "/a/b/c", "/é", *(f"/{'0a' * size}" for size in (4, 8, 20, 32, 33))]
+    for key in (kind + ending for ending in endings):
+        if re.search(parameter["schema"]["pattern"], key):
+            assert parse_state_key(key)[0] == kind
+        else:
+            with pytest.raises(errors.EncodingError):
+                parse_state_key(key)
 
 
 def test_the_flags_in_the_document_are_the_flags():
