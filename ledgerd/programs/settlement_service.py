@@ -31,7 +31,7 @@ from ledgerd.remote.exported_chain import height_since, open_export
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.disk_usage import DiskMonitor
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.ledger.agreed_terms import AgreedTerms, read_agreed_terms
+from ledgerd.settlement.ledger.agreed_terms import AgreedTerms, update_keys_and_read_terms
 from ledgerd.settlement.ledger.day_closing import DayCloser
 from ledgerd.settlement.ledger.reference_key_deletion import delete_requested_reference_keys
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
@@ -198,12 +198,9 @@ class SettlementFollower:
             self._add_records([], height, time_ms)
 
     def _update_terms(self, client: Client) -> None:
-        for partner in self._settlement.partners():
-            self._settlement.update_reference_keys_with(partner)
-        links = self._settlement.key_store.read_reference_keys()
+        links, agreed = update_keys_and_read_terms(self._settlement, read_events(self.tables))
         if (not links or links != self._links) and self._settlement.key_store.links.exists():
             self.tables.delete_prefixes_without_key(links)
-        agreed = read_agreed_terms(self._settlement, links, read_events(self.tables))
         for problem in agreed.problems:
             self._log.warning("agreement incomplete", why=problem)
         if not links and not self.is_incomplete:

@@ -67,6 +67,24 @@ def read_agreed_terms(
     return AgreedTerms(terms, problems, reassigned, min(heights, default=None))
 
 
+def update_keys_and_read_terms(
+    settlement: SettlementClient, events: Sequence[ChainEvent]
+) -> tuple[list[ReferenceSecret], AgreedTerms]:
+    """Derive the partner-reference keys of new agreements; return all keys, and their terms. Raises ApiFault."""
+    links = _update_keys(settlement)
+    agreed = read_agreed_terms(settlement, links, events)
+    # An agreement that became final between the two reads has no keys yet.
+    while agreed.problems and (current := _update_keys(settlement)) != links:
+        links, agreed = current, read_agreed_terms(settlement, current, events)
+    return links, agreed
+
+
+def _update_keys(settlement: SettlementClient) -> list[ReferenceSecret]:
+    for partner in settlement.partners():
+        settlement.update_reference_keys_with(partner)
+    return settlement.key_store.read_reference_keys()
+
+
 def read_partner_terms(
     own: str,
     partner: str,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -13,7 +14,7 @@ from ledger.state.decision import KeySignature
 from ledger.state_entries import AgreementEntry, DisputeRules, OverdueOutcome
 from ledgerd.settlement.documents.encrypted_messages import OfferWithTerms
 from ledgerd.settlement.documents.terms import PriceRow, Rounding, Terms, price_list_digest, terms_digest
-from ledgerd.settlement.ledger.agreed_terms import AgreedTerms, read_agreed_terms
+from ledgerd.settlement.ledger.agreed_terms import AgreedTerms, read_agreed_terms, update_keys_and_read_terms
 from ledgerd.settlement.ledger.settlement_client import Correspondence, ReceivedOffer, SettlementClient
 
 OURS = [PriceRow("44", 0, None, 1, 0, 1, 1, "ours")]
@@ -48,6 +49,15 @@ class FakeClient:
 
 def gathered(told: Any, *links: ReferenceSecret) -> AgreedTerms:
     return read_agreed_terms(cast("SettlementClient", told), links or [LINK])
+
+
+@pytest.mark.parametrize(("key_reads", "problems"), [([[], [LINK]], 0), ([[], []], 1), ([[LINK]], 0)])
+def test_keys_are_reported_missing_only_if_they_cannot_be_derived(key_reads, problems):
+    client = FakeClient(TERMS, TERMS, prices=PRICES)
+    client.update_reference_keys_with = client.agreement_with
+    client.key_store = SimpleNamespace(read_reference_keys=iter(key_reads).__next__)
+    links, agreed = update_keys_and_read_terms(client, [])
+    assert (links, len(agreed.problems)) == (key_reads[-1], problems)
 
 
 def test_each_direction_has_its_prices() -> None:
