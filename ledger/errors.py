@@ -27,6 +27,7 @@ If a peer sent the cause of an error, [REJECT] means that the peer is penalised,
     +-- WorkInterrupted               work that was interrupted: it has no result
     +-- ProgramTooOld                 the chain now has rules that this program does not know
     +-- ConfigError                   a flag, file, key or genesis that the operator must correct
+        +-- InputError                an invoice, rate deck or call file that cannot be used
 """
 
 from __future__ import annotations
@@ -242,3 +243,10 @@ class ConfigError(LedgerError):
     """A flag, file, key or genesis that the operator must correct."""
 
     code = "config"
+
+
+class InputError(ConfigError):
+    """An invoice, rate deck or call file that cannot be used as it is.
+
+    It shares the code of ``ConfigError`` and is a subclass of it, because programs written for 1.0.0 catch that class.
+    """

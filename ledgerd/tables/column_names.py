@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, InputError
 from ledgerd.tables.amounts import CURRENCY
 
 _WITH_TAX: Final = re.compile(
@@ -136,7 +136,7 @@ def find_columns(
             del found[fact]
     for group in vocabulary.needed:
         if not any(fact in found for fact in group):
-            raise ConfigError(
+            raise InputError(
                 f"no column found for {' or '.join(group)} in {vocabulary.what}",
                 where=where,
                 expected=f"a column named e.g. {', '.join(vocabulary.names[group[0]][:4])}",

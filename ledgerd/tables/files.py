@@ -22,7 +22,7 @@ from itertools import islice
 from pathlib import Path
 from typing import IO, Final, cast
 
-from ledger.errors import ConfigError, EncodingError
+from ledger.errors import ConfigError, EncodingError, InputError
 from ledgerd.tables.csv_rows import ROW_LINES_MAX, ParsedRow, RowFormat, join_row, read_row_at
 from ledgerd.tables.encodings import SAMPLE_BYTES, detect_encoding, guess_code_page
 from ledgerd.tables.sparse_sheets import CHUNK_BYTES, compact_workbook, read_chunks, refuse_repeated_strings
@@ -61,9 +61,9 @@ def extract_tables(file: Path, folder: Path) -> list[tuple[str, Path]]:
         return [(title, _to_utf8(path, folder)) for title, path in _unpack(file, folder)]
     except (EOFError, zlib.error, zipfile.BadZipFile) as error:
         hint = "The file may be damaged or truncated. Request a new copy"
-        raise ConfigError("cannot decompress the file", where=str(file), actual=error, hint=hint) from None
+        raise InputError("cannot decompress the file", where=str(file), actual=error, hint=hint) from None
     except EncodingError as error:
-        raise ConfigError(error.what, where=str(file), expected=error.expected, hint=error.hint) from None
+        raise InputError(error.what, where=str(file), expected=error.expected, hint=error.hint) from None
     except OSError as error:
         raise access_error(error, file, folder) from None
 
@@ -71,7 +71,7 @@ def extract_tables(file: Path, folder: Path) -> list[tuple[str, Path]]:
 def access_error(error: OSError, file: Path, folder: Path) -> ConfigError:
     """Return the error for a file that cannot be read, or a temporary folder that cannot be written."""
     if error.errno not in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EROFS}:
-        return ConfigError("cannot read the file", where=str(file), actual=error.strerror or error)
+        return InputError("cannot read the file", where=str(file), actual=error.strerror or error)
     return ConfigError(
         "not enough space for temporary files",
         where=str(folder),
@@ -96,7 +96,7 @@ def _write_unpacked(packed: IO[bytes], path: Path, file: Path) -> None:
             if size > UNPACKED_BYTES_MAX:
                 hint = "If this is the right file, decompress it yourself and submit it in parts"
                 expected = f"at most {UNPACKED_BYTES_MAX} bytes"
-                raise ConfigError(
+                raise InputError(
                     "the file is too large when decompressed", where=str(file), expected=expected, hint=hint
                 )
             if shutil.disk_usage(path.parent).free < RESERVE_BYTES:
@@ -106,7 +106,7 @@ def _write_unpacked(packed: IO[bytes], path: Path, file: Path) -> None:
 
 def _unpack(file: Path, folder: Path, level: int = 0) -> list[tuple[str, Path]]:
     if level > NESTED_ARCHIVES_MAX:
-        raise ConfigError("too many nested archives", where=str(file), expected=f"at most {NESTED_ARCHIVES_MAX}")
+        raise InputError("too many nested archives", where=str(file), expected=f"at most {NESTED_ARCHIVES_MAX}")
     with file.open("rb") as stream:
         begin = stream.read(8)
     if begin.startswith(_GZIP):
@@ -135,7 +135,7 @@ def _unpack(file: Path, folder: Path, level: int = 0) -> list[tuple[str, Path]]:
                 (name if one == path else f"{name}, {title}", one) for title, one in _unpack(path, inner, level + 1)
             ]
     if not tables:
-        raise ConfigError("the archive contains no table", where=str(file), actual=", ".join(names)[:200])
+        raise InputError("the archive contains no table", where=str(file), actual=", ".join(names)[:200])
     return tables
 
 
@@ -156,9 +156,9 @@ def _read_spreadsheet(file: Path, folder: Path) -> list[tuple[str, Path]]:
                     csv.writer(out).writerows([_text_of(cell) for cell in row] for row in sheet.iter_rows())
                 tables.append((name, path))
     except CalamineError as error:
-        raise ConfigError("cannot read the file as a spreadsheet", where=str(file), actual=error) from None
+        raise InputError("cannot read the file as a spreadsheet", where=str(file), actual=error) from None
     if not tables:
-        raise ConfigError("the spreadsheet is empty", where=str(file))
+        raise InputError("the spreadsheet is empty", where=str(file))
     return tables
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import IO, Final
 from xml.etree.ElementTree import ParseError, iterparse
 
-from ledger.errors import ConfigError
+from ledger.errors import InputError
 
 CELLS_MAX: Final = 5_000_000
 """Maximum number of cells that an almost empty sheet may take in memory: 200 MB."""
@@ -44,7 +44,7 @@ _FORMULA_OR_TAG: Final = re.compile(rb"<(?:\w+:)?f\b[^>]*>[^<]*</(?:\w+:)?f>|<[^
 def compact_workbook(file: Path, folder: Path) -> Path:
     """Return a workbook without blank cells far from its tables: the file itself, or a changed copy in ``folder``.
 
-    Raises ConfigError if a sheet is still almost empty and too large to be read.
+    Raises InputError if a sheet is still almost empty and too large to be read.
     """
     with zipfile.ZipFile(file) as archive:
         sheets = {name for name in archive.namelist() if _SHEET.fullmatch(name) and _is_sparse(archive, name)}
@@ -64,7 +64,7 @@ def compact_workbook(file: Path, folder: Path) -> Path:
 
 
 def refuse_repeated_strings(file: Path) -> None:
-    """Raise ConfigError if a workbook repeats long texts so often that they exceed REPEATED_BYTES_MAX.
+    """Raise InputError if a workbook repeats long texts so often that they exceed REPEATED_BYTES_MAX.
 
     The file stores such a text once, but the reader makes a copy for each cell.
     """
@@ -78,7 +78,7 @@ def refuse_repeated_strings(file: Path) -> None:
             for row in _split_stream(archive, name, _ROW_END):
                 total += sum(long.get(index, 0) for index in _STRING_CELL.findall(row))
                 if total > REPEATED_BYTES_MAX:
-                    raise ConfigError(
+                    raise InputError(
                         "the workbook contains too much long text",
                         where=str(file),
                         expected=f"at most {REPEATED_BYTES_MAX >> 20} MiB in cells of over {LONG_STRING_BYTES} bytes",
@@ -173,7 +173,7 @@ def _compact_sheet(stream: IO[bytes], out: IO[bytes], blanks: set[int], cells_ma
                 out.write(cell[0][: name.start(2)] + new + cell[0][name.end(2) :])
             out.write(text[text.rindex(b"</") :])
         if (last - closed) * width > cells_max:
-            raise ConfigError(
+            raise InputError(
                 "the spreadsheet has content far outside its table",
                 where=where,
                 actual=f"cell {far}",

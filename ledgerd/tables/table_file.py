@@ -14,7 +14,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, InputError
 from ledgerd.tables.column_names import ColumnVocabulary, guess_columns, normalize_column_name
 from ledgerd.tables.csv_rows import unwrap_single_cell
 from ledgerd.tables.files import HEAD_BYTES, access_error, extract_tables, find_and_repair_quotes, rewrite_lines
@@ -127,7 +127,7 @@ def refuse_long_lines() -> Iterator[None]:
         line, most, path = found.groups()
         where = f"{Path(path).resolve().name}, line {line}"
         hint = "Correct or delete this line"
-        raise ConfigError("the row is too long", where=where, expected=f"at most {most} bytes", hint=hint) from None
+        raise InputError("the row is too long", where=where, expected=f"at most {most} bytes", hint=hint) from None
 
 
 def _read_csv_sql(sheet: TableFile) -> str:
@@ -151,7 +151,7 @@ def open_table(
     ]
     for other in others:
         if not _has_same_columns(first, other):
-            raise ConfigError(
+            raise InputError(
                 "the files have different columns",
                 where=other.name,
                 expected=", ".join(first.names)[:200],
@@ -179,7 +179,7 @@ def _open_file(file: Path, vocabulary: ColumnVocabulary, folder: Path, user_colu
         raise (
             max(refused, key=lambda one: one[1].stat().st_size)[2]
             if refused
-            else ConfigError("the file is empty", where=str(file))
+            else InputError("the file is empty", where=str(file))
         )
     # The main sheet is the longest one; but an invoice may have a longer sheet with each call.
     known = [len(guess_columns(sheet.names, vocabulary)) if vocabulary.prefers_known_columns else 0 for sheet in found]
@@ -277,7 +277,7 @@ def _find_header(
         names = vocabulary.name_columns(rows[:HEADERLESS_ROWS]) if vocabulary.name_columns else ()
         if layout.header is None and (names or vocabulary.by_content):
             return layout.delimiter, HeadRow(first, first, list(names) or [""] * max(map(len, rows)))
-    raise ConfigError(
+    raise InputError(
         f"no header row found for {vocabulary.what}",
         where=str(file),
         expected="a table with " + ", ".join(group[0] for group in vocabulary.needed),

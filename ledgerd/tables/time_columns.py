@@ -14,7 +14,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 from zoneinfo import ZoneInfo
 
-from ledger.errors import ConfigError, FieldError
+from ledger.errors import FieldError, InputError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.tables.cell_lookup import NO_VALUE, DistinctValues, lookup_sql, quote_sql
 from ledgerd.tables.cell_values import clean_cell
@@ -77,7 +77,7 @@ class Moment(NamedTuple):
         return max((local.replace(fold=fold) - _EPOCH) // timedelta(milliseconds=1) for fold in (0, 1))
 
 
-class AmbiguousDateError(ConfigError):
+class AmbiguousDateError(InputError):
     """A column has dates such as 10/12/2026, and none of them shows whether the month comes first."""
 
     def __init__(self, where: str, example: str, days: dict[str, list[date]]) -> None:

@@ -11,7 +11,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from ledger.errors import ConfigError
+from ledger.errors import InputError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.settlement.comparison.call_columns import CALL_COLUMNS
 from ledgerd.settlement.comparison.column_contents import FIRST_CELLS, Column, Sample
@@ -72,7 +72,7 @@ class CallFile:
         named = find_columns(self.sheet.names, CALL_COLUMNS._replace(needed=()), self.own.columns, self.sheet.name)
         self.sample = Sample(db, self.sheet, f"{name}_head")
         if not self.sample.size:
-            raise ConfigError("the file contains no calls", where=self.sheet.name, expected="rows below the header")
+            raise InputError("the file contains no calls", where=self.sheet.name, expected="rows below the header")
         self.roles = ColumnRoles(self.sample.columns, named, self.own.columns)
         self.columns = self.roles.chosen
         self._check_columns([self.sample.columns[place] for place in named.get("called", ())])
@@ -89,14 +89,14 @@ class CallFile:
         self.numbering = Numbering(DialPlan())
         self.callers_plan, self.callers_country = DialPlan(), ""
 
-    def _missing(self, what: str, field: str) -> ConfigError:
+    def _missing(self, what: str, field: str) -> InputError:
         columns = ", ".join(self.sheet.names)[:400]
-        return ConfigError(what, where=self.sheet.name, actual=columns, hint=f"Specify it with --columns {field}=NAME")
+        return InputError(what, where=self.sheet.name, actual=columns, hint=f"Specify it with --columns {field}=NAME")
 
     def _check_columns(self, named_called: Sequence[Column]) -> None:
-        """Raise ConfigError if the called number or the time is missing, or a column that the user named is unfit."""
+        """Raise InputError if the called number or the time is missing, or a column that the user named is unfit."""
         if "called" not in self.columns and named_called:
-            raise ConfigError(
+            raise InputError(
                 "the called number column contains no telephone numbers",
                 where=f"{self.sheet.name}, column {named_called[0].name}",
                 expected="+442079460101",
@@ -108,7 +108,7 @@ class CallFile:
         for field in CALL_TIMES:
             if field in self.own.columns and field not in self.columns and (cells := self.roles.named(field)[0].filled):
                 where = f"{self.sheet.name}, column {self.own.columns[field]}"
-                raise ConfigError("invalid time", where=where, expected="2026-12-10 10:00:00", actual=cells[0])
+                raise InputError("invalid time", where=where, expected="2026-12-10 10:00:00", actual=cells[0])
         if not any(field in self.columns and self.columns[field].is_time for field in CALL_TIMES):
             raise self._missing("no date and time column found", "start")
 

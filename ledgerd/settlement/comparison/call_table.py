@@ -25,7 +25,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from ledger.errors import ConfigError
+from ledger.errors import InputError
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.settlement.call_matching import RINGING_MS_MAX
 from ledgerd.settlement.comparison.call_labels import TIMED_OUT, direction_sql, is_answered_sql
@@ -70,7 +70,7 @@ class CallTable(NamedTuple):
 def load_call_table(
     db: DuckDBPyConnection, file: CallFile, extras: Mapping[str, str], *, has_callers: bool
 ) -> CallTable:
-    """Load a file into the table ``ours`` or ``theirs``. Raises ConfigError if no row is a call.
+    """Load a file into the table ``ours`` or ``theirs``. Raises InputError if no row is a call.
 
     extras: SQL of further columns of ``ours_text``, by name; ``is_selected`` is the user's ``--where``.
     has_callers: with the callers' whole numbers.
@@ -223,7 +223,7 @@ def _talk_sql(*, is_by_column: bool) -> str:
 
 
 def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool) -> None:
-    """Move rows that are unreadable, not selected or internal to ``ours_excluded``. Raises ConfigError."""
+    """Move rows that are unreadable, not selected or internal to ``ours_excluded``. Raises InputError."""
     name, has_no_number = file.name, f"coalesce(number, 0) < {10**EXTENSION_DIGITS_MAX}"
     why = f"""CASE WHEN is_time_invalid AND ({has_no_number}) THEN '{NOT_A_CALL}'
         WHEN is_time_invalid THEN 'without a valid time' WHEN number IS NULL THEN 'without a called number'
@@ -252,7 +252,7 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
     """)
     if db.execute(f"SELECT count(*) FROM {name}").fetchone() == (0,):
         counts = db.execute(f"SELECT count(*), coalesce(why, kind) FROM {name}_excluded GROUP BY ALL").fetchall()
-        raise ConfigError(
+        raise InputError(
             "none of the rows can be read as a call",
             where=file.sheet.name,
             expected="a called number and a time",

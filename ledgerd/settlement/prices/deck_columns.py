@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from ledger.errors import ConfigError
+from ledger.errors import InputError
 from ledgerd.settlement.prices.column_names import DECK_COLUMNS
 from ledgerd.settlement.prices.destination_names import country_codes_of
 from ledgerd.settlement.prices.increments import parse_durations
@@ -62,7 +62,7 @@ class DeckColumns:
     def __init__(
         self, names: Sequence[str], rows: Sequence[Sequence[str]], user_columns: Mapping[str, str], where: str
     ) -> None:
-        """Choose the columns by a sample of rows. Raises ConfigError if there are no prefixes or no rates."""
+        """Choose the columns by a sample of rows. Raises InputError if there are no prefixes or no rates."""
         self._names, self._rows, self._given = names, rows, set(user_columns)
         self._cells = [[row[column] for row in rows if row[column]] for column in range(len(names))]
         named = {field: name for field, name in user_columns.items() if name.lower() != NO_COLUMN}
@@ -78,7 +78,7 @@ class DeckColumns:
             if self.candidates.keys().isdisjoint(fields):
                 hint = f"Specify it with --columns {fields[0]}=NAME"
                 actual = ", ".join(filter(None, names))
-                raise ConfigError(f"no {what} column found", where=where, actual=actual, hint=hint)
+                raise InputError(f"no {what} column found", where=where, actual=actual, hint=hint)
         self._choose_country_code()
         self._choose_increments()
         self._choose_fee()

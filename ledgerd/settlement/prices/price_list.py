@@ -23,7 +23,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from ledger.errors import ConfigError
+from ledger.errors import InputError
 from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.prices.column_names import DECK_COLUMNS
 from ledgerd.settlement.prices.deck_columns import DeckColumns
@@ -185,7 +185,7 @@ def _load_deck(
     sample = db.execute(f"FROM {sheet.rows_sql()} LIMIT {SAMPLE_ROWS}").fetchall()
     rows = [[(cell or "").strip() for cell in row] for row in sample if any(row)]
     if not rows:
-        raise ConfigError("the rate deck contains no rates", where=sheet.name, expected="rows with a prefix and a rate")
+        raise InputError("the rate deck contains no rates", where=sheet.name, expected="rows with a prefix and a rate")
     # Notes say nothing about the column in which they stand.
     rows = [row for row in rows if sum(map(bool, row)) > 1] or rows
     # Terms apply whether they stand above the table or below it.
@@ -263,10 +263,10 @@ def _choose_currency(db: DuckDBPyConnection, readers: Sequence[PriceListReader],
     known, where = [currency for (currency,) in rows], readers[0].sheet.name
     if len(known) > 1 and not wanted:
         hint = f"Choose one: --currency {known[0]}"
-        raise ConfigError("the rate deck contains several currencies", where=where, actual=", ".join(known), hint=hint)
+        raise InputError("the rate deck contains several currencies", where=where, actual=", ".join(known), hint=hint)
     if wanted and known and wanted not in known:
         hint = "--currency selects rates and does not convert them"
-        raise ConfigError(
+        raise InputError(
             "the rate deck contains no rates in this currency",
             where=where,
             expected=wanted,
@@ -286,15 +286,15 @@ def _delete_replaced_prices(db: DuckDBPyConnection) -> None:
 
 
 def _check_prices(db: DuckDBPyConnection, sheets: Sequence[TableFile]) -> None:
-    """Raise ConfigError for unreadable prices, and if two prices of a prefix are valid from the same time."""
+    """Raise InputError for unreadable prices, and if two prices of a prefix are valid from the same time."""
     bad = db.execute("""SELECT line, rate_text, part FROM price_list_row
         WHERE rate IS NULL AND rate_text <> '' AND NOT is_blocked OR rate < 0 ORDER BY part, line LIMIT 1""").fetchone()
     if bad is not None:
         where = f"{sheets[bad[2]].name}, line {bad[0]}"
-        raise ConfigError("invalid price", where=where, expected="0.0042", actual=bad[1])
+        raise InputError("invalid price", where=where, expected="0.0042", actual=bad[1])
     db.execute("DELETE FROM price_list_row WHERE rate IS NULL AND NOT is_blocked OR until_ms <= from_ms")
     if db.execute("SELECT count(*) FROM price_list_row").fetchone() == (0,):
-        raise ConfigError(
+        raise InputError(
             "the rate deck contains no rates", where=sheets[0].name, expected="rows with a prefix and a rate"
         )
     if _is_unique(db, "prefix, from_ms, condition"):
@@ -306,7 +306,7 @@ def _check_prices(db: DuckDBPyConnection, sheets: Sequence[TableFile]) -> None:
         ORDER BY min(line) LIMIT 1""").fetchone()
     if twice is not None:
         lines = ", ".join(map(str, twice[1][:ROWS_NAMED_MAX]))
-        raise ConfigError(
+        raise InputError(
             f"prefix {twice[0]} has two rates with the same effective date",
             where=f"{sheets[twice[3]].name}, lines {lines}",
             actual=" and ".join(map(str, twice[2][:ROWS_NAMED_MAX])),

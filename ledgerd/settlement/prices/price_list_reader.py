@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from ledger.errors import ConfigError
+from ledger.errors import InputError
 from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.money import RATE_PLACES
 from ledgerd.settlement.prices.increments import (
@@ -225,7 +225,7 @@ class PriceListReader:
     # -- rows ---------------------------------------------------------------------------------------------------------
 
     def load_rows(self, number: int = 0) -> None:
-        """Add the list to the table ``price_list_row``, a row for each prefix. Raises ConfigError.
+        """Add the list to the table ``price_list_row``, a row for each prefix. Raises InputError.
 
         number: index among several lists.
         """
@@ -257,7 +257,7 @@ class PriceListReader:
                 unnest({self._prefixes_sql()}) AS code, {more} FROM price_list_text)"""
 
     def _expand_ranges(self) -> None:
-        """Create the table ``prefix_range`` with the prefixes of each range. Raises ConfigError for an invalid one."""
+        """Create the table ``prefix_range`` with the prefixes of each range. Raises InputError for an invalid one."""
         query = f"SELECT count(*) FROM price_list_text WHERE regexp_matches({self._column_sql('prefix')}, '-|to')"
         ranges = []
         if self._db.execute(query).fetchone() != (0,):
@@ -273,7 +273,7 @@ class PriceListReader:
                 rows.append(" ".join([first, last, *expand_range(first, last)]))
             except ValueError as error:
                 where, expected = f"{self.sheet.name}, line {line}", "e.g. 4470-4479"
-                raise ConfigError("invalid prefix range", where=where, expected=expected, actual=error) from None
+                raise InputError("invalid prefix range", where=where, expected=expected, actual=error) from None
         self._db.execute(
             """CREATE OR REPLACE TEMP TABLE prefix_range AS SELECT cells[1] AS first, cells[2] AS last,
                 cells[3:] AS prefixes FROM (SELECT string_split(unnest(string_split(?, ',')), ' ') AS cells)""",
@@ -445,7 +445,7 @@ class PriceListReader:
         return not is_money and all(cell.isdecimal() for cell in self._sample_cells(self._found["minimum_charge"][0]))
 
     def _terms_sql(self, price: PriceColumns) -> str:
-        """Return the SQL of a row's terms, as ``_read_terms`` lists them. Raises ConfigError for unreadable ones."""
+        """Return the SQL of a row's terms, as ``_read_terms`` lists them. Raises InputError for unreadable ones."""
         least, step = (
             own if own in self._found else usual
             for own, usual in ((price.minimum, "minimum"), (price.increment, "increment"))
@@ -459,14 +459,14 @@ class PriceListReader:
             LIMIT {TERMS_MAX + 1}""").fetchall()
         if len(rows) > TERMS_MAX:
             hint = "Specify the increment column: --columns increment=NAME"
-            raise ConfigError("too many different increments", self.sheet.name, f"at most {TERMS_MAX}", hint=hint)
+            raise InputError("too many different increments", self.sheet.name, f"at most {TERMS_MAX}", hint=hint)
         terms = {}
         for text, texts, row in rows:
             try:
                 terms[text.replace("'", "''")] = self._read_terms(*texts)
             except ValueError as error:
                 where = f"{self.sheet.name}, line {row + self.sheet.head_lines + 1}"
-                raise ConfigError("invalid increment", where=where, expected="e.g. 60 or 30/6", actual=error) from None
+                raise InputError("invalid increment", where=where, expected="e.g. 60 or 30/6", actual=error) from None
         default = next(iter(terms.values())) if terms else self._read_terms("", "", "", "")
         cases = " ".join(f"WHEN '{text}' THEN {values}" for text, values in terms.items() if values != default)
         return f"CASE {key} {cases} ELSE {default} END" if cases else str(default)
@@ -594,7 +594,7 @@ class PriceListReader:
             AND NOT regexp_full_match(trim(c{place}), '|{NO_TIME}|{_AT_ONCE}', 'i') LIMIT 1""").fetchone()
         if bad is not None:
             line = bad[0] + self.sheet.head_lines + 1
-            raise ConfigError("invalid date", where=f"{where}, line {line}", expected="2026-12-31", actual=bad[1])
+            raise InputError("invalid date", where=f"{where}, line {line}", expected="2026-12-31", actual=bad[1])
         if fact == "valid_to":
             # The price is still valid on the last day.
             time = f"{time} + CASE WHEN contains(c{place}, ':') THEN 0 ELSE {DAY_MS} END"

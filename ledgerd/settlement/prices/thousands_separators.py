@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
-from ledger.errors import ConfigError
+from ledger.errors import InputError
 from ledgerd.tables.amounts import LONG_DIGITS, thousands_pattern
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ def single_prefix_pattern(db: DuckDBPyConnection, column: str, where: str, *, is
     """Return the regular expression for cells that are a single prefix although they have blanks or commas.
 
     column: a column of the table ``price_list_text``. is_international: prefixes include the country code. Raises
-    ConfigError if a cell may also be a list of prefixes.
+    InputError if a cell may also be a list of prefixes.
     """
     # 0044 20 is a single prefix: in a list, the second one would begin with 00 as well.
     patterns = [r"(\+|00)[0-9]+( [0-9]+)+"]
@@ -44,7 +44,7 @@ def single_prefix_pattern(db: DuckDBPyConnection, column: str, where: str, *, is
 def _are_single_prefixes(
     cells: list[str], separator: str, where: str, *, has_lists: bool, is_international: bool
 ) -> bool:
-    """Return whether each cell is a single prefix, and not a list. Raises ConfigError if that cannot be decided.
+    """Return whether each cell is a single prefix, and not a list. Raises InputError if that cannot be decided.
 
     cells: cells such as ``4,477``. has_lists: other cells of the column are certainly lists.
     """
@@ -58,7 +58,7 @@ def _are_single_prefixes(
     if len(no_lists) == len(cells):
         return True
     example = next(cell for cell in cells if cell not in no_lists)
-    raise ConfigError(
+    raise InputError(
         "ambiguous prefix",
         where=where,
         expected=f"{example.replace(separator, '')}, or {example.replace(separator, ';')}",

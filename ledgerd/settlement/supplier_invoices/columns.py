@@ -14,7 +14,7 @@ from itertools import pairwise, permutations, product
 from statistics import median
 from typing import Final, NamedTuple
 
-from ledger.errors import ConfigError
+from ledger.errors import InputError
 from ledgerd.settlement.prices.deck_columns import NO_COLUMN
 from ledgerd.settlement.prices.destination_names import country_codes_of
 from ledgerd.settlement.prices.price_list_reader import detect_rate_unit
@@ -105,7 +105,7 @@ class InvoiceColumns:
         self.minutes = self._choose_figures()
         if "amount" not in self.chosen:
             hint = "Specify it with --invoice-columns amount=NAME"
-            raise ConfigError("no amount column found", where=where, actual=", ".join(filter(None, names)), hint=hint)
+            raise InputError("no amount column found", where=where, actual=", ".join(filter(None, names)), hint=hint)
         self._add_band_amounts()
         self.labels = self._free(_has_words)
 

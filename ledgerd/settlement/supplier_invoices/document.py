@@ -15,7 +15,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from ledger.errors import ConfigError
+from ledger.errors import InputError
 from ledgerd.settlement.supplier_invoices.column_names import INVOICE_COLUMNS
 from ledgerd.settlement.supplier_invoices.pdf_rows import is_pdf, read_pdf_rows
 from ledgerd.tables.column_names import guess_columns
@@ -74,7 +74,7 @@ class Document(NamedTuple):
 
 
 def read_document(files: Files) -> Document:
-    """Read the files of an invoice. Raises ConfigError."""
+    """Read the files of an invoice. Raises InputError."""
     paths, sections, has_pdf = as_file_list(files), list[Section](), False
     with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder:
         for file in paths:
@@ -112,12 +112,12 @@ def _read_rows(file: Path, path: Path, part: str) -> Iterator[Row]:
             for cells in reader:
                 if reader.line_num > ROWS_MAX:
                     hint = "If this is the supplier's call list, specify it with --theirs"
-                    raise ConfigError("too many lines for an invoice", str(file), f"at most {ROWS_MAX:,}", hint=hint)
+                    raise InputError("too many lines for an invoice", str(file), f"at most {ROWS_MAX:,}", hint=hint)
                 row = tuple(" ".join(cell[:CELL_CHARACTERS_MAX].split()) for cell in cells[:COLUMNS_MAX])
                 if any(row):
                     yield Row(reader.line_num, row, part)
         except csv.Error as error:
-            raise ConfigError("invalid CSV", where=f"{file}, line {reader.line_num}", actual=error) from None
+            raise InputError("invalid CSV", where=f"{file}, line {reader.line_num}", actual=error) from None
 
 
 def _count_numbers(lines: Sequence[str], delimiter: str) -> tuple[int, int]:

@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, InputError
 from ledgerd.settlement.money import format_total
 from ledgerd.settlement.prices.destination_names import parse_destination_name
 from ledgerd.settlement.reading.assumptions import Alternative, Guess
@@ -67,7 +67,7 @@ class InvoiceFile:
         for index, section in enumerate(document.sections):
             by_header[tuple(name.lower() for name in section.names) or index].append(section)
         if len(by_header) > TABLES_MAX:
-            raise ConfigError("too many different tables", document.name, f"at most {TABLES_MAX}", len(by_header))
+            raise InputError("too many different tables", document.name, f"at most {TABLES_MAX}", len(by_header))
         self._tables: list[InvoiceTable] = []
         eligible, errors = list[InvoiceTable](), list[tuple[int, ConfigError]]()
         for sections in by_header.values():
@@ -84,7 +84,7 @@ class InvoiceFile:
             raise (
                 max(errors, key=lambda pair: pair[0])[1]
                 if errors
-                else ConfigError("the invoice contains no lines", document.name)
+                else InputError("the invoice contains no lines", document.name)
             )
         self.table = max(eligible, key=_rank) if len(eligible) > 1 else eligible[0]
         self._summaries: list[tuple[int, int]] = []
@@ -95,7 +95,7 @@ class InvoiceFile:
         if not any(line.kind == CALLS for line in main):
             hint = "If a line charges for calls, specify it: --include-lines TEXT"
             names = ", ".join(line.label for line in main[:NAMED_MAX])
-            raise ConfigError(
+            raise InputError(
                 "the invoice contains no lines for outbound calls", where=self._document.name, actual=names, hint=hint
             )
         self._summaries, lines = [], []

@@ -9,7 +9,7 @@ from decimal import ROUND_HALF_UP, Decimal
 from functools import cache
 from typing import Final, NamedTuple
 
-from ledger.errors import ConfigError
+from ledger.errors import InputError
 from ledgerd.settlement.money import CALL_PLACES, RATE_PLACES
 from ledgerd.settlement.prices.destination_names import MOBILE, country_of_code, parse_destination_name
 from ledgerd.settlement.reading.choices import Choices
@@ -72,7 +72,7 @@ class InvoiceTable:
     """
 
     def __init__(self, sections: Sequence[Section], choices: Choices, where: str, calls: Period) -> None:
-        """Choose the columns. calls: the time of our calls, by which ambiguous dates are read. Raises ConfigError."""
+        """Choose the columns. calls: the time of our calls, by which ambiguous dates are read. Raises InputError."""
         self._choices, self._where, self._calls = choices, where, calls
         self._rows = [row for section in sections for row in section.rows]
         self._titles = {id(section.rows[0]): section.title for section in sections}
@@ -347,7 +347,7 @@ class InvoiceTable:
             if all(order in one.readings for one in written)
         ]
         if not orders:
-            raise ConfigError(
+            raise InputError(
                 "the dates have inconsistent day and month order",
                 where=f"{self._where}, column {self.names[self.columns.chosen['valid_from']]}",
             )

@@ -8,7 +8,7 @@ from datetime import date
 from fractions import Fraction
 from typing import Final, NamedTuple, Self
 
-from ledger.errors import ConfigError
+from ledger.errors import InputError
 from ledger.util.time_units import HOUR_MS
 from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.comparison.call_file_pricing import PricedFiles, rate_calls
@@ -127,7 +127,7 @@ class LineCheck:
         rows = files.db.execute(f"""SELECT answer_ms // {HOUR_MS} * {HOUR_MS}, count(*), sum(coalesce(billed, seconds)),
             coalesce(sum(price), 0) FROM ours_price JOIN ours USING (row) GROUP BY 1 ORDER BY 1""").fetchall()
         if not rows:
-            raise ConfigError("the file contains no answered outbound calls", where=our_file)
+            raise InputError("the file contains no answered outbound calls", where=our_file)
         hours = list(map(HourSums._make, rows))
         self.invoice = InvoiceFile(document, self.choices, span_of(hours))
         lines = self._read_lines(document.name)
@@ -139,7 +139,7 @@ class LineCheck:
         self.days: tuple[date, date] = files.first_row(f"SELECT min({day}), max({day}) FROM ours")
         if self.days[0] is None:
             hint = "If the invoice is for another period, specify it, e.g. --period 2026-12"
-            raise ConfigError("no calls in the invoice period", our_file, period, span_of(hours), hint)
+            raise InputError("no calls in the invoice period", our_file, period, span_of(hours), hint)
         calls, self._listed = sum_calls(files, lines, self.zone, document.name), self._read_listed_prices()
         self._groups = group_lines(lines, calls, filter(None, self._listed))
         if self._drop_unlikely_counts() | self._choose_minutes(calls):
@@ -153,7 +153,7 @@ class LineCheck:
         self.amount_ours = round_amount(sum(call.sums.price for call in calls if call.side == "ours"), TOTAL_PLACES)
 
     def _read_lines(self, where: str) -> list[InvoiceLine]:
-        """Read all lines, choose the currency, and return the lines that are compared. Raises ConfigError."""
+        """Read all lines, choose the currency, and return the lines that are compared. Raises InputError."""
         lines, wanted = self.invoice.read_lines(), self.files.price_list.currency
         if wanted in _DOLLARS and not any("US" in name for name in self.invoice.table.names):
             lines = [line._replace(currency=wanted) if line.currency == "USD" else line for line in lines]
@@ -161,12 +161,12 @@ class LineCheck:
         named = named or sorted({line.currency for line in lines if line.currency})[:1]
         if wanted and named and wanted not in named:
             hint = "Amounts are not converted. Use the deck in the invoice's currency, or --invoice-columns amount=NAME"
-            raise ConfigError(
+            raise InputError(
                 "the invoice and the rate deck use different currencies", where, wanted, ", ".join(named), hint
             )
         if not wanted and len(named) > 1:
             hint = f"Specify the currency of the rate deck: --currency {named[0]}"
-            raise ConfigError("the invoice uses several currencies", where, actual=", ".join(named), hint=hint)
+            raise InputError("the invoice uses several currencies", where, actual=", ".join(named), hint=hint)
         self.currency = wanted or next(iter(named), "")
         self.invoice_lines = [
             line._replace(kind=OTHER_CURRENCY)

@@ -19,7 +19,7 @@ from pathlib import Path
 from statistics import median
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from ledger.errors import ConfigError
+from ledger.errors import InputError
 from ledgerd.settlement.prices.destination_names import parse_destination_name
 from ledgerd.settlement.supplier_invoices.billing_period import find_dates
 from ledgerd.tables.amounts import CURRENCY, CURRENCY_SIGNS
@@ -93,7 +93,7 @@ def is_pdf(file: Path) -> bool:
 
 
 def read_pdf_rows(file: Path) -> list[tuple[int, list[str]]]:
-    """Return the page and the cells of each row; text outside tables is a row too. Raises ConfigError."""
+    """Return the page and the cells of each row; text outside tables is a row too. Raises InputError."""
     lines = _read_lines(file)
     headers = [index for index in range(len(lines)) if _is_header(lines, index)]
     # Of several lines that form one header, the first begins the table.
@@ -121,20 +121,20 @@ def _read_lines(file: Path) -> list[_Line]:
     try:
         with pdfplumber.open(file) as pdf:
             if len(pdf.pages) > PAGES_MAX:
-                raise ConfigError("too many pages", str(file), f"at most {PAGES_MAX}", len(pdf.pages), hint)
+                raise InputError("too many pages", str(file), f"at most {PAGES_MAX}", len(pdf.pages), hint)
             for page in pdf.pages:
                 text = list(_page_lines(page))
                 if _is_scan(page, text):
                     where = f"{file}, page {page.page_number}"
-                    raise ConfigError(
+                    raise InputError(
                         "the page is a scanned image, so its figures cannot be read reliably", where, hint=hint
                     )
                 lines += text
                 page.close()
     except (PSException, PdfminerException, MalformedPDFException, LookupError, TypeError, ValueError):
-        raise ConfigError("the PDF is damaged or password-protected", where=str(file), hint=hint) from None
+        raise InputError("the PDF is damaged or password-protected", where=str(file), hint=hint) from None
     if not lines or any("(cid:" in phrase.text for line in lines if line.is_data for phrase in line.phrases[1:]):
-        raise ConfigError("the PDF contains no readable text", where=str(file), hint=hint)
+        raise InputError("the PDF contains no readable text", where=str(file), hint=hint)
     return lines
 
 

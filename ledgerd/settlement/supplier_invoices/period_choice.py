@@ -10,7 +10,7 @@ from itertools import accumulate
 from operator import add
 from typing import Final, NamedTuple
 
-from ledger.errors import ConfigError
+from ledger.errors import InputError
 from ledger.util.time_units import HOUR_MS
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.settlement.reading.assumptions import Alternative, Guess
@@ -64,7 +64,7 @@ def choose_period(
     )
     if period is not None and period.overlap(span_of(hours)) < timedelta():
         hint = "If the invoice is for another period, specify it, e.g. --period 2026-12"
-        raise ConfigError("no calls in the invoice period", expected=period, actual=span_of(hours), hint=hint)
+        raise InputError("no calls in the invoice period", expected=period, actual=span_of(hours), hint=hint)
     if period is not None and not given_zone and not stated_zone:
         guesses += _guess_zone(period, lines, hours)
     return PeriodChoice(period, zone, guesses)
