@@ -110,7 +110,7 @@ class _NodeCollector(Collector):
         is_changing = governed.voting.pending is not None
         yield _gauge(
             "ledgerd_voting_set_changing",
-            "1 while a voting set change is pending. This takes at most a few minutes if the producers are online.",
+            "1 while a voting set change is pending. A change takes at most a few minutes if the producers are online.",
             is_changing,
         )
         yield _gauge("ledgerd_members", "Number of members on the chain.", len(governed.members))
@@ -280,7 +280,7 @@ class _NodeCollector(Collector):
         missed = CounterMetricFamily(
             "ledgerd_slots_missed",
             (
-                "Slots that each `producer` missed while votes were due, up to the latest final block. "
+                "Slots that each `producer` missed while the chain was active, up to the latest final block. "
                 "Resets every epoch."
             ),
             labels=["producer"],

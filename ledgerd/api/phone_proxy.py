@@ -60,8 +60,8 @@ def read_phone_proxy(url: str, address: str, secret: Path | None) -> PhoneProxy 
     if not (url or address or secret):
         return None
     if not (url and address and secret):
-        expected = "phone_url, phone_address and phone_secret, or none of them"
-        raise ConfigError("browser phones require all three phone options", where="phone_url", expected=expected)
+        expected = "all or none of phone_url, phone_address and phone_secret"
+        raise ConfigError("incomplete browser phone configuration", where="phone_url", expected=expected)
     parts = urlsplit(url) if _URL.fullmatch(url) else None
     if parts is None or (parts.scheme == "ws" and parts.hostname not in LOOPBACK_HOSTS):
         expected = "wss://HOST:PORT; browsers allow ws:// only on loopback"
@@ -69,7 +69,8 @@ def read_phone_proxy(url: str, address: str, secret: Path | None) -> PhoneProxy 
     if not re.fullmatch(_HOST, address):
         expected = "HOST:PORT of your SIP proxy, e.g. sip.carrier.example:5060"
         raise ConfigError("invalid SIP address", where="phone_address", expected=expected, actual=address)
-    text = read_small_file(secret, "phone secret", f"Create one with: ledgerctl keygen --secret {secret}").strip()
+    hint = f"To create a secret, run: ledgerctl keygen --secret {secret}"
+    text = read_small_file(secret, "phone secret", hint).strip()
     if not _SECRET.fullmatch(text):
         expected = "16 to 200 printable characters without spaces, quotes or backslashes"
         raise ConfigError("invalid SIP proxy secret", where=str(secret), expected=expected)

@@ -265,5 +265,5 @@ def parse_hex(text: str, length: int, where: str) -> bytes:
     except ValueError:
         data = b""
     if len(data) != length or data.hex() != text:
-        raise NotFound("invalid path", where=where, expected=f"{length} bytes in lower-case hex", actual=text)
+        raise NotFound("invalid path parameter", where=where, expected=f"{length} bytes in lower-case hex", actual=text)
     return data

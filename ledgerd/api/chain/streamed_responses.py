@@ -112,9 +112,9 @@ async def get_archive(request: web.Request) -> web.StreamResponse:
     span = span_of_file(node.chain_id, int(text))
     if span.last_height >= node.engine.final.height:
         raise NotFound(
-            "some blocks of this archive are not final yet",
+            "some blocks in this archive are not final yet",
             where="number",
-            expected=f"a final block above {span.last_height}",
+            expected=f"a final height above {span.last_height}",
             actual=node.engine.final.height,
         )
     await check_history_ready(context, node.engine.final.height)

@@ -66,7 +66,7 @@ def _evidence_in(node: Backend, block: Block) -> Iterator[tuple[bytes, Transacti
     for item in block.body:
         raw = node.store.body(item.tx_id)
         if raw is None:
-            raise StoreDamaged("a transaction in the block is missing", where=f"transaction {item.tx_id.hex()}")
+            raise StoreDamaged("listed in a block, but missing from the store", where=f"transaction {item.tx_id.hex()}")
         if len(raw) <= EVIDENCE_BYTES_MAX:
             transaction = decode(raw, Transaction)
             if transaction.envelope.kind is Kind.EVIDENCE:

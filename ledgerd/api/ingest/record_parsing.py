@@ -133,7 +133,7 @@ def parse_private_part(document: object) -> PrivatePart:
             raise FieldError("missing or invalid private field", where=where, expected='{"salt": HEX, "value": TEXT}')
         salt, value = field["salt"], field["value"]
         if not isinstance(value, str) or (not value.isascii() and not can_encode_utf8(value)):
-            raise FieldError("invalid string", where=f"{where}.value", expected="a string")
+            raise FieldError("invalid string", where=f"{where}.value", expected="valid Unicode text")
         values[name] = value
         salts.append(_parse_salt(salt, f"{where}.salt"))
     try:

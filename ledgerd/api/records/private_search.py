@@ -104,7 +104,7 @@ def parse_search(document: object, region: str) -> RecordSearch:
         raise FieldError(
             'must be later than "from"',
             where="until",
-            expected=f"more than {terms.since or '1970-01-01'}",
+            expected=f"a time after {terms.since or '1970-01-01'}",
         )
     return RecordSearch(
         normalize_party(number.strip(), region), call_id.encode("utf-8", "surrogatepass"), from_ms, until_ms

@@ -57,7 +57,7 @@ async def get_records(request: web.Request) -> RecordPage:
     filters = filters_of(request)
     order = request.query.get("order", "newest")
     if order not in ORDERS:
-        raise FieldError("unknown order", where="order", expected=suggest_name(order, ORDERS), actual=order)
+        raise FieldError("invalid sort order", where="order", expected=suggest_name(order, ORDERS), actual=order)
     limit = _parse_limit(request.query.get("limit", str(RECORDS_DEFAULT)))
     token = request.query.get("page", "")
     if "page" in request.query and not token:
