@@ -377,7 +377,7 @@ def make_archive(store: Store, reader: ProofReader, span: Span) -> Iterator[byte
                 header = decode_noncanonical(raw.sealed, SealedHeader).header
                 key_ids.update(decode_noncanonical(data, Transaction).envelope.key_id for data in transactions)
             except EncodingError as error:
-                raise StoreDamaged(f"a block cannot be read: {error}", where=f"height {height}") from None
+                raise StoreDamaged(f"cannot read the block: {error}", where=f"height {height}") from None
             key_ids.add(header.producer_key_id)
             yield ArchivedBlock(raw.sealed, raw.body, transactions)
 
@@ -402,5 +402,5 @@ def make_archive(store: Store, reader: ProofReader, span: Span) -> Iterator[byte
 def _proven_key(view: FinalBlock, key_id: bytes) -> ProvenKey:
     entry = view.entry(KeyEntry, "key", key_id)
     if entry is None:
-        raise StoreDamaged("a key is missing", where=f"state, key {key_id.hex()}")
+        raise StoreDamaged("missing from the chain state", where=f"key {key_id.hex()}")
     return ProvenKey(entry, view.siblings("key", key_id))

@@ -80,11 +80,11 @@ class ArchiveReport:
 
     def sentence(self) -> str:
         """Return the report as one line."""
-        unjudged = f", {self.unjudged:,} of them under later rules and not held against those" if self.unjudged else ""
+        unjudged = f", {self.unjudged:,} of them not checked against the changed rules" if self.unjudged else ""
         return (
             f"OK: blocks {self.first_height} to {self.last_height}, {self.records:,} records ({self.void:,} void)"
-            f"{unjudged}, final under height {self.final_height} by voting set {self.set_id}, "
-            f"the last one with id {self.last_id.hex()}"
+            f"{unjudged}, proven final at height {self.final_height} by voting set {self.set_id}, "
+            f"last block id {self.last_id.hex()}"
         )
 
     def to_json(self) -> dict[str, Any]:

@@ -180,7 +180,7 @@ class ChainAuditor:
                 "the last block has no finality proof",
                 where="finality",
                 expected="a certificate linking the block to its child, and the child's header",
-                actual=f"the chain's own certificates prove finality up to height {self.last.finality.final.height}",
+                actual=f"proof of finality only up to height {self.last.finality.final.height}",
             )
         certificate = decode_part(proof.certificate, Certificate, "final_certificate")
         child = decode_part(proof.child, SealedHeader, "child")
@@ -228,8 +228,8 @@ class ChainAuditor:
             raise InvalidBlock(
                 "the height index refers to a block at a different height",
                 where="height_row",
-                expected=f"the block of height {self.chain.height + 1}",
-                actual=f"{stated_id.hex()} of height {header.height}",
+                expected=f"the block at height {self.chain.height + 1}",
+                actual=f"{stated_id.hex()} at height {header.height}",
             )
         # [REJECT] It is the next block, on the last one, under the rules in force
         _check_equal("height", self.chain.height + 1, header.height)

@@ -88,7 +88,7 @@ def export_block(block: RawBlock) -> Iterator[bytes]:
     yield make_frame(FrameType.SEALED, block.sealed) + make_frame(FrameType.BODY, block.body)
     for index, raw in enumerate(block.transactions):
         if raw is None:
-            raise StoreDamaged("a transaction is missing", where=f"height {block.height}: transactions[{index}]")
+            raise StoreDamaged("the transaction is missing", where=f"height {block.height}: transactions[{index}]")
         yield make_frame(FrameType.TRANSACTION, raw)
 
 

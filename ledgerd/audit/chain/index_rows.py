@@ -150,7 +150,7 @@ class IndexRowChecker:
         for key, _ in self._store.scan(*space_range(KeySpace.RECORD)):
             minute, height = int.from_bytes(key[1:5]), int.from_bytes(key[5:])
             if len(key) != 13 or minute not in minutes_at(height):
-                what = "unexpected row of record keys"
+                what = "unexpected row in the record index"
                 yield Difference(height, f"record_row[minute {minute}]", what, "no row", key.hex())
 
     def _setup_minutes_at(self, height: int) -> set[int]:

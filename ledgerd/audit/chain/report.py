@@ -127,11 +127,11 @@ class AuditReport:
         parts = [
             f"{self.blocks:,} blocks, {self.records:,} records ({self.void:,} void)",
             _count_with_noun(self.elections, "election", "elections"),
-            _count_with_noun(self.set_changes, "change of the voting set", "changes of the voting set"),
+            _count_with_noun(self.set_changes, "voting set change", "voting set changes"),
             f"struck: {' '.join(self.struck)}" if self.struck else "",
             f"final at height {self.height} id {self.head_id.hex()}",
         ]
-        start = f"behind block {self.joined_height}, by whose snapshot the node joined: " if self.joined_height else ""
+        start = f"audited from the snapshot at block {self.joined_height}: " if self.joined_height else ""
         lost = ""
         if self.lost_transactions:
             count = _count_with_noun(self.lost_transactions, "more transaction", "more transactions")

@@ -85,7 +85,7 @@ def _read_headers(store: Store, base: AuditStartRow) -> list[SealedHeader]:
         block_id = headers[0].header.parent_id if headers else block_id_of(base.proof.header)
         sealed = read_header(store, block_id)
         if sealed is None:
-            raise StoreDamaged("a header is missing", where=f"block {block_id.hex()}")
+            raise StoreDamaged("the header is missing", where=f"block {block_id.hex()}")
         headers.insert(0, sealed)
     check_linked(headers[:-1], headers[-1])
     return headers

@@ -227,7 +227,7 @@ class Follower(SourceHistory):
         page = self.source.headers(first, count)
         if not 0 < len(page) <= count:
             raise InvalidProof(
-                "unexpected headers", where=f"height {first}", expected=f"1 to {count}", actual=len(page)
+                "wrong number of headers", where=f"height {first}", expected=f"1 to {count}", actual=len(page)
             )
         self.client.check_page(before, page, self.path(first + len(page) - 1, end))
         return page

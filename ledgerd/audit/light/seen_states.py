@@ -92,7 +92,7 @@ def read_seen_state(data: bytes, genesis: Genesis, *, where: str) -> SeenState:
         return _read_json(data, genesis, where) if is_json else _read_note(data, genesis, where)
     except LedgerError as error:
         raise ConfigError(
-            f"invalid reference to this chain: {error.sentence()}",
+            f"cannot be used as a reference point for this chain: {error.sentence()}",
             where=where,
             expected=(
                 "HEIGHT:ID, or a file containing a checkpoint, an audit's --json report, a receipt or a signed note"
@@ -267,7 +267,7 @@ def check_note(
     # [REJECT] Every key asked for signed it
     for key in keys:
         if key not in [signature.key for signature in signed]:
-            raise BadSignature("a signature is missing", where="note", expected=f"by {key.to_text()}")
+            raise BadSignature("a signature is missing", where="note", expected=f"a signature from {key.to_text()}")
     proof = finality_proof_in(note, chain_id)
     if proof is None:
         return CheckedNote(head, signed, None, "the header has no certificate")

@@ -76,12 +76,12 @@ class ReceiptFacts:
 
     def sentence(self) -> str:
         """Return the verdict as one line."""
-        counts = "void: the call and leg were recorded before" if self.void else "it counts"
+        counts = "void: this call leg was already recorded" if self.void else "it counts"
         time = datetime.fromtimestamp(self.block_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         return (
             f"OK: record {self.index} of transaction {self.tx_id.hex()} by {self.member_id} is in block {self.height} "
-            f"({self.block_id.hex()}) of {time}, final under height {self.final_height} by voting set {self.set_id}; "
-            f"{counts}"
+            f"({self.block_id.hex()}) dated {time}, proven final at height {self.final_height} by "
+            f"voting set {self.set_id}; {counts}"
         )
 
     def call(self) -> str:

@@ -440,7 +440,7 @@ def verdict_sentence(chain: Chain) -> str:
     parts = [f"{counts['blocks']:,} blocks, {counts['records']:,} records ({counts['void']:,} void)"]
     for count, singular, plural in (
         (counts["elections"], "election", "elections"),
-        (counts["set_changes"], "change of the voting set", "changes of the voting set"),
+        (counts["set_changes"], "voting set change", "voting set changes"),
     ):
         parts += [f"{count:,} {singular if count == 1 else plural}"] if count else []
     parts += [f"struck: {' '.join(chain.struck)}"] if chain.struck else []

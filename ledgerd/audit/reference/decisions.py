@@ -287,6 +287,6 @@ def make_written_rules_check(rules: list[Any]) -> Callable[[Any], None]:
     def check(record: Any) -> None:
         for rule in parsed:
             if rule.is_true(record):
-                raise Refused(rule.fields[0], "rejected by a member-written rule")
+                raise Refused(rule.fields[0], "rejected by a custom rule")
 
     return check

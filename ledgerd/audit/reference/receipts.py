@@ -48,11 +48,11 @@ class ProvenFacts(NamedTuple):
         """Return the facts as one line of text."""
         receipt = self.receipt
         time = datetime.fromtimestamp(receipt.block_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        counts = "void: the call and leg were recorded before" if receipt.void else "it counts"
+        counts = "void: this call leg was already recorded" if receipt.void else "it counts"
         return (
             f"OK: record {receipt.index} of transaction {receipt.tx_id.hex()} by {receipt.envelope.member_id} is in "
-            f"block {receipt.height} ({self.block_id.hex()}) of {time}, final under height {self.final_height} by "
-            f"voting set {self.set_id}; {counts}"
+            f"block {receipt.height} ({self.block_id.hex()}) dated {time}, proven final at height "
+            f"{self.final_height} by voting set {self.set_id}; {counts}"
         )
 
 

@@ -249,7 +249,7 @@ def load_tables(pin: Any, carbon_basis: str, *, data: Path = DATA) -> PinnedTabl
         if basis not in {NONE, carbon_basis}:
             raise Unusable(f"table {table_id} uses the {basis} carbon basis, but the chain uses {carbon_basis}")
         if tagged_hash("table", [table_id, basis, list(columns), [list(row) for row in rows]]) != table_hash:
-            raise Unusable(f"the chain pins a different table {table_id}")
+            raise Unusable(f"table {table_id} differs from the version pinned by the chain")
         pinned[table_id] = rows
     for name, version, vectors_sha256, changed in pin.modules:
         module = MODULES.get((name, version))

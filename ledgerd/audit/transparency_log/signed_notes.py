@@ -82,7 +82,7 @@ def parse_note_key(text: str, *, where: str = "", kinds: Collection[int] = (ED25
         raise ConfigError(
             "invalid log or witness verifier key" if len(kinds) > 1 else "invalid witness verifier key",
             where=where,
-            expected=f"NAME+8 hex digits+base64, Ed25519 of type {' or '.join(map(str, kinds))}",
+            expected=f"NAME+ID+KEY, where KEY is a base64 Ed25519 key of type {' or '.join(map(str, kinds))}",
             actual=text[:NAME_CHARACTERS_MAX],
         )
     return key
@@ -112,7 +112,7 @@ class LogKey:
                 "invalid log key",
                 where=where,
                 expected="an unencrypted Ed25519 private key in PEM format",
-                hint="Create one with: ledgerctl keygen --log FILE",
+                hint="To create a key, run: ledgerctl keygen --log FILE",
             )
         return cls(key)
 
@@ -219,7 +219,7 @@ def parse_signature(line: str) -> NoteSignature:
     """Parse a signature line without its newline. Raises EncodingError."""
     name, space, text = line.removeprefix(_DASH).partition(" ")
     if not line.startswith(_DASH) or not space or not _is_name(name):
-        raise EncodingError("invalid signature line", where="note", expected="a dash, NAME and base64")
+        raise EncodingError("invalid signature line", where="note", expected="a dash, key name and base64 signature")
     raw = _decode_base64(text, "note")
     if len(raw) <= 4:
         raise EncodingError("a signature is too short", where="note", actual=f"{len(raw)} bytes")
@@ -238,7 +238,8 @@ def _verify_signature(key: NoteKey, line: NoteSignature, text: str) -> VerifiedS
         or (time_s or 0) > SIZE_MAX
         or not _is_valid_ed25519(key.public_key, signature, message)
     ):
-        raise BadSignature("invalid signature", where=f"note, key {key.name}", expected=f"by {key.to_text()}")
+        expected = f"a signature from {key.to_text()}"
+        raise BadSignature("invalid signature", where=f"note, key {key.name}", expected=expected)
     return VerifiedSignature(key, line, time_s)
 
 
