@@ -108,7 +108,7 @@ class _HashingFile:
     def read(self, size: int) -> bytes:
         data = self._file.read(size)
         if len(data) != size:
-            raise StoreDamaged("a file is truncated", where=self._name)
+            raise StoreDamaged("the file is truncated", where=self._name)
         self.digest.update(data)
         return data
 

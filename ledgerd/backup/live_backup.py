@@ -217,7 +217,7 @@ def _open_running_source(stack: ExitStack, connection: socket.socket, *, with_ch
 
 
 def _connection_lost_error() -> StoreError:
-    return StoreError("the process stopped or aborted the backup", hint="Check its log, then retry")
+    return StoreError("the backup was interrupted", hint="Check the node's or agent's log, then retry")
 
 
 @contextmanager
@@ -235,7 +235,7 @@ def _open_stopped_source(directory: Path, *, with_chain: bool) -> Iterator[Backu
             yield BackupSource("agent", _open_files(stack, spool_files(directory)), vault, iter(()))
             return
         if not begin:
-            raise ConfigError("the directory is not a node or agent data directory", where=str(directory))
+            raise ConfigError("not a node or agent data directory", where=str(directory))
         store = stack.enter_context(_open_store_copy(directory)) if with_chain else None
         try:
             stack.callback(os.close, data_directory.lock(directory))

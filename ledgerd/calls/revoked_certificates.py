@@ -83,7 +83,7 @@ def read_revocations(path: Path) -> list[Revocation]:
             continue
         match = _LINE.fullmatch(" ".join(words))
         if match is None:
-            expected = "+NUMBER PUBLIC-KEY, or +NUMBER all followed by the keys to keep"
+            expected = '"+NUMBER PUBLIC-KEY", or "+NUMBER all" followed by any keys that remain valid'
             raise ConfigError("invalid revocation", where=f"{path}, line {number}", expected=expected)
         kept = tuple(map(bytes.fromhex, (match[3] or "").split()))
         revocations.append(Revocation(match[1], bytes.fromhex(match[2]) if match[2] else None, kept))

@@ -205,7 +205,7 @@ class NumberStatusService:
             if response.status == 404:
                 return None
             if response.status != 200:
-                raise ConfigError(f"returned HTTP {response.status}", where="number_status")
+                raise ConfigError(f"the service returned HTTP {response.status}", where="number_status")
             answer = msgspec.json.decode(await response.read(), type=_ServiceAnswer)
         if answer.status is None:
             return None
