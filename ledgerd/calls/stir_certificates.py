@@ -146,11 +146,11 @@ class TrustedAuthorities:
         if any(is_signed_by(revocations, authority) for authority in (*path[1:], *self._certificates)):
             return
         if not (signer_chain and _may_sign_revocations(signer_chain[0]) and is_signed_by(revocations, signer_chain[0])):
-            raise UntrustedCertificate("the list is not signed by an authority in stir_roots")
+            raise UntrustedCertificate("the revocation list is not signed by an authority in stir_roots")
         try:
             self.find_certificate_path(signer_chain, now_s)
         except UntrustedCertificate as error:
-            raise UntrustedCertificate(f"the signer of the list is not trusted: {error}") from None
+            raise UntrustedCertificate(f"the signer of the revocation list is not trusted: {error}") from None
 
 
 def _find_problem(certificate: x509.Certificate, now: datetime) -> str:

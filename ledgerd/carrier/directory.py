@@ -211,7 +211,7 @@ class Carrier:
         """Return the chain with a name; without one, the only open chain. Raises ConfigError."""
         chains = self.chains()
         if not chains:
-            hint = "Create one with ledgerctl invite PARTNER, or join one with ledgerctl join CODE"
+            hint = "Create a chain with ledgerctl invite PARTNER, or join one with ledgerctl join CODE"
             raise ConfigError(f"{self.name} has no chain yet", where=str(self.chains_path), hint=hint)
         if name:
             found = [each for each in chains if each.name == name]

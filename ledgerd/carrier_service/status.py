@@ -160,7 +160,7 @@ def service_metrics(status: ServiceStatus) -> Iterator[Metric]:
     )
     left = GaugeMetricFamily(
         "ledgerd_service_window_left_seconds",
-        ("Time until the oldest call waiting for a partner falls outside the record window; negative once it has."),
+        "Time until the oldest call waiting for a partner falls outside the record window; negative if overdue.",
         labels=["partner"],
     )
     for partner, waiting in status.waiting.items():

@@ -168,7 +168,7 @@ def _add_conference(record: CallRecord, call: SourceCall, warnings: list[str]) -
         return record
     if call.topology is None or not call.participants:
         missing = "topology" if call.topology is None else "number of participants"
-        warnings.append(f"conference left out: its {missing} is unknown")
+        warnings.append(f"conference details left out: the {missing} is unknown")
         return record
     conference = Conference(call.topology, call.participants)
     return ConferenceRecord(**asdict(record) | {"version": 4}, link=bytes(LINK_BYTES), conference=conference)

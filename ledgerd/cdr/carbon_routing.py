@@ -138,7 +138,7 @@ def parse_pop(text: str) -> Pop:
         or (uri and not _URI.fullmatch(uri))
     )
     if problem:
-        expected = "NAME=ZONE[,PUE[,SIP-URI]], PUE 1.0 to 3.0: london=GB,1.3,sip:198.51.100.7:5060"
+        expected = "NAME=ZONE[,PUE[,SIP-URI]] with a PUE of 1.0 to 3.0, e.g. london=GB,1.3,sip:198.51.100.7:5060"
         raise ConfigError("invalid point of presence", where="pop", expected=expected, actual=text)
     return Pop(name, zone, pue_milli, uri)
 

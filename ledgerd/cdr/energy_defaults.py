@@ -71,7 +71,7 @@ def phone_power_mw(device_class: DeviceClass, features: Sequence[str]) -> int:
             raise ConfigError("duplicate feature", where="device_features", actual=feature)
     if {"proxy", "proxy-wake"} <= set(features):
         raise ConfigError(
-            "proxy and proxy-wake are mutually exclusive", where="device_features", expected="proxy or proxy-wake"
+            "proxy and proxy-wake are mutually exclusive", where="device_features", expected="only one of them"
         )
     return DEVICES[device_class].power_mw + sum(PHONE_FEATURES[feature][0] for feature in features)
 
@@ -110,7 +110,7 @@ def carbon_table_of(grid_zone: str, carbon_basis: str, pinned: Container[str] | 
     raise ConfigError(
         "no carbon intensity for this zone",
         where="grid_zone",
-        expected=f"a zone of a {carbon_basis} table: {', '.join(TABLES_BY_BASIS.get(carbon_basis, ())) or 'none'}",
+        expected=f"a zone in a {carbon_basis} table: {', '.join(TABLES_BY_BASIS.get(carbon_basis, ())) or 'none'}",
         actual=grid_zone,
         hint="See ledgerctl energy zones",
     )

@@ -41,7 +41,7 @@ def check_line_count(text: bytes) -> None:
     """Raise EncodingError if a post or message has more than ``LINES_MAX`` lines."""
     lines = max(text.count(b"\n"), text.count(b"\r"))
     if lines > LINES_MAX:
-        raise EncodingError(f"too many lines ({lines:,})", where="body", expected=f"at most {LINES_MAX:,}")
+        raise EncodingError("too many lines", where="body", expected=f"at most {LINES_MAX:,}", actual=f"{lines:,}")
 
 
 def too_many_invalid_error(kind: type[E], *, valid: int, invalid: int) -> E:

@@ -244,7 +244,7 @@ def add_quality_reports(call: SourceCall, parts: Sequence[SourcePart]) -> Source
             )
         _check_same_key(merge_key(call), part.join)
         if part.of_leg and part.of_leg not in call.legs:
-            raise FieldError("the report belongs to another leg", where="of_leg", expected="a leg of the call")
+            raise FieldError("the report belongs to another leg", where="of_leg", expected="one of this call's legs")
         turned = part.call and _align_parties(call, part.call)
         qualities += qualities_for(call, part) if turned is None else _align_observers(turned, part)
         if turned is not None:
@@ -371,7 +371,7 @@ def _align_parties(call: SourceCall, part: SourceCall) -> SourceCall:
         raise FieldError(
             "the document belongs to another dialog with the same Call-ID",
             where="from_tag, to_tag",
-            expected="the tags of the call",
+            expected="matching tags",
         )
     if crossed is not None and (straight is None or crossed > straight):
         return replace(
@@ -450,7 +450,7 @@ def _check_same_key(expected: tuple[str, ...], actual: tuple[str, ...]) -> None:
     The message contains neither key, because a Call-ID is private.
     """
     if expected != actual:
-        raise FieldError("the document belongs to another call", where="join", expected="the key of the call")
+        raise FieldError("the document belongs to another call", where="join", expected="the same call identifier")
 
 
 def _to_raw_json(text: str) -> msgspec.Raw:

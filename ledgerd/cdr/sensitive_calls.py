@@ -169,7 +169,7 @@ def parse_sensitive(
             raise ConfigError("unknown option", where=f"sensitive.{name}", expected="numbers")
     numbers, place = table.get("numbers", []), "sensitive.numbers"
     if not isinstance(numbers, list) or not all(isinstance(one, str) for one in numbers):
-        raise ConfigError("must be a list of strings", where=place, expected='["+442079460101", "+44800*"]')
+        raise ConfigError("must be a list of strings", where=place, expected='e.g. ["+442079460101", "+44800*"]')
     if numbers and not region:
         hint = "Without a region, numbers in national format cannot be recognised"
         raise ConfigError(

@@ -47,7 +47,7 @@ def make_streaming_session_record(
     duration_ms = call.end_ms - call.setup_ms + 1000
     most_octets = min(OCTETS_MAX, STREAM_OCTETS_PER_MS_MAX * duration_ms)
     if octets > most_octets:
-        warnings.append(f"bytes left out: expected at most {most_octets}")
+        warnings.append(f"byte count left out: expected at most {most_octets}")
         octets = 0
     delivers = leg is Leg.TERMINATING
     figures = _drop_impossible(session.figures, duration_ms, warnings)

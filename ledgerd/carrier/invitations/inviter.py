@@ -236,4 +236,4 @@ class Inviter:
 def _check_distinct_keys(parties: Sequence[Identity]) -> None:
     keys = [key for party in parties for key in (party.node, party.submit, party.govern)]
     if len(set(keys)) != len(keys):
-        raise ConfigError("a key may have only one owner and one role", where="guest")
+        raise ConfigError("the same key is used by two members or for two roles", where="guest")

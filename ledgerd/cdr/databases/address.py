@@ -114,5 +114,5 @@ def _check_options(options: dict[str, str], where: str) -> None:
         try:
             date.fromisoformat(begin)
         except ValueError:
-            expected = "a date such as 2026-12-01, start or end"
+            expected = "start, end, or a date such as 2026-12-01"
             raise ConfigError("invalid date", where=f"{where}: begin", expected=expected, actual=begin) from None

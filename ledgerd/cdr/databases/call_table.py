@@ -221,7 +221,7 @@ def _require_time_zone(session: Session, table: KnownTable, columns: Columns) ->
         raise ConfigError(
             f"the time zone of the {table.platform} timestamps is required",
             where=str(session.address),
-            expected="timezone=Europe/Vienna or timezone=UTC in the URL",
+            expected="e.g. timezone=Europe/Vienna or timezone=UTC in the URL",
             hint=f"The database server's time zone is {zone}",
         )
 
@@ -236,7 +236,7 @@ def _choose_key(session: Session, name: str, times: Sequence[str]) -> KeyColumn:
     raise ConfigError(
         "the table has neither a sequential ID column nor an index on its time column",
         where=f"{session.address}: {name}",
-        hint=f"Make one: CREATE INDEX ledger_agent ON {name} ({column})",
+        hint=f"Create an index: CREATE INDEX ledger_agent ON {name} ({column})",
     )
 
 

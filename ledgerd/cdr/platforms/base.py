@@ -241,7 +241,7 @@ def split_json(body: bytes) -> tuple[list[bytes], bool]:
         documents = [bytes(raw) for raw in msgspec.json.decode(body, type=list[msgspec.Raw])]
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise EncodingError(
-            "the body is not valid JSON", where="body", expected="a CDR or an array", actual=error
+            "the body is not valid JSON", where="body", expected="a CDR or an array of CDRs", actual=error
         ) from None
     check_document_count(len(documents))
     return documents, True

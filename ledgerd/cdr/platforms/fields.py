@@ -213,7 +213,7 @@ class Fields(Values):
         """
         if not isinstance(value, Mapping):
             raise FieldError(
-                "must be an object", where=path or "document", expected="a JSON object", actual=type(value).__name__
+                "wrong type", where=path or "document", expected="a JSON object", actual=type(value).__name__
             )
         super().__init__(value, [] if notes is None else notes, f"{path}." if path else "")
 
@@ -346,7 +346,9 @@ def decode_text(document: bytes) -> str:
     try:
         return document.decode()
     except UnicodeDecodeError as error:
-        raise EncodingError("invalid UTF-8", where="document", expected="UTF-8 text", actual=error.reason) from None
+        raise EncodingError(
+            "invalid character encoding", where="document", expected="UTF-8 text", actual=error.reason
+        ) from None
 
 
 def choose_option(name: str, options: Mapping[str, Any], option: str, choices: Mapping[Any, T]) -> T:

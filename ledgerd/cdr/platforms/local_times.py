@@ -80,7 +80,7 @@ def parse_time(text: str, field: str, order: DateOrder = "") -> ParsedTime:
             return ParsedTime(datetime.fromisoformat(text), 1000)
     written = parse_date(text, field, order)
     if written is None:
-        expected = "2026-11-21 12:30:05 or seconds since 1970"
+        expected = "e.g. 2026-11-21 12:30:05, or seconds since 1970"
         raise FieldError("invalid time", where=field, expected=expected, actual=mask_text(text))
     return written
 
@@ -110,7 +110,7 @@ def parse_time_in_format(text: str, form: str, field: str, zone: tzinfo = UTC, o
     if written is None and _DAY_ALONE.fullmatch(text):
         # Otherwise, all calls of a day would begin at midnight.
         raise FieldError(
-            "the date has no time of day", where=field, expected="2026-11-24 10:00:00", actual=mask_text(text)
+            "the date has no time of day", where=field, expected="e.g. 2026-11-24 10:00:00", actual=mask_text(text)
         )
     if written is None:
         expected = "ISO 8601" if form == "iso" else form

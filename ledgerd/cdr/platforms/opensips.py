@@ -166,7 +166,7 @@ def _answered_times(values: Values, duration_ms: int) -> CallTimes:
         raise FieldError("missing value", where=values.path("time"), expected=expected, actual=found)
     end_ms = answer_s * 1000 + duration_ms
     if end_ms > TIME_MS_MAX:
-        expected = "an end before the year 2100"
+        expected = "an end time before the year 2100"
         raise FieldError(
             "the duration is too long", where=values.path("ms_duration"), expected=expected, actual=duration_ms
         )

@@ -121,7 +121,7 @@ class RadiusAdapter(Adapter):
         if request.is_of_proxy:
             return _ACC.skip_reason(request.to_json())
         if request.text("Acme-SIP-Status") in {"401", "407"} and request.text("Acct-Session-Time") in {"", "0"}:
-            return "the INVITE is repeated with credentials"
+            return "the INVITE will be repeated with credentials"
         if request.text("Service-Type") == _FRAMED:
             return "a data session is not a call"
         return "the other leg of a call" if request.text("h323-call-origin").lower() == self._other_leg else ""

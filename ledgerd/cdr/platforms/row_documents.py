@@ -76,7 +76,7 @@ def check_width(row: object) -> None:
         actual = str(misfit[0] if isinstance(misfit, list) and misfit else misfit)
         if actual == TORN_QUOTES:
             hint = MEND
-            raise FieldError(actual, where="cdr", expected='quotes as in "a ""b"" c"', hint=hint)
+            raise FieldError(actual, where="cdr", expected='CSV quoting, e.g. "a ""b"" c"', hint=hint)
         raise FieldError(
             "the row does not match the header",
             where="cdr",

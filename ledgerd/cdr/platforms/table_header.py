@@ -131,7 +131,7 @@ def _check_header(table: TableFormat, row: HeadRow) -> None:
     for name in row.cells:
         key = normalize_name(name)
         if key in seen and key in table.spelled:
-            raise EncodingError("duplicate column name", where=where, expected=f"{table.spelled[key]} once")
+            raise EncodingError("duplicate column name", where=where, expected=f"only one {table.spelled[key]} column")
         seen.add(key)
     if any(map(MOMENT.search, row.cells)):
         raise EncodingError(

@@ -210,7 +210,7 @@ def _sample_folder(
             except EncodingError as error:
                 results.append(RefusedCdr(0, EncodingError(error.sentence(), where=file.name), ""))
     if files and not watch:
-        raise ConfigError("unrecognised file format", where=str(folder), expected="see docs/connect/mapping.md")
+        raise ConfigError("unrecognised file format", where=str(folder), hint="See docs/connect/mapping.md")
     if "cucm-cmr" in watch:
         sources["cucm-cdr"] = {"join_wait_s": CMR_WAIT_S, **sources.get("cucm-cdr", {})}
     return CallSample(replace(call_source, watch=watch or call_source.watch, sources=sources), results)

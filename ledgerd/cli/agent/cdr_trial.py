@@ -38,7 +38,7 @@ REPORT_NOTE: Final = "a quality report, which will be attached to its call"
 NO_FIGURES_NOTE: Final = (
     "the platform reported no MOS, and it cannot be calculated without round-trip time, jitter and loss"
 )
-MISSING_PART_NOTE: Final = "incomplete call: the other part is missing"
+MISSING_PART_NOTE: Final = "incomplete call: its start or end is missing"
 
 _COLUMNS: Final = re.compile(r".* \((.*)\)")
 """Matches the place of an error in a mapped CDR: a field, and in parentheses the columns that it is read from."""

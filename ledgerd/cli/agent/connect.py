@@ -111,7 +111,7 @@ def connect(
         settings = {"nodes": [LOCAL_NODE_URL], **settings, **find_key_files(keys, config, settings)}
     if config.exists() and not yes:
         if not sys.stdin.isatty():
-            raise ConfigError("the file already exists", where=str(config), expected="--yes to replace it")
+            raise ConfigError("the file already exists", where=str(config), hint="Use --yes to update it")
         typer.confirm(f"\nAdd this source to {config}?", abort=True, err=True)
     with keep_owner(config.parent) if is_service else nullcontext():
         save_config(config, settings, password_file, found.password)
@@ -168,7 +168,7 @@ def _apply_options(call_source: CallSource, source: str, senders: str) -> CallSo
         if "radius" in table:
             if not senders:
                 expected = "a file with each device's address and secret; see docs/connect/radius.md"
-                raise ConfigError("a list of senders is required", where="--senders", expected=expected)
+                raise ConfigError("a clients file is required", where="--senders", expected=expected)
             table["clients"] = str(Path(senders).absolute())
     return replace(call_source, watch=watch)
 
@@ -193,7 +193,8 @@ def _print_sample(sample: CallSample, calls: Sequence[ConvertedCall]) -> bool:
             {"follow", "directory", "topic"} & table.keys() and not table.get("source")
             for table in sample.source.watch.values()
         ):
-            raise ConfigError("no calls found yet", where="--source", expected="the platform that will write them")
+            hint = "Specify the platform that will write the CDRs"
+            raise ConfigError("no calls found yet", where="--source", hint=hint)
         print_line("no calls found yet")
         return False
     report = TrialReport(CALLS_MAX, is_masked=not sys.stdout.isatty())
@@ -202,9 +203,7 @@ def _print_sample(sample: CallSample, calls: Sequence[ConvertedCall]) -> bool:
     watch = sample.source.watch
     report.print_report(", ".join(str(table.get("source") or name) for name, table in watch.items()))
     if not calls:
-        raise ConfigError(
-            "none of these calls can be recorded", where=sample.source.found, expected="see the reasons above"
-        )
+        raise ConfigError("none of these calls can be recorded", where=sample.source.found, hint="See the errors above")
     return bool(report.doubt)
 
 

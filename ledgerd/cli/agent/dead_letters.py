@@ -125,7 +125,7 @@ def _select_ids(letters: DeadLetterQueue, ids: list[str] | None, *, is_all: bool
     """Return the given ids, or those of all dead letters. Raises ConfigError if one of them does not exist."""
     if is_all == bool(ids):
         raise ConfigError(
-            "specify which dead letters to select", where="ID", expected="IDs as shown by dead list, or --all"
+            "specify either dead letter IDs or --all", where="ID", hint="To see the IDs, run ledger-agent dead list"
         )
     chosen = list(dict.fromkeys(ids)) if ids else [letter.id for letter in letters]
     for id_ in chosen:

@@ -377,7 +377,7 @@ def retention(
 ) -> None:
     """Show or set how long private fields and dead letters are kept; with --apply, delete older ones."""
     if keep and days is not None:
-        raise ConfigError("conflicting retention options", where="--days", expected="--keep alone")
+        raise ConfigError("conflicting retention options", where="--days", expected="either --days or --keep")
     lines: list[str] = []
     with vault.open() as opened:
         if keep or days is not None:

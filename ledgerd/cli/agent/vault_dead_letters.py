@@ -244,7 +244,7 @@ def describe_vault_erasure(done: LoggedErasure, *, is_dry: bool = False) -> str:
     """
     whose = "this subject" if done.kind == "subject" else f"period {done.what}"
     text = f"{format_count(done.records)} of {whose} {'to be erased' if is_dry else 'erased'}"
-    return f"{text}; {format_count(done.held)} kept by a hold until it is released" if done.held else text
+    return f"{text}; {format_count(done.held)} kept until the hold is released" if done.held else text
 
 
 def describe_dead_letters(
@@ -259,7 +259,7 @@ def describe_dead_letters(
     lines += _id_lines(report.shredded)
     if report.held:
         lines += [
-            f"{format_count(len(report.held), 'dead letter')} kept by a hold until it is released",
+            f"{format_count(len(report.held), 'dead letter')} kept until the hold is released",
             *_id_lines(report.held),
         ]
     if report.undecided:

@@ -123,7 +123,7 @@ def verify_erasures(
     if log or party:
         _check_agent_cdrs(vault, letters, target, result)
     if not party and any(one.kind == "subject" for one in log):
-        result.open.append("subjects: erased subjects are not recorded; to search for one, specify it with --subject")
+        result.open.append("subjects: not checked because erased numbers are not stored; specify one with --subject")
     for folder in backups:
         _check_backup(vault, letters, target, folder, result)
     if not backups:
@@ -147,7 +147,7 @@ def _check_vault(vault: Vault, log: list[LoggedErasure], party: str, result: Ver
         gone = f"{format_count(subjects, 'subject')} and {format_count(len(log) - subjects, 'month')}"
         result.good.append(f"vault: fields and keys of {gone} are gone" if log else "vault: nothing has been erased")
     if held := sum(one.held for one in log):
-        result.open.append(f"vault: {format_count(held, 'record')} kept by a hold until it is released")
+        result.open.append(f"vault: {format_count(held, 'record')} kept until the hold is released")
     if party and vault.erasure.has_data_of(party):
         records = len(vault.records_of(party))
         result.wrong.append(
@@ -179,9 +179,7 @@ def _check_agent_cdrs(
     report = letters.find(target)
     result.add("dead letters", len(report.shredded) + letters.count_closed_letters(target), "letter", SHRED_AGAIN_HINT)
     if report.held:
-        result.open.append(
-            f"dead letters: {format_count(len(report.held), 'letter')} kept by a hold until it is released"
-        )
+        result.open.append(f"dead letters: {format_count(len(report.held), 'letter')} kept until the hold is released")
     if report.undecided:
         names = ", ".join(report.undecided)
         result.open.append(

@@ -56,8 +56,8 @@ def join(
         return
     typer.echo(
         f"{offer.inviter.name} has proposed you as a member of {chain.name}. Your service connects "
-        "automatically once members with two thirds of the weight have approved. Then open your mailbox "
-        f"for offers:\n  ledger-settle agreement mailbox --chain {chain.name}"
+        "automatically once members with two thirds of the voting weight have approved. Then open your "
+        f"mailbox for offers:\n  ledger-settle agreement mailbox --chain {chain.name}"
     )
 
 

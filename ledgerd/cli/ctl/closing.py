@@ -95,9 +95,7 @@ class ChainOptions:
         if node.agent_spool is not None:
             files.append(AgentFiles(node.agent_spool, node.data / "vault", PartnerReferences((), ())))
         if not files and (folder / "links").exists():
-            raise ConfigError(
-                "--agent-config is required", hint="Records that are not final yet are stored by the agents"
-            )
+            raise ConfigError("--agent-config is required", hint="The agents may hold records that are not final yet")
         return ChainFiles(replace(node, submit_key=key, member_secret=secret), folder, files)
 
 
@@ -222,5 +220,7 @@ def _find_successor(carrier: Carrier, name: str, members: set[str]) -> Chain:
         raise ConfigError("several chains match, so --to is required", expected=" | ".join(one.name for one in fitting))
     if not fitting:
         what = f"there is no open chain between {' and '.join(sorted(members))}"
-        raise ConfigError(what, where="--to", actual=name, hint="Create one with ledgerctl invite and ledgerctl join")
+        raise ConfigError(
+            what, where="--to", actual=name, hint="Create a successor chain with ledgerctl invite and ledgerctl join"
+        )
     return fitting[0]

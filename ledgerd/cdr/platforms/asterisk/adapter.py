@@ -310,7 +310,7 @@ def _times(values: Values, settings: AsteriskSettings, is_answered: bool) -> tup
     if is_answered and not answer:
         if talk_ms is None or talk_ms > times.end_ms - times.setup_ms:
             raise FieldError(
-                "missing value", where="answer", expected="a time, or billsec within the call", actual="none"
+                "missing value", where="answer", expected="a time, or a billsec within the call duration", actual="none"
             )
         times = times._replace(answer_ms=times.end_ms - talk_ms)
         values.notes.append("the answered call has no answer time: it was calculated from the end time and talk time")

@@ -144,7 +144,7 @@ def _cluster_option(options: Mapping[str, Any], adapter: str) -> str:
     cluster = options.get("cluster", "")
     if not isinstance(cluster, str) or (not cluster and "cluster" in options):
         where = f"sources.{adapter}.cluster"
-        raise ConfigError("must be a string", where=where, expected="a non-empty string", actual=cluster)
+        raise ConfigError("invalid cluster name", where=where, expected="a non-empty string", actual=cluster)
     return cluster
 
 

@@ -65,7 +65,7 @@ def decode_post(body: bytes, opening: bytes) -> str:
         return decode_utf8(unquote_to_bytes(body.partition(b"&")[0])).strip()
     text = decode_utf8(_from_base64(body)).strip()
     if not text or text[0].encode() not in opening:
-        expected = f"a CDR that begins with {opening.decode()[0]}, plain, URL-encoded or base64"
+        expected = f"a plain, URL-encoded or base64-encoded CDR that begins with '{opening.decode()[0]}'"
         raise EncodingError("invalid CDR", where="cdr" if is_form else "body", expected=expected)
     return text.removesuffix("\0")
 

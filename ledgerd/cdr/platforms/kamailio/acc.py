@@ -76,7 +76,9 @@ class KamailioAccAdapter(Adapter):
         source = self.parse(document)
         if isinstance(source, SourceCall) and source.sip_code in CHALLENGES:
             raise FieldError(
-                "an authentication challenge does not start a call", where="sip_code", expected="no 401 or 407"
+                "an authentication challenge does not start a call",
+                where="sip_code",
+                expected="a status other than 401 or 407",
             )
         return source
 
@@ -185,7 +187,7 @@ def _read_bye(fields: Fields, code: int, raw: str) -> SourcePart:
         raise FieldError(
             "an authentication challenge does not end a call",
             where="sip_code",
-            expected="no 401 or 407",
+            expected="a status other than 401 or 407",
             actual=code,
             hint="Check failed_filter",
         )
@@ -213,14 +215,18 @@ def _time_and_precision(fields: Fields) -> tuple[int, int]:
     if isinstance(value, bool) or not isinstance(value, int | float | str) or value == "":
         found = "none" if value in (None, "") else type(value).__name__
         raise FieldError(
-            "missing value", where="time", expected="seconds since 1970; acc_time_mode 0, 1 or 2", actual=found
+            "missing value",
+            where="time",
+            expected="seconds since 1970",
+            actual=found,
+            hint="Set acc_time_mode to 0, 1 or 2",
         )
     if ":" in text:
         expected, hint = (
             "seconds since 1970",
             "Set acc_time_mode to 2, because formatted dates do not include a time zone",
         )
-        raise FieldError("a date", where="time", expected=expected, actual=text, hint=hint)
+        raise FieldError("unsupported time format", where="time", expected=expected, actual=text, hint=hint)
     return decimal_seconds_to_ms(text, "time"), 1 if "." in text else 1000
 
 

@@ -365,7 +365,7 @@ def _times(values: Mapping[str, str]) -> tuple[int, int, int, int]:
     name = "setup_time" if values.get("setup_time") else "setup_ts"
     setup_ms = _time(values, name) if values.get(name) else start_ms
     if not limit_ms - RINGING_MS_MAX <= setup_ms <= limit_ms + 1000:
-        expected = f"within the day before {limit_ms} ms"
+        expected = f"a time in the 24 hours before {limit_ms} ms"
         raise FieldError("implausible setup time for this call", where=name, expected=expected, actual=f"{setup_ms} ms")
     return min(setup_ms, limit_ms), start_ms if answered else 0, end_ms, sip_code
 
@@ -439,5 +439,5 @@ def _reading(values: Mapping[str, str], names: Sequence[str]) -> SourceQualityRe
     if moment := text(at_name):
         at_ms = parse_moment_ms(moment)
         if at_ms is None:
-            raise FieldError("invalid time offset", where=at_name, expected="minutes:seconds, 0:03", actual=moment)
+            raise FieldError("invalid time offset", where=at_name, expected="minutes:seconds, e.g. 0:03", actual=moment)
     return SourceQualityReading(mos_milli, _integer(values, rtt_name, U32_MAX), jitter_us, loss_ppm, at_ms)

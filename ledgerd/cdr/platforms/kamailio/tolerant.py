@@ -102,7 +102,7 @@ def read_tolerantly(document: Mapping[str, Any], *, core: frozenset[str], read: 
             continue
         if text is None:
             if name in core:
-                raise FieldError("must be a string", where=name, expected="a string", actual=type(value).__name__)
+                raise FieldError("wrong type", where=name, expected="a string", actual=type(value).__name__)
             # A caller or callee that cannot be read could not be found for erasure, so the raw record must not contain
             # it.
             del members[name]
@@ -118,7 +118,7 @@ def describe_mistyped_fields(missing: Iterable[str], others: Collection[str]) ->
     """Return a note for each missing field whose name may be mistyped in the document: ``form`` for ``from``."""
     names = [name for name in others if _FIELD_NAME.fullmatch(name)]
     found = ((name, difflib.get_close_matches(name, names, 1, LIKENESS_MIN)) for name in missing)
-    return [f"no field {name}: {alike[0]} may be a misspelling of it" for name, alike in found if alike]
+    return [f"field {name} is missing: {alike[0]} may be a misspelling of it" for name, alike in found if alike]
 
 
 def add_kamailio_cfg_names(values: Mapping[str, str]) -> dict[str, str]:

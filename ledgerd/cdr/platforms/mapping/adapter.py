@@ -169,7 +169,7 @@ def make_mapped(options: Mapping[str, Any]) -> MappingAdapters:
             raise ConfigError("must be a table", where=where, expected=f"[{where}] with file or preset", actual=table)
         for key, value in table.items():
             if key not in {"file", "preset", "timezone"}:
-                raise ConfigError("unknown option", where=f"{where}.{key}", expected="file, preset, timezone")
+                raise ConfigError("unknown option", where=f"{where}.{key}", expected="file, preset or timezone")
             if not isinstance(value, str):
                 raise ConfigError("must be a string", where=f"{where}.{key}", actual=value)
         if ("file" in table) == ("preset" in table):

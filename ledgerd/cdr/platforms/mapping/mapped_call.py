@@ -116,7 +116,9 @@ def _check_parties_present(mapping: CdrMapping, values: RowValues) -> None:
     if len(missing) == len(("caller", "callee")):
         names = " and ".join(source.name for source in missing)
         if values.is_in_damaged_text(missing[0]):
-            raise FieldError("the enclosing text is not valid JSON", where=names, expected="a complete object")
+            raise FieldError(
+                "the text that contains these fields is not valid JSON", where=names, expected="a complete object"
+            )
         raise FieldError("missing JSON fields", where=names, expected="a caller or callee")
     values.notes += [f"{source.name} left out: missing JSON field" for source in missing]
 

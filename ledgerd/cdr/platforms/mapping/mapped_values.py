@@ -165,12 +165,12 @@ class RowValues:
         if span_ms is not None:
             amount = span_ms
         elif quantity.is_clock and text.lower() not in NO_FIGURE:
-            expected = "hours:minutes:seconds, 0:05:36"
+            expected = "hours:minutes:seconds, e.g. 0:05:36"
             raise FieldError("invalid duration", where=quantity.source.name, expected=expected, actual=mask_text(text))
         elif quantity.is_span and _FEW_MARKS.fullmatch(text):
             what, expected, hint = (
                 "ambiguous duration: could be hours or minutes",
-                "0:05:36",
+                "e.g. 0:05:36",
                 'Set unit = "h:m:s" to read it as minutes and seconds',
             )
             raise FieldError(what, where=quantity.source.name, expected=expected, actual=mask_text(text), hint=hint)

@@ -237,7 +237,7 @@ def parse_mapping(name: str, text: str, where: str, timezone: str | None = None)
     Raises ConfigError naming file, key, and the expected value.
     """
     if not _NAME.fullmatch(name):
-        raise ConfigError("invalid name", where=where, expected="lower-case letters, digits, hyphens", actual=name)
+        raise ConfigError("invalid name", where=where, expected="lower-case letters, digits and hyphens", actual=name)
     return _MappingParser(where, parse_toml(text, where), timezone).parse(name)
 
 
@@ -462,7 +462,9 @@ class _MappingParser(TomlTables):
         source = self._source(name, value, key, ("scale",))
         scale = value.get("scale", 1) if isinstance(value, dict) else 1
         if not isinstance(scale, int) or isinstance(scale, bool) or not 1 <= scale <= 1000:
-            raise self.error(f"{key}.scale", "invalid scale", expected="1 to 1000: 20 for 0 to 100", actual=scale)
+            raise self.error(
+                f"{key}.scale", "invalid scale", expected="1 to 1000, e.g. 20 for scores of 0 to 100", actual=scale
+            )
         return QuantitySource(source, 1000, scale)
 
     def _enum_name(self, table: dict[str, Any], name: str, choices: Any, default: str, key: str) -> str:

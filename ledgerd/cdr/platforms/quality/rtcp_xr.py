@@ -116,7 +116,7 @@ def read_metrics(document: bytes) -> SourcePart:
     )
     qualities = (quality,) if quality else _quality_by_reports(fields, observer, _delay_us(metrics["round_trip_delay"]))
     if not qualities and levels is None:
-        expected = "a MOS or another known value, or sender and receiver reports of both sides"
+        expected = "a MOS or another known value, or sender and receiver reports from both sides"
         raise FieldError("the report contains no measurements", where="document", expected=expected)
     notes = tuple(fields.notes)
     join = ("call-id", call_id)
@@ -214,7 +214,7 @@ def decode_block(text: str) -> dict[str, int | None]:
     """Decode a complete block in hex or base64. Raises FieldError if it is invalid."""
     data = decode_packet(text)
     if len(data) != BLOCK.size:
-        found = f"{len(data)} bytes" if data else "no hex or base64"
+        found = f"{len(data)} bytes" if data else "text that is neither hex nor base64"
         raise FieldError("invalid VoIP metrics block", where="block", expected=f"{BLOCK.size} bytes", actual=found)
     block_type, _, words, _ssrc, *values = BLOCK.unpack(data)
     if (block_type, words) != (BLOCK_TYPE, BLOCK_WORDS):

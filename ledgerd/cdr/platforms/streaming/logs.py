@@ -108,7 +108,9 @@ class StreamingLogAdapter(Adapter):
         try:
             sums = msgspec.json.decode(document, type=SessionTotals)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-            raise EncodingError("invalid session", where="session", expected="session totals", actual=error) from None
+            raise EncodingError(
+                "invalid session data", where="session", expected="session totals", actual=error
+            ) from None
         if is_placeholder(sums.cmcd):
             raise FieldError("invalid session ID", where="sid", expected="a unique ID", actual=sums.cmcd)
         sums = merge_totals([sums])
@@ -130,7 +132,7 @@ def make_cmcd(options: Mapping[str, Any]) -> StreamingLogAdapter:
     check_options(NAME, options, frozenset({"ladder", "audio"}))
     ladder = options.get("ladder", {})
     if not isinstance(ladder, Mapping):
-        raise ConfigError("must be a table", where=f"sources.{NAME}.ladder", expected='3200 = "1280x720 25 h264"')
+        raise ConfigError("must be a table", where=f"sources.{NAME}.ladder", expected='e.g. 3200 = "1280x720 25 h264"')
     audio = options.get("audio", "aac")
     codec = audio_codec_of(audio) if isinstance(audio, str) else AudioCodec.UNKNOWN
     if codec is AudioCodec.UNKNOWN:
@@ -145,7 +147,7 @@ def _parse_version(kbps: str, text: object) -> tuple[int, Shown]:
     found = _VERSION.fullmatch(text.strip()) if isinstance(text, str) else None
     codec = video_codec_of(found[4] or "h264") if found else VideoCodec.UNKNOWN
     if found is None or codec is VideoCodec.UNKNOWN or not kbps.isdigit() or not 0 < int(kbps) <= KBPS_MAX:
-        raise ConfigError("invalid rendition", where=where, expected='3200 = "1280x720 25 h264"', actual=text)
+        raise ConfigError("invalid rendition", where=where, expected='e.g. 3200 = "1280x720 25 h264"', actual=text)
     return int(kbps), Shown(codec, int(kbps), int(found[1]), int(found[2]), 1000 * int(found[3] or 0), 0)
 
 
