@@ -54,7 +54,7 @@ async def test_an_asterisk_is_connected_by_its_configuration(tmp_path: Path, mon
         assert "quality: 2 of 2 answered calls have no MOS" in found.stdout
         assert "region:" not in found.stdout
         again = await asyncio.to_thread(run_program, *CONNECT, etc, folder=tmp_path)
-        assert (again.returncode, "--yes to replace it" in again.stderr) == (1, True)
+        assert (again.returncode, "--yes to update it" in again.stderr) == (1, True)
         config = load_agent_config(
             {"listen": "127.0.0.1:0", "nodes": url, "reserve_mib": "0", "spool": str(tmp_path / "spool")},
             {},

@@ -73,7 +73,7 @@ async def test_files_are_made_once_and_prove_themselves(served, tmp_path):
     done = await served.archive("calls")
     path = tmp_path / "calls" / "000000000001-000000001023.archive"
     assert done.exit_code == 0, done
-    assert "OK: blocks 1 to 1023, 20 records (0 void), final under height" in done.stdout
+    assert "OK: blocks 1 to 1023, 20 records (0 void), proven final at height" in done.stdout
     assert "1 new, 1 in total, up to block 1,023" in done.stderr
     assert f"chain {chain_id_of(served.node.genesis).hex()}" in done.stderr
     assert [*path.parent.iterdir()] == [path]

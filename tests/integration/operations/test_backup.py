@@ -86,7 +86,7 @@ def test_a_process_that_stops_meanwhile_leaves_no_backup(node, tmp_path, monkeyp
                 node.vault.close()
             return super().write(data)
 
-    with pytest.raises(StoreError, match="stopped or aborted"):
+    with pytest.raises(StoreError, match="backup was interrupted"):
         write_backup(node.directory, Stopping(), with_chain=True, now_ms=NOW_MS)
 
 

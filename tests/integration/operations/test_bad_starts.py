@@ -316,7 +316,7 @@ def test_a_log_key_that_is_none(start: Start, place: ClusterNode, tmp_path: Path
 
 def test_a_witness_that_is_none(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     done = start(*alone(place, tmp_path), "--witnesses", "witness.example+1+x")
-    assert_refused(done, "--witnesses: invalid witness verifier key", "Ed25519 of type 4")
+    assert_refused(done, "--witnesses: invalid witness verifier key", "Ed25519 key of type 4")
 
 
 @pytest.mark.parametrize("text", ["", "00" * 31, "zz" * 32, "\u00e9" * 32])

@@ -124,11 +124,11 @@ def certificate_beside_a_header_changed(f: Forgery) -> None:
     f.answers["headers"] = lambda page: [*page[:-1], with_fields(page[-1], certificate=None)]
 
 
-@variant("", "unexpected headers")
+@variant("", "wrong number of headers")
 def no_headers(f: Forgery) -> None:
     f.answers["headers"] = lambda _page: []
 
 
-@variant("", "unexpected headers")
+@variant("", "wrong number of headers")
 def more_headers_than_asked_for(f: Forgery) -> None:
     f.answers["headers"] = lambda page: page * 200

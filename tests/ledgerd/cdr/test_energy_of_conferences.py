@@ -65,8 +65,8 @@ def test_packets_are_held_against_all_streams(room: str, people: int, sent: int,
 @pytest.mark.parametrize(
     ("row", "warning"),
     [
-        ({"room": "sfu"}, "conference left out: its number of participants is unknown"),
-        ({"people": 5}, "conference left out: its topology is unknown"),
+        ({"room": "sfu"}, "conference details left out: the number of participants is unknown"),
+        ({"people": 5}, "conference details left out: the topology is unknown"),
         ({"room": "", "people": ""}, ""),
     ],
 )

@@ -192,11 +192,11 @@ SENSELESS: list[tuple[dict[str, Any], str]] = [
     ({"mos_below": "-1"}, "mos_below: invalid number (expected a MOS, e.g. 3.5, found -1)"),
     ({"talk_above": "1m"}, "talk_above: invalid number (expected seconds, e.g. 60, found 1m)"),
     ({"counts": "maybe"}, "counts: invalid value (expected yes, no or any, found maybe)"),
-    ({"order": "newst"}, "order: unknown order (expected newest, found newst)"),
+    ({"order": "newst"}, "order: invalid sort order (expected newest, found newst)"),
     ({"limit": 1001}, "limit: must be between 1 and 1000 (found 1001)"),
     (
         {"from_": "yesterday"},
-        "from: invalid time (expected 2026-11-21, 2026-11-21T18:30Z or milliseconds since 1970, found yesterday)",
+        "from: invalid time (expected e.g. 2026-11-21, 2026-11-21T18:30Z or milliseconds since 1970, found yesterday)",
     ),
     (
         {"from_": "2026-11-21", "until": "2026-11-21"},

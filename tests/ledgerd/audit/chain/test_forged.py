@@ -86,7 +86,7 @@ def test_the_good_chain_passes_both(good: Forgery, governed: Genesis, rules: Rul
         report = verify_chain(source, governed, rules=rules)
     assert (report.first_difference, report.height) == (None, 59)
     assert (report.elections, report.set_changes, report.struck) == (7, 4, ["charlie"])
-    assert "(0 void), 7 elections, 4 changes of the voting set, struck: charlie, final at" in report.sentence()
+    assert "(0 void), 7 elections, 4 voting set changes, struck: charlie, final at" in report.sentence()
     follower = Follower(LightClient(governed), ForgedSource(good))
     assert len(list(follower.poll())) == 59 + 4
     assert (follower.client.point.height, follower.client.trusted.set_id) == (59, 4)

@@ -47,7 +47,7 @@ def audit(path: Path, *known: KnownBlock) -> AuditReport:
 def test_what_it_has_seen_is_audited(joined: tuple[Path, int]) -> None:
     path, height = joined
     report = audit(path)
-    assert report.sentence().startswith(f"OK: behind block {height}, by whose snapshot the node joined: ")
+    assert report.sentence().startswith(f"OK: audited from the snapshot at block {height}: ")
     assert report.joined_height == height
     assert report.height - height == report.blocks > 15
     assert report.final_height == report.height

@@ -57,7 +57,7 @@ def test_a_good_receipt(receipt: bytes, original: Parts, genesis: Genesis) -> No
     assert verdict.block_id == original.blocks[H - 1].stated_id
     assert verdict.block_ms == genesis.genesis_time_ms + original.header(H).slot * 1000
     assert (verdict.final_height, verdict.set_id, verdict.revealed) == (14, 0, ())
-    assert verdict.sentence().endswith("of 2026-09-21T14:14:08Z, final under height 14 by voting set 0; it counts")
+    assert verdict.sentence().endswith("2026-09-21T14:14:08Z, proven final at height 14 by voting set 0; it counts")
     document = json.loads(receipt)
     assert (document["height"], document["block_ms"]) == (H, verdict.block_ms)
     assert (document["personal_data"], document["set_changes"], "revealed" in document) == (0, [], False)

@@ -114,7 +114,7 @@ def test_table_saved_by_other_programs_reads_the_same(text: str | bytes) -> None
             2,
             ("State, Start", "Similar columns in the file: Status"),
         ),
-        (HEAD.replace("Note", "State"), 1, ("duplicate column name", "State once")),
+        (HEAD.replace("Note", "State"), 1, ("duplicate column name", "only one State column")),
         ("a,b,c,d,e,f,g", 1, ("unrecognised file format", "Call ID, From, To, State, Start, Seconds")),
     ],
 )

@@ -219,7 +219,7 @@ def test_holds_and_retention(commands: Commands) -> None:
     assert "30 days after their month" in commands.said("retention", "--days", "30")
     said = commands.said("shred", "--period", "2026-11", "--reason", "audit over")
     assert said == (
-        "1 record of period 2026-11 erased; 2 records kept by a hold until it is released\n"
+        "1 record of period 2026-11 erased; 2 records kept until the hold is released\n"
         "dead letters were not checked because there is no spool next to this vault; specify one with --spool\n"
     )
     assert json.loads(commands.said("show", key(1).hex(), "--json"))["caller"] == ANNA
@@ -340,7 +340,7 @@ def test_holds_and_retention_are_for_dead_letters_too(
 ) -> None:
     agents.said("hold", "--subject", ANNA, "--region", "GB", "--reason", "dispute 17", "--by", "billing")
     said = agents.said("shred", "--subject", ANNA, "--region", "GB", "--reason", "letter 9")
-    assert "2 dead letters kept by a hold until it is released" in said
+    assert "2 dead letters kept until the hold is released" in said
     assert len(DeadLetterQueue(tmp_path)) == 4
     released = agents.said("release", "1", "--by", "legal", "--region", "GB").splitlines()
     assert released == ["hold 1 is released", *(f"dead letter {one.id} deleted" for one in SPOILT[:2])]
@@ -430,7 +430,7 @@ def test_erasure_is_verified(agents: Commands, tmp_path: Path) -> None:
         "ok   incomplete calls: no erased data found",
         "ok   spool: no erased data found",
         "ok   dead letters: no erased data found",
-        "?    subjects: erased subjects are not recorded; to search for one, specify it with --subject",
+        "?    subjects: not checked because erased numbers are not stored; specify one with --subject",
         "?    backups: not checked; specify each with --backup",
         "?    chain: remaining fields not checked; specify a node with --url",
     ]

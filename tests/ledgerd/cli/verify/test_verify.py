@@ -269,7 +269,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         ),
         (["chain", "EXPORT", "--since", "12:zz"], "--since: invalid block reference"),
         (["chain", "EXPORT", "--since", f"-1:{'00' * 32}"], "--since: invalid block reference"),
-        (["chain", "EXPORT", "--since", "TEXT"], "invalid reference to this chain"),
+        (["chain", "EXPORT", "--since", "TEXT"], "cannot be used as a reference point"),
         (["chain", "EXPORT", "--dask", "tcp://127.0.0.1:1", "--jobs", "2"], "--jobs: this option has no effect"),
         (["chain", "EXPORT", "--json", "missing/report.json"], "cannot be written"),
         (["chain", "VERSION"], "unsupported export format version"),

@@ -260,13 +260,13 @@ def test_what_was_not_seen_of_this_chain(change: str, run: Run, sources: dict[st
     }[change]
     Path("seen").write_text(text)
     status, out, err = run("consistency", A, "--since", "seen")
-    assert (status, out, "seen: invalid reference to this chain" in err) == (2, "", True)
+    assert (status, out, "seen: cannot be used as a reference point" in err) == (2, "", True)
 
 
 @given(st.binary(max_size=300) | st.builds("".join, st.lists(st.sampled_from(SCRAPS), max_size=9)).map(str.encode))
 def test_anything_else_was_not_seen(data: bytes) -> None:
     genesis = make_genesis(name="governed", members=FIVE, seats=4)
-    with pytest.raises(ConfigError, match="invalid reference to this chain") as caught:
+    with pytest.raises(ConfigError, match="cannot be used as a reference point") as caught:
         read_seen_state(data, genesis, where="seen")
     assert caught.value.where == "seen"
 

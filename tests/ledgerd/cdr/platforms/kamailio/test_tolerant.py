@@ -89,10 +89,10 @@ def test_null_is_unset_however_it_is_spelled(null):
         ("to", ["sip:a@b"], "a string"),
         ("codec_a", False, "a string"),
         ("setup_time", "yesterday", "seconds since 1970, e.g. 1795231128.494"),
-        ("setup_time", "1795231130.0", "within the day before 179523112"),
-        ("setup_time", "1795144728.0", "within the day before 179523112"),
+        ("setup_time", "1795231130.0", "a time in the 24 hours before 179523112"),
+        ("setup_time", "1795144728.0", "a time in the 24 hours before 179523112"),
         ("setup_time", "3.2", "seconds since 1970"),
-        ("setup_ts", "1795231999", "within the day before 179523112"),
+        ("setup_ts", "1795231999", "a time in the 24 hours before 179523112"),
     ],
 )
 def test_unreadable_optional_field_loses_no_call(name, value, expected):

@@ -78,7 +78,7 @@ def test_a_call_gets_its_mos_by_them() -> None:
 
 def test_one_side_alone_does_not_show_the_round_trip() -> None:
     own = [packet for packet in CAPTURED["reports"] if int(packet[8:16], 16) == CAPTURED["caller_ssrc"]]
-    with pytest.raises(FieldError, match="reports of both sides"):
+    with pytest.raises(FieldError, match="reports from both sides"):
         parsed(reports=own)
     (quality,) = parsed(reports=own, round_trip_delay=84).qualities
     assert (quality.observer, quality.average.rtt_us) == (Observer.CALLER, 84_000)
