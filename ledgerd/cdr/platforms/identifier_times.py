@@ -117,8 +117,8 @@ def find_start(time: datetime, zone: tzinfo, field: str, id_ms: int | None, step
         offset = timedelta(minutes=offset_min)
         return CallStart((as_utc_ms - offset_min * 60_000,), timezone(offset), is_other=True, is_skipped=False)
     if not later:
-        hint = "Check that the configured time zone matches the file"
-        raise FieldError("this time is earlier than the timestamp in the call ID", where=field, hint=hint)
+        expected = "a later time; check that the configured time zone matches the file"
+        raise FieldError("this time is earlier than the timestamp in the call ID", where=field, expected=expected)
     return CallStart(later, zone, is_other=False, is_skipped=is_skipped)
 
 

@@ -215,11 +215,7 @@ def _time_and_precision(fields: Fields) -> tuple[int, int]:
     if isinstance(value, bool) or not isinstance(value, int | float | str) or value == "":
         found = "none" if value in (None, "") else type(value).__name__
         raise FieldError(
-            "missing value",
-            where="time",
-            expected="seconds since 1970",
-            actual=found,
-            hint="Set acc_time_mode to 0, 1 or 2",
+            "missing value", where="time", expected="seconds since 1970, with acc_time_mode 0, 1 or 2", actual=found
         )
     if ":" in text:
         expected, hint = (

@@ -3,8 +3,8 @@
 All values in such a document are strings, and ``""`` means null. docs/kamailio/kamailio.cfg defines the field names,
 and docs/connect/kamailio.md their meaning. Unknown fields are kept in ``raw`` and otherwise ignored.
 
-Caller, times, duration and result are required for billing, so a CDR without them is refused. Any other invalid field
-is left out with a note.
+A CDR is refused if its Call-ID, From tag or times are missing or invalid, or if its SIP status is invalid. Any other
+invalid field is left out with a note.
 
 Units of rtpengine's figures: MOS with one decimal, round trips in microseconds, jitter in whole milliseconds, loss in
 whole percent, moments as minutes:seconds. Fields with the suffix ``_a`` are what the caller heard, ``_b`` what the
