@@ -76,7 +76,7 @@ def producer_at(schedule: Schedule, slot: int) -> Producer:
     """
     if slot // schedule.epoch_slots != schedule.epoch:
         raise LedgerError(
-            "the slot is outside the epoch", where="slot", expected=f"epoch {schedule.epoch}", actual=slot
+            "the slot is outside the epoch", where="slot", expected=f"a slot in epoch {schedule.epoch}", actual=slot
         )
     return schedule.order[(slot - schedule.first_slot) % len(schedule.order)]
 

@@ -71,8 +71,8 @@ def check_voting_proof(
         raise InvalidProof(
             "the certificate does not finalise this block",
             where="certificate",
-            expected=f"from {block_id_of(header).hex()} at {header.height} to height {header.height + 1}",
-            actual=f"from {certificate.s_id.hex()} at {certificate.s_height} to height {certificate.t_height}",
+            expected=f"a link from {block_id_of(header).hex()} at {header.height} to height {header.height + 1}",
+            actual=f"a link from {certificate.s_id.hex()} at {certificate.s_height} to height {certificate.t_height}",
         )
     pending = None
     if voting.pending is not None:

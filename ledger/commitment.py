@@ -61,7 +61,7 @@ class PrivatePart(Wire, frozen=True):
 
     def __post_init__(self) -> None:
         if [field.name for field in self.fields] != _ORDER:
-            raise ValueError("the private fields are out of order: " + ", ".join(PRIVATE_FIELDS))
+            raise ValueError("the private fields must be in this order: " + ", ".join(PRIVATE_FIELDS))
 
 
 def make_private_part(values: dict[str, str], salts: list[bytes]) -> PrivatePart:

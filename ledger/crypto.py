@@ -156,7 +156,7 @@ class PrivateKey:
                 "unsupported private key",
                 where=where,
                 expected="an unencrypted P-256 private key in PEM format",
-                hint="Create one with: ledgerctl keygen FILE",
+                hint="Generate a new key with: ledgerctl keygen FILE",
             )
         return cls(key)
 

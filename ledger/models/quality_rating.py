@@ -239,11 +239,13 @@ def _rate_by_freeswitch(network: Network) -> QualityRating:
     # Of so many packets sent the missing ones are its flaws, counted against those that came.
     rated = freeswitch_mos.rate(received, network.loss_ppm) if network.loss_ppm < PPM else None
     if rated is None:
-        raise FieldError("FreeSWITCH reports no quality when no packets arrive", where="loss", expected="below 100 %")
+        raise FieldError(
+            "FreeSWITCH cannot rate a call in which no packets arrive", where="loss", expected="a value below 100 %"
+        )
     r_milli, mos_milli = rated
     remarks = ["This formula ignores delay and codec, and counts every missing or late packet as a flaw."]
     if network.loss_ppm > received:
-        remarks.append("The counter restarts when there are more flaws than packets, so the result is meaningless.")
+        remarks.append("FreeSWITCH resets its counter when flaws outnumber packets, so the result is meaningless.")
     method, band = QualityMethod.FREESWITCH, AudioBand.NARROWBAND
     return QualityRating(method, band, r_milli, mos_milli, 100_000, 0, 0, 100_000 - r_milli, [], remarks)
 
@@ -259,7 +261,7 @@ def _rate_by_simplified(network: Network) -> QualityRating:
 
 
 def _whole_percents(percent: int) -> str:
-    return f"rtpengine measures loss in whole percentages ({percent} in this case)."
+    return f"rtpengine rounds loss down to a whole percentage ({percent} % in this case)."
 
 
 def mos_scale_max_milli(rating: QualityRating) -> int:

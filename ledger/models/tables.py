@@ -196,7 +196,7 @@ def load_delay_impairments() -> tuple[int, ...]:
     name = "g107_idd.csv"
     rows = [(_integer(r["ta_ms"], name), _integer(r["idd_milli"], name)) for r in _read(name, _IDD_COLUMNS)]
     if [ms for ms, _ in rows] != list(range(2001)):
-        raise ConfigError("the table has unexpected rows", where=_path(name), expected="0..2000 ms")
+        raise ConfigError("the table has unexpected rows", where=_path(name), expected="one row per ms from 0 to 2000")
     return tuple(idd for _, idd in rows)
 
 

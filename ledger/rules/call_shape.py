@@ -58,7 +58,7 @@ def _codec_violation(codec: int) -> Violation:
         f"{_NAME}/unknown-codec",
         "codec",
         codec,
-        "a row of table codecs-1, or 0 for unknown",
+        "a codec listed in table codecs-1, or 0 for unknown",
         f"Codec {codec} is not in the registry: look it up in table codecs-1, or send 0 if it is unknown",
     )
 

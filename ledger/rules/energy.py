@@ -174,7 +174,7 @@ def _table_violation(energy: Energy, tables: Iterable[str]) -> Violation:
         f"{_NAME}/table",
         "energy.intensity_table",
         energy.intensity_table,
-        known or "none is pinned",
+        known or "a pinned table",
         f"This chain does not accept carbon intensities from table {energy.intensity_table}, "
         + (f"only from {known}" if known else "because it has no pinned tables")
         + ": check the agent's energy profile",
@@ -190,7 +190,7 @@ def _intensity_violation(energy: Energy, zones_of: Mapping[str, Mapping[str, int
             f"{_NAME}/zone",
             "energy.grid_zone",
             energy.grid_zone,
-            f"a zone of table {energy.intensity_table}",
+            f"a zone listed in table {energy.intensity_table}",
             (
                 f"Table {energy.intensity_table} has no grid zone {energy.grid_zone}: use an ISO 3166 code "
                 "such as GB or US-CA"
@@ -216,9 +216,9 @@ def _co2_violation(energy: Energy, total_mj: int, expected_ug: int) -> Violation
         energy.co2_ug,
         expected_ug,
         (
-            f"The CO2 is {energy.co2_ug} ug, but {total_mj} mJ (device, network, and server times PUE) at "
+            f"The CO2 is {energy.co2_ug} ug, but {total_mj} mJ (device + network + server x PUE) at "
             f"{energy.intensity_mg_per_kwh} mg/kWh give {expected_ug} ug: check whether a value was changed "
-            "afterwards, and that rounding is half up"
+            "afterwards, and that the result was rounded half up"
         ),
     )
 
@@ -249,9 +249,7 @@ MODULE: Final = RuleModule(
                 "the talk time. Metered values are accepted as reported."
             ),
             "pue": "PUE is between 1.000 and pue_milli_max / 1000.",
-            "table": (
-                "The carbon intensity table must be pinned by the chain, and therefore uses the chain's carbon basis."
-            ),
+            "table": "The carbon intensity table must be one of the chain's pinned tables, which share a carbon basis.",
             "zone": "The grid zone must be listed in the table.",
             "intensity": "The carbon intensity equals the table's value for the zone.",
             "co2": (

@@ -184,8 +184,8 @@ def _packets_violation(field: str, packets: int, most: int, duration_ms: int) ->
         packets,
         f"<= {most}",
         (
-            f"{packets} packets in one direction exceed the {most} that this codec can send in {duration_ms} "
-            "ms: check for counters from another call, or from several streams"
+            f"{packets} packets were counted in one direction, but this codec can send at most {most} in "
+            f"{duration_ms} ms: check for counters from another call, or from several streams"
         ),
     )
 
@@ -197,8 +197,8 @@ def _octets_violation(field: str, octets: int, most: int) -> Violation:
         octets,
         f"<= {most}",
         (
-            f"{octets} octets in one direction exceed the {most} that the codec and packet count allow: check "
-            "the codec, and whether bits were counted as octets"
+            f"{octets} octets were counted in one direction, but the codec and packet count allow at most {most}: "
+            "check the codec, and whether bits were counted as octets"
         ),
     )
 

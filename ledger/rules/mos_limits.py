@@ -105,7 +105,7 @@ def _check_simplified(quality: Quality, loss_ppm: int, spare_milli: int) -> Viol
                 value,
                 f"MOS {expected_milli} +- {spare_milli}",
                 (
-                    f"{field} is {value}, which is MOS {format_milli(mos_milli)}, but the simplified formula "
+                    f"{field} is {value}, equivalent to MOS {format_milli(mos_milli)}, but the simplified formula "
                     f"gives {format_milli(expected_milli)} for the reported latency, jitter and loss: report "
                     'all three, or use the method "measured"'
                 ),
@@ -181,9 +181,9 @@ def _r_violation(r_milli: int, mos_milli: int, most_milli: int) -> Violation:
         f"{NAME}/r-factor",
         "quality.r_milli",
         r_milli,
-        f"an R with a MOS of <= {most_milli}",
+        f"an R equivalent to MOS <= {most_milli}",
         (
-            f"R is {format_milli(r_milli)}, which is MOS {format_milli(mos_milli)}, but the reported loss and "
+            f"R is {format_milli(r_milli)}, equivalent to MOS {format_milli(mos_milli)}, but the reported loss and "
             f"delay allow at most {format_milli(most_milli)}: check that all values belong to the same stream "
             "and direction"
         ),
@@ -192,6 +192,6 @@ def _r_violation(r_milli: int, mos_milli: int, most_milli: int) -> Violation:
 
 def _describe_inputs(reading: Reading, loss_ppm: int) -> str:
     return (
-        f"{format_percent(loss_ppm)} of loss, {format_ms(reading.rtt_us)} round trip and "
+        f"{format_percent(loss_ppm)} loss, a round trip of {format_ms(reading.rtt_us)} and "
         f"{format_ms(reading.jitter_us)} of jitter"
     )

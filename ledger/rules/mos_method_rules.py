@@ -329,7 +329,7 @@ def _expected_violation(quality: Quality, received: int) -> Violation:
 
 def _rating_violation(quality: Quality, rating: tuple[int, int], model: Emodel) -> Violation:
     inputs = (
-        f"for this codec, {format_ms(quality.one_way_us or 0)} one way, and {quality.packets_lost} of "
+        f"for this codec, a one-way delay of {format_ms(quality.one_way_us or 0)}, and {quality.packets_lost} of "
         f"{quality.packets_expected} packets lost in {quality.loss_events} runs: check the method, and "
         "whether an input was changed afterwards"
     )
@@ -379,15 +379,15 @@ def _unratable_violation(record: CallRecord, quality: Quality, model: Emodel) ->
         field, value, bound = "quality.band", AudioBand(quality.band).name.lower(), band
         why = f"the band is {value}, and {model.name} is for {band} calls"
     elif record.codec not in model.impairments:
-        field, value, bound = "codec", record.codec, f"a ratable {band} row of table codecs-1"
-        why = f"codec {record.codec} has no confirmed impairment on the {band} scale"
+        field, value, bound = "codec", record.codec, f"a ratable {band} codec from table codecs-1"
+        why = f"codec {record.codec} has no confirmed {band} impairment factor"
     elif not quality.packets_expected:
         field, value, bound = "quality.packets_expected", 0, "> 0"
         why = "0 packets were expected"
     elif quality.one_way_us is None or quality.one_way_us > emodel.ONE_WAY_US_MAX:
         field, value, bound = "quality.one_way_us", quality.one_way_us, f"0..{emodel.ONE_WAY_US_MAX}"
         delay = "unknown" if quality.one_way_us is None else format_ms(quality.one_way_us)
-        why = f"the one-way delay is {delay}, outside the supported range of 0 to {most_ms}"
+        why = f"the one-way delay is {delay}, and the model requires 0 to {most_ms}"
     elif not quality.loss_events:
         field, value, bound = "quality.loss_events", 0, f"1..{quality.packets_lost}"
         why = f"{quality.packets_lost} packets were lost, but no loss runs were reported"
@@ -397,5 +397,5 @@ def _unratable_violation(record: CallRecord, quality: Quality, model: Emodel) ->
             f"{quality.packets_lost} packets were lost in {quality.loss_events} runs, and the model does not "
             "support burst loss"
         )
-    message = f"{model.name} cannot rate this call because {why}: omit the quality, or specify the method that was used"
+    message = f"{model.name} cannot rate this call because {why}: omit the quality data, or specify the method used"
     return Violation(f"{NAME}/unratable", field, value, bound, message)

@@ -62,7 +62,7 @@ FLAGS: Final[Mapping[str, str]] = MappingProxyType(
         "short-for-a-mos": "The MOS is based on less than 5 s of talk time, or on fewer than 250 expected packets.",
         "few-samples": "There is less than one report per 30 s of talk time (rtpengine_10 and rtpengine_13).",
         "jitter-above-buffer": "Jitter exceeds the jitter buffer's maximum delay, but no packets were discarded.",
-        "faster-than-light": "The delay is less than 4 us/km between two sites whose distance is known.",
+        "faster-than-light": "The delay is less than 4 us per km of the known distance between the two sites.",
         "loss-beyond-formula": "Loss exceeds 15%, above which the rtpengine_13 MOS rises with more loss.",
         "mos-off-r": (
             "A narrowband MOS-CQ differs by more than 0.153 from the MOS derived from the reported R (rfc3611)."
@@ -265,7 +265,7 @@ def _flags_of_quality(record: CallRecord, quality: Quality) -> Iterator[Flag]:
             "short-for-a-mos",
             "quality.mean.mos_milli",
             quality.mean.mos_milli,
-            f"none below {RATABLE_MS} ms of talk time",
+            f"no MOS for less than {RATABLE_MS} ms of talk time",
             (
                 f"MOS {format_milli(quality.mean.mos_milli)} is based on {talked_ms} ms of talk time, less "
                 f"than {RATABLE_MS} ms: use longer calls to assess the line"
@@ -290,8 +290,8 @@ def _flags_of_quality(record: CallRecord, quality: Quality) -> Iterator[Flag]:
             f">= {usual}",
             (
                 f"The mean is based on {quality.samples} report{'s' * (quality.samples != 1)} in {talked_ms} "
-                f"ms of talk time, fewer than {usual}: check whether the endpoints send RTCP throughout the "
-                "call"
+                f"ms of talk time, but at least {usual} would be normal: check whether the endpoints send RTCP "
+                "throughout the call"
             ),
         )
     levels = record.levels
@@ -331,7 +331,7 @@ def _flags_of_distance(quality: Quality, distance_km: int) -> Iterator[Flag]:
                 (
                     f"The {name} round trip is {format_ms(reading.rtt_us)}, but a distance of "
                     f"{distance_km} km requires at least {format_ms(2 * least_us)}: check the sites, and "
-                    "whether the media was terminated closer by"
+                    "whether the media was terminated at a closer location"
                 ),
             )
             return
@@ -345,7 +345,7 @@ def _flags_of_distance(quality: Quality, distance_km: int) -> Iterator[Flag]:
             (
                 f"The one-way delay is {format_ms(one_way_us)}, but a distance of {distance_km} km "
                 f"requires at least {format_ms(least_us)}: check the sites, and whether the media was "
-                "terminated closer by"
+                "terminated at a closer location"
             ),
         )
 
@@ -380,8 +380,8 @@ def _flags_of_method(quality: Quality) -> Iterator[Flag]:
                 f"{usual_milli} +- {R_SLACK_MILLI}",
                 (
                     f"The endpoint reports MOS {format_milli(quality.mean.mos_milli)}, but its R of "
-                    f"{format_milli(r_milli)} is MOS {format_milli(usual_milli)} by G.107: check which of the "
-                    "two values other carriers compare"
+                    f"{format_milli(r_milli)} corresponds to MOS {format_milli(usual_milli)} under G.107: check "
+                    "which of the two values other carriers use for comparison"
                 ),
             )
 

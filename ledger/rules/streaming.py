@@ -142,7 +142,7 @@ def _check_switches(record: StreamRecord, _parameters: Mapping[str, int]) -> Vio
         "stream.switches",
         switches,
         f">= {versions - 1}",
-        f"{switches} quality switches are too few for {versions} renditions: count all switches, or send null",
+        f"{versions} renditions were shown, but the switch count is {switches}: count all switches, or send null",
     )
 
 
@@ -216,10 +216,10 @@ def _check_mos(record: StreamRecord, _parameters: Mapping[str, int]) -> Violatio
             f"{_NAME}/unratable",
             "stream.quality.method",
             "summary_1",
-            "another method, or no quality",
+            "another method, or no quality data",
             (
                 "The summary_1 method requires stall data, and a supported codec, bitrate and size for every "
-                "rendition shown: omit the quality if any is missing"
+                "rendition shown: omit the quality data if any of these is missing"
             ),
         )
     return _wrong_mos_violation(quality, figures)

@@ -138,8 +138,8 @@ def _samples_violation(quality: Quality, most: int, duration_ms: int) -> Violati
         quality.samples,
         f"<= {most}",
         (
-            f"{quality.samples} reports exceed the maximum of {most} in {duration_ms} ms (one per second and "
-            "observer): check whether reports from several streams or calls were added up"
+            f"There are {quality.samples} reports, but at most {most} are possible in {duration_ms} ms (one per "
+            "second per observer): check whether reports from several streams or calls were added up"
         ),
     )
 
@@ -203,7 +203,7 @@ MODULE: Final = RuleModule(
             ),
             "samples": (
                 "The number of samples is at most the number of whole seconds from setup to end, plus "
-                "one. The limit is doubled if the observer is both sides or unknown."
+                "one. The limit is doubled if both sides report, or if the observer is unknown."
             ),
             "reading-time": (
                 "The worst and best readings are taken at most reading_slack_ms after the end (platforms "

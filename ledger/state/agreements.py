@@ -173,7 +173,7 @@ def apply_message(state: State, letter: EncryptedMessage, context: TransactionCo
         # [IGNORE] It is sealed for the mailboxes of the two
         if mailboxes.get(name) != MailboxEntry(key):
             raise UnusableTransaction(
-                "the mailbox does not belong to this member", where, f"the mailbox of {name}", key
+                "the key is not this member's current mailbox key", where, f"the mailbox key of {name}", key
             )
     return state
 
@@ -194,7 +194,7 @@ def apply_agreement(state: State, payload: Agreement, context: TransactionContex
     # [IGNORE] It is the next one: an offer is accepted once, and none that came before another
     if offer.number != number:
         raise UnusableTransaction(
-            "the agreement number does not match the agreement between these members",
+            "the agreement number is out of sequence",
             "accepted.offer.number",
             number,
             offer.number,

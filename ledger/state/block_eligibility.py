@@ -75,7 +75,10 @@ def check_for_block(tx: CheckedTransaction, state: State, block_time_ms: int) ->
     # [IGNORE] It was checked under the rules in force
     if not tx.is_checked_for(state):
         raise UnusableTransaction(
-            "the rules have changed", where="rule_set", expected=state.rule_set, actual=tx.rule_set
+            "the rules have changed since the transaction was validated",
+            where="rule_set",
+            expected=state.rule_set,
+            actual=tx.rule_set,
         )
     # [IGNORE] It fits into a block, alone
     records_max, bytes_max = member_limits_in_block(state.parameters)
@@ -85,7 +88,7 @@ def check_for_block(tx: CheckedTransaction, state: State, block_time_ms: int) ->
             where="items",
             expected=f"<= {records_max} records and <= {bytes_max} bytes",
             actual=f"{tx.record_count} records in {tx.size} bytes",
-            hint="Sign smaller transactions",
+            hint="Split it into smaller transactions",
         )
     # [IGNORE] It has begun and has not expired
     if envelope.expires_ms <= block_time_ms:

@@ -73,7 +73,7 @@ def check_decision(decision: Decision) -> None:
     # [REJECT] It may take effect at some time
     if decision.last_epoch < decision.first_epoch:
         raise FieldError(
-            "the end is before the start",
+            "the last epoch is before the first epoch",
             where="decision.last_epoch",
             expected=f">= {decision.first_epoch}",
             actual=decision.last_epoch,

@@ -97,7 +97,7 @@ def check_erasures(payload: ErasureNotes) -> None:
         # [REJECT] The months are in order, and whole years by request
         if one.last_month < one.first_month:
             raise FieldError(
-                "the end is before the start",
+                "the last month is before the first month",
                 where=f"{where}.last_month",
                 expected=f">= {one.first_month}",
                 actual=one.last_month,

@@ -158,7 +158,7 @@ def _change_candidate(state: State, member_id: str, payload: CandidateChange) ->
     # [IGNORE] Who stands has not been struck
     if member_id in state.struck:
         raise UnusableTransaction(
-            "the member was ejected", "candidate", hint="The member must first be readmitted by a proposal"
+            "the member was ejected", "candidate", hint="It must first be readmitted through a proposal"
         )
     key = state.key_with_role(candidate.key_id, Role.NODE)
     # [IGNORE] It stands with a node key of its own
@@ -178,7 +178,7 @@ def _delegate(state: State, member_id: str, payload: Delegations) -> State:
     # [IGNORE] A member delegates no more than its weight
     if total > weight:
         raise UnusableTransaction(
-            "the amount exceeds the member's weight", "parts", expected=f"<= {weight}", actual=total
+            "the delegated weight exceeds the member's weight", "parts", expected=f"<= {weight}", actual=total
         )
     for part in payload.parts:
         # [IGNORE] Those delegated to stand

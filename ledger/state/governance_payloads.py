@@ -265,7 +265,7 @@ def _check_evidence(evidence: Evidence, chain_id: bytes, is_valid: IsValid, vers
     check_public_key(evidence.public_key, where="public_key")
     # [REJECT] There are two votes or two headers, in order
     if {len(evidence.votes), len(evidence.headers)} != {0, 2}:
-        raise InvalidTransaction("evidence must be two votes or two headers", where="evidence")
+        raise InvalidTransaction("must consist of two votes or two headers", where="evidence")
     pair: Sequence[Vote | SignedHeader] = evidence.votes or evidence.headers
     if encode(pair[0]) >= encode(pair[1]):
         raise FieldError(

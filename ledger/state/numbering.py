@@ -271,7 +271,7 @@ def apply_warning(state: State, payload: WarningChange, context: TransactionCont
     if payload.until_ms is None:
         # [IGNORE] There is something to take back
         if present.pop(name, None) is None:
-            raise UnusableTransaction("this member has no such warning", "prefix", "", payload.prefix)
+            raise UnusableTransaction("this member has not issued such a warning", "prefix", "", payload.prefix)
     else:
         # [IGNORE] It is not over, and will be within the bound
         if not time_ms < payload.until_ms <= time_ms + WARNING_MS_MAX:
@@ -282,6 +282,8 @@ def apply_warning(state: State, payload: WarningChange, context: TransactionCont
         present[name] = WarnedPrefix(*name, payload.until_ms)
     # [IGNORE] The member has not too many
     if len(present) > WARNINGS_MAX:
-        raise UnusableTransaction("this member has too many warnings", "prefix", f"<= {WARNINGS_MAX}", len(present))
+        raise UnusableTransaction(
+            "this member has issued too many warnings", "prefix", f"<= {WARNINGS_MAX}", len(present)
+        )
     left = [present[key] for key in sorted(present)]
     return state.changed({("warning", member_id): WarningsEntry(left) if left else None})

@@ -130,7 +130,7 @@ class PagedMinute:
         page = self._slice(number) if self.unwritten else get(self._page_key(number))
         if not page or page[-KEY_BYTES:] != self._last_keys[number * KEY_BYTES : (number + 1) * KEY_BYTES]:
             raise StoreDamaged(
-                "a page of record keys is missing or does not match its directory",
+                "a page of record keys is missing or does not match the page index",
                 where=f"minute {int.from_bytes(self._prefix[1:])}",
                 hint=RESYNC,
             )

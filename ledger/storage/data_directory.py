@@ -137,7 +137,7 @@ def check_free_space(path: Path, size: int) -> None:
         raise StoreFull(
             "the file system has run out of inodes",
             where=str(path),
-            expected=f"room for {RESERVE_FILES}",
+            expected=f"{RESERVE_FILES} free inodes",
             actual=disk.f_favail,
             hint=FREE_ROOM,
         )

@@ -246,13 +246,13 @@ def checked_bodies_size(batch: WriteBatch) -> int:
         if space < KeySpace.HEADER.value or (
             space == _TRANSACTION and any(key[:1] == space and value is not None for key, value in batch.puts)
         ):
-            raise ValueError(f"keys with the prefix {space.hex() or 'nothing'} are reserved for the store")
+            raise ValueError(f"keys with the prefix {space.hex() or '(empty)'} are reserved for the store")
     for length in {len(tx_id) for tx_id, _ in batch.bodies}:
         if length != TX_ID_BYTES:
             raise ValueError(f"a transaction id must be {TX_ID_BYTES} bytes long, got {length}")
     size = sum([len(body) for _, body in batch.bodies])
     if size > BODIES_BYTES_MAX:
-        raise StoreError("the write batch is too large", expected=f"<= {BODIES_BYTES_MAX}", actual=size)
+        raise StoreError("the write batch is too large", expected=f"<= {BODIES_BYTES_MAX} bytes", actual=size)
     return size
 
 

@@ -302,8 +302,8 @@ class Metrics:
         left = GaugeMetricFamily(
             "ledger_agent_window_left_seconds",
             (
-                "Seconds until the first pending call falls outside the chain's record window, measured from "
-                "the end of the call. Negative once it has, and absent if no calls are pending."
+                "Seconds until the oldest pending call (by end time) falls outside the chain's record window. "
+                "Negative if it is already outside, and absent if no calls are pending."
             ),
         )
         if (left_ms := agent.window_left_ms) is not None:
@@ -441,7 +441,7 @@ def check_content_type(types: frozenset[str], headers: Mapping[bytes, bytes]) ->
             hint=_HINTS.get(media_type, ""),
         )
     if headers.get(b"content-encoding", b"identity").lower() != b"identity":
-        hint = "Send the file as it is, compressed or not, without this header"
+        hint = "Remove this header and send the file unchanged, even if it is compressed"
         raise UnsupportedMediaType(
             "content encodings are not supported", where="Content-Encoding", expected="identity", hint=hint
         )
@@ -480,7 +480,7 @@ def reply_to_post(result: IntakeResult) -> Reply:
         others = "the rest were stored" if result.kept else "none were stored"
         error = SomeRecordsRefused(
             f"{result.refused:,} of {count:,} records were rejected and became dead letters; {others}",
-            hint="See ledger-agent dead list. It is safe to resend everything: no call is counted twice",
+            hint="List them with: ledger-agent dead list. It is safe to resend everything: no call is counted twice",
         )
     return problem_reply(error, **_result_counts(result))
 

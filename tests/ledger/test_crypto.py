@@ -233,7 +233,7 @@ def test_invalid_key_file_is_refused_with_the_fix(data: bytes) -> None:
     with pytest.raises(ConfigError) as caught:
         PrivateKey.from_pem(data, where="node.key")
     assert caught.value.where == "node.key"
-    assert caught.value.hint == "Create one with: ledgerctl keygen FILE"
+    assert caught.value.hint == "Generate a new key with: ledgerctl keygen FILE"
 
 
 @settings(max_examples=100)

@@ -75,7 +75,7 @@ def _find_in_file(path: Path, timezone: str) -> CallSource:
         if is_sip_proxy_config(text):
             return read_sip_proxy_config(path, timezone)
         if "bootstrap.servers" in text:
-            hint = "ledger-agent connect kafka://HOST:PORT/TOPIC --kafka-config " + str(path)
+            hint = "Run: ledger-agent connect kafka://HOST:PORT/TOPIC --kafka-config " + str(path)
             raise ConfigError(
                 "a Kafka topic is required", where=str(path), expected="a URL that includes the topic", hint=hint
             )

@@ -235,7 +235,7 @@ def gunzip_reader(read: Read, bytes_max: int = FILE_BYTES_MAX) -> Read:
         try:
             data = packed.read(size)
         except (gzip.BadGzipFile, EOFError, zlib.error):
-            hint = "Copy it again and resubmit the whole file: no call is counted twice"
+            hint = "Get a fresh copy and resubmit the whole file: no call is counted twice"
             raise EncodingError("the gzip data is damaged or truncated", where="file", hint=hint) from None
         left -= len(data)
         if left < 0:

@@ -42,8 +42,8 @@ def parse_hep_settings(name: str, table: Mapping[str, Any]) -> HepSettings:
                 where=f"{where}.{HEP_OPTION}",
                 expected="the senders option with the addresses of your SIP servers, or the key_file option",
                 hint=(
-                    "With --hep, add e.g. --hep-senders 192.0.2.10,192.0.2.11. Anyone who can send to this "
-                    "port can create records"
+                    "Otherwise, anyone who can reach this port could create records. With --hep, add e.g. "
+                    "--hep-senders 192.0.2.10,192.0.2.11"
                 ),
             )
         senders = parse_networks("127.0.0.0/8,::1", where=where)

@@ -395,7 +395,9 @@ def check_post_without_cdrs(body: bytes) -> None:
         try:
             msgspec.json.decode(text, type=msgspec.Raw)
         except (msgspec.DecodeError, RecursionError):
-            raise EncodingError("the body is not valid JSON", where="body", expected="a CDR or an array") from None
+            raise EncodingError(
+                "the body is not valid JSON", where="body", expected="a CDR or an array of CDRs"
+            ) from None
 
 
 def _encode_parsed_documents(found: Sequence[FoundDocument]) -> Sequence[bytes]:

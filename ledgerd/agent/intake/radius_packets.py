@@ -66,7 +66,7 @@ def read_clients(path: Path) -> RadiusClients:
             raise ConfigError("duplicate address", where=where, expected="one secret per address")
         found[network] = secret.strip().encode("utf-8", "surrogateescape")
     if not found:
-        raise ConfigError("the file lists no RADIUS clients", where=str(path), expected="a device", hint=hint)
+        raise ConfigError("the file lists no RADIUS clients", where=str(path), expected="at least one", hint=hint)
     return RadiusClients(found)
 
 
@@ -79,7 +79,7 @@ def read_dictionary(own: Path | None = None) -> Dictionary:
         from pyrad.dictionary import Dictionary, ParseError
     except ImportError:
         raise ConfigError(
-            "the pyrad library is not installed", where="--radius", hint="pip install 'ledgerd[radius]'"
+            "the pyrad library is not installed", where="--radius", hint="Run: pip install 'ledgerd[radius]'"
         ) from None
     try:
         return Dictionary(str(DICTIONARY), *([str(own)] if own else []))
@@ -108,7 +108,7 @@ def parse_request(data: bytes, secret: bytes, names: Dictionary, arrival_s: int)
         is_signed = packet.verify_message_authenticator() if packet.message_authenticator else True
         is_genuine = is_signed and packet.VerifyAcctRequest()
     except (protocol.PacketError, ValueError, struct.error, IndexError) as error:
-        raise EncodingError("malformed request", where="radius", expected="RFC 2866", actual=error) from None
+        raise EncodingError("malformed request", where="radius", expected="an RFC 2866 packet", actual=error) from None
     if packet.code not in {protocol.AccountingRequest, protocol.StatusServer}:
         raise EncodingError(
             "the packet is not an accounting request", where="radius", expected="Accounting-Request", actual=packet.code

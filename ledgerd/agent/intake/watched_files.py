@@ -79,7 +79,7 @@ def parse_file_watch_settings(name: str, table: Mapping[str, Any]) -> FolderSett
     where = f"watch.{name}"
     if not isinstance(table, Mapping):
         raise ConfigError(
-            "must be a table", where=where, expected="a table with directory, follow, topic, database, hep or radius"
+            "wrong type", where=where, expected="a table with directory, follow, topic, database, hep or radius"
         )
     check_name(name)
     is_follow = "follow" in table

@@ -350,7 +350,7 @@ def _parse_numbers(query: Mapping[str, str]) -> tuple[str, str]:
     for name in ("caller", "callee"):
         if name not in query:
             expected = "a URL-encoded number or SIP URI; empty if withheld"
-            raise EncodingError("is required", where=name, expected=expected)
+            raise EncodingError("missing parameter", where=name, expected=expected)
     return restore_plus(query["caller"]), restore_plus(query["callee"])
 
 

@@ -116,7 +116,7 @@ ROUTES: Final = (
         "tellOfProxy",
         "Send a proxy's keep-alive",
         (
-            "Each proxy should send a keep-alive every second. While a known proxy is not sending them, "
+            "Each proxy should send a keep-alive every second. If a known proxy stops sending them, "
             "other carriers do not treat unannounced calls from this carrier's numbers as forged."
         ),
         parameters=[
@@ -305,7 +305,7 @@ ROUTES: Final = (
         "/v1/energy/pops",
         routing.get_pop_ranking,
         "getEnergyPops",
-        "Rank points of presence by the emissions of a call",
+        "Rank points of presence by emissions per call",
         parameters=[
             Parameter(
                 "pop",

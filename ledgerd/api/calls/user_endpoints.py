@@ -179,7 +179,7 @@ def _check_numbers(call: UserCall, record: CallRecord, revealed: list[dict[str, 
     if numbers.get("caller") not in callers or numbers.get("callee") != f"+{callee}":
         hint = "A call cannot be recorded if it arrived with a different number from the one announced"
         raise FieldError(
-            "the numbers do not match this call", where="revealed", expected="caller and callee", hint=hint
+            "the numbers do not match this call", where="revealed", expected="the call's caller and callee", hint=hint
         )
 
 
@@ -193,6 +193,6 @@ async def _check_user_signature(
     call = await request.app[CONTEXT].node.calls.request(UserSubscriptions.find_call, announcement_id, is_caller)
     if call is None:
         hint = "Use the node that notified you of the call, within an hour of its end"
-        raise NotFound("this node has not notified a user of this call", where="id", hint=hint)
+        raise NotFound("this node has not notified any user about this call", where="id", hint=hint)
     if not is_valid_signature(call.public_key, digest, bytes.fromhex(signature)):
-        raise Forbidden("the signature does not match the user who was notified of this call", where="signature")
+        raise Forbidden("the signature is not from the user who was notified of this call", where="signature")

@@ -123,7 +123,9 @@ class SignedCheckpoints:
         own = note.verify([key.note_key(self._origin)])
         # [REJECT] It is a note of this node
         if not own:
-            raise BadSignature("the note is not signed by this node", where="note", expected=f"by {self._origin}")
+            raise BadSignature(
+                "the note is not signed by this node", where="note", expected=f"a signature from {self._origin}"
+            )
         verified = note.verify(self.witnesses)
         # [REJECT] A witness that this node knows cosigned it
         if not verified:
@@ -159,7 +161,9 @@ class SignedCheckpoints:
         note = parse_note(data)
         # [REJECT] This node signed it, and the proof in it is of the same block
         if not note.verify([key.note_key(self._origin)]):
-            raise BadSignature("the note is not signed by this node", where="note", expected=f"by {self._origin}")
+            raise BadSignature(
+                "the note is not signed by this node", where="note", expected=f"a signature from {self._origin}"
+            )
         finality_proof_in(note, self._chain_id)
         own = [signature for signature in note.signatures if signature.name == self._origin]
         return Note(note.text, (*own, *(signature.signature for signature in note.verify(self.witnesses))))

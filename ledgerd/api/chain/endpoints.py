@@ -148,7 +148,7 @@ def record_position(request: web.Request) -> tuple[bytes, int]:
     tx_id = views.parse_hex(request.match_info["tx_id"], 32, "tx_id")
     text = request.match_info["index"]
     if not (text.isascii() and text.isdigit() and len(text) <= 4 and str(int(text)) == text):
-        raise NotFound("invalid path", where="index", expected="0 to 999", actual=text)
+        raise NotFound("invalid record index", where="index", expected="0 to 999", actual=text)
     return tx_id, int(text)
 
 

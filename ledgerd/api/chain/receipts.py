@@ -42,7 +42,7 @@ async def get_receipt(request: web.Request) -> web.Response:
     promise = node.transaction_status(tx_id)
     if promise is None or promise.state != "final":
         state = promise.state if promise else "unknown"
-        raise NotFound("only a final record has a receipt", where="promise", expected="final", actual=state)
+        raise NotFound("receipts are available only for final records", where="promise", expected="final", actual=state)
     await check_history_ready(context, node.engine.final.height)
     revealed = (
         await _revealed_fields(request, transaction.envelope.member_id, record, reveal) if reveal is not None else []
@@ -79,7 +79,7 @@ async def _revealed_fields(
     is_own = member_id == context.node.member_id and context.writer is not None
     view = await context.writer.private_view(record_key_of(member_id, record)) if is_own and context.writer else None
     if view is None:
-        hint = "If an agent's vault has them, run: ledger-agent vault disclose RECORD_KEY --receipt FILE"
+        hint = "If they are in an agent's vault, run: ledger-agent vault disclose RECORD_KEY --receipt FILE"
         raise NotFound("this node does not have the record's private fields", where="reveal", hint=hint)
     if reveal == "all":
         names = tuple(name for name in names if name in view.fields)

@@ -58,10 +58,10 @@ ROUTES: Final = (
         "/v1/promises",
         endpoints.get_transaction_statuses,
         "getPromises",
-        "Get the states of transactions",
+        "Get the status of multiple transactions",
         (
-            "A transaction will never be included if it is not in a block and expired before the timestamp "
-            "of the latest final block."
+            "If a transaction is not in a block and its expiry is earlier than the timestamp of the latest "
+            "final block, it will never be included."
         ),
         parameters=[
             Parameter(

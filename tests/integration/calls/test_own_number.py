@@ -215,7 +215,7 @@ def test_nobody_else_hears_of_calls_or_answers_them(node: DevNode, tmp_path: Pat
         stolen = json.loads(bert._subscription_request(screens=False).body or b"") | {"number": NUMBER}
         assert "does not match the key" in told(bert, "/calls", stolen)
         call_id = call(node, FRIEND)
-        with pytest.raises(TokenRefused, match="the signature does not match the user who was notified of this call"):
+        with pytest.raises(TokenRefused, match="the signature is not from the user who was notified of this call"):
             bert.answer(call_id, is_refused=True)
         assert verdict(node, FRIEND, call_id)["refused"] is False
         # It rings, and the proxy asks again.
@@ -224,7 +224,7 @@ def test_nobody_else_hears_of_calls_or_answers_them(node: DevNode, tmp_path: Pat
         again = user(node, tmp_path / "new", NUMBER)
         again.register()
         assert any(line == b'data: {"event":"replaced"}\n' for line in lines)
-    with pytest.raises(NotFound, match="has not notified a user of this call"):
+    with pytest.raises(NotFound, match="has not notified any user about this call"):
         anna.answer("00" * 16, is_refused=True)
 
 
@@ -256,8 +256,8 @@ def test_a_user_records_the_calls_that_it_made_as_they_were(node: DevNode, tmp_p
     assert "the recorded duration exceeds the duration of the call" in told(
         anna, "/record", record(anna, one, **long_ago)
     )
-    assert "does not match the user" in told(bert, "/record", record(bert, one))
-    assert "has not notified a user of this call" in told(bert, "/record", record(bert, one, leg="terminating"))
+    assert "is not from the user" in told(bert, "/record", record(bert, one))
+    assert "has not notified any user about this call" in told(bert, "/record", record(bert, one, leg="terminating"))
     # Nor does a receipt show that she called somebody else.
     assert "the numbers do not match this call" in told(anna, "/record", record(anna, one, callee=FRIEND))
     unseen = {name: value for name, value in record(anna, one).items() if name != "revealed"}

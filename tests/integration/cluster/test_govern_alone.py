@@ -142,7 +142,7 @@ def test_the_second_node_is_tried_where_the_first_does_not_answer(chain: Chain, 
     ("arguments", "words"),
     [
         (["delegate", "nobody=1"], "unknown candidate"),
-        (["delegate", "dev=1000"], "the amount exceeds the member's weight"),
+        (["delegate", "dev=1000"], "the delegated weight exceeds the member's weight"),
         (["delegate", "dev"], "invalid delegation"),
         (["delegate"], "either candidates or --none"),
         (["delegate", "dev=1", "--none"], "either candidates or --none"),

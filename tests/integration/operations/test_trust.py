@@ -151,7 +151,7 @@ def test_who_feeds_an_agent_is_told_and_keeps_the_records(serve: Serve, tmp_path
         "1 were not submitted",
         "found: CN=agent for 127.0.0.1, signed by itself",
         "--ca-file FILE",
-        "Feed the",
+        "Resubmit the",
     ):
         assert words in done.stderr
 

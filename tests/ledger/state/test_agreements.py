@@ -97,7 +97,7 @@ def test_messages_leave_room_for_governance() -> None:
 def test_message_its_recipient_cannot_decrypt_is_in_no_block() -> None:
     block = new_block()
     block.add(signed("m1", Kind.MAILBOX, Mailbox(KEYS["m1"].public_key)))
-    with pytest.raises(UnusableTransaction, match="the mailbox does not belong to this member") as caught:
+    with pytest.raises(UnusableTransaction, match="the key is not this member's current mailbox key") as caught:
         block.add(letter("m0", "m1"))
     assert caught.value.where == "addressee_key"
 

@@ -125,7 +125,7 @@ def test_one_member_with_two_keys_is_one_member() -> None:
 def test_malformed_decision_is_refused() -> None:
     good = wanted_by(FIRST, NAMES)
     check_signed_decision(good)
-    with pytest.raises(FieldError, match="the end is before the start"):
+    with pytest.raises(FieldError, match="the last epoch is before the first epoch"):
         check_signed_decision(wanted_by(replace(FIRST, first_epoch=6), NAMES))
     with pytest.raises(FieldError, match="tables must be sorted and unique"):
         check_signed_decision(wanted_by(replace(FIRST, rules=RuleSetPin([], RULES.tables * 2)), NAMES))

@@ -280,7 +280,7 @@ def test_delegations_take_the_place_of_those_before() -> None:
 
 def test_what_may_not_be_delegated() -> None:
     too_much = Delegations([DelegationPart("bora", 60), DelegationPart("dora", 41)])
-    assert refusal(STATE, "alba", too_much) == ("parts", "the amount exceeds the member's weight")
+    assert refusal(STATE, "alba", too_much) == ("parts", "the delegated weight exceeds the member's weight")
     nobody = ("parts.candidate_id", "unknown candidate")
     assert refusal(STATE, "alba", Delegations([DelegationPart("edda", 1)])) == nobody
     gone = apply(STATE, "cima", CandidateChange(None))

@@ -401,7 +401,7 @@ def test_what_is_larger_than_a_members_share_of_a_block_is_refused_at_once() -> 
         tx = check(GOOD)
         with pytest.raises(UnusableTransaction) as caught:
             check_for_block(tx, state, NOW_MS)
-        assert (caught.value.where, caught.value.hint) == ("items", "Sign smaller transactions")
+        assert (caught.value.where, caught.value.hint) == ("items", "Split it into smaller transactions")
 
 
 def test_shares_are_rounded_down() -> None:

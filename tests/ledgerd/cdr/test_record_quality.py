@@ -112,7 +112,7 @@ def test_a_good_mos_of_a_call_that_lost_most_is_left_out(method):
     average = SourceQualityReading(4_300, 40_000, 2_000, 600_000, None)
     record, (warning,) = built(heard(method, average=average))
     assert record.quality is None
-    assert warning.startswith("quality left out: The mean MOS is 4.3, but 60 % of loss, ")
+    assert warning.startswith("quality left out: The mean MOS is 4.3, but 60 % loss, ")
 
 
 def test_an_extreme_or_r_beyond_its_loss_is_left_out_alone():
@@ -194,10 +194,10 @@ HIGH = SourceQualityReading(4_200, 1_000, 1_000, 0, 1_000)
             0,
             "packets_lost left out: 5 packets were lost, but only 0 were expected",
         ),
-        ({"samples": 999}, "samples", 0, "samples left out: 999 reports exceed the maximum of 7 in 6514 ms"),
+        ({"samples": 999}, "samples", 0, "samples left out: There are 999 reports, but at most 7 are possible"),
         ({"samples": 2**32}, "samples", 0, "samples left out: samples: Expected int <= 4294967295"),
         # A telephone number in its place is nobody's business.
-        ({"samples": 2_079_460_101}, "samples", 0, "samples left out: 0000000000 reports exceed the maximum of 7"),
+        ({"samples": 2_079_460_101}, "samples", 0, "samples left out: There are 0000000000 reports, but at most 7"),
         ({"lowest": replace(HIGH, mos_milli=900)}, "worst", None, "worst left out: worst.mos_milli: Expected int >="),
     ],
 )

@@ -337,7 +337,7 @@ def test_tables_of_the_configuration() -> None:
         ("a", {"source": "s", "directory": "d", "then": "burn"}, "move | delete"),
         ("a", {"source": "s", "follow": "d", "begin": "middle"}, "start | end"),
         ("../a", {"source": "s", "directory": "d"}, "letters, digits"),
-        ("a", "text", "must be a table"),
+        ("a", "text", "wrong type"),
     ],
 )
 def test_wrong_tables_are_named(name: str, table: Any, words: str) -> None:
