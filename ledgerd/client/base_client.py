@@ -71,7 +71,7 @@ class BaseClient:
             if not isinstance(seconds, int | float) or seconds < 0 or (seconds == 0 and name == "timeout_s"):
                 raise WrongArgument("invalid number of seconds", where=name, expected=expected, actual=seconds)
         if not isinstance(url, Iterable):
-            raise WrongArgument("invalid URL", where="url", expected="http://HOST:PORT, or a list", actual=url)
+            raise WrongArgument("invalid URL", where="url", expected="http://HOST:PORT or a list of URLs", actual=url)
         self._token = token or ""
         self._nodes = Nodes([url] if isinstance(url, str) else url, retry_s=retry_s, now_s=time.monotonic)
         self.url = self._nodes.urls[0]
@@ -142,9 +142,7 @@ class BaseClient:
     def _submit_transactions(self, raws: Any) -> Steps[list[dict[str, Any]]]:
         path = "/v1/transactions"
         if isinstance(raws, bytes):
-            raise WrongArgument(
-                "expected a list of transactions, got a single one", where="raws", expected="a list", actual=raws
-            )
+            raise WrongArgument("expected a list of transactions, got a single one", where="raws", actual=raws)
         all_results: list[dict[str, Any]] = []
         for group in split_batches(raws, count_max=TRANSACTIONS_PER_REQUEST):
             body = msgspec.msgpack.encode(group)

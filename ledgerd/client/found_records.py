@@ -78,7 +78,7 @@ class _KeyAttribute(Generic[T]):
         try:
             value: T = row[self._name]
         except KeyError:
-            raise AttributeError(f"this record has no {self._name}") from None
+            raise AttributeError(f"this record has no {self._name} field") from None
         return value
 
 

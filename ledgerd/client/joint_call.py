@@ -142,7 +142,7 @@ def check_joint_call(
             raise InvalidReceipt(what, where=f"{FIELD}.call.{name}", expected=record[name], actual=call[name])
     for name, text in numbers.items():
         if call[name] != text.removeprefix("+"):
-            what = "the two parties signed a different number"
+            what = "the number differs from the one that both parties signed"
             raise InvalidReceipt(what, where=f"{FIELD}.call.{name}", expected=text, actual=call[name])
     carriers: dict[Side, str] = {}
     for signature in signed.signatures:

@@ -59,11 +59,13 @@ class Request:
             raise WrongArgument(
                 "invalid path",
                 where="path",
-                expected="/v1/..., with urllib.parse.quote for other characters",
+                expected="a percent-encoded path such as /v1/status",
                 actual=self.path,
             )
         if not isinstance(self.body, bytes | bytearray | memoryview | None):
-            raise WrongArgument("must be bytes", where="body", expected="json.dumps(...).encode()", actual=self.body)
+            raise WrongArgument(
+                "must be bytes", where="body", expected="e.g. json.dumps(...).encode()", actual=self.body
+            )
 
     @property
     def method(self) -> str:

@@ -55,7 +55,7 @@ class Nodes:
         self.urls = tuple(dict.fromkeys(base_url(url) for url in urls))
         if not self.urls:
             raise WrongArgument(
-                "at least one node URL is required", where="url", expected="http://HOST:PORT, or several in a list"
+                "at least one node URL is required", where="url", expected="http://HOST:PORT or a list of URLs"
             )
         self.retry_s = retry_s
         self._now_s = now_s

@@ -88,7 +88,7 @@ class OwnNumber(Client):
         super().__init__(url, "", genesis=genesis)
         self.digits = re.sub(r"[\s()./-]", "", number).removeprefix("+")
         if not re.fullmatch(r"[1-9]\d{6,14}", self.digits, re.ASCII):
-            raise WrongArgument("invalid phone number", where="number", expected="as +442071838750", actual=number)
+            raise WrongArgument("invalid phone number", where="number", expected="e.g. +442071838750", actual=number)
         if not re.fullmatch(r"[\x21-\x7e]{1,200}", address):
             raise WrongArgument(
                 "invalid SIP address", where="address", expected="e.g. sip:anna@192.0.2.7", actual=address
@@ -238,9 +238,7 @@ class OwnNumber(Client):
     ) -> Receipt:
         """Have the carrier put a record on the chain; once it is final, return its receipt with the private fields."""
         if self._genesis is None:
-            raise WrongArgument(
-                "a genesis file is required to verify receipts", where="genesis", expected="the chain's genesis file"
-            )
+            raise WrongArgument("a genesis file is required to verify receipts", where="genesis")
         signature = self.key.sign("userrecord", [self.chain_id, bytes.fromhex(call_id), protocol_values(record)])
         document = {"id": call_id, "record": msgspec.to_builtins(record), "signature": signature, **fields}
         answer = self._post_signed("/record", document)
@@ -288,7 +286,7 @@ class CallScreener:
                 del self._calls[next(iter(self._calls))]
             yield f"{call_id} call from {call.caller or WITHHELD} by {call.carrier}: {self._screen(call)}"
         elif kind == "placed":
-            yield f"{call_id} call to {event['callee']} with your number"
+            yield f"{call_id} call to {event['callee']} from your number"
         elif kind == "arrived":
             yield f"{call_id} arrived: {event['verdict']}{', refused' if event['refused'] else ''}"
         elif kind == "ended":
@@ -328,7 +326,7 @@ def refuse_callers(prefixes: Sequence[str]) -> ScreeningRule:
     """
     digits = tuple(re.sub(r"[^\d]", "", prefix) for prefix in prefixes if prefix != WITHHELD)
     if not all(digits):
-        raise WrongArgument("invalid phone number", where="--refuse", expected=f"e.g. +4470, or {WITHHELD}")
+        raise WrongArgument("invalid number prefix", where="--refuse", expected=f"e.g. +4470, or {WITHHELD}")
 
     def takes(call: Call) -> bool:
         return not call.caller.removeprefix("+").startswith(digits) if call.caller else WITHHELD not in prefixes
@@ -344,14 +342,16 @@ def _arguments() -> argparse.ArgumentParser:
     )
     key.add_argument("file", type=Path)
     listen = commands.add_parser("listen", help="register your number, and accept or reject calls")
-    listen.add_argument("number", help="as +442071838750")
+    listen.add_argument("number", help="your phone number, e.g. +442071838750")
     listen.add_argument("address", help="SIP address at which calls reach you, e.g. sip:anna@192.0.2.7")
     listen.add_argument("--url", required=True, help="URL of your carrier's node")
     listen.add_argument("--key", required=True, help="key file created by the key command")
     certificate = listen.add_mutually_exclusive_group(required=True)
     certificate.add_argument("--certificate", help="certificate file from your carrier")
     certificate.add_argument("--card", dest="certificate", help=argparse.SUPPRESS)
-    listen.add_argument("--refuse", action="append", default=[], help=f"caller prefix, e.g. +4470, or {WITHHELD}")
+    listen.add_argument(
+        "--refuse", action="append", default=[], help=f"caller prefix to reject, e.g. +4470, or {WITHHELD}"
+    )
     listen.add_argument(
         "--receipts", type=Path, help="directory in which to save a receipt for each call; requires --genesis"
     )
@@ -369,7 +369,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             return 0
         if args.receipts is not None and not (args.genesis and args.receipts.is_dir()):
             raise WrongArgument(
-                "saving receipts requires a directory and --genesis", where="--receipts", actual=args.receipts
+                "saving receipts requires an existing directory and --genesis", where="--receipts", actual=args.receipts
             )
         number = OwnNumber(
             args.url, args.number, args.address, key=args.key, certificate=args.certificate, genesis=args.genesis

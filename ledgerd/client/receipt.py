@@ -67,10 +67,10 @@ class Receipt:
 
     def __str__(self) -> str:
         time = datetime.fromtimestamp(self.block_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        counts = "it counts" if self.counts else "void: the call and leg were recorded before"
+        counts = "it counts" if self.counts else "void: this call leg was already recorded"
         return (
-            f"record {self.index} of transaction {self.tx_id} by {self.member_id} is in block {self.height} of {time}, "
-            f"final under height {self.final_height}; {counts}"
+            f"record {self.index} of transaction {self.tx_id} by {self.member_id} is in block {self.height} "
+            f"dated {time}, proven final at height {self.final_height}; {counts}"
         )
 
 

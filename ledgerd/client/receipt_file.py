@@ -330,5 +330,5 @@ def _parse_hex(text: str, where: str) -> bytes:
     except ValueError:
         data = b""
     if data.hex() != text:
-        raise InvalidReceipt("invalid base64", where=where, expected="lower-case hex")
+        raise InvalidReceipt("invalid hex string", where=where, expected="lower-case hex digits")
     return data

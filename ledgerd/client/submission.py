@@ -143,9 +143,7 @@ def wait_for(
     handed = list(handed) if isinstance(handed, Iterable) else [handed]
     for result in handed:
         if not isinstance(result, SubmitResult):
-            raise WrongArgument(
-                "expected the result of a submission", where="handed", expected="SubmitResult", actual=result
-            )
+            raise WrongArgument("expected the result of a submission (a SubmitResult)", where="handed", actual=result)
     if not isinstance(timeout_s, int | float | None):
         raise WrongArgument("invalid number of seconds", where="timeout_s", actual=timeout_s)
     if state not in STATES:
@@ -165,7 +163,7 @@ def wait_for(
         if not is_there and timeout_s is None and now_s() >= until_s:
             late = sum(reached not in enough for reached in states)
             what = f"{late} of {len(states)} records are not {state} after {limit_s:.0f} s"
-            error = WaitTimeout(what, hint="The records may still reach that state. Wait again to find out")
+            error = WaitTimeout(what, hint="The records may still reach that state. Retry to keep waiting")
             error.states = tuple(states)
             raise error
         if is_there or now_s() >= until_s:

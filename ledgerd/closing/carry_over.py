@@ -192,7 +192,7 @@ class AccountTransfer:
         for tx_id in tx_ids:
             progress = wait_until_final(self._successor.signer.clients[0], tx_id, timeout_s=TIMEOUT_S)
             if progress.state not in {"final", "void"}:
-                raise not_final_error(progress, tx_id, "it expires; run the command again")
+                raise not_final_error(progress, tx_id, "it expires")
         return corrected
 
     def _send_corrections(self, corrected: list[ChangedRecord]) -> None:

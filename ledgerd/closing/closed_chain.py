@@ -196,7 +196,7 @@ def _members_of(node: Node, submit_key: PrivateKey) -> tuple[str, str]:
         raise ConfigError("the key is not registered on this chain", where="--submit-key", actual=submit_key.key_id)
     others = sorted(set(state.members) - {key.member_id})
     if len(others) != 1:
-        hint = "To leave a larger chain, propose a vote: ledgerctl propose remove"
+        hint = "To leave a larger chain, propose your own removal with ledgerctl propose remove"
         raise ConfigError("only a two-member chain can be closed", actual=", ".join(sorted(state.members)), hint=hint)
     return key.member_id, others[0]
 

@@ -226,7 +226,7 @@ class _ArchiveCheck:
                 key is not None
                 and key.member_id == envelope.member_id
                 and is_valid_signature(key.public_key, tx_id_of(envelope), transaction.signature),
-                "a transaction is not signed by its member",
+                "a transaction is not signed by the member that submitted it",
             )
             signers.add(envelope.member_id)
             if envelope.kind is not Kind.RECORDS:

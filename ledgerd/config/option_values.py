@@ -61,7 +61,7 @@ def parse_list(value: Any, *, where: str) -> tuple[str, ...]:
     if isinstance(value, list | tuple) and all(isinstance(part, str) for part in value):
         return tuple(value)
     raise ConfigError(
-        "must be a list", where=where, expected="strings, separated by commas on the command line", actual=value
+        "must be a list", where=where, expected="a list of strings or a comma-separated string", actual=value
     )
 
 
@@ -128,7 +128,7 @@ def parse_count(value: Any, *, where: str) -> int:
     """Return an integer from 0 to 999,999,999. Raises ConfigError."""
     text = str(value)
     if isinstance(value, bool) or not text.isascii() or not text.isdecimal() or len(text) > 9:
-        raise ConfigError("invalid number", where=where, expected="0 or more", actual=value)
+        raise ConfigError("invalid number", where=where, expected="a non-negative integer", actual=value)
     return int(text)
 
 
@@ -150,13 +150,13 @@ def parse_path(value: Any, *, where: str) -> Path:
         return Path(value) if isinstance(value, Path) else Path(parse_text(value, where=where)).expanduser()
     except RuntimeError:
         # For example in a container whose user has no name.
-        raise ConfigError("home directory not found", where=where, expected="a path", actual=value) from None
+        raise ConfigError("home directory not found", where=where, actual=value) from None
 
 
 def parse_table(value: Any, *, where: str) -> Mapping[str, Any]:
     """Return the options of one section of the TOML file. Raises ConfigError for any other value."""
     if not isinstance(value, dict):
-        raise ConfigError("must be a table", where=where, expected="a TOML table")
+        raise ConfigError("must be a table", where=where, expected="a TOML [section]")
     return value
 
 

@@ -120,7 +120,7 @@ def _parse_nodes(value: Any, *, where: str) -> tuple[str, ...]:
     parts = value.split(",") if isinstance(value, str) else value
     if not isinstance(parts, list) or not parts:
         raise ConfigError(
-            "at least one node is required", where=where, expected="http://HOST:PORT, several separated by commas"
+            "at least one node is required", where=where, expected="http://HOST:PORT or a comma-separated list"
         )
     return tuple(_parse_node(part, where) for part in parts)
 
@@ -144,7 +144,7 @@ def _parse_node(value: Any, where: str) -> str:
         raise ConfigError(
             "the URL must not contain credentials",
             where=where,
-            expected="a URL without credentials, and the token in --token-file",
+            hint="Pass the token with --token-file instead",
         )
     return text.rstrip("/")
 
@@ -162,7 +162,7 @@ class NodeConfig:
     """The configuration of a node. Durations are in milliseconds."""
 
     genesis: Path | None = option(
-        None, parse_path, "The chain's genesis file. With --dev, a new chain is created if omitted."
+        None, parse_path, "The chain's genesis file. Without it, --dev creates a new chain."
     )
     """Required except with ``--dev``."""
     data: Path = option(
@@ -182,7 +182,7 @@ class NodeConfig:
     retention: int | None = option(
         None, parse_duration, "Archive and drop blocks older than this, e.g. 400d.", default_text="keep all"
     )
-    """For hours, use e.g. ``36h``. See docs/operate/archive.md, "Keep a year, archive the rest"."""
+    """Hours are also accepted, e.g. ``36h``. See docs/operate/archive.md, "Keep a year, archive the rest"."""
     archive: str = option(
         "",
         parse_text,
@@ -241,7 +241,7 @@ class NodeConfig:
     member_secret: Path | None = option(None, parse_path, "File containing the member secret.", secret=True)
     """Used for call commitments and the vault."""
     region: str = option("", parse_country_code, _REGION)
-    """For calls in progress, the default is the country in which you serve numbers, if there is only one. See
+    """For calls in progress, it defaults to the country of your numbers if they are all in one country. See
     docs/operate/numbers.md.
     """
     tokens: Path | None = option(None, parse_path, "JSON file of API tokens, created with ledgerctl token new.")
@@ -289,9 +289,9 @@ class NodeConfig:
     number_status: str = option(
         "",
         parse_text,
-        ("CSV file, SQLite database or HTTP URL that lists the numbers that can only place calls through you."),
+        ("CSV file, SQLite database or HTTP URL that lists numbers whose calls always start on your network."),
     )
-    """Without it, no call from your numbers is refused as forged. See
+    """Without it, other carriers never refuse a call from your numbers as forged. See
     docs/operate/numbers.md, "Which numbers can only call through you".
     """
     stir_roots: Path | None = option(
@@ -331,14 +331,14 @@ class NodeConfig:
     phone_secret: Path | None = option(
         None, parse_path, "File containing the secret shared by the SIP proxy and the node.", secret=True
     )
-    """Both derive the phones' passwords from it. Required with ``phone_url``; create it with
+    """Phone passwords are derived from it. Required with ``phone_url``; create it with
     ``ledgerctl keygen --secret FILE``.
     """
     agent_spool: Path | None = option(
         None, parse_path, "Run an agent in this process, with this spool directory.", secret=True
     )
     """See docs/connect/agent.md."""
-    agent_listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT of the built-in agent.")
+    agent_listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT of the embedded agent.")
     """Port 0 selects a free port and prints it."""
     checkpoint_key: Path | None = option(
         None,
@@ -350,9 +350,9 @@ class NodeConfig:
     witnesses: tuple[str, ...] = option((), parse_list, "Verifier keys of witnesses, separated by commas.")
     """``/checkpoint`` shows their cosignatures."""
     sources: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
-    """``[sources.NAME]`` tables for the built-in agent (``agent_spool``). See docs/connect/agent.md, "Options"."""
+    """``[sources.NAME]`` tables for the embedded agent (``agent_spool``). See docs/connect/agent.md, "Options"."""
     watch: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
-    """``[watch.NAME]`` tables for the built-in agent."""
+    """``[watch.NAME]`` tables for the embedded agent."""
     publish_to: TopicAddress | None = option(
         None, parse_topic_address, "Kafka topic for final records: kafka://HOST:PORT/TOPIC."
     )
@@ -369,7 +369,7 @@ class NodeConfig:
     kafka_config: Path | None = option(
         None, parse_path, "The Kafka cluster's client.properties file, for TLS and passwords.", secret=True
     )
-    """Used for ``publish_to``, and for topics that the built-in agent reads. See
+    """Used for ``publish_to``, and for topics that the embedded agent reads. See
     docs/connect/kafka.md, "TLS and passwords".
     """
     settle_folder: Path | None = option(
@@ -383,8 +383,8 @@ class AgentConfig:
     """The configuration of an agent, the service that reads a SIP platform's CDRs and submits records to nodes."""
 
     listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT where proxies post their CDRs.")
-    """Port 0 selects a free port and prints it. The connection is not encrypted: put TLS in front of it when you
-    listen beyond loopback.
+    """Port 0 selects a free port and prints it. Connections are not encrypted, so use a TLS proxy if the address is
+    reachable from other machines.
     """
     spool: Path = option(
         Path("ledger-agent-spool"),
@@ -446,15 +446,15 @@ class AgentConfig:
         parse_choice(*(leg.name.lower() for leg in Leg)),
         "originating | terminating | transit: the call leg that the proxy handles.",
     )
-    """If the proxy handles both sides, see the platform's page for how they are distinguished."""
+    """If the proxy handles both legs, your platform's page explains how they are told apart."""
     service: str = option(
         "voice",
         parse_choice(*(service.name.lower() for service in Service)),
         "Service type of calls whose CDRs do not specify one.",
     )
     region: str = option("", parse_country_code, _REGION)
-    """Without it, emergency numbers are not recognised either, and the log and ``ledgerctl doctor`` warn of ``numbers
-    in national form``. These calls can only be found by the number exactly as the platform wrote it. See
+    """Emergency numbers are then not recognised either, and the log and ``ledgerctl doctor`` warn of ``numbers
+    in national form``. To find such a call, you must enter the number exactly as the platform wrote it. See
     docs/operate/privacy.md, "Numbers without a country".
     """
     token_file: Path | None = option(
@@ -464,13 +464,13 @@ class AgentConfig:
     """A PEM file. By default, the system's certificate authorities are trusted."""
     ingest_tokens: Path | None = option(None, parse_path, "JSON file of the tokens that proxies use to submit CDRs.")
     links: Path | None = option(
-        None, parse_path, "Link key file from ledger-settle, used to mark calls with partners.", secret=True
+        None, parse_path, "Link key file from ledger-settle, used to mark the records of partner calls.", secret=True
     )
     """See docs/connect/agent.md, "Calls with partners"."""
-    links_on: str = option("partners", parse_choice("partners", "all"), "partners | all: which records to mark.")
+    links_on: str = option("partners", parse_choice("partners", "all"), "partners | all: which records carry a link.")
     """With ``all``, other members cannot tell which records belong to calls with partners."""
     reserve_mib: int = option(64, parse_count, "Disk space to keep free, in MiB.")
-    """Below this limit, the agent rejects CDRs with HTTP 507 and the proxy keeps them."""
+    """If less space is free, the agent rejects CDRs with HTTP 507 and the proxy keeps them."""
     incomplete_call_timeout_s: int = option(86_400, parse_count, "Seconds to wait for the missing parts of a call.")
     """After that, the parts become dead letters."""
     log_level: str = option("info", parse_choice(*_LOG_LEVEL.split(" | ")), _LOG_LEVEL, reloadable=True)

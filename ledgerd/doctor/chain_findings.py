@@ -164,8 +164,8 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
     if not silent and not unheard and not tolerated and voters > 1:
         what = f"all {format_count(voters, 'producer')} are voting, {NO_TOLERANCE}"
         todo = (
-            "If one goes down, finality stops for everyone. Ask members to stand for a seat until there "
-            "are four producers"
+            "If one goes down, finality stops for everyone. Ask more members to stand for a seat; at least "
+            "four producers are needed"
         )
         yield warn("votes", "chain", what, todo)
     elif not silent and not unheard:
@@ -314,9 +314,10 @@ def _check_proposals(best: NodeAnswers) -> Iterator[Finding]:
     for each in best.proposals or ():
         left_ms = each.proposal.expires_ms - best.status.now_ms
         about, lacks = f"proposal {each.proposal_id[:8]}", each.weight_needed - each.weight
-        what = f"proposed by {each.proposer}, needs {lacks:,} more weight, expires in {duration_text(max(0, left_ms))}"
+        what = f"proposed by {each.proposer}, needs {lacks:,} more voting weight"
+        what += f", expires in {duration_text(max(0, left_ms))}"
         if left_ms < EXPIRES_SOON_MS:
-            todo = "See ledgerctl proposals. Approve it in time, or let it expire and propose it again"
+            todo = "Review it with ledgerctl proposals. Approve it in time, or let it expire and propose it again"
             yield warn("governance", about, what, todo)
         else:
             yield good("governance", about, what)
@@ -332,11 +333,11 @@ def _check_decisions(best: NodeAnswers) -> Iterator[Finding]:
         assert decided is not None
         about, lacks = f"decision {each.decision_id[:8]}", -(-2 * decided.weight // 3) - each.weight
         if lacks > 0:
-            yield good("governance", about, f"the rule change needs {lacks:,} more weight")
+            yield good("governance", about, f"the rule change needs {lacks:,} more voting weight")
         elif each.not_able:
             names = ", ".join(each.not_able)
             todo = (
-                "Their nodes will stop when it takes effect. Ask these members to upgrade to the newest release first"
+                "Ask these members to upgrade to the latest release, or their nodes will stop when it takes effect"
             )
             yield warn("governance", about, f"the rule change is approved, but may not be supported by: {names}", todo)
         else:

@@ -33,7 +33,7 @@ _SIP_FINDINGS: Final = (
         "unmatched",
         "SIP message",
         "matched no call",
-        "Check that the servers mirror both directions and are all listed in senders",
+        "Check that the servers mirror both directions and are all listed in the senders option",
     ),
     ("uncertain", "record", "marked as uncertain", "The `uncertain` field of each CDR gives the reason"),
     ("guessed_ends", "call", "with an estimated end time", "Check that BYE requests pass through a mirroring server"),
@@ -47,7 +47,7 @@ _SIP_FINDINGS: Final = (
         "twins",
         "record",
         "may duplicate another leg",
-        "List every server address in senders, or set correlation_headers",
+        "List every server address in the senders option, or set correlation_headers",
     ),
 )
 

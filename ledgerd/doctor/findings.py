@@ -43,7 +43,7 @@ CHECKS: Final = {
     "proof": "the final block, verified from the genesis file alone",
     "disk": "free space, growth, days left",
     "clock": "clock differences between the nodes and this machine",
-    "sync": "whether a node that reports being in sync really is",
+    "sync": "whether nodes that report being in sync are up to date",
     "finality": "time since the last final block",
     "votes": "which producers are not voting, and since which height",
     "slots": "which producers are missing slots",

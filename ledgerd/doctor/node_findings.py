@@ -36,7 +36,7 @@ SYNC_TODO: Final = {
 }
 SIGNING_TODO: Final = {
     "asking": (
-        "The node is asking its peers what it has signed. If this takes more than a few seconds, check its peers"
+        "The node is fetching its signing history from peers. If this takes more than a few seconds, check its peers"
     ),
     "new": "On a new chain, start the other nodes; otherwise this clears by itself. Leave the node running",
     "lost": (
@@ -85,7 +85,10 @@ def _check_proof(node: NodeAnswers, answers: Answers) -> Iterator[Finding]:
     elif proof is not None and said - proof.height > _height_tolerance(node, node, answers):
         todo = "Do not trust the node above that height. Run ledgerctl follow to see how much of its chain is proven"
         yield bad(
-            "proof", node.name, f"the node reports block {said:,} as final, but only proves {proof.height:,}", todo
+            "proof",
+            node.name,
+            f"the node reports block {said:,} as final, but its proof ends at block {proof.height:,}",
+            todo,
         )
     elif proof is not None:
         yield good("proof", node.name, f"block {proof.height:,} is proven final from the genesis file alone")
@@ -133,7 +136,7 @@ def _check_sync(node: NodeAnswers, answers: Answers) -> Finding:
                 node.name,
                 (
                     "the node reports being in sync, but its final block is "
-                    f"{format_count(behind, 'block')} below {best.name}'s"
+                    f"{format_count(behind, 'block')} behind {best.name}'s"
                 ),
                 "Check the node's peers. If the higher block is proven (use --genesis), restart this node",
             )
@@ -181,10 +184,10 @@ def _check_signing(node: NodeAnswers) -> Iterator[Finding]:
 
 def _check_damage(node: NodeAnswers) -> Iterator[Finding]:
     if node.status.is_store_damaged:
-        what = "the store is damaged: the node serves intact data, and exits if it needs damaged data"
+        what = "the store is damaged: the node still serves intact data, but exits if it needs a damaged part"
         todo = (
-            "The node repairs itself from its peers: transactions within a minute, and the index when it "
-            "is this node's turn. If the problem persists, the log shows what the node is waiting for. "
+            "The node repairs itself from its peers: transactions within a minute, and the index once the "
+            "chain can run without this node. If the problem persists, the log shows what the node is waiting for. "
             "If other nodes have the chain, stop this one, move everything except the vault and archive "
             "subdirectories out of its data directory, and start it (with --await-admission if its "
             "member joined after genesis). Otherwise restore a backup. See "
@@ -247,7 +250,7 @@ def _estimate_growth(node: NodeAnswers, answers: Answers) -> tuple[int, str] | N
     if recent is None or passed_ms < RECENT_KNOWN_MS:
         return None
     growth = recent.records * RECORD_BYTES * DAY_MS // passed_ms
-    return growth, f"based on the records of the last {duration_text(passed_ms)}"
+    return growth, f"based on the records added in the last {duration_text(passed_ms)}"
 
 
 # -- peers -----------------------------------------------------------------------------------------------------------
@@ -332,7 +335,7 @@ def _check_clocks(answers: Answers) -> Iterator[Finding]:
                 f"the clock is {duration_text(abs(middle_ms))} {'behind' if middle_ms > 0 else 'ahead of'} "
                 f"the nodes' clocks (give or take {duration_text(error_ms)})"
             ),
-            "Fix this machine's clock or, if there is only one node, check that node's clock too",
+            "Fix this machine's clock. If you queried only one node, check that node's clock too",
         )
 
 

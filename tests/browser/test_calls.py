@@ -317,9 +317,9 @@ async def test_seconds_as_carriers_bill_them(page: Page) -> None:
 
 
 STANDING: list[tuple[dict[str, Any], str]] = [
-    ({"sync": {"state": "stalled"}, "pool_records": 12}, "This node has stopped. No new final block since"),
+    ({"sync": {"state": "stalled"}, "pool_records": 12}, "This node has stalled. No new final block since"),
     ({"sync": {"state": "alone"}}, "too few producers are connected"),
-    ({"final_age_ms": 3_600_000}, "This node has stopped. No new final block since"),
+    ({"final_age_ms": 3_600_000}, "This node has stalled. No new final block since"),
     ({"sync": {"state": "syncing", "behind_blocks": 1200}}, "This node is catching up. It is 1,200 blocks behind"),
     ({"is_disk_full": True}, "This node's disk is full."),
     ({"is_store_damaged": True}, "This node's data is corrupted."),

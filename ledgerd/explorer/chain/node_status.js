@@ -37,11 +37,11 @@ async function describeFault(status) {
   }
   if (state === "joining") return ["warn", "This node is waiting to be admitted.", "This node's key does not belong to any known member of the chain."];
   if (state === "alone") {
-    return ["bad", "This node has stopped.", `${since}${wait}: too few producers are connected to finalise blocks. ${RECORDS_ARE_SAFE}`];
+    return ["bad", "This node has stalled.", `${since}${wait}: too few producers are connected to finalise blocks. ${RECORDS_ARE_SAFE}`];
   }
   // A chain that has not begun has no block to be late.
   if (status.slot < 0 || (state === "in-step" && status.final_age_ms <= await finalityTimeoutMs(waiting))) return null;
-  return ["bad", "This node has stopped.", `${since}${wait}. ${RECORDS_ARE_SAFE}`];
+  return ["bad", "This node has stalled.", `${since}${wait}. ${RECORDS_ARE_SAFE}`];
 }
 
 /**

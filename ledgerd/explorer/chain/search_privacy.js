@@ -14,7 +14,7 @@ const HEIGHT = /^#?[1-9][0-9,_]*$/;
 
 export const REFUSAL_TEXT = "The search was not sent because it looks like a phone number or an address. The chain " +
   "contains neither, and searches may be logged on their way to the node.";
-export const SEARCH_HINT = "To search for an ID that consists only of digits, prefix it with 0x. Enter dates as 2026-11-21.";
+export const SEARCH_HINT = "To search for an ID that consists only of digits, prefix it with 0x. Enter dates as YYYY-MM-DD.";
 
 /** Return the visible characters of a text: numbers copied from an address book may contain direction marks. */
 function visibleText(text) {

@@ -63,7 +63,7 @@ def test_a_rule_says_no_more_than_it_was_given():
     assert refuse_callers([])(Call("a", "", "bravo", 1))
     assert refuse_callers(["withheld"])(Call("a", "+447011", "bravo", 1))
     assert refuse_callers(["+4470"])(Call("a", "", "bravo", 1))
-    with pytest.raises(WrongArgument, match="invalid phone number"):
+    with pytest.raises(WrongArgument, match="invalid number prefix"):
         refuse_callers(["anna"])
 
 
@@ -85,9 +85,9 @@ def test_bad_input_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
         (["020 7183 8750", "sip:a@b", *files], "invalid phone number"),
         (
             ["+442071838750", "sip:a@b", *files, "--receipts", str(tmp_path)],
-            "saving receipts requires a directory and --genesis",
+            "saving receipts requires an existing directory and --genesis",
         ),
-        (["+442071838750", "sip:a@b", *files, "--refuse", "anna"], "invalid phone number"),
+        (["+442071838750", "sip:a@b", *files, "--refuse", "anna"], "invalid number prefix"),
         (["+442071838750", "anna b", *files], "invalid SIP address"),
     ):
         assert main(["listen", *wrong]) == 2

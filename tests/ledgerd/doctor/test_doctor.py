@@ -570,13 +570,13 @@ def test_expiring_proposal_is_reported_a_day_before() -> None:
     assert told(Answers(proposals(86_400_000))) == []
     (found,) = told(Answers(proposals(86_399_999)))
     assert (found.level, found.about) == (Level.WARN, "proposal 3f21c000")
-    assert found.what == "proposed by alpha, needs 67 more weight, expires in 23 h 59 min"
+    assert found.what == "proposed by alpha, needs 67 more voting weight, expires in 23 h 59 min"
 
 
 @pytest.mark.parametrize(
     ("weight", "not_able", "level", "what"),
     [
-        (266, ["delta"], Level.OK, "the rule change needs 1 more weight"),
+        (266, ["delta"], Level.OK, "the rule change needs 1 more voting weight"),
         (267, [], Level.OK, "the rule change is approved, and all voters support it"),
         (267, ["delta"], Level.WARN, "the rule change is approved, but may not be supported by: delta"),
     ],
