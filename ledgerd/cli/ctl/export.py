@@ -23,7 +23,7 @@ from ledgerd.runtime.count_format import format_count
 def export(
     target: Annotated[
         str,
-        typer.Argument(help="calls.parquet, calls.csv or calls.jsonl; a directory, for one file per day; or s3://..."),
+        typer.Argument(help="A .parquet, .csv or .jsonl file, a directory (one file per day), or an s3:// URL."),
     ],
     filters: Filters,
     form: Annotated[
@@ -89,7 +89,7 @@ class _LocalTarget:
         if not self._path.absolute().parent.is_dir():
             raise ConfigError("no such directory", where=str(self._path.absolute().parent))
         if self._is_folder and self._path.exists() and not self._path.is_dir():
-            raise ConfigError("is not a directory", where=str(self._path))
+            raise ConfigError("not a directory", where=str(self._path))
         if not self._is_folder and self._path.exists() and not force:
             raise ConfigError("already exists", where=str(self._path), hint="Choose another name, or use --force")
 
@@ -167,7 +167,7 @@ def _parse_target(target: str, form: str) -> _LocalTarget:
             "the same filters"
         )
         raise ConfigError(
-            "an export must be written to a file", where="TARGET", expected="calls.csv", actual=target, hint=hint
+            "an export must be written to a file", where="TARGET", expected="e.g. calls.csv", actual=target, hint=hint
         )
     if form and form not in FORMATS:
         raise ConfigError("unknown format", where="--format", expected=" | ".join(FORMATS), actual=form)

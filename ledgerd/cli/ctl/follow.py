@@ -127,7 +127,7 @@ def prove(
         print_facts(value if isinstance(value, dict) else {key: value})
     typer.echo(
         f"\nProven against the state root of block {header.height}, which is final. Voting set changes "
-        f"since genesis, each signed by quorums of both sets: {proved.set_changes}."
+        f"verified since genesis: {proved.set_changes}."
     )
 
 

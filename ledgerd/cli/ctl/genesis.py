@@ -47,7 +47,9 @@ def new(
         ),
     ],
     out: Annotated[str, typer.Option(help="File to write.")] = "genesis.json",
-    endpoint: Annotated[list[str] | None, typer.Option(help="ID=ws://HOST:PORT: a member's address for peers.")] = None,
+    endpoint: Annotated[
+        list[str] | None, typer.Option(help="ID=ws://HOST:PORT: the address at which peers connect to a member's node.")
+    ] = None,
     zone: Annotated[
         list[str] | None, typer.Option(help="ID=ZONE: a member's electricity grid zone, e.g. GB or US-CA.")
     ] = None,
@@ -191,7 +193,7 @@ def _parse_pairs(texts: list[str], option: str) -> dict[str, str]:
     for text in texts:
         name, separator, value = text.partition("=")
         if not name or not separator or not value:
-            raise ConfigError("invalid ID=VALUE pair", where=option, expected="ID=VALUE", actual=text)
+            raise ConfigError("invalid format", where=option, expected="ID=VALUE", actual=text)
         pairs[name] = value
     return pairs
 

@@ -72,12 +72,14 @@ def delegate(
 ) -> Change:
     """Split this member's weight among candidates. This replaces earlier delegations."""
     if bool(parts) == none:
-        raise ConfigError("specify either candidates or --none", where="PARTS", expected="CANDIDATE=WEIGHT ...")
+        raise ConfigError("specify either candidates or --none", where="PARTS", expected="e.g. alpha=60 beta=40")
     weights: dict[str, int] = {}
     for text in parts or []:
         name, _, weight = text.partition("=")
         if not name or name in weights or not (weight.isascii() and weight.isdigit() and 0 < int(weight) <= 10**9):
-            raise ConfigError("invalid delegation", where="PARTS", expected="CANDIDATE=WEIGHT, each once", actual=text)
+            raise ConfigError(
+                "invalid delegation", where="PARTS", expected="one CANDIDATE=WEIGHT per candidate", actual=text
+            )
         weights[name] = int(weight)
     payload = validate_payload(Delegations([DelegationPart(name, weights[name]) for name in sorted(weights)]))
     said = ", ".join(f"{name} {weight}" for name, weight in sorted(weights.items())) or "no candidate"
@@ -96,7 +98,7 @@ def _describe_effect_at_election(action: str) -> Any:
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
         return [
             (
-                f"As of height {height}, {signer.member_id} {action}. This takes effect at the election "
+                f"As of height {height}, {signer.member_id} {action}. This takes effect at the next election, "
                 f"{next_election(signer)}"
             )
         ]
@@ -241,7 +243,7 @@ def find_proposal(signer: TransactionSubmitter, text: str) -> bytes:
         raise ConfigError(
             "no such open proposal" if not found else "ambiguous proposal id",
             where="PROPOSAL",
-            expected=", ".join(found or ids) or "no open proposals",
+            expected=", ".join(found or ids) or "the ID of an open proposal",
             actual=text,
         )
     return bytes.fromhex(found[0])

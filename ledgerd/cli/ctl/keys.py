@@ -159,7 +159,7 @@ def old_key_status_lines(signer: TransactionSubmitter, key_id: bytes) -> list[st
         return [
             f"The key is still in use: it seals blocks until the next election, {next_election(signer)},",
             "and votes until a change of the voting set is final. Leave its node running until then.",
-            "The member has no other node key: to add one, see docs/operate/keys.md, Change a node key",
+            'The member has no other node key. To add one, see docs/operate/keys.md, "Change a node key"',
         ]
     return [
         f"The old key is still in use: it seals blocks until the next election, {next_election(signer)},",

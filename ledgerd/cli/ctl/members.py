@@ -115,7 +115,7 @@ def producers(node: NodeQueryOptions) -> None:
     typer.echo(f"A quorum is {answer['quorum']} of {len(voting['producers'])}; {answer['faults_tolerated']} may fail.")
     pending = answer["pending"]
     if pending is not None:
-        typer.echo(f"Changing to set {pending['set_id']}: {_list_members(pending['producers'])}; both must sign")
+        typer.echo(f"Changing to set {pending['set_id']}: {_list_members(pending['producers'])}; both sets must sign")
         typer.echo(f"until block {pending['height']} is final.")
     typer.echo(
         f"Epoch {answer['epoch']}; the next election is in the first block from slot {answer['next_epoch_slot']}"

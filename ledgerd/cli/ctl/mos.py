@@ -169,9 +169,7 @@ def _with_own_impairment(codec: Codec, ie: str, bpl: str) -> Codec:
     if not ie and not bpl:
         return codec
     if not ie or not bpl:
-        raise ConfigError(
-            "--ie and --bpl must be given together", where="--bpl" if ie else "--ie", expected="both, or neither"
-        )
+        raise ConfigError("--ie and --bpl must be given together", where="--bpl" if ie else "--ie")
     ie_milli = _parse_thousandths("--ie", ie, IE_MAX)
     bpl_milli = _parse_thousandths("--bpl", bpl, BPL_MAX, minimum=1)
     # The user is responsible for these values, so they count as reliable.

@@ -50,8 +50,8 @@ def certificate(
         typer.Option(
             metavar="URL",
             help=(
-                "Generate the key as well, and print a link that contains the key and the certificate. The "
-                "value is the address of your Phone page."
+                "Generate the customer's key too, and print a link to your Phone page at this URL. The link "
+                "contains the key and the certificate."
             ),
         ),
     ] = "",
@@ -71,9 +71,9 @@ def certificate(
     """
     digits = digits_of(number)
     if not digits:
-        raise ConfigError("invalid international number", where="NUMBER", expected="as +442071838750", actual=number)
+        raise ConfigError("invalid international number", where="NUMBER", expected="e.g. +442071838750", actual=number)
     if bool(public_key) == bool(link):
-        expected = "the customer's public key, or --link with the address of your customer page"
+        expected = "the customer's public key, or --link with the address of your Phone page"
         raise ConfigError("either a key or --link is required", where="PUBLIC-KEY", expected=expected)
     page = _parse_page_address(link) if link else ""
     user = PrivateKey.generate() if link else None

@@ -129,7 +129,7 @@ def points(
 ) -> Change:
     """Add, change or remove a point of interconnection at which you accept calls. Other points are not affected."""
     if remove == bool(address):
-        raise ConfigError("an address or --remove is required", where="ADDRESS", expected="sip:HOST[:PORT]")
+        raise ConfigError("specify either an address or --remove", where="ADDRESS", expected="sip:HOST[:PORT]")
     if address and not address.lower().startswith(("sip:", "sips:")):
         address = f"sip:{address}"
 

@@ -75,7 +75,7 @@ def print_own_calls(
     if len(records) != 1:
         hint = "Narrow the time range, or use ledgerctl receipt TXID/INDEX" if records else ""
         raise ConfigError(
-            "a receipt covers exactly one record", where="--receipt", actual=f"{len(records)} records", hint=hint
+            "the search must match exactly one record", where="--receipt", actual=f"{len(records)} records", hint=hint
         )
     place = f"{records[0]['tx_id']}/{records[0]['index']}"
     write_new_file(receipt, client.get_bytes(f"/v1/records/{place}/receipt"), force=False)

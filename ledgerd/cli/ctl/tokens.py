@@ -122,7 +122,7 @@ def _tokens_file(file: Path | None, home: Path | None) -> Path:
     if file is not None:
         return file
     if not is_in_use(home):
-        raise typer.BadParameter("this option is required when no carrier's directory is in use", param_hint="'--file'")
+        raise typer.BadParameter("this option is required unless you use a carrier's directory", param_hint="'--file'")
     from ledgerd.carrier.directory import Carrier
 
     return Carrier.open(home).tokens
