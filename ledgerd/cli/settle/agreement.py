@@ -142,7 +142,12 @@ def propose(
     clock_tolerance: Annotated[
         int, typer.Option(help="Tolerance for clock differences, in seconds.", min=0, max=3600)
     ] = 300,
-    dispute_days: Annotated[int, typer.Option(help="Days allowed for objecting to a statement.", min=1, max=365)] = 30,
+    dispute_days: Annotated[
+        int,
+        typer.Option(
+            help="Days allowed for objecting to a statement. This term is recorded but not enforced.", min=1, max=365
+        ),
+    ] = 30,
     answer_days: Annotated[int, typer.Option(help="Days allowed for each response in a dispute.", min=1, max=366)] = 30,
     unanswered: Annotated[
         Literal["accepted", "dropped"], typer.Option(help="What happens to a claim that is not answered in time.")
@@ -183,7 +188,7 @@ def propose(
     settlement = at.open(signs=True)
     draft = draft_offer(settlement.member_id, member, terms, prices=prices, their_prices=their_prices)
     for note in draft.notes:
-        typer.echo(f"Note on {note}.", err=True)
+        typer.echo(f"Note: {note}.", err=True)
     offer = send_offer(settlement, draft)
     name = offer.terms.hex()[:16]
     _print_result(

@@ -55,7 +55,7 @@ def arbiter(
     if not award:
         warn_unused_options("it only applies with --award", {"--words": words, "--out": out})
     elif key is None:
-        raise ConfigError("an award must be signed", where="--key", expected="PEM file of your key")
+        raise ConfigError("an award must be signed", where="--key", expected="your private key as a PEM file")
     evidence = decode_evidence(read_file(str(file), bytes_max=EVIDENCE_BYTES_MAX))
     verified = verify_evidence(evidence, trusted_genesis(genesis))
     for line in describe_dispute(verified):
@@ -109,7 +109,7 @@ def _describe_call(verified: VerifiedEvidence, proved: ProvedCall, currency: str
     for member, side, receipt in zip(pair, call.sides, proved.receipts, strict=True):
         yield f"    {member}: {_describe_record(side, receipt, currency)}"
     if all(proved.receipts) and not proved.is_one_call:
-        yield "    these two records are not proven to be the same call: Call-ID and minute differ"
+        yield "    these two records may be from different calls: neither the Call-ID nor the minute matches"
     if proved.in_total:
         stated_by = 0 if verified.statement is None else verified.statement.period.made_by
         yield f"    this amount is included in the total that {pair[stated_by]} stated"

@@ -26,7 +26,7 @@ app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a par
 PERIODS_SHOWN: Final = 40
 PastPeriod = Annotated[
     str,
-    typer.Argument(help="A past period: 2027-01, 2027-01-04, 2027-W02, 2027-01-H1 or 2027-01-05..2027-01-31."),
+    typer.Argument(help="A past period, e.g. 2027-01, 2027-01-04, 2027-W02, 2027-01-H1 or 2027-01-05..2027-01-31."),
 ]
 AcceptUnpriced = Annotated[
     int, typer.Option(metavar="COUNT", min=0, help="Sign even if up to this many calls have no price.")

@@ -72,7 +72,7 @@ class FileOptions:
     strip_prefix: Annotated[
         list[str] | None, typer.Option(metavar="DIGITS", help="Tech prefix to remove from called numbers, or none.")
     ] = None
-    rate_by: Annotated[str, typer.Option(help="Rate ported numbers by lrn or by the dialled number.")] = ""
+    rate_by: Annotated[str, typer.Option(help="lrn | number: rate ported numbers by LRN or by dialled number.")] = ""
     where: Annotated[
         list[str] | None,
         typer.Option(
@@ -178,7 +178,7 @@ def _export_database(address: DatabaseAddress, period: str, folder: Path, option
     from ledgerd.settlement.periods import parse_period
 
     if not period:
-        raise ConfigError("--period is required for a database", where=option, expected="--period 2026-12, or a day")
+        raise ConfigError("--period is required for a database", where=option, expected="e.g. 2026-12 or 2026-12-10")
     # The other side may have a table of the same name.
     place = folder / option.strip("-")
     place.mkdir(exist_ok=True)
