@@ -131,10 +131,10 @@ def read_earlier_states(texts: Sequence[str], genesis: Genesis) -> list[SeenStat
             seen.append(parse_seen_state(text, where="--since"))
         else:
             raise ConfigError(
-                "invalid block reference, and no such file",
+                "neither a block reference nor an existing file",
                 where="--since",
                 expected="HEIGHT:ID or FILE",
                 actual=text,
-                hint="Create one with --save-checkpoint FILE during the first audit",
+                hint="To create a checkpoint file, run the first audit with --save-checkpoint FILE",
             )
     return seen

@@ -34,7 +34,7 @@ GenesisFile = Annotated[
         "--genesis",
         metavar="FILE",
         readable=False,
-        help="The chain's genesis file, from a source you trust. [default: the one found with the target]",
+        help="The chain's genesis file, from a source you trust. [default: the one in or next to the target]",
     ),
 ]
 JsonFile = Annotated[Path | None, typer.Option("--json", metavar="FILE", help="Write a JSON report.")]

@@ -149,7 +149,7 @@ class ExportComparison:
         ((records,),) = db.execute("SELECT count(*) FROM given").fetchall()
         ((wrong,),) = db.execute("SELECT count(*) FROM (FROM given EXCEPT ALL FROM expected)").fetchall()
         report: dict[str, Any] = {"records": records, "wrong": wrong, "missing": None, "filters": None}
-        complete = "; whether any are missing can only be seen in Parquet files"
+        complete = "; missing records can be detected only in Parquet files"
         if info is not None:
             keys = f"SELECT {_KEY} FROM"
             ((missing,),) = db.execute(f"SELECT count(*) FROM ({keys} expected EXCEPT ALL {keys} given)").fetchall()
@@ -195,7 +195,7 @@ class ExportComparison:
             for name, expected in zip(EXPORTED_COLUMNS, same, strict=True):
                 if row[name] != expected:
                     return f"{place}, column {name}: expected {_text(expected)}, found {_text(row[name])}"
-            return f"{place}: it is in the file more than once"
+            return f"{place}: the record is in the file more than once"
         if not report["missing"]:
             return ""
         return "1 record is missing" if report["missing"] == 1 else f"{report['missing']:,} records are missing"

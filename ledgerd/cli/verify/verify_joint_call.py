@@ -49,7 +49,7 @@ def describe_signatures(verdict: ReceiptFacts, genesis: Genesis) -> list[str]:
         by = (
             f"a key of {carriers[side]} certified"
             if carriers[side]
-            else "the key is not available to check the certificate for"
+            else "no carrier key is available to verify the certificate for"
         )
         lines.append(f"the {side} signed the call; {by} +{number}")
     return lines

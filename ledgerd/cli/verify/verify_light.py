@@ -54,7 +54,7 @@ def check_consistency(
     point = client.point
     report |= {"ok": True, "height": point.height, "head_id": point.block_id.hex(), "set_id": client.trusted.set_id}
     heights = ", ".join(f"{one.height:,}" for one in seen)
-    line = f"OK: extends what was seen at height {heights}; {_describe_final_block(client)}"
+    line = f"OK: the chain extends the history seen at height {heights}; {_describe_final_block(client)}"
     return OK, line, report
 
 
@@ -62,7 +62,7 @@ def _describe_final_block(client: LightClient) -> str:
     voters = ", ".join(producer.member_id for producer in client.trusted.producers)
     point = client.point
     return (
-        f"final at height {point.height} id {point.block_id.hex()} by proofs; blocks were not looked at; "
+        f"final at height {point.height} id {point.block_id.hex()}; checked proofs only, not blocks; "
         f"voting set {client.trusted.set_id}: {voters}"
     )
 
@@ -202,9 +202,9 @@ def verify_note(
     checkpoints = [one.checkpoint for one in seen if one.checkpoint is not None]
     if len(checkpoints) < len(seen):
         raise ConfigError(
-            "a signed note cannot prove the history before its block",
+            "a signed note can only be checked against a checkpoint",
             where="--since",
-            expected="a checkpoint, which provides the voting set",
+            expected="a file written with --save-checkpoint",
             hint=(
                 "To check a node against an earlier observation, run: ledger-verify consistency "
                 "http://HOST:PORT --since SEEN"

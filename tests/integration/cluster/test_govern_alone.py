@@ -100,7 +100,7 @@ def test_what_the_guide_says_to_try(walked: list[str]) -> None:
     assert '"candidate_id": "dev"' in shown
     assert "Applied at height" in proposed
     assert "As of height" in delegated
-    assert "which is final. Voting set changes since genesis, each signed by quorums of both sets: 0." in proved
+    assert "which is final. Voting set changes verified since genesis: 0." in proved
     assert proved.split()[:2] == ["weight", "5"]
     assert "Voting set 0: dev." in producers
 

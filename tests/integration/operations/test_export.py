@@ -221,7 +221,7 @@ def test_no_cell_becomes_a_formula(tmp_path):
 EDITS = {
     "UPDATE calls SET talk_s = talk_s + 360000 WHERE rowid = 7": "column talk_s: expected ",
     "UPDATE calls SET carrier = 'other' WHERE rowid = 7": f"column carrier: expected {MEMBER}, found other",
-    "INSERT INTO calls FROM calls WHERE rowid = 7": "it is in the file more than once",
+    "INSERT INTO calls FROM calls WHERE rowid = 7": "the record is in the file more than once",
     "UPDATE calls SET index = 99 WHERE rowid = 7": "the chain has no such record, or it does not match the filters",
     "DELETE FROM calls WHERE rowid = 7": "1 record is missing",
 }

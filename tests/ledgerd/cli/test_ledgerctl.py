@@ -245,7 +245,7 @@ def test_genesis_new_takes_keys_for_each_role(ctl, tmp_path: Path) -> None:
         (["--member", "b:1:/no/such/file"], "cannot read the public key", "--member b"),
         (["--member", "B:1:{a}"], "invalid format", "members[0].member_id"),
         (["--member", "b:1:{a}"], "each key must be listed once, under one member", "members.b.keys[0]"),
-        (["--endpoint", "a"], "invalid ID=VALUE pair", "--endpoint"),
+        (["--endpoint", "a"], "invalid format", "--endpoint"),
         (["--endpoint", "a=http://x"], "invalid format", "members[0].candidate.endpoint"),
         (["--zone", "b=GB"], "no such member", "--endpoint, --zone or --observer"),
         (["--observer", "a"], "the genesis file lists no producer candidates", "members"),

@@ -162,7 +162,7 @@ async def test_the_command_shows_state_and_receipt_in_one_step(api, tmp_path, mo
     assert ([one["tx_id"] for one in two["records"]], two["has_more"]) == ([one["tx_id"] for one in newest], True)
     many = await run("--number", CALLER, "--receipt", "other.json")
     assert isinstance(many.exception, LedgerError)
-    assert many.exception.sentence().startswith("--receipt: a receipt covers exactly one record (found 6 records)")
+    assert many.exception.sentence().startswith("--receipt: the search must match exactly one record (found 6 records)")
     assert not (tmp_path / "other.json").exists()
     refused = await run("--number", CALLER, "--sip", "200")
     assert isinstance(refused.exception, LedgerError)

@@ -265,7 +265,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["chain", "DATA", "--genesis", "TEXT"], "invalid JSON"),
         (
             ["chain", "EXPORT", "--since", "12"],
-            "--since: invalid block reference, and no such file (expected HEIGHT:ID or FILE, found 12). Create one",
+            "--since: neither a block reference nor an existing file (expected HEIGHT:ID or FILE, found 12). To create",
         ),
         (["chain", "EXPORT", "--since", "12:zz"], "--since: invalid block reference"),
         (["chain", "EXPORT", "--since", f"-1:{'00' * 32}"], "--since: invalid block reference"),

@@ -58,10 +58,10 @@ def test_both_signed_or_only_one(genesis: Genesis) -> None:
 def test_a_carrier_that_genesis_does_not_know(genesis: Genesis) -> None:
     later = replace(genesis, members=[replace(member, keys=member.keys[:1]) for member in genesis.members])
     said = lines(later, ONE["text"], ONE["call"])
-    assert said[1] == f"the callee signed the call; the key is not available to check the certificate for +{CALLEE}"
+    assert said[1] == f"the callee signed the call; no carrier key is available to verify the certificate for +{CALLEE}"
     for role, by in (
         (Role.SUBMIT, "a key of dora certified"),
-        (Role.NODE, "the key is not available to check the certificate for"),
+        (Role.NODE, "no carrier key is available to verify the certificate for"),
     ):
         said = lines(later, ONE["text"], ONE["call"], [KeyEntry("dora", SUBMIT_KEY, role, KeyStatus.ACTIVE)])
         assert said[1] == f"the callee signed the call; {by} +{CALLEE}"

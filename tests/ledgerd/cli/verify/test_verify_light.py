@@ -118,15 +118,16 @@ def test_a_checkpoint_is_all_that_the_next_time_needs(
 ) -> None:
     sources[A] = PeerSource(young.peers[0], genesis, name=A)
     status, out, _ = run("consistency", A, "--since", block_at(sources[A], 3), "--save-checkpoint", "far.json")
-    assert (status, out.startswith("OK: extends what was seen at height 3; final at height 24 id ")) == (0, True)
+    assert status == 0
+    assert out.startswith("OK: the chain extends the history seen at height 3; final at height 24 id ")
     assert len(Path("far.json").read_bytes()) < 8_192
     status, out, _ = run(
         "consistency", B, "--since", "far.json", "--save-checkpoint", "far.json", "--json", "report.json"
     )
     final = sources[B].peer.engine.final
     expected = (
-        f"OK: extends what was seen at height 24; final at height 59 id {final.block_id.hex()} by proofs; "
-        "blocks were not looked at; voting set 4: echo, alfa, bravo, delta\n"
+        f"OK: the chain extends the history seen at height 24; final at height 59 id {final.block_id.hex()}; "
+        "checked proofs only, not blocks; voting set 4: echo, alfa, bravo, delta\n"
     )
     assert (status, out) == (0, expected)
     # Only what came since is asked for, and no header.
@@ -462,7 +463,7 @@ def test_a_note_is_held_against_checkpoints_alone(run: Run, sources: dict[str, P
     Path("note").write_bytes(make_note(sources[A].set_changes(0)[0], LogKey.generate()).to_bytes())
     assert run("note", "note")[0] == 0
     status, out, err = run("note", "note", "--since", f"5:{'00' * 32}")
-    assert (status, out, "--since: a signed note cannot prove the history before" in err) == (2, "", True)
+    assert (status, out, "--since: a signed note can only be checked against" in err) == (2, "", True)
 
 
 def test_a_note_whose_certificate_was_changed(run: Run, young: Cluster, genesis: Genesis) -> None:
