@@ -71,7 +71,8 @@ def check_url(url: str, *, allow_plaintext: bool) -> None:
     except ValueError:
         good = False
     if not good:
-        raise ConfigError("invalid peer address", where="peers", expected="ws://HOST:PORT or wss://", actual=url)
+        expected = "ws://HOST:PORT or wss://HOST:PORT"
+        raise ConfigError("invalid peer address", where="peers", expected=expected, actual=url)
     if parts.scheme == "ws" and not allow_plaintext and not is_loopback(parts.hostname or ""):
         raise ConfigError(
             "peering without TLS is allowed only on loopback",

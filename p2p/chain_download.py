@@ -128,9 +128,9 @@ class ChainDownload:
             if header.parent_id != tail_id:
                 # [IGNORE] The peer switched to another branch between two answers.
                 if not pending_blocks:
-                    raise BranchSwitchError("the headers do not continue the previous ones", where="headers.parent_id")
+                    raise BranchSwitchError("the headers do not follow the previous batch", where="headers.parent_id")
                 # [REJECT] Within one answer they link.
-                raise PeerError("the headers do not link", where="headers.parent_id", expected=tail_id)
+                raise PeerError("the headers do not form a chain", where="headers.parent_id", expected=tail_id)
             height, tail_id = header.height, block_id_of(header)
             # [REJECT] None was found invalid here.
             if is_refused(tail_id):

@@ -135,7 +135,7 @@ class Handshake:
         """
         message = self._decode(frame)
         if isinstance(message, Close):
-            raise PeerError(f"the other side closed: {message.reason}", where="handshake")
+            raise PeerError(f"the other side closed the connection: {message.reason}", where="handshake")
         if self.peer is not None:
             raise PeerError("the handshake is already complete", where="handshake")
         if self._peer_hello is None:

@@ -25,7 +25,7 @@ SnapshotRequest: TypeAlias = GetSnapshot | GetPart
 
 GONE = NoSnapshot(SnapshotRefusal.GONE, "this snapshot has expired")
 BUSY = NoSnapshot(SnapshotRefusal.LATER, "this node is serving the maximum number of snapshots")
-BEHIND = NoSnapshot(SnapshotRefusal.LATER, "this node has not reached that height itself")
+BEHIND = NoSnapshot(SnapshotRefusal.LATER, "this node has not reached that height yet")
 GATHERING = NoSnapshot(SnapshotRefusal.LATER, "this node is still fetching the history of the chain")
 
 

@@ -194,7 +194,7 @@ class Sync:
             raise PeerError(
                 "the peer did not send a header below its claimed final height",
                 where="headers",
-                expected=f"a header at {height}",
+                expected=f"a header at height {height}",
             )
 
     def _handle_other_branch(self, download: ChainDownload, peer: SyncPeer, now_ms: int) -> None:
@@ -212,7 +212,7 @@ class Sync:
                 raise PeerError(
                     "the peer's final block conflicts with ours",
                     where="headers.parent_id",
-                    expected=f"at {download.anchor_height}",
+                    expected=f"the same block at height {download.anchor_height}",
                 )
             return
         self._restart_after_branch_switch(peer, now_ms)

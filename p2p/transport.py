@@ -417,7 +417,7 @@ class Transport:
                     reader.release()
         except TimeoutError:
             raise PeerError(
-                "the handshake timed out", where="handshake", expected=f"{limits.HANDSHAKE_TIMEOUT_MS} ms"
+                "the handshake timed out", where="handshake", expected=f"at most {limits.HANDSHAKE_TIMEOUT_MS} ms"
             ) from None
         except ConnectionLostError as error:
             raise PeerError(error.what, where="handshake") from None

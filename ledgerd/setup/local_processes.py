@@ -72,7 +72,7 @@ class LocalProcess:
         deadline = time.monotonic() + seconds
         while not self.is_ready():
             if not self.is_running or time.monotonic() > deadline:
-                how = "ended" if not self.is_running else f"did not respond within {seconds:g} s"
+                how = "exited" if not self.is_running else f"did not respond within {seconds:g} s"
                 raise LedgerError(f"{self.name} {how}; last lines of its log:\n{self.log_tail()}", where=str(self.log))
             time.sleep(0.05)
 

@@ -236,7 +236,7 @@ def _parse_common(text: str, field: str, order: DateOrder, mark: str, other: Dat
         time = datetime(year, month, day, hour, int(parts["minute"]), int(second or 0), microsecond, tzinfo=zone)
     except (ValueError, OverflowError) as error:
         raise FieldError(
-            f"invalid date: {error}", where=field, expected="1970 to 2099", actual=mask_text(text)
+            f"invalid date: {error}", where=field, expected="a date from 1970 to 2099", actual=mask_text(text)
         ) from None
     return ParsedTime(time, MINUTE_MS if second is None else 1 if fraction else 1000)
 

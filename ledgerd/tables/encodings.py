@@ -84,8 +84,8 @@ def detect_encoding(begin: bytes) -> Encoding:
     encoding = Encoding(name or _guess_utf16(begin), mark_bytes)
     text, _ = encoding.to_utf8(begin[mark_bytes:])
     if _HTML_PAGE.match(text):
-        hint = "It may be an error page, or an HTML table named .xls. Open it in a browser to check, or save it as CSV"
-        raise EncodingError("the file is a web page", where="line 1", expected="calls", hint=hint)
+        hint = "It may be an error page, or an HTML table saved as .xls. Check it in a browser, or save it as CSV"
+        raise EncodingError("the file is a web page", where="line 1", expected="call records", hint=hint)
     return encoding._replace(has_returns=b"\r" in text and b"\n" not in text)
 
 

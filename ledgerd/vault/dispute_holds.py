@@ -89,7 +89,7 @@ class DisputeHolds:
         for name, text in (("reason", reason), ("who", who)):
             if not text or not text.isprintable() or len(text) > TEXT_CHARACTERS_MAX:
                 raise ConfigError(
-                    "invalid text", where=name, expected=f"1 to {TEXT_CHARACTERS_MAX} printable characters"
+                    "invalid value", where=name, expected=f"1 to {TEXT_CHARACTERS_MAX} printable characters"
                 )
         for period in periods:
             end_of_month_ms(period)
@@ -124,7 +124,7 @@ class DisputeHolds:
         Durable on return. Raises ConfigError if there is no such hold in force, StoreError.
         """
         if not who or not who.isprintable() or len(who) > TEXT_CHARACTERS_MAX:
-            raise ConfigError("invalid text", where="who", expected=f"1 to {TEXT_CHARACTERS_MAX} printable characters")
+            raise ConfigError("invalid value", where="who", expected=f"1 to {TEXT_CHARACTERS_MAX} printable characters")
         with self._files.erasure_lock, self._files.lock, self._files.converted_errors():
             hold = self._hold(number)
             if hold.released_ms is not None:

@@ -437,7 +437,8 @@ def _repack(db: sqlite3.Connection, numbers: list[tuple[int]]) -> None:
 def check_reason(text: str) -> None:
     """Raise ConfigError unless the reason for an erasure is a single line that fits into the log."""
     if not text or not text.isprintable() or len(text) > REASON_CHARACTERS_MAX:
-        raise ConfigError("invalid text", where="reason", expected=f"1 to {REASON_CHARACTERS_MAX} printable characters")
+        expected = f"1 to {REASON_CHARACTERS_MAX} printable characters"
+        raise ConfigError("invalid value", where="reason", expected=expected)
 
 
 def _logged_erasure(row: Sequence[Any] | sqlite3.Row) -> LoggedErasure:

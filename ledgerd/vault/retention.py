@@ -17,7 +17,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.vault.key_files import end_of_month_ms
 
 YEARS_MAX: Final = 100
-EXPECTED_FORMAT: Final = 'a period such as "18 months", "2 years" or "400 days", "bill", or both as in "6 months, bill"'
+EXPECTED_FORMAT: Final = 'a period such as "18 months" or "400 days", the word "bill", or both: "6 months, bill"'
 
 _TIME: Final = re.compile(r"([1-9][0-9]{0,4}) (day|month|year)s?", re.ASCII)
 _DAYS: Final = {"day": 1, "month": 28, "year": 365}

@@ -175,7 +175,7 @@ def test_mismatched_tls_certificate_is_refused():
         ([encode_message(Status(0, bytes(32), 0, 0, 0, bytes(32), "a", ""))], "unexpected handshake message"),
         ([b""], "unexpected handshake message"),
         ([b"\x01" + bytes(limits.HANDSHAKE_FRAME_BYTES_MAX)], "the frame is too large"),
-        ([encode_message(close_message(CloseCode.BUSY, "full"))], "the other side closed: full"),
+        ([encode_message(close_message(CloseCode.BUSY, "full"))], "the other side closed the connection: full"),
     ],
 )
 def test_out_of_order(frames, what):

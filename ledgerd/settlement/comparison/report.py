@@ -63,7 +63,7 @@ def describe_clock_offset(comparison: Comparison) -> str:
         return "The clocks agree." if clocks.pairs else "The clocks could not be compared."
     far = f"{abs(ahead_ms) / 1000:,.1f} s {'ahead of' if ahead_ms > 0 else 'behind'}"
     least, most = clocks.range_ms
-    changes = f" ({least / 1000:+,.0f} to {most / 1000:+,.0f} s within the file)" if most - least > 2_000 else ""
+    changes = f" ({least / 1000:+,.0f} to {most / 1000:+,.0f} s over the period)" if most - least > 2_000 else ""
     return f"Their clock is {far} ours{changes}. This was corrected before matching."
 
 
@@ -130,9 +130,8 @@ class ComparisonReport:
             charges = f"They charge {self._compared(total.charge, total.price)} the rate deck price of their own calls."
             verdict = f"{charges} {verdict}"
         elif total is not None and total.wrong:
-            verdict = (
-                f"Their billed duration differs from the rate deck for {format_count(total.wrong, 'call')}. {verdict}"
-            )
+            wrong = format_count(total.wrong, "call")
+            verdict = f"Their billed duration does not follow the rate deck's increments for {wrong}. {verdict}"
         return mark_provisional(verdict, self.assumptions)
 
     def _compared(self, amount: int, other: int) -> str:

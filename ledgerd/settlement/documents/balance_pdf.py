@@ -88,7 +88,7 @@ def normalize_name_and_address(text: str) -> str:
     lines = [" ".join(line.split()) for line in text.splitlines()]
     if not all(line.isprintable() for line in lines) or len(text) > NAME_CHARACTERS:
         expected = f"at most {NAME_CHARACTERS} printable characters"
-        raise ConfigError("the name cannot be printed", where="name", expected=expected)
+        raise ConfigError("invalid name or address", where="name", expected=expected)
     return "\n".join(lines)
 
 

@@ -151,7 +151,8 @@ def encrypt_message(contents: MessageContents, key: bytes, salt: bytes) -> bytes
     text = encode_contents(contents)
     length = LENGTH_BYTES + len(text)
     if length > TEXT_BYTES_MAX:
-        raise FieldError("the message is too large", where="letter", expected=f"<= {TEXT_BYTES_MAX}", actual=length)
+        expected = f"at most {TEXT_BYTES_MAX} bytes"
+        raise FieldError("the message is too large", where="letter", expected=expected, actual=length)
     padded = (len(text).to_bytes(LENGTH_BYTES) + text).ljust(min(1 << (length - 1).bit_length(), TEXT_BYTES_MAX), b"\0")
     return salt + _key_hash(key) + AESGCM(_cipher_key(key)).encrypt(_NONCE, padded, None)
 

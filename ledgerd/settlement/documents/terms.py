@@ -124,7 +124,7 @@ class Terms(Wire, frozen=True):
     total_places: Annotated[int, Meta(ge=0, le=8)]
     rounding: Rounding
     dispute_days: Annotated[int, Meta(ge=1, le=366)]
-    """A statement becomes final if nobody objects within these days."""
+    """Days allowed for objecting to a statement: a contractual term that is recorded and shown, but not enforced."""
 
 
 def terms_digest(terms: Terms) -> bytes:
@@ -164,7 +164,7 @@ def price_rows_for_terms(db: DuckDBPyConnection, where: str, *, has_conditions: 
     found = db.execute(f"""SELECT prefix, from_ms, until_ms, rate, fee, minimum_s, increment_s, destination{more}
         FROM price_list WHERE rate IS NOT NULL ORDER BY prefix, from_ms, condition""").fetchall()
     if len(found) > PRICE_ROWS_MAX:
-        raise ConfigError("too many rates", where=where, expected=f"<= {PRICE_ROWS_MAX}", actual=len(found))
+        raise ConfigError("too many rates", where=where, expected=f"at most {PRICE_ROWS_MAX}", actual=len(found))
     for row in found:
         if len(row[0]) > PREFIX_DIGITS_MAX:
             raise ConfigError(

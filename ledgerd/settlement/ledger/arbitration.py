@@ -97,7 +97,7 @@ def verify_evidence(evidence: Evidence, genesis: Genesis) -> VerifiedEvidence:
     step = _decode_transaction_content(opening, chain_id, DisputeStep, "opening")
     # [REJECT] The transaction is the one that opened the dispute
     if tx_id_of(opening.envelope) != evidence.dispute_id or step.step is not Step.OPEN or step.opening is None:
-        raise InvalidProof("the transaction did not open this dispute", where="opening")
+        raise InvalidProof("this is not the transaction that opened the dispute", where="opening")
     pair = sorted((opening.envelope.member_id, step.member_id))
     entries = [
         verify_state_answer(_parse_answer(text, kind), genesis, "/".join((kind, *pair))).value
@@ -255,7 +255,7 @@ def _verify_calls(
     in_total = set[tuple[bytes, int]]()
     for proof in evidence.places:
         if evidence.statement is None:
-            raise InvalidProof("no statement contains these calls", where="places")
+            raise InvalidProof("the statement for these calls is missing", where="places")
         verify_call_proof(proof, evidence.statement)
         in_total.add((proof.tx_id, proof.index))
     amounts = {(proof.tx_id, proof.index): (proof.charged_by, proof.seconds, proof.amount) for proof in evidence.places}
@@ -291,8 +291,8 @@ def _check_record(side: CallSide, verdict: ReceiptFacts, member: str, where: str
         raise InvalidProof(
             "the record does not match the claim",
             where=where,
-            expected=f"{side.seconds} s by {member}",
-            actual=f"{seconds} s by {verdict.member_id}{', void' if verdict.void else ''}",
+            expected=f"{side.seconds} s recorded by {member}",
+            actual=f"{seconds} s recorded by {verdict.member_id}{', void' if verdict.void else ''}",
         )
 
 

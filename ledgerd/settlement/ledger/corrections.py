@@ -173,9 +173,7 @@ def _find_records(
                 if candidates
                 else "call not found in your records for this period"
             )
-            hint = (
-                "Identify the call by its record" if candidates else f"Check that it is a call with {account.partner}"
-            )
+            hint = "Use the record column instead" if candidates else f"Check that it is a call with {account.partner}"
             raise ConfigError(what, where=format_period(days), actual=change.record or change.call_id, hint=hint)
         records += candidates
     return records

@@ -169,12 +169,12 @@ def open_dispute(
             calls = _choose_calls(account, days, why, choice, records)
         elif not amount:
             hint = "Specify the amount you are claiming, or select calls by outcome or destination"
-            raise ConfigError("calls cannot be selected by this reason", where="--reason", actual=reason, hint=hint)
+            raise ConfigError("this reason does not identify any calls", where="--reason", actual=reason, hint=hint)
         whole = sum(call.gain_for(account.own) for call in calls) if calls else parse_amount(amount)
         currency = _claim_currency(account, days, calls)
         if whole <= 0:
             raise ConfigError(
-                "there is nothing to claim: the partner's records are not to your disadvantage",
+                "there is nothing to claim: the partner's records do not cost you more than your own",
                 where=partner,
                 actual=f"{format_amount(whole)} {currency} in total",
                 hint="Select calls by destination or direction, or approve the statement",
@@ -288,9 +288,7 @@ def answer_dispute(
     messages = [signed_step(name, step.lower(), actor)]
     if taken is Step.COUNTER:
         if case.claim is None:
-            raise ConfigError(
-                "the claim cannot be read", where=dispute_id, hint="Reject the claim, and give this as the reason"
-            )
+            raise ConfigError("the claim cannot be read", where=dispute_id, hint="Reject the claim as unreadable")
         offered = parse_amount(amount)
         _check_claimed_amount(offered, case.claim.whole, case.currency)
         claim = msgspec.structs.replace(case.claim, dispute_id=name, amount=offered, calls=[], more=[], words=words)
@@ -414,7 +412,7 @@ def _find_calls_of_records(calls: Sequence[DisputedCall], records: Sequence[str]
     """Return the calls that have one of these records. Raises ConfigError for a record that none of them has."""
     places = {side.record_place: call for call in calls for side in call.sides if side is not None}
     if missing := [record for record in records if record not in places]:
-        hint = "Review the calls: they have changed, or are already disputed"
+        hint = "It has changed, or is already disputed. Review the calls again"
         raise ConfigError("a selected call cannot be claimed", where="records", actual=missing[0], hint=hint)
     wanted = {id(places[record]) for record in records}
     return [call for call in calls if id(call) in wanted]

@@ -456,10 +456,7 @@ class SettlementClient:
         """Return the public key for encrypting messages to a member. Raises ConfigError if it has none."""
         found: MailboxEntry | None = self._state_entry(f"mailbox/{partner}", MailboxEntry)
         if found is None:
-            hint = (
-                "Ask the member to enable offers on its Agreements page. It can also run ledger-settle "
-                "agreement mailbox"
-            )
+            hint = "Ask the member to enable offers on its Agreements page, or to run ledger-settle agreement mailbox"
             raise ConfigError("this member has no mailbox yet", where=partner, hint=hint)
         return found.public_key
 

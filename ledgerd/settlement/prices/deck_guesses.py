@@ -96,7 +96,7 @@ def term_guesses(db: DuckDBPyConnection, reader: PriceListReader, terms: DeckTer
         other = Alternative(f"they are per {reader.column_name('increment')}", {"rate_unit": "increment"})
         yield Guess(RATE_UNIT, reading, (other,), confirm={"rate_unit": "minute"})
     elif re.search(r"hour|stunde|heure|\b10+\b", reader.column_name("rate"), re.IGNORECASE):
-        advice = "convert them if this is wrong, or confirm with --rate-unit minute"
+        advice = "convert them to per-minute rates, or confirm with --rate-unit minute"
         yield Guess(RATE_UNIT, f"{reading}, although their column is named {reader.column_name('rate')}: {advice}")
 
 

@@ -291,7 +291,7 @@ def _check_prices(db: DuckDBPyConnection, sheets: Sequence[TableFile]) -> None:
         WHERE rate IS NULL AND rate_text <> '' AND NOT is_blocked OR rate < 0 ORDER BY part, line LIMIT 1""").fetchone()
     if bad is not None:
         where = f"{sheets[bad[2]].name}, line {bad[0]}"
-        raise InputError("invalid price", where=where, expected="0.0042", actual=bad[1])
+        raise InputError("invalid price", where=where, expected="e.g. 0.0042", actual=bad[1])
     db.execute("DELETE FROM price_list_row WHERE rate IS NULL AND NOT is_blocked OR until_ms <= from_ms")
     if db.execute("SELECT count(*) FROM price_list_row").fetchone() == (0,):
         raise InputError(

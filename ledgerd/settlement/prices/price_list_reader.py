@@ -594,7 +594,7 @@ class PriceListReader:
             AND NOT regexp_full_match(trim(c{place}), '|{NO_TIME}|{_AT_ONCE}', 'i') LIMIT 1""").fetchone()
         if bad is not None:
             line = bad[0] + self.sheet.head_lines + 1
-            raise InputError("invalid date", where=f"{where}, line {line}", expected="2026-12-31", actual=bad[1])
+            raise InputError("invalid date", where=f"{where}, line {line}", expected="e.g. 2026-12-31", actual=bad[1])
         if fact == "valid_to":
             # The price is still valid on the last day.
             time = f"{time} + CASE WHEN contains(c{place}, ':') THEN 0 ELSE {DAY_MS} END"

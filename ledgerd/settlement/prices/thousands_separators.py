@@ -61,7 +61,7 @@ def _are_single_prefixes(
     raise InputError(
         "ambiguous prefix",
         where=where,
-        expected=f"{example.replace(separator, '')}, or {example.replace(separator, ';')}",
+        expected=f"{example.replace(separator, '')} for one prefix, or {example.replace(separator, ';')} for a list",
         actual=example,
         hint="Format the column as text without thousands separators, and separate prefixes with semicolons",
     )

@@ -222,9 +222,7 @@ class UnusedTerms:
 
     def _doubt(self, subject: str, reading: str, field: str) -> Guess:
         confirm = self._confirmation(field)
-        advice = (
-            f"if this affects your calls, add it to the rows of the deck, or confirm with {format_options(confirm)}"
-        )
+        advice = f"if this affects your calls, edit the deck accordingly, or confirm with {format_options(confirm)}"
         return Guess(subject, f"{reading}: {advice}", confirm=confirm)
 
 

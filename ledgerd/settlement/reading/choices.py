@@ -108,7 +108,8 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
         """Return the choices in their standard spelling. Raises ConfigError that names the option of an invalid one."""
         for name, allowed in ALLOWED_VALUES.items():
             if (value := getattr(self, name)) and value not in allowed:
-                raise ConfigError("invalid value", where=option_name(name), expected=", ".join(allowed), actual=value)
+                expected = f"one of {', '.join(allowed)}"
+                raise ConfigError("invalid value", where=option_name(name), expected=expected, actual=value)
         for name in ("timezone", "theirs_timezone", "invoice_timezone"):
             if zone := getattr(self, name):
                 parse_zone(zone, option_name(name))
@@ -150,7 +151,7 @@ def parse_holiday(text: str) -> str:
     try:
         return date.fromisoformat(text).isoformat()
     except ValueError:
-        raise ConfigError("invalid date", where="--holiday", expected="2026-12-25", actual=text) from None
+        raise ConfigError("invalid date", where="--holiday", expected="e.g. 2026-12-25", actual=text) from None
 
 
 def _parse_country(text: str) -> str:

@@ -23,7 +23,7 @@ _PROBLEMS: Final[dict[int, tuple[str, str]]] = {
         "the settlement service is not allowed to manage trunks",
         "Ask your operator to give its agent token the private and settle roles",
     ),
-    HTTPStatus.NOT_FOUND: ("an agent does not support managing trunks", "Ask your operator to configure them"),
+    HTTPStatus.NOT_FOUND: ("an agent does not support managing trunks", "Ask your operator to configure the trunks"),
 }
 """The message and the hint for each status of an agent's response; 0: no response."""
 

@@ -205,7 +205,7 @@ def _describe_stage(change: DisputeChange, offer: str, worth: str) -> str:
     return {
         DisputeStage.REJECTED: f"{'Less than one day left: ' if change.is_last_day else ''}{partner} rejected {offer}",
         DisputeStage.ACCEPTED: f"{partner} accepted {offer}",
-        DisputeStage.DROPPED: f"Neither carrier acted in time: {offer}, which was rejected, is dropped",
+        DisputeStage.DROPPED: f"Neither carrier acted in time after the rejection: {offer} is dropped",
         DisputeStage.WITHDRAWN: f"{partner} withdrew its claim",
         DisputeStage.REFERRED: f"The arbiter will decide on {offer}",
         DisputeStage.DECIDED: f"The arbiter awarded {worth}",

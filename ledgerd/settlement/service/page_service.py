@@ -345,7 +345,7 @@ class PageService:
             return WebPageResponse(export=str(self._export_calls(request)))
         review = self._review(request)
         if request.file == "balance" and review.state != "agreed":
-            raise ConfigError("no balance is agreed", where=f"{request.partner}, {review.period}")
+            raise ConfigError("the balance has not been agreed yet", where=f"{request.partner}, {review.period}")
         typed = zip((self._settlement.member_id, request.partner), request.names, strict=True)
         names = {member: normalize_name_and_address(text) for member, text in typed if text}
         return WebPageResponse(file=render_statement_pdf(self._settlement, review, names))

@@ -54,7 +54,7 @@ class Fit(NamedTuple):
         if self.usage_gap is not None and other.usage_gap is not None:
             factor = 5 if self.lines >= FEW_LINES else 50
             if self.usage_gap <= USAGE_GAP_MAX and other.usage_gap >= factor * self.usage_gap + NOISE:
-                return "your calls then agree with the invoice's minutes"
+                return "your minutes then agree with the invoice"
             if self.matching >= max(self.lines / 2, other.matching + 2, FEW_LINES):
                 return "most invoice lines then match your minutes exactly"
             if self.counted >= max(self.lines * 3 / 4, other.counted + FEW_LINES) and self.usage_gap <= other.usage_gap:
@@ -169,7 +169,7 @@ def amount_guesses(fit: Fit) -> Iterator[Guess]:
     """Yield a doubt if the amounts are so far from what their minutes cost that they may have been misread."""
     low, high = PLAUSIBLE_PRICE_RATIOS
     if fit.price_ratio and not low <= fit.price_ratio <= high:
-        reading = f"most invoice lines charge {fit.price_ratio:.3g} times the rate deck price of their minutes"
+        reading = f"most invoice lines charge {fit.price_ratio:.3g} times what their minutes cost at the deck's rates"
         advice = "check the currencies, and specify the amount column with --invoice-columns amount=NAME"
         yield Guess(AMOUNT_COLUMN, f"{reading}: {advice}")
 

@@ -176,7 +176,7 @@ def explain_lines(
     usage = usage_lines(lines)
     others = [line for line in lines if not (line.seconds or line.calls)] if len(usage) < len(lines) else []
     reasons = [
-        Reason("credit" if line.amount < 0 else "charge", line.amount, f"{line.name}: an amount without minutes")
+        Reason("credit" if line.amount < 0 else "charge", line.amount, f"{line.name}: an amount with no minutes listed")
         for line in others
     ]
     billed = LineSums.from_lines(usage)

@@ -93,7 +93,7 @@ class InvoiceFile:
         """Return all lines, in the order of the tables. Raises ConfigError if none is for calls."""
         main = _with_calls(mark_unnamed_totals(self.table.read_lines()))
         if not any(line.kind == CALLS for line in main):
-            hint = "If a line charges for calls, specify it: --include-lines TEXT"
+            hint = "If a line is a call charge, include it with --include-lines TEXT"
             names = ", ".join(line.label for line in main[:NAMED_MAX])
             raise InputError(
                 "the invoice contains no lines for outbound calls", where=self._document.name, actual=names, hint=hint

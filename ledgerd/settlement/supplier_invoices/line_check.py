@@ -160,7 +160,10 @@ class LineCheck:
         named = sorted({line.currency for line in lines if line.kind == CALLS and line.currency})
         named = named or sorted({line.currency for line in lines if line.currency})[:1]
         if wanted and named and wanted not in named:
-            hint = "Amounts are not converted. Use the deck in the invoice's currency, or --invoice-columns amount=NAME"
+            hint = (
+                "Amounts are not converted. Use a rate deck in the invoice's currency, or select another amount "
+                "column with --invoice-columns amount=NAME"
+            )
             raise InputError(
                 "the invoice and the rate deck use different currencies", where, wanted, ", ".join(named), hint
             )

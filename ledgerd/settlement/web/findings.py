@@ -218,7 +218,7 @@ def _package_note(checked: CheckedFiles) -> str:
         amount = f"{format_amount(checked.difference)} {checked.currency}".strip()
         note = f"The letter disputes the net difference of {amount}. The package includes the calls for {differing}."
     elif any(line.differs for line in checked.lines):
-        note = f"The letter claims no amount, and asks the supplier to review {differing}."
+        note = f"The letter does not claim an amount. It asks the supplier to review {differing}."
     else:
         note = f"There is nothing to dispute: the records agree{', apart from rounding' * bool(checked.difference)}."
     return note + (" It states that the figures are provisional." if checked.open_subjects else "")

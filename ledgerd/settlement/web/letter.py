@@ -102,7 +102,7 @@ def _compare(checked: CheckedFiles) -> str:
     theirs, ours = _money(checked, checked.amount_theirs), _money(checked, checked.amount_ours)
     source = {
         "Invoiced": f"The invoice charges {theirs} for calls",
-        "Charged": f"Your records charge {theirs}",
+        "Charged": f"Your records show charges of {theirs}",
         "Supplier": f"The calls in your records come to {theirs}",
     }[checked.their_label]
     return f"{source}, and our records come to {ours if checked.difference else 'the same amount'}."

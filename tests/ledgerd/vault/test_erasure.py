@@ -189,8 +189,8 @@ def test_unknown_party_can_be_erased(keeper: Keeper) -> None:
     ("party", "reason", "match"),
     [
         ("", "asked to", "is required"),
-        (ANNA, "", "invalid text"),
-        (ANNA, "two\nlines", "invalid text"),
+        (ANNA, "", "invalid value"),
+        (ANNA, "two\nlines", "invalid value"),
         (ANNA, f"of {ANNA[1:]}", "must not include the number"),
     ],
 )

@@ -6,7 +6,7 @@ const HINTS = {
   invoice: "The supplier's invoice, as PDF, Excel or CSV",
   ours: "The call export from your switch or PBX",
   price: "The supplier's rates, followed by any amendments",
-  theirs: "Optional with an invoice. Shows which calls differ",
+  theirs: "Optional if you add an invoice. Shows which calls differ",
 };
 
 /** @param {number} bytes @returns {string} */

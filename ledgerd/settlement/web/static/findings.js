@@ -54,7 +54,7 @@ export function sentenceList(sentences) {
 function questionPanel(questions, onAnswer) {
   return h("section", { class: "banner questions", "aria-labelledby": "questions-title" },
     h("h2", { id: "questions-title" }, "Confirm before you rely on this result"),
-    h("p", { class: "note" }, "The files leave these points open, and each can change the amount."),
+    h("p", { class: "note" }, "These points could not be determined from the files, and each can change the amount."),
     questions.map(({ text, answers }) => h("div", { class: "question" }, h("p", null, text),
       h("div", { class: "actions screen-only" },
         answers.map(({ label, choices }) => h("button", { type: "button", onclick: () => onAnswer(choices) }, label)),

@@ -147,7 +147,7 @@ function setFiles(role, list) {
   const all = Object.values({ ...files, [role]: list }).flat();
   const bytes = all.reduce((sum, file) => sum + file.size, 0);
   if (bytes > form.bytes_max) {
-    showProblem(`These files have ${formatSize(bytes)} in total, and the limit is ${formatSize(form.bytes_max)}. `
+    showProblem(`These files total ${formatSize(bytes)}, but the limit is ${formatSize(form.bytes_max)}. `
       + "Compress them as ZIP files, or export a shorter period.");
     return false;
   }

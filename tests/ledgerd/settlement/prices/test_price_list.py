@@ -133,7 +133,7 @@ def test_marks_within_a_prefix_and_between_two(cells: list[str], prefixes: set[s
 def test_a_prefix_that_may_be_two_is_asked_about(cells: list[str], tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="ambiguous prefix") as caught:
         load(tmp_path, "prefix;rate\n" + "".join(f"{cell};0.01\n" for cell in cells))
-    assert caught.value.expected == "351353, or 351;353"
+    assert caught.value.expected == "351353 for one prefix, or 351;353 for a list"
 
 
 @pytest.mark.parametrize("fee", ["fee", "Verbindungsgebühr", "Verbindungsgebuehr", "Setup Fee (EUR)", "Price per call"])

@@ -124,7 +124,7 @@ OURS = replace(STATE, due_ms=DUE_MS)
         (
             replace(OURS, stage=DisputeStage.REJECTED, due_ms=NOW_MS - 1),
             "reject",
-            "Neither carrier acted in time: your claim of",
+            "Neither carrier acted in time after the rejection: your claim of",
         ),
         (
             replace(OURS, stage=DisputeStage.REFERRED, due_ms=None),
