@@ -74,7 +74,7 @@ class Tokens:
             return None
         scheme, _, text = header.partition(" ")
         if scheme.lower() != "bearer" or not text or len(text) > TOKEN_CHARACTERS_MAX:
-            raise Unauthorized("invalid Authorization header", where="Authorization", expected="Bearer TOKEN")
+            raise Unauthorized("invalid header format", where="Authorization", expected="Bearer TOKEN")
         digest = sha256(text.strip().encode("utf-8", "surrogateescape")).hexdigest().encode()
         found: Bearer | None = None
         for known, bearer in self._tokens:

@@ -38,7 +38,9 @@ class ServerCertificate(NamedTuple):
         try:
             context.load_cert_chain(self.file, self.key_file)
         except (OSError, ValueError) as error:
-            raise ConfigError(f"cannot be used: {error}", where=f"{self.file}, {self.key_file}") from None
+            raise ConfigError(
+                f"cannot load the certificate and key: {error}", where=f"{self.file}, {self.key_file}"
+            ) from None
 
 
 def read_certificate(file: Path, key_file: Path) -> ServerCertificate:
@@ -46,7 +48,7 @@ def read_certificate(file: Path, key_file: Path) -> ServerCertificate:
     try:
         first = x509.load_pem_x509_certificates(read_small_file(file, "certificate"))[0]
     except ValueError:
-        raise ConfigError("invalid certificate", where=str(file), expected="-----BEGIN CERTIFICATE-----") from None
+        raise ConfigError("invalid certificate", where=str(file), expected="a certificate in PEM format") from None
     data = read_small_file(key_file, "certificate's key")
     try:
         key = serialization.load_pem_private_key(data, None)
@@ -54,15 +56,15 @@ def read_certificate(file: Path, key_file: Path) -> ServerCertificate:
         hint = "Remove the password with: openssl pkey -in KEY -out NEW"
         raise ConfigError("the key is password-protected", where=str(key_file), hint=hint) from None
     except (ValueError, UnsupportedAlgorithm):
-        raise ConfigError("invalid private key", where=str(key_file), expected="-----BEGIN PRIVATE KEY-----") from None
+        raise ConfigError("invalid private key", where=str(key_file), expected="a key in PEM format") from None
     if _public_bytes(key.public_key()) != _public_bytes(first.public_key()):
         raise ConfigError(
             "the key does not match the certificate",
             where=str(key_file),
             expected=f"the key of {file}: {describe_certificate(first)}",
             hint=(
-                "Check that both files were renewed, and that a certificate chain starts with the server's "
-                "own certificate"
+                "Check that both files were renewed. If the file contains a certificate chain, the server's "
+                "own certificate must come first"
             ),
         )
     return ServerCertificate(file, key_file, first)

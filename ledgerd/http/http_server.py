@@ -349,9 +349,7 @@ class _Connection(asyncio.Protocol):
             length = int(headers.get(b"content-length", b"0"))
             self._check_length(length, length)
             if headers.get(b"transfer-encoding", b"chunked").lower() != b"chunked":
-                raise ApiError(
-                    "encoded request bodies are not supported", where="Transfer-Encoding", expected="chunked"
-                )
+                raise ApiError("unsupported transfer encoding", where="Transfer-Encoding", expected="chunked")
             application.check_head(request.head)
         except LedgerError as error:
             request.error = error

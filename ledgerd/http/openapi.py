@@ -34,7 +34,7 @@ ERRORS: Final = {
     503: "Temporarily unavailable, or not configured for this request; see `Retry-After`.",
     507: "The disk is full; see `Retry-After`.",
 }
-_TOKEN: Final = {"type": "http", "scheme": "bearer", "description": "Create one with `ledgerctl token new`."}
+_TOKEN: Final = {"type": "http", "scheme": "bearer", "description": "Create a token with `ledgerctl token new`."}
 
 
 def make_document(

@@ -34,7 +34,7 @@ _KNOWN: Final = frozenset(
         "ssl.endpoint.identification.algorithm", "group.id", "client.id",
     }
 )  # fmt: skip
-_PEM: Final = "a PEM file, with the type set to PEM"
+_PEM: Final = "PEM"
 _PAIR: Final = re.compile(r"((?:[^\\=:\s]|\\.)+)\s*[=:\s]\s*(.*)", re.DOTALL)
 _ESCAPE: Final = re.compile(r"\\(u[0-9A-Fa-f]{4}|.)", re.DOTALL)
 _LETTERS: Final = {"n": "\n", "r": "\r", "t": "\t", "f": "\f"}
@@ -150,8 +150,8 @@ def _read_login(values: Mapping[str, str], where: str) -> tuple[str, str]:
 def _make_tls_context(values: Mapping[str, str], where: str) -> ssl.SSLContext:
     for kind in ("truststore", "keystore"):
         if values.get(f"ssl.{kind}.type", "PEM").upper() != "PEM":
-            hint = "Convert the file with keytool and openssl pkcs12"
-            raise ConfigError("not supported", where=f"{where}: ssl.{kind}.type", expected=_PEM, hint=hint)
+            hint = "Convert the file to PEM with keytool and openssl pkcs12"
+            raise ConfigError("format not supported", where=f"{where}: ssl.{kind}.type", expected=_PEM, hint=hint)
     name = "ssl.ca.location"
     try:
         tls = make_tls_context(values.get(name))

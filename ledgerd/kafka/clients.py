@@ -62,7 +62,9 @@ def import_aiokafka() -> Any:
         import aiokafka
     except ImportError:
         raise ConfigError(
-            "the aiokafka package is not installed", where="kafka://", hint="pip install 'ledgerd[kafka]'"
+            "the aiokafka package is not installed",
+            where="kafka://",
+            hint="Install it with: pip install 'ledgerd[kafka]'",
         ) from None
     # Errors are logged by our own code, once and with an explanation. aiokafka would log them twice a second.
     logging.getLogger("aiokafka").setLevel(logging.CRITICAL)
@@ -244,7 +246,7 @@ def explain_error(error: Exception, address: TopicAddress, group: str = "") -> E
         (
             (errors.UnsupportedSaslMechanismError, errors.AuthenticationMethodNotSupported),
             "the brokers do not support this sasl.mechanism",
-            "Correct the credentials in the kafka_config file",
+            "Choose a different mechanism in the kafka_config file",
         ),
         (
             # The second error is the answer to an idempotent producer that may not write to any topic.

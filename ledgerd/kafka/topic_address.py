@@ -52,7 +52,7 @@ def parse_topic_address(value: object, *, where: str) -> TopicAddress:
         raise ConfigError(
             "the address must not contain a password",
             where=where,
-            expected="sasl.password in the kafka_config file",
+            hint="Set sasl.password in the kafka_config file instead",
         )
     if not slash or not topic:
         raise ConfigError("the address has no topic", where=where, expected=FORM, actual=value)

@@ -149,5 +149,5 @@ def node_key_in(state: State, key_id: bytes) -> KeyEntry | None:
 
 def read_transparency_log_key(path: Path) -> LogKey:
     """Read the key that signs a transparency log's checkpoints from a PEM file. Raises ConfigError with a hint."""
-    data = read_small_file(path, "log key", "Create one with: ledgerctl keygen --log " + str(path))
+    data = read_small_file(path, "log key", "Create a log key with: ledgerctl keygen --log " + str(path))
     return LogKey.from_pem(data, where=str(path))

@@ -55,13 +55,13 @@ async def join_by_snapshot(
     """
     if not config.peers:
         raise ConfigError(
-            "--peers is required to join from a snapshot",
+            "at least one peer is required to join from a snapshot",
             where="--peers",
             hint="Add peers, or start without --initial-sync",
         )
     if not will_allow_snapshots(genesis):
         raise ConfigError(
-            "this chain does not support snapshots: it was founded at version 1 without the call-shape rules",
+            "this chain does not support snapshots because it was created with an early version of the protocol",
             where="--initial-sync",
             hint="Start without --initial-sync to fetch every block",
         )

@@ -50,7 +50,7 @@ def _agent_settings(
     assert config.agent_spool is not None
     if node.submit_key is None or node.member_secret is None:
         missing = "--submit-key" if node.submit_key is None else "--member-secret"
-        raise ConfigError("the built-in agent requires this option to sign records", where=missing)
+        raise ConfigError("the embedded agent requires this option to sign records", where=missing)
     if node.member_id is None:
         raise ConfigError("this node's member is not registered on the chain yet", where="--agent-spool")
     host = "127.0.0.1" if api.host in {"0.0.0.0", "::", ""} else api.host  # noqa: S104 - compared, not bound

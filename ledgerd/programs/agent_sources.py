@@ -54,12 +54,10 @@ def cdr_source_settings(config: AgentConfig) -> Mapping[str, Mapping[str, Any]]:
 def _hep_table(config: AgentConfig) -> Mapping[str, Mapping[str, Any]]:
     if config.hep is None:
         if config.hep_senders or config.hep_key_file:
-            raise ConfigError(
-                "only allowed with --hep", where="--hep-senders, --hep-key-file", expected="--hep HOST:PORT"
-            )
+            raise ConfigError("only allowed with --hep HOST:PORT", where="--hep-senders, --hep-key-file")
         return {}
     if HEP_OPTION in config.watch:
-        raise ConfigError("this name is reserved for --hep", where=f"watch.{HEP_OPTION}", expected="another name")
+        raise ConfigError("this name is reserved for --hep", where=f"watch.{HEP_OPTION}", hint="Rename the section")
     table = {HEP_OPTION: str(config.hep), "senders": [str(network) for network in config.hep_senders]}
     return {HEP_OPTION: table | ({"key_file": str(config.hep_key_file)} if config.hep_key_file else {})}
 
@@ -68,7 +66,7 @@ def _radius_table(config: AgentConfig) -> Mapping[str, Mapping[str, Any]]:
     if config.radius is None:
         return {}
     if RADIUS in config.watch:
-        raise ConfigError("this name is reserved for --radius", where=f"watch.{RADIUS}", expected="another name")
+        raise ConfigError("this name is reserved for --radius", where=f"watch.{RADIUS}", hint="Rename the section")
     clients = {"clients": str(config.radius_clients)} if config.radius_clients else {}
     return {RADIUS: {"radius": str(config.radius), **clients}}
 
@@ -77,11 +75,11 @@ def _settings_of_watch_and_from(config: AgentConfig) -> Mapping[str, Mapping[str
     """Return the settings in the sections ``watch.NAME``, and those of the topic or database that ``--from`` names."""
     if config.from_ is None:
         if config.source:
-            raise ConfigError("only allowed with --from", where="--source", expected="--from kafka://HOST:PORT/TOPIC")
+            raise ConfigError("only allowed with --from", where="--source", hint="Add --from kafka://HOST:PORT/TOPIC")
         return config.watch
     if FROM in config.watch:
         raise ConfigError(
-            "this name is reserved for the source in --from", where=f"watch.{FROM}", expected="another name"
+            "this name is reserved for the source in --from", where=f"watch.{FROM}", hint="Rename the section"
         )
     if isinstance(config.from_, DatabaseAddress):
         return {**config.watch, FROM: {"source": config.source, "database": str(config.from_)}}

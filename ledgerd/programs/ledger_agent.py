@@ -223,9 +223,9 @@ def _agent_settings(config: AgentConfig, token: Callable[[], str]) -> AgentSetti
             where="--nodes",
             hint="Specify a node's API address, e.g. http://127.0.0.1:8080",
         )
-    key_file = _required_path(config.submit_key, "--submit-key", "Create one with: ledgerctl keygen FILE")
+    key_file = _required_path(config.submit_key, "--submit-key", "Create a key with: ledgerctl keygen FILE")
     secret_file = _required_path(
-        config.member_secret, "--member-secret", "Create one with: ledgerctl keygen --secret FILE"
+        config.member_secret, "--member-secret", "Create a secret with: ledgerctl keygen --secret FILE"
     )
     genesis_file = _required_path(
         config.genesis, "--genesis", "Specify the same genesis.json that the chain's nodes use"
@@ -318,7 +318,7 @@ def _owner_of_submit_key(config: AgentConfig, genesis: Genesis, key_id: bytes) -
     if known and not known[0][1].roles & Role.SUBMIT:
         # The roles of a key never change, so those in the genesis file are still right.
         raise ConfigError(
-            "this key may not sign records",
+            "this key is not allowed to sign records",
             where="--submit-key",
             expected="a key with the submit role",
             actual="a key for " + " and ".join(str(role.name).lower() for role in Role if known[0][1].roles & role),
@@ -352,6 +352,8 @@ def read_proxy_tokens(path: Path | None, option: str) -> ReloadableFile[list[Tok
     tokens = ReloadableFile(path, read_tokens)
     if not any(ROLE in with_included_roles(token.roles) for token in tokens.value):
         raise ConfigError(
-            "no token in this file may submit CDRs", where=f"{option} {path}", expected=f"a token with the {ROLE} role"
+            "no token in this file is allowed to submit CDRs",
+            where=f"{option} {path}",
+            expected=f"a token with the {ROLE} role",
         )
     return tokens

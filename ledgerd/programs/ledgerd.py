@@ -372,9 +372,9 @@ def refuse_foreign_files(data: Path) -> None:
     foreign = sorted(names - DATA_NAMES)
     if foreign and "FORMAT" not in names:
         raise ConfigError(
-            "is not empty and is not a ledgerd data directory",
+            "the directory is not empty and is not a ledgerd data directory",
             where=f"--data {data}",
-            expected="an empty or new directory, or one that a node has used",
+            expected="an empty directory or a node's existing data directory",
             actual=", ".join(foreign[:5]),
             hint="A node that has run before must keep its data directory, which records its votes",
         )

@@ -36,7 +36,7 @@ __all__ = [
 T = TypeVar("T")
 
 TOKEN_HINTS: Final = {
-    401: "Pass a valid token with --token-file FILE or LEDGERCTL_TOKEN. Create one with: ledgerctl token new",
+    401: "Pass a valid token with --token-file FILE or LEDGERCTL_TOKEN. To create a token, run: ledgerctl token new",
     403: "Create a token with that role: ledgerctl token new NAME --role ROLE --file TOKENS",
 }
 """Hints by HTTP status, if the node gives none."""

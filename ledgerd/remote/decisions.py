@@ -60,7 +60,9 @@ def make_decision(state: dict[str, Any], request: RuleChangeRequest) -> Decision
     """
     if request.version > VERSION_NEWEST:
         expected, hint = f"at most {VERSION_NEWEST}", "Upgrade ledgerd to use a later protocol version"
-        raise ConfigError("unsupported value", where="--version", expected=expected, actual=request.version, hint=hint)
+        raise ConfigError(
+            "unsupported protocol version", where="--version", expected=expected, actual=request.version, hint=hint
+        )
     if request.rules not in RULES:
         raise ConfigError("invalid choice", where="--rules", expected=" | ".join(RULES), actual=request.rules)
     protocol, parameters = state["protocol"], from_readable(state["parameters"], Parameters)
@@ -86,7 +88,7 @@ def make_decision(state: dict[str, Any], request: RuleChangeRequest) -> Decision
     changes = decision.parameters, pin, decision.written
     if changes == (None, None, None) and decision.version == protocol["version"]:
         raise ConfigError(
-            "the decision contains no changes", where="--version, --rules, --set", expected="at least one change"
+            "the decision contains no changes", where="--version, --rules, --set", hint="Specify at least one change"
         )
     check_decision(decision)
     return decode(encode(decision), Decision)
@@ -102,8 +104,9 @@ def _change_written_rules(present: list[WrittenRule], request: RuleChangeRequest
     rules = {rule.name: rule for rule in present}
     for name in request.dropped:
         if rules.pop(name, None) is None:
-            known = ", ".join(rule.name for rule in present) or "the chain has no written rules"
-            raise ConfigError("unknown rule", where="NAME", expected=known, actual=name)
+            known = ", ".join(rule.name for rule in present)
+            hint = "" if known else "The chain has no written rules"
+            raise ConfigError("unknown rule", where="NAME", expected=known, actual=name, hint=hint)
     rules |= {rule.name: rule for rule in request.written}
     wanted = [rule for _, rule in sorted(rules.items())]
     return None if wanted == present else wanted
@@ -153,7 +156,8 @@ def find_decision(state: dict[str, Any], id_prefix: str) -> Decision:
     found = [one for one in state["decisions"] if one["decision_id"].startswith(id_prefix.lower())]
     if len(found) != 1:
         what = "no open decision has this id" if not found else "the id prefix matches several open decisions"
-        raise ConfigError(what, where="ID", expected=", ".join(ids) or "there are no open decisions", actual=id_prefix)
+        hint = "" if ids else "There are no open decisions"
+        raise ConfigError(what, where="ID", expected=", ".join(ids), actual=id_prefix, hint=hint)
     return decode(bytes.fromhex(found[0]["encoded"]), Decision)
 
 

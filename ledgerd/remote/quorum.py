@@ -29,7 +29,7 @@ def describe_missing_approvals(weights: Mapping[str, int], approved: Collection[
     parts = required
     if (lacking := sum(optional.values()) - spare) > 0:
         choice = ", ".join(f"{name} ({weight})" for name, weight in optional.items())
-        parts = [*required, f"a weight of {lacking} from {choice}"]
+        parts = [*required, f"members with a combined weight of at least {lacking} among {choice}"]
     return " and ".join(parts)
 
 
@@ -52,6 +52,6 @@ def describe_missing_votes(client: Client) -> str:
         ([name for name, height in voters.items() if height < newest], "not voting"),
     ):
         if len(voters) - len(missing) < view["quorum"]:
-            text = f"Finality needs the votes of {view['quorum']} of {len(voters)} producers; {state}: "
+            text = f"Finality requires votes from {view['quorum']} of {len(voters)} producers; {state}: "
             return text + ", ".join(sorted(missing)) + (f". {CLOSE_HINT}" if len(voters) == 2 else "")
     return ""

@@ -142,7 +142,7 @@ class WitnessClient:
 def cosign_request_body(note: Note, old_size: int, proof: Sequence[bytes]) -> bytes:
     """Return the body of a request for a cosignature: the tree size that the witness knows, the proof, and the note."""
     if len(proof) > PROOF_HASHES_MAX:
-        raise EncodingError("the proof is too long", where="path", expected=f"at most {PROOF_HASHES_MAX}")
+        raise EncodingError("the proof is too long", where="path", expected=f"at most {PROOF_HASHES_MAX} hashes")
     origin = parse_tree_head(note.text).origin
     own = tuple(one for one in note.signatures if one.name == origin and len(one.body) == SIGNATURE_BYTES)
     lines = [f"old {old_size}", *(base64.b64encode(one).decode() for one in proof), "", ""]

@@ -70,7 +70,7 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
 def read_key(path: Path, *, is_dev: bool) -> PrivateKey:
     """Read a private key from a PEM file. Raises ConfigError naming the file, with a hint."""
-    data = read_small_file(path, "private key", "Create one with: ledgerctl keygen " + str(path))
+    data = read_small_file(path, "private key", "Create a key with: ledgerctl keygen " + str(path))
     if DEVELOPMENT_MARK in data and not is_dev:
         raise ConfigError(
             "development keys are public and can be used only with --dev",
@@ -88,7 +88,7 @@ def write_key(path: Path, key: PrivateKey, *, comment: str = "") -> None:
 
 def read_secret(path: Path) -> bytes:
     """Read a member's 32-byte secret from a file with hex digits. Raises ConfigError."""
-    text = read_small_file(path, "member secret", "Create one with: ledgerctl keygen --secret " + str(path)).strip()
+    text = read_small_file(path, "member secret", f"Create a secret with: ledgerctl keygen --secret {path}").strip()
     try:
         secret = bytes.fromhex(text.decode("ascii"))
     except (ValueError, UnicodeDecodeError):
@@ -111,7 +111,7 @@ def new_token(name: str, roles: list[str], ends_ms: int = 0) -> tuple[str, Token
 
 def read_tokens(path: Path, *, bytes_max: int = FILE_BYTES_MAX) -> list[Token]:
     """Read the tokens in a JSON file. Raises ConfigError naming file and field."""
-    hint = f"Create one with: ledgerctl token new NAME --file {path}"
+    hint = f"Create the file with: ledgerctl token new NAME --file {path}"
     data = read_small_file(path, "tokens file", hint, _revoke_hint(path), bytes_max=bytes_max)
     try:
         tokens = msgspec.json.decode(data, type=list[Token])
@@ -272,5 +272,5 @@ def read_token(path: Path) -> str:
     except UnicodeDecodeError:
         raise ConfigError("invalid token", where=where) from None
     if not token or not token.isprintable() or " " in token:
-        raise ConfigError("invalid token", where=where, expected="one line")
+        raise ConfigError("invalid token", where=where, expected="a single line without spaces")
     return token

@@ -75,7 +75,7 @@ def check_or_write_format(directory: Path) -> None:
             expected=FORMAT_LINE.strip(),
             actual=text.strip(),
             hint=(
-                "Run the release that wrote the spool until it is empty, then start this release with a new directory"
+                "Drain the spool with the release that wrote it, then start this release with a new spool directory"
             ),
         )
 

@@ -196,10 +196,10 @@ async def check_the_documents(alpha, beta):
     assert [line[3] for line in lines] == cells
     assert sum(Decimal(str(line[7])) for line in lines) == Decimal(str(last[7])) == amount
     for analyst in (alpha, beta):
-        rows = list(csv.DictReader((await analyst.download("Every call")).decode().splitlines()))
+        rows = list(csv.DictReader((await analyst.download("All calls (CSV)")).decode().splitlines()))
         assert [row["kind"] for row in rows] == ["call"] * len(CALLS) + ["adjustment"]
         assert sum(Decimal(row["amount"]) for row in rows) == amount
-    await alpha.page.get_by_text("Names, addresses and accounts").click()
+    await alpha.page.get_by_text("Names, addresses and bank details").click()
     await alpha.page.get_by_label("Yours").fill("Ålpha Télécom\n1 Main Street")
     with pdfplumber.open(BytesIO(await alpha.download("PDF"))) as document:
         assert "Ålpha Télécom" in document.pages[0].extract_text()

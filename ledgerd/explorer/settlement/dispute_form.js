@@ -13,7 +13,7 @@ const DAY_MS = 86_400_000;
 const RECENT_DAYS = 35;
 /** Fields of the form that decide which calls are claimed. */
 const SELECTION_FIELDS = ["partner", "period", "reason", "outcome", "destination", "direction"];
-const OUTCOMES = [["", "All that match the reason"], ["differs", "Calls that differ"], ["only-ours", "Calls only in your " +
+const OUTCOMES = [["", "All calls that match the reason"], ["differs", "Calls that differ"], ["only-ours", "Calls only in your " +
   "records"], ["only-theirs", "Calls " +
   "only in their records"]];
 const DIRECTIONS = [["", "both"], ["outgoing", "outgoing"], ["incoming", "incoming"]];

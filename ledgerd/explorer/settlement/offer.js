@@ -73,7 +73,7 @@ function deckPanel(title, deck, offer) {
   if (!deck) return section(title, null, h("p", { class: "empty-note" }, "No rate deck. Calls in this direction will have no price."));
   const validity = (rate) => [rate.from_ms ? `from ${f.utcHour(rate.from_ms)}` : "", rate.until_ms ? `until ${f.utcHour(rate.until_ms)}` : ""].join(" ").trim() || emptyCell();
   const download = () => requestFile(`/agreements/${offer.partner}/${offer.id}/rates/${deck.charged_by}`);
-  return section(title, muted(deck.rates.length < deck.count ? `The highest ${f.count(deck.rates.length)} of ${f.count(deck.count)} rates` : f.plural(deck.count, "rate")),
+  return section(title, muted(deck.rates.length < deck.count ? `Showing the ${f.count(deck.rates.length)} highest of ${f.count(deck.count)} rates` : f.plural(deck.count, "rate")),
     deck.conditions ? h("p", null, `${capitalised(deck.conditions)}.`) : null,
     listing(title, [["Prefix"], ["Destination", "long"], [`Rate, ${deck.currency}/min`, "n"], ["Increments and fees"], ["Valid, UTC"]], deck.rates.map((rate) => [
       `+${rate.prefix}`, [rate.destination || emptyCell(), rate.condition ? h("span", { class: "second" }, rate.condition) : null], rate.price.rate, rate.price.terms, validity(rate),

@@ -38,7 +38,7 @@ function noticeForm(noticeDays, preview) {
     submitForm(form, "/rates", body.then((request) => ({ ...request, is_preview: true })), async (detail) => setContent(preview, detailView(detail), sendForm(detail, await body)));
   };
   const form = signingForm("Send a rate notice", showPreview,
-    h("div", { class: "fields-grid" }, field("Partner", partner), field("Effective from, 00:00 UTC", effective),
+    h("div", { class: "fields-grid" }, field("Partner", partner), field("Effective from (at 00:00 UTC)", effective),
       field("Prefixes not in the file", select("scope", [["changes", "keep their rates"], ["complete", "are removed"]])),
       field("Your rates (CSV or Excel)", h("input", { type: "file", name: "file", required: true }))),
     h("p", { class: "filter-end" }, h("button", null, "Preview"), muted("Decreases and new prefixes can take effect immediately. Nothing is sent until you confirm.")));
@@ -76,7 +76,7 @@ function detailView({ notice, changes, impact, notes }) {
     section("Changes by prefix", changes.length < total ? muted(`Showing ${f.count(changes.length)} of ${f.count(total)}, largest effect first`) : null,
       listing("Rate changes", [["Prefix"], ["Destination", "long"], ["Change"], ["From, UTC"], [`Old, ${notice.currency}/min`, "n"], [`New, ${notice.currency}/min`, "n"], [`Minutes in ${month}`, "n"], ["Effect", "n"]],
         changes.map((change) => [`+${change.prefix}`, [change.destination || emptyCell(), change.condition ? h("span", { class: "second" }, change.condition) : null], tag(change.kind, CHANGE_TAGS[change.kind]),
-          f.utcHour(change.from_ms), rate(change.old), rate(change.new), change.seconds ? minutes(change.seconds) : emptyCell(), isZero(change.effect) ? emptyCell() : signedMoney(change.effect)]), "No rates are changed."),
+          f.utcHour(change.from_ms), rate(change.old), rate(change.new), change.seconds ? minutes(change.seconds) : emptyCell(), isZero(change.effect) ? emptyCell() : signedMoney(change.effect)]), "This notice does not change any rates."),
       impact.unpriced ? h("p", { class: "note" }, `${f.plural(impact.unpriced, "call")} from that month would have no price and ${impact.unpriced === 1 ? "is" : "are"} counted as zero.`) : null),
   ];
 }

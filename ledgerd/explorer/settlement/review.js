@@ -184,8 +184,8 @@ function filesPanel({ partner, period, state }) {
   return section("Documents", null,
     h("p", { class: "downloads" }, button("PDF", "pdf", () => `/statements/${partner}/${period}/pdf${queryString({ draft, ours: stored(""), theirs: stored(partner) })}`), " · ",
       button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, draft })}`), " · ",
-      button("Every call (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`)),
+      button("All calls (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`)),
     h("p", { class: "note" }, "All three documents contain the lines above. The amount column in the CSV file adds " +
       "up to the total."),
-    h("details", { class: "own" }, h("summary", null, "Names, addresses and accounts on the PDF"), h("div", { class: "fields-grid" }, nameField("Yours", ""), nameField(partner, partner))));
+    h("details", { class: "own" }, h("summary", null, "Names, addresses and bank details for the PDF"), h("div", { class: "fields-grid" }, nameField("Yours", ""), nameField(partner, partner))));
 }

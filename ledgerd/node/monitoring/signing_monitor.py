@@ -65,7 +65,7 @@ def describe_signing(engine: Engine, wait: SigningWait, *, is_clock_off: bool) -
     parts = []
     if wait.reports:
         some = "1 more producer" if wait.reports == 1 else f"{wait.reports} more producers"
-        parts.append(f"{some} to report which of its signatures they have seen")
+        parts.append(f"{some} to report which of this node's signatures they have seen")
     if wait.height:
         parts.append(f"block {wait.height}, which its peers have finalised")
     end = f"slot {wait.until_slot}"

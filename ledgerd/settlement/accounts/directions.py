@@ -21,7 +21,7 @@ ONE_SIDED_CALLS_MIN: Final = 10
 """Fewer calls without a second record are ordinary differences."""
 LATE_DAYS: Final = 2
 """For this many days after a call's day, a carrier that has recorded nothing since may just be late."""
-_REPAIR: Final = "then agree on the same rates again from"
+_REPAIR: Final = "then make a new agreement with the same rates, effective from"
 
 
 class AssumedCalls(NamedTuple):
@@ -54,7 +54,7 @@ def find_assumed(assumed: Sequence[AssumedCalls]) -> Iterator[Gap]:
     example = f", e.g. on trunk {trunk}" if trunk and trunk.isascii() and trunk.isprintable() else ""
     text = (
         f"Amount in doubt: your trunks do not confirm the direction of {describe_size(calls, seconds)}{example}. "
-        f"Assign each trunk with the right direction, {_REPAIR} {format_day(min(one.first_utc_day for one in assumed))}"
+        f"Set the correct direction for each trunk, {_REPAIR} {format_day(min(one.first_utc_day for one in assumed))}"
     )
     yield Gap("direction", calls, seconds, text)
 

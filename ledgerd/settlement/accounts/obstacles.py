@@ -66,8 +66,8 @@ def find_unconfirmed(draft: Draft, threshold: Threshold) -> Iterator[Obstacle]:
         if round_total(amount) > round_total(threshold.limit(draft.entries, currency)):
             value = format_total(amount)
             text = (
-                f"rate changes add {Decimal(value):,} {currency} to differences that are billed from the "
-                "partner's records"
+                f"rate changes add {Decimal(value):,} {currency} to differences on calls that are billed according to "
+                "the partner's records"
             )
             yield Obstacle("difference", text, "Dispute the calls, or accept the difference", "difference", value)
     for currency, amount in sorted(draft.unconfirmed.items()):

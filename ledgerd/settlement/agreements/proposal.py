@@ -78,7 +78,7 @@ def draft_offer(
     first_day = parse_day(proposed.first_day, "--from") if proposed.first_day else now_ms() // DAY_MS + 1
     disputes = DisputeRules(proposed.answer_days, OverdueOutcome[proposed.unanswered.upper()], _arbiter(proposed))
     if prices is None and their_prices is None:
-        raise ConfigError("at least one rate deck is required", where="--prices", expected="yours or the partner's")
+        raise ConfigError("at least one rate deck is required, either yours or the partner's", where="--prices")
     ours = _read_deck(prices, proposed.currency, proposed)
     theirs = _read_deck(their_prices, proposed.their_currency or proposed.currency, proposed)
     order = 1 if own < partner else -1
@@ -162,7 +162,7 @@ def _currencies(ours: Deck, theirs: Deck, proposed: ProposedTerms) -> list[str]:
         actual = " and ".join(sorted(set(names) - {""})) or "none"
         raise ConfigError("a currency is required", where="--currency", expected="e.g. EUR", actual=actual)
     if names[0] != names[1] and not proposed.their_currency:
-        hint = f"If each of you charges in its own currency, set --their-currency to {names[1]}"
+        hint = f"If you and the partner charge in different currencies, set --their-currency to {names[1]}"
         raise ConfigError(
             "the rate decks have different currencies", "--currency", actual=" and ".join(names), hint=hint
         )

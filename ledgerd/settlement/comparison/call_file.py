@@ -91,7 +91,8 @@ class CallFile:
 
     def _missing(self, what: str, field: str) -> InputError:
         columns = ", ".join(self.sheet.names)[:400]
-        return InputError(what, where=self.sheet.name, actual=columns, hint=f"Specify it with --columns {field}=NAME")
+        hint = f"Specify the column with --columns {field}=NAME"
+        return InputError(what, where=self.sheet.name, actual=columns, hint=hint)
 
     def _check_columns(self, named_called: Sequence[Column]) -> None:
         """Raise InputError if the called number or the time is missing, or a column that the user named is unfit."""
@@ -99,7 +100,7 @@ class CallFile:
             raise InputError(
                 "the called number column contains no telephone numbers",
                 where=f"{self.sheet.name}, column {named_called[0].name}",
-                expected="+442079460101",
+                expected="e.g. +442079460101",
                 actual=next(iter(named_called[0].filled), "nothing"),
                 hint="Specify the correct column with --columns called=NAME",
             )
@@ -108,7 +109,7 @@ class CallFile:
         for field in CALL_TIMES:
             if field in self.own.columns and field not in self.columns and (cells := self.roles.named(field)[0].filled):
                 where = f"{self.sheet.name}, column {self.own.columns[field]}"
-                raise InputError("invalid time", where=where, expected="2026-12-10 10:00:00", actual=cells[0])
+                raise InputError("invalid time", where=where, expected="e.g. 2026-12-10 10:00:00", actual=cells[0])
         if not any(field in self.columns and self.columns[field].is_time for field in CALL_TIMES):
             raise self._missing("no date and time column found", "start")
 

@@ -132,8 +132,8 @@ def _impossible_numbers(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
         cost = f"{format_total(amount)} {files.price_list.currency}".strip()
         yield Guess(
             COUNTRY,
-            f"numbers such as {impossible[0][2]} in {side.file.file} fit no numbering plan, and were rated by their "
-            f"first digits ({calls}, {cost}): use --country or --strip-prefix, or confirm with --country none",
+            f"numbers such as {impossible[0][2]} in {side.file.file} do not match any numbering plan, and were rated "
+            f"by their first digits ({calls}, {cost}): use --country or --strip-prefix, or confirm with --country none",
         )
 
 

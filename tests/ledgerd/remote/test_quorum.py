@@ -24,7 +24,7 @@ def test_members_are_named_as_required_exactly_if_nothing_passes_without_them(we
     required = {name for name in weights.keys() - approved if not passes(weights.keys() - {name})}
     assert bool(text) != passes(approved)
     assert set(text.split(" and ")) & weights.keys() == required
-    assert ("a weight of" in text) != passes(approved | required)
+    assert ("a combined weight of" in text) != passes(approved | required)
 
 
 @pytest.mark.parametrize(

@@ -364,7 +364,9 @@ def test_what_is_said_of_an_open_proposal() -> None:
     answers = {"/v1/proposals": {"proposals": [entry]}, "/v1/members": {"members": members}}
     signer = TransactionSubmitter([FakeClient(answers)], PrivateKey.from_seed(b"x"))
     first, missing, second = proposal_status_lines(signer, "ab" * 32, 5)
-    assert missing == "Waiting for approval from a weight of 67 from delta (100), gamma (100)"
+    assert missing == (
+        "Waiting for approval from members with a combined weight of at least 67 among delta (100), gamma (100)"
+    )
     assert "alpha, beta, weight 200 of the 267 needed" in first
     assert second.endswith(f"ledgerctl approve {'ab' * 32}")
 

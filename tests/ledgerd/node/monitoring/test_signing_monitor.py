@@ -44,16 +44,16 @@ def make_engine(number: int = 0) -> Engine:
     [
         (
             SigningWait(SigningStatus.AWAITING_REPORTS, reports=2),
-            "2 more producers to report which of its signatures they have seen",
+            "2 more producers to report which of this node's signatures they have seen",
         ),
         (
             SigningWait(SigningStatus.AWAITING_REPORTS, reports=1),
-            "1 more producer to report which of its signatures they have seen",
+            "1 more producer to report which of this node's signatures they have seen",
         ),
         (SigningWait(SigningStatus.AWAITING_REPORTS, height=70), "block 70, which its peers have finalised"),
         (
             SigningWait(SigningStatus.NEW, reports=1, until_slot=90),
-            "1 more producer to report which of its signatures they have seen",
+            "1 more producer to report which of this node's signatures they have seen",
         ),
         (
             SigningWait(SigningStatus.NEW, final_slot=81, until_slot=90),
@@ -63,7 +63,7 @@ def make_engine(number: int = 0) -> Engine:
         (
             SigningWait(SigningStatus.RECORD_OUTDATED, reports=1, height=70, until_slot=90),
             (
-                "1 more producer to report which of its signatures they have seen, "
+                "1 more producer to report which of this node's signatures they have seen, "
                 "and block 70, which its peers have finalised, "
                 "and slot 90"
             ),
