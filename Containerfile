@@ -22,7 +22,7 @@ ENV PATH=/opt/ledgerd/bin:/usr/local/bin:/usr/bin:/bin LANG=C.UTF-8 LEDGERD_HOME
 USER 10001:10001
 WORKDIR /var/lib/ledgerd
 VOLUME /var/lib/ledgerd
-# Partners, with TLS; web page and API; CDRs from the platform.
+# 9090: partners (TLS). 8080: web interface and API. 8090: CDRs from your platform.
 EXPOSE 9090 8080 8090
 HEALTHCHECK --interval=30s --timeout=15s --start-period=2m CMD ["ledgerd-container", "health"]
 CMD ["ledgerd-container", "start"]
