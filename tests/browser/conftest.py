@@ -32,8 +32,10 @@ async def browser() -> AsyncIterator[Browser]:
     arguments = ["--use-fake-device-for-media-stream", "--use-fake-ui-for-media-stream"]
     if os.geteuid() == 0:
         arguments.append("--no-sandbox")  # Chromium refuses its sandbox to root
+    # The full browser builds a window for each profile, which costs over a second of CPU time per test.
+    program = shutil.which(f"{CHROMIUM}-headless-shell") or shutil.which(CHROMIUM)
     async with async_playwright() as playwright:
-        chromium = await playwright.chromium.launch(executable_path=shutil.which(CHROMIUM), args=arguments)
+        chromium = await playwright.chromium.launch(executable_path=program, args=arguments)
         yield chromium
         await chromium.close()
 
