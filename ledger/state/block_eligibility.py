@@ -13,7 +13,7 @@ from ledger.state.daily_record_digests import AHEAD_SLOTS, earliest_setup_minute
 from ledger.state.protocol_versions import role_of
 from ledger.state.state import State
 from ledger.state.validation import CheckedTransaction, wrong_key_error
-from ledger.util.time_units import MINUTE_MS
+from ledger.util.time_units import DAY_MS, MINUTE_MS
 
 
 def member_limits_in_block(parameters: Parameters) -> tuple[int, int]:
@@ -106,11 +106,13 @@ def check_for_block(tx: CheckedTransaction, state: State, block_time_ms: int) ->
         return
     # [IGNORE] Its records are inside the chain's window
     if tx.first_end_ms < block_time_ms - state.parameters.record_window_ms:
+        age_days = (block_time_ms - tx.first_end_ms) // DAY_MS
         raise UnusableTransaction(
             "a record is older than the chain's record window",
             where="end_ms",
             expected=f">= {block_time_ms - state.parameters.record_window_ms}",
             actual=tx.first_end_ms,
+            hint=f"The oldest call ended {age_days:,} days ago" if age_days > 1 else "",
         )
     if tx.last_end_ms > block_time_ms + slack_ms:
         raise UnusableTransaction(

@@ -20,7 +20,7 @@ from ledger.storage.durable_files import store_error_of
 from ledgerd.agent.building.pending_documents import PendingDocuments
 from ledgerd.agent.dead_letter_handler import DeadLetterHandler
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue
-from ledgerd.agent.delivery.delivery import BY_OLD_RULES, DeliveryCounters
+from ledgerd.agent.delivery.delivery import BY_OLD_RULES, BY_OLD_RULES_1_0, DeliveryCounters
 from ledgerd.agent.delivery.outbox import Outbox
 from ledgerd.agent.intake.intake import Intake
 from ledgerd.agent.spool.spool import Spool
@@ -87,7 +87,7 @@ class SpoolService(ABC):
             stack.callback(self._dead_letters.close)
             if self._spool.has_room:
                 self._dead_letters.compact()
-                self._dead_letters.retry_by_reason(BY_OLD_RULES, now_ms())
+                self._dead_letters.retry_by_reason((BY_OLD_RULES, BY_OLD_RULES_1_0), now_ms())
             if isinstance(vault, VaultLocation):
                 vault = Vault(vault.directory, vault.secret, self._log.warning)
                 stack.callback(vault.close)

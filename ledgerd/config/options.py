@@ -161,9 +161,7 @@ _REGION = (
 class NodeConfig:
     """The configuration of a node. Durations are in milliseconds."""
 
-    genesis: Path | None = option(
-        None, parse_path, "The chain's genesis file. Without it, --dev creates a new chain."
-    )
+    genesis: Path | None = option(None, parse_path, "The chain's genesis file. Without it, --dev creates a new chain.")
     """Required except with ``--dev``."""
     data: Path = option(
         Path("ledgerd-data"), parse_path, "The node's data directory. No other program may write to it.", secret=True

@@ -336,9 +336,7 @@ def _check_decisions(best: NodeAnswers) -> Iterator[Finding]:
             yield good("governance", about, f"the rule change needs {lacks:,} more voting weight")
         elif each.not_able:
             names = ", ".join(each.not_able)
-            todo = (
-                "Ask these members to upgrade to the latest release, or their nodes will stop when it takes effect"
-            )
+            todo = "Ask these members to upgrade to the latest release, or their nodes will stop when it takes effect"
             yield warn("governance", about, f"the rule change is approved, but may not be supported by: {names}", todo)
         else:
             yield good("governance", about, "the rule change is approved, and all voters support it")

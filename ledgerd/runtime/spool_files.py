@@ -74,9 +74,7 @@ def check_or_write_format(directory: Path) -> None:
             where=str(path),
             expected=FORMAT_LINE.strip(),
             actual=text.strip(),
-            hint=(
-                "Drain the spool with the release that wrote it, then start this release with a new spool directory"
-            ),
+            hint=("Drain the spool with the release that wrote it, then start this release with a new spool directory"),
         )
 
 

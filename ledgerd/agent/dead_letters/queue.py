@@ -230,9 +230,9 @@ class DeadLetterQueue:
         same = [one.id for one in retries if one.id in self._places and self._places[one.id].offset == one.offset]
         self.add([QueueEvent("retried", id_, time_ms) for id_ in same])
 
-    def retry_by_reason(self, reason: str, time_ms: int) -> None:
-        """Request a retry of all open dead letters whose reason begins with ``reason``. Raises StoreError."""
-        found = [one.id for one in self if one.reason.startswith(reason) and self._is_undecided(one.id)]
+    def retry_by_reason(self, prefixes: tuple[str, ...], time_ms: int) -> None:
+        """Request a retry of all open dead letters whose reason has one of these prefixes. Raises StoreError."""
+        found = [one.id for one in self if one.reason.startswith(prefixes) and self._is_undecided(one.id)]
         self.add([QueueEvent("retry", id_, time_ms) for id_ in found])
 
     def refresh(self) -> None:

@@ -75,8 +75,10 @@ CLOCK_CHECK_MS: Final = 60_000
 CLOCK_ERROR_MIN_MS: Final = 60_000
 """The smallest error of the clock that is logged."""
 
-BY_OLD_RULES: Final = "made anew, for the rules have changed since: "
+BY_OLD_RULES: Final = "rebuilt because the rules have changed: "
 """The beginning of the reason in dead letters whose records are rebuilt by new rules."""
+BY_OLD_RULES_1_0: Final = "made anew, for the rules have changed since: "
+"""The same in dead letters that release 1.0.0 stored."""
 
 AskNode = Callable[[str, str, bytes | None], Awaitable[NodeAnswer]]
 """Sends a request to a node, given its method, URL and MessagePack body; returns an awaitable NodeAnswer, which never

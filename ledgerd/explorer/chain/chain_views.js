@@ -253,7 +253,7 @@ export async function showSearch(main, { text }, signal) {
   }
   setContent(main, pageHeading("Search"), h("p", { class: "lead" }, results.length ? `${results.length} results for ` : "No results for ",
     h("code", { class: "id" }, q)),
-    results.length ? panel(null, table("Results", [["Type"], ["ID"], ["ID"]], results.map((r) => [
+    results.length ? panel(null, table("Results", [["Type"], ["ID"], ["Details"]], results.map((r) => [
       r.kind, h("a", { href: `#/${pathOf(r)}` }, fullId(r.id)), r.about ?? about[r.kind](r)]), { hidden: true }))
       : h("p", { class: "note" }, "You can search by block height, by member name, or by the first four or more " +
         "digits of a block, transaction or key ID. To find a record, enter its transaction ID and index separated by " +

@@ -160,9 +160,7 @@ def _inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[st
     called = file.columns["called"].name
     if not any(parse_condition(text).column == called for text in where) and (endings := _own_endings(db, file.name)):
         other = Alternative("they are inbound", {"where": tuple(f"{called}!=*{ending}" for ending in endings)})
-        reading = (
-            f"calls in {file.file} to numbers that often appear as the caller, such as ...{endings[0]}, are rated"
-        )
+        reading = f"calls in {file.file} to numbers that often appear as the caller, such as ...{endings[0]}, are rated"
         yield Guess(DIRECTION, reading, (other,), confirm=confirm)
 
 

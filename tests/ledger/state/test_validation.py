@@ -365,6 +365,12 @@ def test_the_window_of_records() -> None:
         assert fits(sign_records([make_record(2), record]), NOW_MS) == where
 
 
+def test_the_error_for_an_old_record_gives_its_age() -> None:
+    checked = check(sign_records([make_record(1, setup_ms=NOW_MS - 40 * 86_400_000 - 100_000)]))
+    with pytest.raises(UnusableTransaction, match="The oldest call ended 40 days ago"):
+        check_for_block(checked, STATE, NOW_MS)
+
+
 def test_a_key_revoked_or_a_rule_changed_since_the_check() -> None:
     tx = check(GOOD)
     revoked = dict(STATE.keys)

@@ -143,7 +143,7 @@ def test_all_with_one_reason_are_sent_again_once(tmp_path: Path) -> None:
     letters = DeadLetterQueue(tmp_path)
     letters.add([letter(b"a"), dead_letter_event(b"b", kind=KIND, stage="delivery", reason="rules: x", time_ms=1)])
     for _ in range(2):
-        letters.retry_by_reason("rules: ", 2)
+        letters.retry_by_reason(("rules: ",), 2)
         assert [one.document for one in letters.retries()] == [b"b"]
     assert len(lines_of(tmp_path)) == 3
 

@@ -151,11 +151,12 @@ async def test_records_built_under_old_rules_are_rebuilt(tmp_path: Path, count: 
         assert not parts.reasons()[-1][1].startswith(BY_OLD_RULES)
 
 
-async def test_records_left_by_a_crash_are_rebuilt_at_the_next_start(tmp_path: Path) -> None:
+@pytest.mark.parametrize("prefix", [BY_OLD_RULES, "made anew, for the rules have changed since: "])
+async def test_records_left_by_a_crash_are_rebuilt_at_the_next_start(tmp_path: Path, prefix: str) -> None:
     """It had left the outbox, and nobody had asked for it yet."""
     old, other = (
         dead_letter_event(cdr(number), kind=DocumentKind.KAMAILIO, stage="delivery", reason=reason, time_ms=NOW_MS)
-        for number, reason in enumerate((f"{BY_OLD_RULES}no-busy", "no-busy"))
+        for number, reason in enumerate((f"{prefix}no-busy", "no-busy"))
     )
     letters = DeadLetterQueue(tmp_path)
     letters.add([old, other])
