@@ -40,7 +40,7 @@ def check_keys(kind: int, payload: Any) -> None:
         if key is not None and load_key(key) is None:
             raise Refused(where, "invalid P-256 public key")
     if kind == AGREEMENT and keys and keys["accepted.public_key"] == keys["accepted.offer.public_key"]:
-        raise Refused("accepted.public_key", "the key belongs to the proposer")
+        raise Refused("accepted.public_key", "must differ from the proposer's key")
 
 
 def messages_fit_in_block(senders: list[str]) -> bool:
@@ -67,7 +67,7 @@ def apply_agreement(state: State, envelope: Any, payload: Any, time_ms: int) -> 
     if envelope.kind == LETTER:
         for name, where in ((own, "sender_key"), (other, "addressee_key")):
             if state.get("mailbox", name) != (getattr(payload, where),):
-                raise Refused(where, "the mailbox does not belong to the member")
+                raise Refused(where, "the key is not this member's current mailbox key")
     elif payload.accepted is None:
         _end_agreement(state, ("agreement", *sorted((own, other))), time_ms)
     else:
@@ -151,7 +151,7 @@ def apply_statement(state: State, own: str, payload: Any, time_ms: int) -> None:
     stated = [period for period in periods if period[:2] == (payload.first_day, payload.last_day)]
     digests, agreed = (list(stated[0].digests), stated[0].agreed) if stated else ([None, None], None)
     if digests[pair.index(own)] == payload.digest:
-        raise Refused("digest", "the range already has these settings")
+        raise Refused("digest", "the member has already published this statement")
     digests[pair.index(own)] = payload.digest
     if digests[0] == digests[1]:
         agreed = payload.digest

@@ -57,7 +57,7 @@ def apply_amendment(state: State, amendment: Any, chain_id: bytes, height: int) 
     owners = {key.member_id: key for key in _approving_keys(state, amendment)}
     weights = {key[1]: entry.weight for key, entry in state.scan("member")}
     if 3 * sum(weights[name] for name in owners) < 2 * sum(weights.values()):
-        raise Refused("consents", "the approving members have less than two thirds of the weight")
+        raise Refused("consents", "the approving members hold less than two thirds of the total weight")
     for index, consent in enumerate(amendment.consents):
         key = state.get("key", consent.key_id)
         is_active = key is not None and state.is_active(consent.key_id, key.member_id, GOVERN)

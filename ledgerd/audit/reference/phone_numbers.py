@@ -118,7 +118,7 @@ def _change_warning(state: State, own: str, payload: Any, time_ms: int) -> None:
     name = payload.prefix, payload.reason
     if payload.until_ms is None:
         if name not in warnings:
-            raise Refused("prefix", "there is nothing to withdraw")
+            raise Refused("prefix", "there is no such warning to withdraw")
         del warnings[name]
     elif not 0 < payload.until_ms - time_ms <= MONTH_MS:
         raise Refused("until_ms", "the expiry is in the past or too far in the future")

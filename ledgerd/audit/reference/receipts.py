@@ -182,7 +182,7 @@ def check_revealed(revealed: Any, commitment: bytes) -> list[Any]:
             shown.append(check_revealed_field(document, commitment))
             positions = [PRIVATE_FIELDS.index(field.name) for field in shown]
             if positions != sorted(set(positions)):
-                raise Refused("name", "the fields must be unique and in the order of the private part")
+                raise Refused("name", "the revealed fields are duplicated or out of order")
     return shown
 
 
@@ -209,7 +209,7 @@ def check_revealed_field(document: Any, commitment: bytes) -> Any:
     index = PRIVATE_FIELDS.index(field.name)
     path = unpack_path("path", document["path"])
     if len(path) > 3:
-        raise Refused("path", "the proof is too long for a tree of seven leaves")
+        raise Refused("path", "the proof is too long: expected at most 3 hashes")
     if root_by_path(tagged_hash("private", field), index, len(PRIVATE_FIELDS), path) != commitment:
         raise Refused("", "the proof does not match the record's party_commitment")
     return field

@@ -249,16 +249,19 @@ def load_tables(pin: Any, carbon_basis: str, *, data: Path = DATA) -> PinnedTabl
         if basis not in {NONE, carbon_basis}:
             raise Unusable(f"table {table_id} uses the {basis} carbon basis, but the chain uses {carbon_basis}")
         if tagged_hash("table", [table_id, basis, list(columns), [list(row) for row in rows]]) != table_hash:
-            raise Unusable(f"table {table_id} differs from the version pinned by the chain")
+            raise Unusable(f"table {table_id} differs from the version that the chain uses")
         pinned[table_id] = rows
     for name, version, vectors_sha256, changed in pin.modules:
         module = MODULES.get((name, version))
         if module is None or not {key for key, _value in changed} <= set(module.defaults):
-            raise Unusable(f"unknown rule module {name} version {version}, or unknown parameter")
+            raise Unusable(f"rule module {name} version {version} is unknown or has an unknown parameter")
         if not set(module.tables) <= set(pinned):
             raise Unusable(f"rule module {name} reads a table that is not pinned")
         if sha256(_read_vectors(name, version, data)).digest() != vectors_sha256:
-            raise Unusable(f"the chain pins different conformance vectors for rule module {name}")
+            raise Unusable(
+                f"rule module {name} in this release differs from the one that the chain uses. "
+                "Install the ledgerd release that this chain's rules require"
+            )
     return _make_tables(pinned)
 
 

@@ -93,7 +93,7 @@ def check_transaction(data: bytes, state: State, chain_id: bytes, check_record: 
         raise Refused("envelope.items_root", "the root does not match the items")
     key = state.get("key", envelope.key_id)
     if key is None or key.member_id != envelope.member_id or not key.roles & signing_role_of(envelope.kind):
-        raise Refused("envelope.key_id", "the member has no such key with the required role")
+        raise Refused("envelope.key_id", "the key does not belong to the member, or lacks the required role")
     tx_id = tagged_hash("tx", envelope)
     if not is_signature_valid(key.public_key, tx_id, signature):
         raise Refused("signature", "invalid signature")
@@ -371,7 +371,7 @@ class BlockApplier:
             is_over = is_over or sums[1] > limits.block_records_max * limits.member_share_milli // 1000
             is_over = is_over or sums[2] > limits.block_bytes_max * limits.member_share_milli // 1000
         if is_over:
-            raise Refused("", "exceeds the block limit or the member's share of a block")
+            raise Refused("", "exceeds the block's total or per-member limit")
         is_submitted = signing_role_of(tx.envelope.kind) == SUBMIT
         self.allowances.add(tx.envelope.member_id, tx.size, is_records=not is_payload, is_submitted=is_submitted)
 
@@ -379,9 +379,9 @@ class BlockApplier:
         envelope, limits, time_ms = tx.envelope, self.before.parameters, self.time_ms
         latest = time_ms + 2 * limits.slot_ms
         if not self.before.is_active(envelope.key_id, envelope.member_id, signing_role_of(envelope.kind)):
-            raise Refused("envelope.key_id", "the key is not an active key of the member with the required role")
+            raise Refused("envelope.key_id", "the key is not an active key of the member, or lacks the required role")
         if tx.size > limits.block_bytes_max * limits.member_share_milli // 1000:
-            raise Refused("items", "the transaction exceeds a member's share of a block")
+            raise Refused("items", "the transaction exceeds the per-member block size limit")
         if envelope.expires_ms <= time_ms:
             raise Refused("envelope.expires_ms", "expired")
         if envelope.created_ms > latest:

@@ -53,7 +53,7 @@ def check_certificate(certificate: Any, sets: list[VotingSet], chain_id: bytes) 
             raise Refused("parts.signers", "the bitmap does not match the voting set")
         signers = [producer for rank, producer in enumerate(producers) if bits >> rank & 1]
         if len(signers) != quorum_of(producers) or len(part.signatures) != len(signers):
-            raise Refused("parts.signers", "must have exactly a quorum of signers, each with a signature")
+            raise Refused("parts.signers", "the number of signers and signatures must equal the quorum")
         for producer, signature in zip(signers, part.signatures, strict=True):
             if not is_signature_valid(producer.public_key, digest, signature):
                 raise Refused("parts.signatures", f"invalid signature for {producer.member_id}")
