@@ -252,7 +252,7 @@ def encoded_record(transaction: Transaction, index: int) -> bytes:
     count = len(transaction.items)
     if transaction.envelope.kind is not Kind.RECORDS:
         kind = transaction.envelope.kind.name.lower()
-        raise NotFound("this transaction contains no records", where="tx_id", expected="records", actual=kind)
+        raise NotFound("this transaction contains no records", where="tx_id", expected="a record batch", actual=kind)
     if index >= count:
         raise NotFound("no such record in the transaction", where="index", expected=f"0 to {count - 1}", actual=index)
     return transaction.items[index]

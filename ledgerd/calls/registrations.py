@@ -209,9 +209,7 @@ class Registrations:
         certificate = registration.card
         if certificate is None:
             hint = "The carrier that serves the number can issue one with: ledgerctl numbers certificate"
-            raise FieldError(
-                "a number certificate is required", where="card", expected="a certificate for the user's key", hint=hint
-            )
+            raise FieldError("a number certificate is required", where="card", hint=hint)
         carrier = self._verified_certificate_issuer(certificate, registration.number, now_ms)
         # Without a member's name it is valid only at the carrier itself, or others could pass it on as their own.
         if not self._is_signed(registration, certificate, member_id) and not (
@@ -233,7 +231,7 @@ class Registrations:
             raise FieldError("the certificate is for a different number", where="card.number")
         if not now_ms < certificate.until_ms <= now_ms + CERTIFICATE_LIFE_MS_MAX:
             raise FieldError(
-                "the certificate has expired or its lifetime exceeds the limit",
+                "the certificate has expired, or expires more than a year from now",
                 where="card.until_ms",
                 expected=f"> {now_ms}",
             )
@@ -241,7 +239,7 @@ class Registrations:
         if key is None or not is_valid_signature(
             key.public_key, _certificate_digest(self.chain_id, certificate), certificate.signature
         ):
-            hint = "The carrier lists these keys in the certificate_keys option of its nodes"
+            hint = "Ask the carrier to check the certificate_keys option on its nodes"
             raise BadSignature(
                 "the certificate is not signed by a key authorised to issue number certificates",
                 where="card.signature",

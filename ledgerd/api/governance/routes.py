@@ -81,7 +81,7 @@ ROUTES: Final = (
         "/v1/state",
         endpoints.get_state_entry,
         "getState",
-        "Get a proof of an entry in the final state",
+        "Get a proof of an entry in the finalised chain state",
         parameters=[
             Parameter(
                 "key",

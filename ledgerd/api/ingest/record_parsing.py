@@ -73,7 +73,7 @@ def _parts_of_json(document: object, version: int) -> tuple[CallRecord, PrivateP
             hint = "" if "record" in document else "Submit CDRs to /v1/ingest/kamailio instead"
             raise FieldError("unknown field", where=str(name), expected="record, private", hint=hint)
     if "record" not in document:
-        raise FieldError("missing field", where="record", expected="an object with the fields of a CallRecord")
+        raise FieldError("missing field", where="record", expected="a call record object")
     try:
         kind = record_type_of_json(document["record"], version)
         record = from_readable(document["record"], kind)

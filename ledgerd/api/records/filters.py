@@ -116,7 +116,7 @@ def _parse_decimal(name: str, text: str) -> Decimal:
 
 def _check_span(query: Mapping[str, str], low: str, high: str, parse: Callable[[str, str], Any]) -> None:
     if low in query and high in query and parse(low, query[low]) >= parse(high, query[high]):
-        raise FieldError(f"must be greater than {low}", where=high, expected=f"more than {query[low][:TEXT_MAX]}")
+        raise FieldError("invalid range", where=high, expected=f"a value greater than {low}={query[low][:TEXT_MAX]}")
 
 
 def _carrier_filter(text: str, members: Collection[str]) -> Condition:

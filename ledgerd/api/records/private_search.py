@@ -68,7 +68,7 @@ async def post_find(request: web.Request) -> OwnRecords:
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
     if context.writer is None:
         raise NotConfigured(
-            "this node has no vault",
+            "this node does not store numbers or Call-IDs",
             where="member_secret",
             hint="Run the search on the node or agent that received the calls",
         )
@@ -102,7 +102,7 @@ def parse_search(document: object, region: str) -> RecordSearch:
     until_ms = read_time_ms("until", terms.until) if terms.until else FOREVER_MS
     if from_ms >= until_ms:
         raise FieldError(
-            'must be later than "from"',
+            "invalid period",
             where="until",
             expected=f"a time after {terms.since or '1970-01-01'}",
         )

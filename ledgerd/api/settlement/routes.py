@@ -268,7 +268,7 @@ ROUTES: Final = (
         "/v1/settlement/signatures",
         endpoints.post_signature,
         "exchangeSignature",
-        "Sign with a governance key that the client holds",
+        "Sign with a client-side governance key",
         (
             "Poll this route while a request with `browser_key` is in progress. Sign each `message` with "
             "ECDSA and SHA-256 (`r || s`, low s), and send the signature with the next poll."
@@ -437,7 +437,7 @@ ROUTES: Final = (
         "/balances",
         endpoints.get_balances,
         "getBalances",
-        "List the statements sent and agreed",
+        "List sent and agreed statements",
         list[StatedBalance],
         _PARTNER_FILTER,
     ),

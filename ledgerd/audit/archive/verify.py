@@ -134,7 +134,7 @@ def _check_span(span: Span) -> None:
     leaves = span.leaf_count
     if span.first_height < 1 or leaves < 1 or leaves & (leaves - 1) or span.first_leaf % leaves:
         actual = f"{span.first_height} to {span.last_height}"
-        raise InvalidProof("these blocks do not form a complete subtree of the history", where="span", actual=actual)
+        raise InvalidProof("invalid block range for an archive file", where="span", actual=actual)
 
 
 def _check_final(proof: ArchiveProof, genesis: Genesis, chain_id: bytes) -> VotingSet:
@@ -227,7 +227,7 @@ class _BlockVerifier:
         try:
             merkle.verify_inclusion(self._leaves[-1], index, final.height, path, final.history_root)
         except InvalidProof as error:
-            what = f"these blocks are not in the history of the final block: {error.what}"
+            what = f"the archived blocks are not part of the finalised chain: {error.what}"
             raise InvalidProof(what, where="path", expected=error.expected, actual=error.actual) from None
 
     def _check_header(self, sealed: SealedHeader) -> None:
@@ -290,4 +290,4 @@ def _record_totals(tx: CheckedTransaction, bitmap: bytes, raw: bytes) -> Totals:
 
 def _check_equal(name: str, expected: object, actual: object) -> None:
     if expected != actual:
-        raise InvalidProof("the value does not match the computed value", where=name, expected=expected, actual=actual)
+        raise InvalidProof("does not match the recomputed value", where=name, expected=expected, actual=actual)

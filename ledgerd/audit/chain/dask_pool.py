@@ -53,7 +53,7 @@ class DaskPool(Pool):
         try:
             import distributed
         except ImportError:
-            raise ConfigError("Dask is required", where="--dask", hint=INSTALL_HINT) from None
+            raise ConfigError("Dask is not installed", where="--dask", hint=f"Run: {INSTALL_HINT}") from None
         self._address = address
         connect: Any = distributed.Client
         try:
@@ -147,7 +147,7 @@ class DaskPool(Pool):
             raise WorkInterrupted(
                 "lost the connection to the Dask scheduler",
                 where=self._address,
-                hint="Use --resume to continue from a saved state",
+                hint="If the audit was started with --resume, run the same command again to continue",
             )
 
     def _lost_error(self, future: Any) -> WorkInterrupted:

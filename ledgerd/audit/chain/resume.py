@@ -189,6 +189,7 @@ class ResumeFile:
                 where=str(self._path),
                 expected=chain_id,
                 actual=actual[len(MAGIC) + 2 :],
+                hint="Use a separate resume file for each chain",
             )
 
     def _read_last_progress(self) -> tuple[SavedAudit | None, int]:

@@ -103,7 +103,9 @@ def _history_before(store: Store, base: AuditStartRow, chain_id: bytes) -> merkl
     # [REJECT] It is that of the header
     if history.root() != base.proof.header.history_root:
         expected = base.proof.header.history_root
-        raise InvalidProof("the history does not match the header", where="history_row", expected=expected)
+        raise InvalidProof(
+            "invalid snapshot: its history does not match the header", where="history_row", expected=expected
+        )
     return history
 
 
@@ -122,7 +124,7 @@ def _add_records(store: Store, state: State, height: int, auditor: ChainAuditor,
         # [REJECT] The state names its day
         if name not in days:
             raise InvalidProof(
-                "the record keys belong to a day that is not listed in the state", where=f"record_row[minute {minute}]"
+                "invalid snapshot: it contains record keys for an unexpected day", where=f"record_row[minute {minute}]"
             )
         positions.setdefault(name, array("Q")).append(row_sort_number(minute, row_height))
         overlay = Overlay()

@@ -303,10 +303,10 @@ def _check_can_continue(saved: SavedAudit, source: ChainSource, known: Sequence[
     """
     if (saved.rows is not None) != source.has_rows:
         raise ConfigError(
-            "the resume file belongs to a different source type",
+            "the resume file was created for a different source type",
             where="--resume",
             expected="a data directory" if saved.rows is not None else "an export or a node",
-            hint="A data directory's indexes can be verified only by an audit that read the directory from the start",
+            hint="Run the audit again without --resume, or with a new resume file",
         )
     height = saved.point.height
     for block in known:

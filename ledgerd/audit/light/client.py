@@ -143,7 +143,7 @@ class LightClient:
         if proof.header.height < self.point.height:
             expected = f">= {self.point.height}"
             raise _header_error(
-                proof.header, "height", "the height is below the last final block", expected, proof.header.height
+                proof.header, "height", "the block is older than the last final block", expected, proof.header.height
             )
         self._accept_final_block(proof, path)
 

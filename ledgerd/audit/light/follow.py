@@ -191,9 +191,7 @@ class Follower(SourceHistory):
             raise InvalidProof(
                 "the node reports a voting set change without a proof",
                 where=f"set {old.set_id + 1}",
-                expected=(
-                    f"a final block whose state contains the change, certified by set {old.set_id} and the new set"
-                ),
+                expected=f"a proof signed by voting sets {old.set_id} and {old.set_id + 1}",
             )
         for proof in changes:
             old = self.client.trusted

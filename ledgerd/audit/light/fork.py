@@ -83,7 +83,9 @@ def find_fork(lower: SourceHistory, higher: SourceHistory) -> Fork:
             differs = middle
     sides = _fork_side(lower, differs), _fork_side(higher, differs)
     if sides[0].header == sides[1].header:
-        raise InvalidProof("the histories were reported to differ, but are identical", where=f"height {differs}")
+        raise InvalidProof(
+            "the nodes reported conflicting histories, but returned identical headers", where=f"height {differs}"
+        )
     return _find_culprits(lower, higher, differs, sides)
 
 

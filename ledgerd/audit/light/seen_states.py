@@ -124,7 +124,7 @@ def _read_report(document: dict[str, Any], genesis: Genesis, where: str) -> Seen
         )
     # [REJECT] Everything held: the last block of a chain that was refused may be one that was never final
     if document.get("ok") is not True:
-        raise InvalidProof("the report is from a failed audit", where="ok", expected="true")
+        raise InvalidProof("the report is from a failed audit", where="ok")
     state = parse_seen_state(f"{document.get('height')}:{document['head_id']}", where="head_id")
     return SeenState(where, state.height, state.block_id)
 

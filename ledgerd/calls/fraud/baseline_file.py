@@ -74,14 +74,14 @@ def decode_baselines(data: bytes, home: str) -> Baselines:
     if (header.version, header.home) != (VERSION, home):
         expected, actual = f"version {VERSION}, country {home}", f"version {header.version}, country {header.home}"
         raise EncodingError(
-            "the baseline was created by another version or for another country",
+            "the file was created by a different version or for a different country",
             where="fraud baseline",
             expected=expected,
             actual=actual,
         )
     if header.week.began_ms < EARLIEST_MS:
         raise EncodingError(
-            "the baseline was created while the clock was not set", where="fraud baseline", actual=header.week.began_ms
+            "the file was created before the system clock was set", where="fraud baseline", actual=header.week.began_ms
         )
     return Baselines(home, header.week, tables)
 

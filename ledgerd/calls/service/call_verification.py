@@ -300,7 +300,7 @@ class CallVerification:
         if not await signatures.is_attested(call):
             return found
         if found.verdict is Verdict.CONTRADICTED:
-            why = f"{found.pending_member} denies this call, but another carrier has signed it"
+            why = f"{found.pending_member} denies sending this call, but another carrier has signed it"
             return Assessment(Verdict.UNKNOWN, found.match, why)
         return Assessment(Verdict.ANNOUNCED, found.match, "signed by the caller's carrier (STIR)")
 

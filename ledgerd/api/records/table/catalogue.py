@@ -88,11 +88,11 @@ class Catalogue:
         # Two equal entries would cancel each other in the XOR.
         if not is_authentic or len(set(entries)) != len(entries):
             raise StoreVersion(
-                "the table's catalogue was modified, or belongs to a different chain, version or member secret"
+                "the records table was modified, or was built for a different chain, version or member secret"
             )
         progress = msgspec.msgpack.decode(row[0], type=Progress)
         if not is_on_chain(progress):
-            raise StoreVersion("the table's last block is not in this node's chain")
+            raise StoreVersion("the records table ends at a block that is not in this node's chain")
         decode = msgspec.msgpack.Decoder(RecordFile | SumsFile).decode
         return Snapshot(progress).changed(progress, (), [decode(entry) for entry in entries])
 

@@ -167,9 +167,9 @@ class RecordTable:
         free = free_bytes(self.catalogue().directory)
         if free < FREE_BYTES_MIN:
             raise StoreError(
-                "the records table cannot be updated: not enough disk space",
+                "not enough disk space to update the records table",
                 where=str(self._directory),
-                expected=f"{FREE_BYTES_MIN >> 20} MiB free",
+                expected=f"at least {FREE_BYTES_MIN >> 20} MiB free",
                 actual=f"{free >> 20} MiB",
             )
 

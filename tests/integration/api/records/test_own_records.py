@@ -71,7 +71,7 @@ async def test_a_span_of_time_narrows_it_down(api):
     assert (await find(api, number=CALLER, until=str(oldest)))["records"] == []
     for span in ({"until": "1969-12-31"}, {"from_": "2026-11-22", "until": "2026-11-21"}):
         problem = await find(api, 400, number=CALLER, **span)
-        assert problem["detail"].startswith('until: must be later than "from" (expected more than ')
+        assert problem["detail"].startswith("until: invalid period (expected a time after ")
 
 
 async def test_erased_data_stays_erased(api):

@@ -200,11 +200,11 @@ SENSELESS: list[tuple[dict[str, Any], str]] = [
     ),
     (
         {"from_": "2026-11-21", "until": "2026-11-21"},
-        "until: must be greater than from (expected more than 2026-11-21)",
+        "until: invalid range (expected a value greater than from=2026-11-21)",
     ),
     (
         {"mos_above": 4, "mos_below": "3.5"},
-        "mos_below: must be greater than mos_above (expected more than 4)",
+        "mos_below: invalid range (expected a value greater than mos_above=4)",
     ),
 ]
 

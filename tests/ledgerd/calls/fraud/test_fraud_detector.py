@@ -140,7 +140,7 @@ def test_baseline_survives_a_restart(customers):
     for damaged in (data[:-1], b"", b"\0\0\0\1\xc0", data[3:]):
         with pytest.raises(EncodingError):
             decode_baselines(damaged, "44")
-    with pytest.raises(EncodingError, match="created by another version or for another country"):
+    with pytest.raises(EncodingError, match="created by a different version or for a different country"):
         decode_baselines(data, "49")
 
 
