@@ -155,7 +155,7 @@ def rank_pops(pops: Sequence[Pop], call: TypicalCall, carbon_basis: str) -> list
         )
     by_name = {pop.name: pop for pop in pops}
     if len(by_name) != len(pops):
-        raise ConfigError("duplicate name", where="pop", expected="a unique name for each point of presence")
+        raise ConfigError("each point of presence must have a unique name", where="pop")
     tables = {pop.name: carbon_table_of(pop.grid_zone, carbon_basis) for pop in pops}
     network_mj = energy.network_mj(
         EnergyMethod.POWER_MARGINAL, EnergyBoundary.CORE, call.octets, call.duration_s * 1000

@@ -70,9 +70,7 @@ def phone_power_mw(device_class: DeviceClass, features: Sequence[str]) -> int:
         if feature != "handset" and features.count(feature) > 1:
             raise ConfigError("duplicate feature", where="device_features", actual=feature)
     if {"proxy", "proxy-wake"} <= set(features):
-        raise ConfigError(
-            "proxy and proxy-wake are mutually exclusive", where="device_features", expected="only one of them"
-        )
+        raise ConfigError("proxy and proxy-wake are mutually exclusive", where="device_features")
     return DEVICES[device_class].power_mw + sum(PHONE_FEATURES[feature][0] for feature in features)
 
 

@@ -44,9 +44,7 @@ class EnergyProfile:
                 "no network energy factor for this method and boundary", where="boundary", expected=known, actual=actual
             )
         if self.server_mw < 0:
-            raise ConfigError(
-                "power must not be negative", where="server_mw", expected="at least 0 mW", actual=self.server_mw
-            )
+            raise ConfigError("power must not be negative", where="server_mw", actual=self.server_mw)
         if not energy.PUE_MILLI_MIN <= self.pue_milli <= energy.PUE_MILLI_MAX:
             expected = f"{energy.PUE_MILLI_MIN} to {energy.PUE_MILLI_MAX}"
             raise ConfigError("PUE is out of range", where="pue_milli", expected=expected, actual=self.pue_milli)

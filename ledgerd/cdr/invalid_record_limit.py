@@ -33,7 +33,7 @@ def check_skipped_rows(*, calls: int, skipped: int) -> None:
         raise EncodingError(
             f"too many rows are not calls: stopped after {skipped:,} skipped rows and {calls:,} calls",
             where="body",
-            hint="Check the format or mapping, or send smaller parts. No call is counted twice",
+            hint="Check the format or mapping, or split the data into smaller requests. Duplicates are ignored",
         )
 
 
@@ -48,5 +48,5 @@ def too_many_invalid_error(kind: type[E], *, valid: int, invalid: int) -> E:
     """Return the error that says where reading stopped."""
     return kind(
         f"too many invalid records: stopped after {invalid:,} invalid and {valid:,} valid ones; the rest was not read",
-        hint="Check the format or mapping, then send everything again. No call is counted twice",
+        hint="Check the format or mapping, then send everything again. Duplicates are ignored",
     )

@@ -99,7 +99,7 @@ def merge_call(begin: SourcePart, end: SourcePart) -> SourceCall:
     _check_same_key(begin.join, end.join)
     if begin.call is None or end.call is None:
         raise FieldError(
-            "a document contains no call data", where="call", expected="a call in both parts", actual="none"
+            "the start or end document contains no call data", where="call", expected="data in both", actual="none"
         )
     first, last = begin.call, _align_parties(begin.call, end.call)
     merged: dict[str, object] = {

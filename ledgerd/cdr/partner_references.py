@@ -121,8 +121,8 @@ def _parse_partner(name: str, table: Mapping[str, Any], where: str) -> Partner:
                 expected = "e.g. 203.0.113.7 or 203.0.113.0/24"
                 raise ConfigError("invalid address", where=f"{where}.{way}", expected=expected, actual=text) from None
     if not networks and not found:
-        hint = "Set address, or a pattern for a CDR field, to identify its calls"
-        raise ConfigError("the partner has no matching rules", where=where, hint=hint)
+        hint = "To identify its calls, set the address option or a pattern for a CDR field"
+        raise ConfigError("no rules are defined for this partner", where=where, hint=hint)
     return Partner(name, tuple(networks), tuple(found))
 
 

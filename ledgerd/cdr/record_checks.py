@@ -110,7 +110,7 @@ def check_valid(record: CallRecord, *, rules: Rules, parameters: Parameters, now
     oldest_ms, newest_ms = _end_window(parameters, now_ms)
     if record.end_ms < oldest_ms:
         raise TooLate(
-            "the call ended before the chain's record window",
+            "the call is too old: it ended before the chain's record window",
             where="record.end_ms",
             expected=f"{format_time(oldest_ms + _ROUND_UP_MS)} or later",
             actual=format_time(record.end_ms),
@@ -118,7 +118,7 @@ def check_valid(record: CallRecord, *, rules: Rules, parameters: Parameters, now
     first_ms = max(_earliest_setup_ms(rules, oldest_ms), horizon_ms)
     if record.setup_ms < first_ms:
         raise TooLate(
-            "the call started before the chain's retention period",
+            "the call is too old: it started before the chain's retention period",
             where="record.setup_ms",
             expected=f"{format_time(first_ms + _ROUND_UP_MS)} or later",
             actual=format_time(record.setup_ms),

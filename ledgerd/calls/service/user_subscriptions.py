@@ -206,7 +206,7 @@ class UserSubscriptions:
         if not call.commitment and not self._count_against_limit(
             "record", call.number, RECORDS_AT_ONCE, 1, RECORDS_EVERY_MS
         ):
-            raise TooManyRequests("too many records for this number", where="record", hint="Retry in a minute")
+            raise TooManyRequests("too many CDRs submitted for this number", where="record", hint="Retry in a minute")
         call.commitment = commitment
         return True
 

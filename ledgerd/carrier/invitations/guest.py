@@ -152,5 +152,5 @@ def _problem_of(offer: Offer, guest: Identity, code: Code) -> str:
     fair = make_genesis(genesis.name, founders, genesis_time_ms=0, parameters=genesis.parameters)
     has_seats = genesis.parameters.producer_count >= min(len(founders), PRODUCERS_MAX)
     if (genesis.members, genesis.delegations) != (fair.members, fair.delegations) or not has_seats:
-        return "its genesis lists different members, or gives them unequal rights"
+        return "its genesis file lists different members, or gives them unequal rights"
     return ""

@@ -28,9 +28,9 @@ CELL_CHARACTERS_MAX: Final = 400
 """Unused cells are shortened to this length if a row is too long to keep: even a hundred of them fit."""
 LEFT_OUT: Final = "excluded by [skip] in the mapping"
 TORN_QUOTES: Final = "unclosed or misplaced quote"
-MEND: Final = f"Correct the row; in a dead letter, also remove {MISFIT}"
+MEND: Final = f'Correct the row. If you are editing a dead letter, also remove its "{MISFIT}" field'
 SEVERAL_CALLS: Final = "several calls in one line"
-ONE_LINE: Final = "curl --data removes line breaks; use --data-binary"
+ONE_LINE: Final = "If you post with curl, use --data-binary, because --data removes line breaks"
 
 
 def split_json_lines(body: bytes) -> tuple[list[bytes], bool]:

@@ -148,7 +148,7 @@ def _header_error(
     others. is_one_line: whether the whole file is one line.
     """
     where = f"line {row.begin + 1}"
-    hint = f"The whole file is a single line: {ONE_LINE}" if is_one_line else ""
+    hint = f"The whole file is a single line. {ONE_LINE}" if is_one_line else ""
     if 2 * found < len(table.needs) or found < 2:
         names = dict.fromkeys(name for need in table.needs for name in need.columns[:1])
         return EncodingError(

@@ -98,7 +98,7 @@ def convert_and_print(
             if as_json:
                 print_line(result_to_json(result, is_masked=trial.is_masked))
     if report.is_empty:
-        raise EncodingError("no calls found", where=file, expected="at least one")
+        raise EncodingError("no calls found", where=file)
     if not as_json:
         report.print_report(name)
     return 0 if report.is_successful else 1

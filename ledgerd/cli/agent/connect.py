@@ -194,7 +194,7 @@ def _print_sample(sample: CallSample, calls: Sequence[ConvertedCall]) -> bool:
             for table in sample.source.watch.values()
         ):
             hint = "Specify the platform that will write the CDRs"
-            raise ConfigError("no calls found yet", where="--source", hint=hint)
+            raise ConfigError("cannot detect the platform because there are no calls yet", where="--source", hint=hint)
         print_line("no calls found yet")
         return False
     report = TrialReport(CALLS_MAX, is_masked=not sys.stdout.isatty())
@@ -251,5 +251,5 @@ def _notes_on_source(source: CallSource, zone: str, *, is_old: bool) -> Iterator
                 "some calls are too old to be recorded and would become dead letters: move their files elsewhere first"
             )
     elif is_old:
-        yield "some calls are too old to be recorded: the agent reads only calls written from now on"
+        yield "some calls are too old to be recorded, so the agent will read only calls written from now on"
     yield from source.notes

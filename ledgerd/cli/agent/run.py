@@ -86,7 +86,7 @@ def feed(
     from ledgerd.cdr.platforms.registry import Adapters
 
     if url and spool:
-        raise ConfigError("--url and --spool are mutually exclusive", where="--url", expected="only one of them")
+        raise ConfigError("--url and --spool are mutually exclusive", where="--url")
     if not (url or spool or config or "LEDGER_AGENT_SPOOL" in os.environ) and is_in_use(home):
         from ledgerd.carrier.directory import Carrier
 

@@ -97,7 +97,7 @@ def disclose(
         typer.Option(
             "--receipt",
             metavar="FILE",
-            help="Add the field to this receipt. --field then also accepts several fields, or all.",
+            help="Add the field to this receipt. With this option, --field also accepts several fields or 'all'.",
         ),
     ] = None,
 ) -> None:
@@ -205,7 +205,7 @@ def shred(
     Records under a hold are deleted when the hold is released.
     """
     if bool(subject) == bool(period):
-        raise ConfigError("specify what to delete", where="--subject or --period", expected="exactly one of them")
+        raise ConfigError("exactly one of these options is required", where="--subject or --period")
     config = agent.load()
     party = read_party(subject, config.region) if subject else ""
     if period:
@@ -253,8 +253,8 @@ def shred(
     print_shredding(done, letters, report, left, is_dry=is_dry, as_json=as_json, held_calls=len(held))
     if party and config.partners and not as_json:
         print_line(
-            "link keys can still reveal whether a call involved this number; to delete them, run "
-            "ledger-settle agreement forget (see docs/operate/privacy.md)"
+            "the link keys shared with your partners can still reveal whether a call involved this number; "
+            "to delete them, run ledger-settle agreement forget (see docs/operate/privacy.md)"
         )
 
 

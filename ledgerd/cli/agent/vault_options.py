@@ -86,6 +86,6 @@ def read_party(text: str, region: str) -> str:
         raise ConfigError(
             "a phone number or URI is required",
             where="--subject",
-            expected="a number or URI, or - to read it from standard input",
+            hint="Use - to read it from standard input",
         )
     return party

@@ -37,7 +37,7 @@ COMMITMENTS_MAX = 1_000
 """Maximum number of records that are compared with the chain."""
 RECEIPTS_MAX = 1_000
 """Maximum number of erasure reports that are compared with the chain; the latest are chosen."""
-SHRED_AGAIN_HINT = "erase it again with ledger-agent vault shred"
+SHRED_AGAIN_HINT = "run ledger-agent vault shred again"
 FORMAT_VERSION_SLICE = slice(60, 64)
 """The position of the format version (``user_version``) in an SQLite database file."""
 
@@ -151,7 +151,8 @@ def _check_vault(vault: Vault, log: list[LoggedErasure], party: str, result: Ver
     if party and vault.erasure.has_data_of(party):
         records = len(vault.records_of(party))
         result.wrong.append(
-            f"vault: {format_count(records, 'record')} of this subject, possibly from later calls; {SHRED_AGAIN_HINT}"
+            f"vault: found {format_count(records, 'record')} for this subject, possibly from calls made after "
+            f"the erasure; {SHRED_AGAIN_HINT}"
         )
     elif party:
         result.good.append("vault: no trace of this subject")

@@ -39,7 +39,7 @@ class ChainOptions:
 
     home: Home = None
     chain: Annotated[
-        str, typer.Option(metavar="NAME", help="The two-member chain. [default: the only matching one]")
+        str, typer.Option(metavar="NAME", help="Name of the two-member chain; required if there are several.")
     ] = ""
     config: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Node configuration file, if the services run separately.")
@@ -95,7 +95,7 @@ class ChainOptions:
         if node.agent_spool is not None:
             files.append(AgentFiles(node.agent_spool, node.data / "vault", PartnerReferences((), ())))
         if not files and (folder / "links").exists():
-            raise ConfigError("--agent-config is required", hint="The agents may hold records that are not final yet")
+            raise ConfigError("--agent-config is required, because the agents may hold records that are not final yet")
         return ChainFiles(replace(node, submit_key=key, member_secret=secret), folder, files)
 
 
@@ -174,7 +174,7 @@ def carry_over(
         typer.Option("--from", metavar="DATE", help="Omit calls before this date, e.g. because they have been paid."),
     ] = "",
     accept_partner_periods: Annotated[
-        bool, typer.Option("--accept-partner-periods", help="Carry over the same days as the partner did.")
+        bool, typer.Option("--accept-partner-periods", help="Use the partner's date range if it differs from yours.")
     ] = False,
     *,
     at: ChainOptions,

@@ -68,7 +68,7 @@ class CucmRow(Values):
         values: dict[str, object] = {}
         for name, value in row.items():
             if name.lower() in values:
-                raise FieldError("duplicate column", where=name, expected="unique column names")
+                raise FieldError("duplicate column name", where=name)
             values[name.lower()] = value
         super().__init__(values, [])
         self.raw = decode_utf8(document)

@@ -178,7 +178,7 @@ def _shorten(document: dict[str, Any], core: frozenset[str], notes: list[str]) -
         length -= sizes[name]
     raw = _encode_sorted({name: value for name, value in members.items() if name not in left_out})
     check_raw_size(len(raw))
-    notes.append(f"{len(left_out)} of the longest fields left out: expected a CDR of at most {PRIVATE_TEXT_MAX} bytes")
+    notes.append(f"{len(left_out)} of the longest fields left out: the CDR exceeds {PRIVATE_TEXT_MAX} bytes")
     return members.keys() - left_out, raw
 
 

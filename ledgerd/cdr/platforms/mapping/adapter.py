@@ -173,7 +173,7 @@ def make_mapped(options: Mapping[str, Any]) -> MappingAdapters:
             if not isinstance(value, str):
                 raise ConfigError("must be a string", where=f"{where}.{key}", actual=value)
         if ("file" in table) == ("preset" in table):
-            raise ConfigError("exactly one mapping is required", where=where, expected="either file or preset")
+            raise ConfigError("exactly one of the file and preset options is required", where=where)
         made[name] = MappedAdapter(read_mapping(name, table.get("file"), table.get("preset"), table.get("timezone")))
     return MappingAdapters(made)
 

@@ -221,7 +221,7 @@ class RowValues:
             return ""
         text = read(written, source.name)
         if not text.isascii() and not can_encode_utf8(text):
-            raise FieldError("invalid text", where=source.name, expected="Unicode without lone surrogates")
+            raise FieldError("invalid text", where=source.name, expected="valid Unicode")
         # A spreadsheet may have turned a 0 that means null into 0.0.
         return "" if text in source.null or (text.endswith(".0") and text[:-2] in source.null) else text
 

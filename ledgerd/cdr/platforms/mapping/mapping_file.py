@@ -324,7 +324,7 @@ class _MappingParser(TomlTables):
             )
         self.check_keys(table, (*_PLACE_KEYS, *more), key)
         if ("column" in table) == ("constant" in table):
-            raise self.error(key, "exactly one source is required", expected="either column or constant")
+            raise self.error(key, "exactly one of column and constant is required")
         raw_columns = table.get("column", [])
         raw_columns = raw_columns if isinstance(raw_columns, list) else [raw_columns]
         columns = tuple(str(column) for column in self.texts(raw_columns, f"{key}.column"))

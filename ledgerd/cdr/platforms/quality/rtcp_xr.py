@@ -116,7 +116,7 @@ def read_metrics(document: bytes) -> SourcePart:
     )
     qualities = (quality,) if quality else _quality_by_reports(fields, observer, _delay_us(metrics["round_trip_delay"]))
     if not qualities and levels is None:
-        expected = "a MOS or another known value, or sender and receiver reports from both sides"
+        expected = "a MOS or another supported metric, or sender and receiver reports from both sides"
         raise FieldError("the report contains no measurements", where="document", expected=expected)
     notes = tuple(fields.notes)
     join = ("call-id", call_id)

@@ -189,7 +189,7 @@ def read_report(document: bytes) -> SourcePart:
         raise FieldError(
             "the report contains no measurements",
             where="document",
-            expected="a MOS, an R factor or another known value",
+            expected="a MOS, an R factor or another supported metric",
         )
     levels = levels if is_whole else None
     return SourcePart(NAME, join, PartRole.QUALITY, None, qualities, levels, text, stage=stage, notes=tuple(notes))

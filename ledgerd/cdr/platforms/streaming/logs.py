@@ -77,7 +77,7 @@ GATHERED_BYTES: Final = 2 * 1024 * 1024
 """The number of bytes of a log after which the sessions read so far become documents."""
 JOIN_WAIT_S: Final = 120
 """How long a part of a session waits for the next part, unless the configuration sets another time."""
-NO_SESSION: Final = "the player sends no sid: enable sessionId in its CMCD configuration"
+NO_SESSION: Final = "the player sends no session ID (sid): enable sessionId in its CMCD configuration"
 NO_DATA: Final = "a request without CMCD"
 
 _DOCUMENT: Final = b'{"cmcd":'
