@@ -54,7 +54,10 @@ def archive(
             err=True,
         )
     else:
-        typer.echo(f"{target}: {made} new, {len(spans)} in total, up to block {spans[-1].last_height:,}", err=True)
+        typer.echo(
+            f"archive files in {target}: {made} new, {len(spans)} in total, up to block {spans[-1].last_height:,}",
+            err=True,
+        )
         typer.echo(f"chain {chain_id_of(trusted).hex()}", err=True)
 
 

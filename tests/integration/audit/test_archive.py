@@ -90,7 +90,7 @@ async def test_files_are_made_once_and_prove_themselves(served, tmp_path):
         (tmp_path / "cut" / path.name).write_bytes(damaged)
         done = await served.archive("cut", "--check")
         assert (done.exit_code, "replaced: " in done.stderr, "1 new, 1 in total" in done.stderr) == (0, True, True)
-        assert (await served.archive("cut", "--check")).stderr.startswith("cut: 0 new, 1 in total")
+        assert (await served.archive("cut", "--check")).stderr.startswith("archive files in cut: 0 new, 1 in total")
     _verify_alone(path, served.node, tmp_path)
     await _compare_places(served, path)
 

@@ -286,7 +286,7 @@ def test_a_field_within_the_document_and_one_that_is_a_number() -> None:
     [
         ("Bora", {"address": "192.0.2.1"}, "invalid member name"),
         ("bora", {"address": "sbc.example"}, "partners.bora.address: invalid address"),
-        ("bora", {}, "the partner has no matching rules"),
+        ("bora", {}, "no rules are defined for this partner"),
         ("bora", {"gateway": 5}, "partners.bora.gateway: must be a string"),
         ("bora", {"incoming": {"address": "192.0.2.1"}}, "an address cannot be limited to one direction"),
     ],

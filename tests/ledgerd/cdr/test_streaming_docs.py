@@ -51,8 +51,8 @@ def test_every_member_is_documented():
 
 
 def test_messages_are_those_of_the_program():
-    assert streaming_logs.NO_SESSION.startswith("the player sends no sid")
-    assert "`the player sends no sid`" in DOCUMENT
+    assert streaming_logs.NO_SESSION.startswith("the player sends no session ID")
+    assert "`the player sends no session ID`" in DOCUMENT
 
 
 def test_the_log_format_is_read():

@@ -56,7 +56,7 @@ async def test_what_comes_again_when_it_is_too_late_for_new_ones_is_known(tmp_pa
         assert (parts.builder.counters.built, parts.builder.counters.known) == (1, 1)
         reasons = [reason.split(" (")[0] for _, reason in parts.reasons()]
     assert reasons == [
-        "record.end_ms: the call ended before the chain's record window",
+        "record.end_ms: the call is too old: it ended before the chain's record window",
         "HTTP 409: a record for this call and leg was already submitted with different content",
     ]
 
@@ -87,7 +87,7 @@ async def test_other_content_and_what_cannot_be_a_record_are_dead_letters(tmp_pa
         "building: end_time: invalid time",
         "building: no adapter for kind 99",
         "building: HTTP 409: a record for this call and leg was already submitted with different content",
-        "building: record.end_ms: the call ended before the chain's record window",
+        "building: record.end_ms: the call is too old: it ended before the chain's record window",
     ]
 
 

@@ -191,7 +191,7 @@ def test_sessions_show_their_mos(run, tmp_path):
 @pytest.mark.parametrize(
     ("request_line", "why"),
     [
-        ("GET /a?CMCD=ot%3Dv HTTP/1.1", "the player sends no sid"),
+        ("GET /a?CMCD=ot%3Dv HTTP/1.1", "the player sends no session ID"),
         ("GET /a?CMCD=ot%3Dv", "truncated or has an unknown format"),
     ],
 )

@@ -257,7 +257,7 @@ def test_a_long_field_goes_before_the_call():
     """A raw record has room for 64 KiB; what is longest and no part of the core is left out."""
     call = read(minimal(sdp="x" * PRIVATE_TEXT_MAX, note="short"))
     assert json.loads(call.raw) == minimal(note="short")
-    assert call.notes == ("1 of the longest fields left out: expected a CDR of at most 65536 bytes",)
+    assert call.notes == ("1 of the longest fields left out: the CDR exceeds 65536 bytes",)
     with pytest.raises(FieldError, match="the CDR is too long"):
         read(minimal(call_id="x" * PRIVATE_TEXT_MAX))
 
