@@ -57,7 +57,7 @@ def doctor(
     """
     names_nodes = bool(urls or url or genesis or os.environ.get("LEDGERCTL_URL"))
     if chain and (urls or url or genesis):
-        raise ConfigError("--chain cannot be combined with addresses or --genesis", where="--chain")
+        raise ConfigError("this option cannot be combined with addresses or --genesis", where="--chain")
     is_service = bool(chain) or (not names_nodes and is_in_use(home))
     if is_service:
         from ledgerd.carrier.directory import Carrier

@@ -114,7 +114,7 @@ def explain_evidence(evidence: Evidence, member_id: str) -> str:
             "height, and finality depends on that."
         )
     return (
-        f"{member_id} voted from {high.s_height} to {high.t_height}, surrounding its own vote from "
-        f"{low.s_height} to {low.t_height}; an honest producer never goes back to a lower source, and "
-        "finality depends on that."
+        f"{member_id} cast a vote for heights {high.s_height} to {high.t_height} that surrounds its own vote for "
+        f"heights {low.s_height} to {low.t_height}; an honest producer never casts one vote that surrounds "
+        "another, and finality depends on that."
     )

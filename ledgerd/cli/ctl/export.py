@@ -59,7 +59,7 @@ def export(
         records = place.write_records(work, parts, force=force)
         is_done = True
     except KeyboardInterrupt:
-        typer.echo(f"\nstopped; repeat the command to resume from {place.work}", err=True)
+        typer.echo(f"\nstopped; progress is saved in {place.work}. Repeat the command to resume", err=True)
         raise typer.Exit(130) from None
     finally:
         work.close(is_done=is_done)

@@ -219,7 +219,7 @@ class NodeComparison:
         elif isinstance(news, SkippedHeaders):
             if news.last > self._shown_height:
                 text = (
-                    f"final  heights {news.first:,} to {news.last:,}, proven by the next block's history; "
+                    f"final  heights {news.first:,} to {news.last:,}, verified through a later block; "
                     "use --headers to list them"
                 )
                 self._print_event(text, {"event": "crossed", "first": news.first, "last": news.last})

@@ -63,7 +63,9 @@ def new(
         int,
         typer.Option(help="Maximum number of producer seats, up to 21. At least 4 are needed to tolerate a failure."),
     ] = 21,
-    max_unfinal: Annotated[int, typer.Option(help="Pause empty blocks after this many blocks without finality.")] = 100,
+    max_unfinal: Annotated[
+        int, typer.Option(help="Stop producing empty blocks when this many blocks are waiting to become final.")
+    ] = 100,
     heartbeat_slots: Annotated[int, typer.Option(help="Slots between empty blocks when the chain is idle.")] = 60,
     record_window_days: Annotated[int, typer.Option(help="Days after which a call can no longer be recorded.")] = 35,
     block_records: Annotated[int, typer.Option(help="Maximum number of records in a block.")] = 200_000,

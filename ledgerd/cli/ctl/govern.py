@@ -224,7 +224,7 @@ def proposal_status_lines(signer: TransactionSubmitter, proposal_id: str, height
             f"Applied at height {height}",
             f"Changes to weights or seats take effect at the next election, {next_election(signer)}",
         ]
-    weight = f"weight {entry['weight']} of the {entry['weight_needed']} needed"
+    weight = f"with a total weight of {entry['weight']} ({entry['weight_needed']} needed)"
     expires = format_time(entry["proposal"]["expires_ms"])
     return [
         f"Open until {expires}: approved by {', '.join(entry['approvals'])}, {weight}",

@@ -115,8 +115,8 @@ def producers(node: NodeQueryOptions) -> None:
     typer.echo(f"A quorum is {answer['quorum']} of {len(voting['producers'])}; {answer['faults_tolerated']} may fail.")
     pending = answer["pending"]
     if pending is not None:
-        typer.echo(f"Changing to set {pending['set_id']}: {_list_members(pending['producers'])}; both sets must sign")
-        typer.echo(f"until block {pending['height']} is final.")
+        typer.echo(f"Next voting set ({pending['set_id']}): {_list_members(pending['producers'])}.")
+        typer.echo(f"Until block {pending['height']} is final, finality requires a quorum of both voting sets.")
     typer.echo(
         f"Epoch {answer['epoch']}; the next election is in the first block from slot {answer['next_epoch_slot']}"
     )

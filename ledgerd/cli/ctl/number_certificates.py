@@ -118,7 +118,7 @@ def revoke_certificate(
     if is_link + bool(public_key) + is_all != 1:
         raise ConfigError("expected a link, a number with a public key, or a number with --all", where="LINK|NUMBER")
     if keep and not is_all:
-        raise ConfigError("--keep requires --all", where="--keep")
+        raise ConfigError("this option requires --all", where="--keep")
     if is_link:
         revocation = Revocation(*_decode_phone_link(target))
     elif digits := digits_of(target):

@@ -74,7 +74,7 @@ def grant_status_lines(signer: TransactionSubmitter, prefixes: list[str], member
         lines.append(f"As of height {height}, {member} serves {format_prefixes(done)}")
     elif done:
         lines.append(
-            f"As of height {height}, the range {format_prefixes(done)} is released and the enclosing range applies"
+            f"As of height {height}, {format_prefixes(done)} is released; its numbers return to the enclosing range"
         )
     if not waiting:
         return lines
@@ -83,7 +83,7 @@ def grant_status_lines(signer: TransactionSubmitter, prefixes: list[str], member
         these = [one for one in waiting.values() if tuple(one["wanted_by"]) == by]
         numbers, until_ms = format_prefixes([one["prefix"] for one in these]), min(one["until_ms"] for one in these)
         change = f"granting {numbers} to {member}" if member is not None else f"releasing {numbers}"
-        weight = f"weight {these[0]['weight']} of the {these[0]['weight_needed']} needed"
+        weight = f"with a total weight of {these[0]['weight']} ({these[0]['weight_needed']} needed)"
         lines.append(f"{len(by)} of {count} members approved {change}: {', '.join(by)}, {weight}")
         lines.append(f"The request expires at {format_time(until_ms)}")
     command = f"grant {member}" if member is not None else "release"
@@ -177,11 +177,11 @@ def _warn(
 
     def effect(signer: TransactionSubmitter, _tx_id: str, _height: int) -> list[str]:
         if until_ms is None:
-            return [f"{signer.member_id} no longer warns about {format_prefix(wanted)}: {spelled}"]
+            return [f"{signer.member_id} withdrew its {spelled} warning for {format_prefix(wanted)}"]
         return [
             (
-                f"{signer.member_id} warns about {format_prefix(wanted)} until {format_time(until_ms)}: "
-                f"{REASONS[spelled]}"
+                f"{signer.member_id} published a warning for {format_prefix(wanted)}, valid until "
+                f"{format_time(until_ms)}: {REASONS[spelled]}"
             )
         ]
 

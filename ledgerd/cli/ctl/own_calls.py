@@ -51,7 +51,7 @@ def print_own_calls(
     # A Call-ID belongs to one call, so the order does not matter.
     if answer["has_more"] and order != "newest" and "number" in search:
         raise ConfigError(
-            f"too many calls to find the {order}",
+            f"too many matching calls to sort by {order}",
             where="--order",
             expected=f"at most {RECORDS_MAX}",
             hint="Narrow the time range with --from and --until",

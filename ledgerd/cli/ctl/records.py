@@ -64,7 +64,7 @@ class Filters:
     counts: Annotated[
         str,
         typer.Option(
-            metavar="WHICH", help="yes | no | any: select counted records, duplicates, or both. [default: yes]"
+            metavar="WHICH", help="yes: exclude duplicates; no: only duplicates; any: all records. [default: yes]"
         ),
     ] = ""
 

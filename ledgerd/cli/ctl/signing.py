@@ -186,7 +186,7 @@ def open_signer(options: SigningOptions) -> TransactionSubmitter:
         data = read_file(str(options.genesis), bytes_max=GENESIS_BYTES_MAX)
         chain_id = chain_id_of(genesis_from_json(data, where=str(options.genesis)))
         if options.out and not options.as_member:
-            raise ConfigError("--member is required when signing without a node", where="--member")
+            raise ConfigError("this option is required when signing without a node", where="--member")
     clients = make_clients(options.node, options.token, options.token_file)
     # Development keys, which everybody knows, are accepted: only development chains have them.
     key, member_id = read_key(options.key, is_dev=True), options.as_member or None

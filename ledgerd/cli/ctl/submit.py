@@ -146,8 +146,8 @@ def print_summary(outcomes: Mapping[str, int], states: dict[str, str], wanted_st
         text += "; transactions: " + ", ".join(f"{count} {state}" for state, count in counts.items())
     if late:
         text += (
-            f"; some transactions were not {wanted_status} in time. Submit them again to check their "
-            "status; duplicates are not counted twice"
+            f"; some transactions did not reach the status '{wanted_status}' in time. Submit them again to check "
+            "their status; duplicates are not counted twice"
         )
     typer.echo(text, err=True)
     return not outcomes.get("refused") and not late

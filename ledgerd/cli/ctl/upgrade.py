@@ -49,7 +49,7 @@ def propose(
     ] = None,
     after_days: Annotated[int, typer.Option(min=0, max=365, help="Days before the change can take effect.")] = 7,
     open_days: Annotated[
-        int, typer.Option(min=1, max=365, help="Length in days of the window in which the change can take effect.")
+        int, typer.Option(min=1, max=365, help="Number of days during which the change can take effect.")
     ] = 30,
     *,
     at: GovernanceOptions,

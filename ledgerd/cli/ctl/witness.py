@@ -26,7 +26,7 @@ witness_app = command_group("Have witnesses cosign a node's checkpoints.")
 @expand_option_classes
 def push(
     witness: Annotated[
-        str, typer.Argument(metavar="WITNESS", help="The witness's submission prefix, e.g. https://HOST/PREFIX.")
+        str, typer.Argument(metavar="WITNESS", help="The witness's base URL for submissions, e.g. https://HOST/PREFIX.")
     ],
     key: Annotated[str, typer.Option("--key", metavar="VKEY", help="The witness's verifier key.")],
     node: PrivateQueryOptions,

@@ -55,7 +55,7 @@ def arbiter(
     if not award:
         warn_unused_options("it only applies with --award", {"--words": words, "--out": out})
     elif key is None:
-        raise ConfigError("an award must be signed", where="--key", expected="your private key as a PEM file")
+        raise ConfigError("a private key is required to sign the award", where="--key", expected="a PEM file")
     evidence = decode_evidence(read_file(str(file), bytes_max=EVIDENCE_BYTES_MAX))
     verified = verify_evidence(evidence, trusted_genesis(genesis))
     for line in describe_dispute(verified):
@@ -95,7 +95,7 @@ def describe_dispute(verified: VerifiedEvidence) -> Iterator[str]:
         yield f"{member} {STEP_WORDS[said.step.name.lower()]}{_quote(said.words)}"
     yield f"Stage: {dispute.stage.name.lower()}"
     if claim.count:
-        yield f"{format_count(claim.count, 'call')}, of which {len(verified.calls):,} are proven here:"
+        yield f"The claim covers {format_count(claim.count, 'call')}; this file has proof of {len(verified.calls):,}:"
     for call in verified.calls[:SHOWN_MAX]:
         yield from _describe_call(verified, call, currency)
     if len(verified.calls) > SHOWN_MAX:

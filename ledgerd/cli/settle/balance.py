@@ -35,7 +35,7 @@ AcceptDifference = Annotated[
     str, typer.Option(metavar="AMOUNT", help="Sign even if the two carriers' records differ by up to this amount.")
 ]
 AcceptUnexplained = Annotated[
-    str, typer.Option(metavar="AMOUNT", help="Sign even if up to this amount is not supported by the records.")
+    str, typer.Option(metavar="AMOUNT", help="Sign even if the records leave up to this amount unexplained.")
 ]
 
 

@@ -43,7 +43,7 @@ class BillingOptions:
     ] = ""
     notice_days: Annotated[
         int | None,
-        typer.Option(min=0, max=366, help="Allow rate notices, with this many days of notice for increases."),
+        typer.Option(min=0, max=366, help="Allow rate changes; increases require this many days' notice."),
     ] = None
 
 

@@ -50,7 +50,7 @@ def open_(
     ],
     outcome: Annotated[
         Literal["", "differs", "only-ours", "only-theirs"],
-        typer.Option(help="Select calls by this outcome instead of by the reason.", show_default=False),
+        typer.Option(help="Select calls by comparison result instead of by --reason.", show_default=False),
     ] = "",
     destination: Annotated[str, typer.Option(help="Only calls to this destination.")] = "",
     direction: Annotated[

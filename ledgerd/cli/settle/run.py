@@ -44,7 +44,9 @@ AgentTokenFile = Annotated[
     str,
     typer.Option(envvar="LEDGER_SETTLE_AGENT_TOKEN_FILE", help="File containing an agent token with the private role."),
 ]
-Folder = Annotated[Path, typer.Option(envvar="LEDGER_SETTLE_FOLDER", help="Data directory of ledger-settle run.")]
+Folder = Annotated[
+    Path, typer.Option(envvar="LEDGER_SETTLE_FOLDER", help="Data directory used by the ledger-settle run command.")
+]
 AgreementKey = Annotated[
     Path | None,
     typer.Option(

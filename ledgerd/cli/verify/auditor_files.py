@@ -45,10 +45,7 @@ def trusted_genesis(path: Path | None, urls: Sequence[str] = ()) -> Genesis:
         return read_genesis(path)
     if not GENESIS_HERE.is_file():
         raise ConfigError(
-            "a genesis file is required",
-            where="--genesis",
-            expected="the chain's genesis.json",
-            hint="Specify it with --genesis FILE",
+            "a genesis file is required", where="--genesis", hint="Specify the chain's genesis.json with --genesis FILE"
         )
     genesis = read_genesis(GENESIS_HERE)
     chain_id = chain_id_of(genesis).hex()

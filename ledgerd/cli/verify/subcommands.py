@@ -56,7 +56,7 @@ SaveCheckpoint = Annotated[
 Jobs = Annotated[
     int | None,
     typer.Option(
-        "--jobs", metavar="N", min=1, max=256, help="Number of CPU cores to use. [default: all for long chains]"
+        "--jobs", metavar="N", min=1, max=256, help="Number of CPU cores to use. [default: all, if the chain is long]"
     ),
 ]
 Dask = Annotated[

@@ -106,7 +106,7 @@ def open_source(target: str, archive: str = "") -> ChainSource:
         raise ConfigError(
             "this option only applies to data directories",
             where="--archive",
-            hint="Other targets include their old blocks",
+            hint="Run the command again without it",
         )
     if is_url(target):
         return NodeSource(target)
@@ -184,10 +184,7 @@ def load_genesis(source: ChainSource | None, target: str, genesis_file: Path | N
         return genesis
     if path is None:
         raise ConfigError(
-            "a genesis file is required",
-            where="--genesis",
-            expected="the chain's genesis.json",
-            hint="Specify it with --genesis FILE",
+            "a genesis file is required", where="--genesis", hint="Specify the chain's genesis.json with --genesis FILE"
         )
     genesis = read_genesis(path)
     chain_id = chain_id_of(genesis).hex()

@@ -162,14 +162,14 @@ def describe_accused(error: ConflictingHistories) -> str:
     conflict = error.conflict
     names = [each.producer.member_id for each in conflict.accused]
     if not names:
-        return "No producer was found to have cast conflicting votes. Ask both nodes for their headers."
+        return "No producer was found to have cast conflicting votes. To investigate, fetch both nodes' block headers."
     who = f"Producers proven to have voted for both histories: {', '.join(names)}."
     if len(names) > conflict.tolerated:
         return (
             f"{who} The number of faulty producers ({len(names)}) exceeds what the chain tolerates "
             f"({conflict.tolerated})."
         )
-    return f"{who} More than {conflict.tolerated} producers must have done so, but the other votes are not available."
+    return f"{who} At least {conflict.tolerated + 1} must have done so, but the others' votes are not available."
 
 
 def _error_to_json(error: InvalidProof) -> dict[str, Any]:
@@ -206,7 +206,7 @@ def verify_note(
             where="--since",
             expected="a file written with --save-checkpoint",
             hint=(
-                "To check a node against an earlier observation, run: ledger-verify consistency "
+                "To check a node against a block you saw earlier, run: ledger-verify consistency "
                 "http://HOST:PORT --since SEEN"
             ),
         )

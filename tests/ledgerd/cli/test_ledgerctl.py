@@ -466,7 +466,7 @@ def test_a_cdr_of_kamailio_is_no_record() -> None:
 @pytest.mark.parametrize(("state", "is_late"), [("accepted", True), ("final", False), ("void", False)])
 def test_what_is_not_as_far_as_asked_is_said(capsys: pytest.CaptureFixture[str], state: str, *, is_late: bool) -> None:
     assert print_summary({"stored": 1}, {"aa": state}, "final") is not is_late
-    assert ("were not final in time" in capsys.readouterr().err) is is_late
+    assert ("did not reach the status 'final' in time" in capsys.readouterr().err) is is_late
 
 
 @pytest.mark.parametrize("form", ["[%s]", "%s"])

@@ -73,9 +73,8 @@ def say(api: Api, tmp_path: Path) -> Say:
 async def test_two_members_settle_who_serves_what(api: Api, say: Say) -> None:
     assert await say("list") == "no numbers have been granted"
     said = await say("grant", MEMBER, "+44", "0049", by=MEMBER)
-    assert (
-        f"1 of 2 members approved granting +44 (GB), +49 (DE) to {MEMBER}: {MEMBER}, weight 1 of the 2 needed" in said
-    )
+    approved = f"1 of 2 members approved granting +44 (GB), +49 (DE) to {MEMBER}: {MEMBER}"
+    assert f"{approved}, with a total weight of 1 (2 needed)" in said
     assert f"Other members can approve it with: ledgerctl numbers grant {MEMBER} +44 +49" in said
     assert "+49 (DE) carrier-a carrier-a 1 of 2" in await say("list")
     said = await say("grant", MEMBER, "+44", by="carrier-b")
@@ -96,9 +95,9 @@ async def test_two_members_settle_who_serves_what(api: Api, say: Say) -> None:
     assert "carrier-a these numbers ring once and hang up" in said
     assert "carrier-a serves this number" in await say("who", "+44 161 496 0000")
     assert await say("who", "+33 1 99 00 12 34") == "No member serves this number"
-    assert "the enclosing range applies" in await say("release", "+4420", by=MEMBER)
+    assert "return to the enclosing range" in await say("release", "+4420", by=MEMBER)
     assert "carrier-a serves this number" in await say("who", "+44 20 7183 8750")
-    assert "no longer warns" in await say("warn", "+44207", "one-ring", "--withdraw", by=MEMBER)
+    assert "withdrew its one-ring warning" in await say("warn", "+44207", "one-ring", "--withdraw", by=MEMBER)
     assert "no longer accepts calls at lon-1" in await say("points", "lon-1", "--remove", by="carrier-b")
     listed = json.loads(await say("list", "--json"))
     assert [one["prefix"] for one in listed["ranges"]] == ["44"]

@@ -109,7 +109,7 @@ async def test_evidence_from_a_vote_to_a_final_block(api: Api) -> None:
     ("fault", "columns", "sentence"),
     [
         ("double-vote", ("first vote", "second vote"), "voted twice for height 9"),
-        ("surrounding-vote", ("first vote", "second vote"), "voted from 0 to 9, surrounding its own vote from 5 to 6"),
+        ("surrounding-vote", ("first vote", "second vote"), "cast a vote for heights 0 to 9 that surrounds its own"),
         ("double-block", ("first block", "second block"), "sealed two blocks in slot"),
     ],
 )
@@ -152,5 +152,5 @@ async def test_what_is_proven_is_said_in_a_sentence() -> None:
     await commit_fault(node, fault="surrounding-vote")
     (evidence,) = node.engine.faults.kept.values()
     assert explain_evidence(evidence, "carrier-a").startswith(
-        "carrier-a voted from 0 to 9, surrounding its own vote from 5 to 6;"
+        "carrier-a cast a vote for heights 0 to 9 that surrounds its own vote for heights 5 to 6;"
     )

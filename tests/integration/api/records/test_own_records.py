@@ -182,7 +182,7 @@ async def test_the_command_shows_them_in_the_order_asked_for(api, monkeypatch):
     assert found["oldest"] == found["newest"][::-1]
     monkeypatch.setattr(module, "FOUND_MAX", 4)
     assert len(json.loads((await run("newest")).stdout)["records"]) == 4
-    for order, where in (("oldest", "too many calls to find the oldest"), ("best", "invalid sort order")):
+    for order, where in (("oldest", "too many matching calls to sort by oldest"), ("best", "invalid sort order")):
         refused = (await run(order)).exception
         assert isinstance(refused, LedgerError)
         assert (refused.where, refused.what) == ("--order", where)

@@ -244,7 +244,7 @@ def test_what_cannot_be_signed(ctl: Ctl, tmp_path: Path, arguments: list[object]
 
 def test_without_a_node_the_member_must_be_named(ctl: Ctl, tmp_path: Path) -> None:
     options = ["--key", KEY, "--genesis", ROOT / "genesis.json", "--out", tmp_path / "tx"]
-    assert "--member is required" in ctl("delegate", "--none", *options)[2]
+    assert "--member: this option is required" in ctl("delegate", "--none", *options)[2]
 
 
 def test_a_file_that_is_no_transaction(ctl: Ctl, tmp_path: Path) -> None:
@@ -367,7 +367,7 @@ def test_what_is_said_of_an_open_proposal() -> None:
     assert missing == (
         "Waiting for approval from members with a combined weight of at least 67 among delta (100), gamma (100)"
     )
-    assert "alpha, beta, weight 200 of the 267 needed" in first
+    assert "alpha, beta, with a total weight of 200 (267 needed)" in first
     assert second.endswith(f"ledgerctl approve {'ab' * 32}")
 
 
