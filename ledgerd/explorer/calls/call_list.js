@@ -62,7 +62,7 @@ const emptyResult = (filters) => h("p", { class: "empty-note" }, "No final recor
 /** Return the totals of the calls found. */
 function totalsView(total, filters, order) {
   const scales = total.mos.map((mos) => [
-    h("a", { href: viewUrl("calls", { ...filters, mos_method: mos.method, order: "worst" }), title: "These calls, sorted by MOS" },
+    h("a", { href: viewUrl("calls", { ...filters, mos_method: mos.method, order: "worst" }), title: "Show these calls, sorted by MOS" },
       f.milli(mos.sum_milli / mos.count)), ` ${f.methodName(mos.method)}`]);
   return [
     h("p", { class: "lead" }, h("strong", null, f.count(total.records)), total.records === 1 ? " record" : " records",

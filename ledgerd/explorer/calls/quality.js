@@ -103,7 +103,7 @@ const rank = ({ mos }) => (mos ? mean(mos) : Infinity);
 /** Return the mean MOS of a group, as a link to its worst calls. */
 function meanMosLink(row, mos, by, filters) {
   const { by: _, ...group } = GROUPS[by].next(row);
-  return h("a", { href: viewUrl("calls", { ...filters, ...group, mos_method: mos.method, order: "worst" }), title: "These calls, sorted by MOS",
+  return h("a", { href: viewUrl("calls", { ...filters, ...group, mos_method: mos.method, order: "worst" }), title: "Show these calls, sorted by MOS",
     class: mean(mos) < POOR_MILLI ? "poor" : null }, f.milli(mean(mos)));
 }
 

@@ -188,7 +188,7 @@ function turnsView(data) {
         f.count(producer.sealed),
         producer.missed ? h("span", { class: "warn" }, f.count(producer.missed)) : "0",
       ]), { hidden: true }),
-    h("p", { class: "note" }, `Counted since ${f.utcShort(data.turns.since_ms)} UTC, across elections.`),
+    h("p", { class: "note" }, `Counted since ${f.utcShort(data.turns.since_ms)} UTC. Elections do not reset these counts.`),
     !width ? null : [h("h3", null, width === 1 ? "Last slot" : `Last ${width} slots`), strip],
     h("p", { class: "note" }, "Empty slots are normal: an idle chain produces very few blocks."),
   ];

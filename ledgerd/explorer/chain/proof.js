@@ -182,7 +182,7 @@ class Proof {
     // Only the node's own receipt must be of the record on the page; a file may prove any other record.
     const isMeant = Object.entries(this.shownRecord ?? {}).every(([name, value]) => isProven(value, verdict[name]));
     if (!this.receiptName && !isMeant) {
-      this.showVerdict("bad", "Proven, but for a different record.", `The receipt is valid for record ${verdict.index} of `
+      this.showVerdict("bad", "The proof is for a different record.", `The receipt is valid for record ${verdict.index} of `
         + `${verdict.tx_id} by ${verdict.member_id}. It does not match the record on this page, so the node is returning false data.`);
       return;
     }
@@ -257,7 +257,7 @@ const MEANINGS = {
   key: ["The signing key did not belong to this carrier or was not allowed to sign records.", DO_NOT_TRUST],
   signature: ["The carrier did not sign this record: the signature does not match its key.", DO_NOT_TRUST],
   history: ["The block in the receipt is not part of the chain.", DO_NOT_TRUST],
-  voting_sets: ["The voting sets in the receipt cannot be derived from the chain's genesis, so they are forged.", DO_NOT_TRUST],
+  voting_sets: ["The receipt is forged: its list of block signers cannot be traced back to the chain's genesis file.", DO_NOT_TRUST],
   final: ["The block was never finalised: too few of the chain's producers signed it.", DO_NOT_TRUST],
   joint_call: ["The record is genuine, but the caller's and callee's signatures are forged or belong to another call.", "Do not treat the call as signed by them."],
   revealed: ["The record is genuine, but the numbers or names shown do not belong to this call.", "Ask for a receipt with the correct details."],

@@ -151,7 +151,7 @@ class HistoryImport {
     if (!own || !this.ownNumbers.size || this.ownNumbers.has(own)) return true;
     if (!this.answers.has(own)) {
       const isOwn = await this.ask(`The file contains calls for ${own}, but this browser stores calls for `
-        + `${[...this.ownNumbers].join(" and ")}. Is ${own} also your number?`, "Yes, add its calls");
+        + `${[...this.ownNumbers].join(" and ")}. Is ${own} also your number?`, "Yes, import these calls");
       this.answers.set(own, isOwn);
       if (!isOwn) this.result.faults.push(`Calls for ${own} were skipped.`);
     }

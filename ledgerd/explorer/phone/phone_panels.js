@@ -14,8 +14,8 @@ const KEY_NAMES = { "*": "star", "#": "hash" };
 const VERDICTS = {
   announced: ["good", "Confirmed number", (carrier) => `${carrier || "The caller's carrier"} has confirmed that the ` +
     "call is from this number."],
-  altered: ["bad", "Suspicious caller", () => "The caller's number was changed in transit. Someone else may be calling."],
-  contradicted: ["bad", "Forged number", () => "This number's carrier reports that the call is not from this number. Do not trust this caller."],
+  altered: ["bad", "Suspicious caller", () => "The caller's number was changed in transit. The caller may not be who they appear to be."],
+  contradicted: ["bad", "Forged number", () => "The carrier that owns this number reports that the caller ID is forged. Do not trust this caller."],
   unknown: ["", "Unconfirmed number", () => "No carrier has confirmed this number. It may or may not be genuine."],
 };
 
