@@ -350,7 +350,7 @@ def _arguments() -> argparse.ArgumentParser:
     certificate.add_argument("--certificate", help="certificate file from your carrier")
     certificate.add_argument("--card", dest="certificate", help=argparse.SUPPRESS)
     listen.add_argument(
-        "--refuse", action="append", default=[], help=f"caller prefix to reject, e.g. +4470, or {WITHHELD}"
+        "--refuse", action="append", default=[], help=f"caller prefix to reject (e.g. +4470), or '{WITHHELD}'"
     )
     listen.add_argument(
         "--receipts", type=Path, help="directory in which to save a receipt for each call; requires --genesis"

@@ -29,7 +29,7 @@ def encode_records(documents: Any, path: str) -> Iterator[bytes]:
     """
     records = [documents] if isinstance(documents, dict | CallRecord) else documents
     if isinstance(records, str | bytes) or not hasattr(records, "__iter__"):
-        raise WrongArgument("invalid records", where="records", expected="dictionaries or CallRecords", actual=records)
+        raise WrongArgument("invalid type", where="records", expected="dictionaries or CallRecords", actual=records)
     write_time = partial(_to_json_value, is_kamailio=path == KAMAILIO_PATH)
     for number, record in enumerate(records):
         document = record

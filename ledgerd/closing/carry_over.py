@@ -107,7 +107,7 @@ class AccountTransfer:
     def _check_difference(self, ours: CarryOver, first: CarryOver, *, is_accepted: bool) -> None:
         """Raise ConfigError unless we may use the cut of the first message in place of ours."""
         if first.closed_chain_id != ours.closed_chain_id:
-            what = "the successor chain already continues a different chain"
+            what = "the successor chain already has a carry-over from a different closed chain"
             raise ConfigError(what, expected=ours.closed_chain_id, actual=first.closed_chain_id)
         if is_accepted and ours.first_day in {0, first.first_day}:
             return

@@ -60,9 +60,7 @@ def parse_list(value: Any, *, where: str) -> tuple[str, ...]:
         return tuple(part.strip() for part in value.split(",") if part.strip())
     if isinstance(value, list | tuple) and all(isinstance(part, str) for part in value):
         return tuple(value)
-    raise ConfigError(
-        "must be a list", where=where, expected="a list of strings or a comma-separated string", actual=value
-    )
+    raise ConfigError("must be a list of strings or a comma-separated string", where=where, actual=value)
 
 
 def parse_bool(value: Any, *, where: str) -> bool:

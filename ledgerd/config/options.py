@@ -129,7 +129,7 @@ def _parse_node(value: Any, where: str) -> str:
     if is_topic_address(value):
         hint = "To publish final records to a topic, run the node with --publish-to; see docs/connect/kafka.md"
         raise ConfigError(
-            "expected a node URL, got a Kafka topic", where=where, expected="http://HOST:PORT", actual=value, hint=hint
+            "a Kafka topic cannot be used here", where=where, expected="http://HOST:PORT", actual=value, hint=hint
         )
     text = value.strip() if isinstance(value, str) else ""
     try:
@@ -279,7 +279,7 @@ class NodeConfig:
     refuse_calls: tuple[str, ...] = option(
         (),
         parse_choices("contradicted", "altered", "unknown", *_WARNINGS),
-        "Reasons for which proxies should refuse a call, e.g. contradicted,altered,pumped.",
+        "Verdicts and warnings that make proxies refuse a call, e.g. contradicted,altered,pumped.",
     )
     """Accepts the verdicts ``contradicted``, ``altered`` and ``unknown`` (docs/develop/api.md, "Call verification")
     and the warning reasons (docs/operate/numbers.md).
@@ -324,7 +324,7 @@ class NodeConfig:
     """For example, ``wss://phone.alpha.example/sip``. The node's web pages are allowed to connect to it. See
     docs/connect/phone.md.
     """
-    phone_address: str = option("", parse_text, "HOST:PORT at which that SIP proxy accepts calls to browser phones.")
+    phone_address: str = option("", parse_text, "HOST:PORT at which your SIP proxy accepts calls to browser phones.")
     """Required with ``phone_url``."""
     phone_secret: Path | None = option(
         None, parse_path, "File containing the secret shared by the SIP proxy and the node.", secret=True
@@ -465,7 +465,11 @@ class AgentConfig:
         None, parse_path, "Link key file from ledger-settle, used to mark the records of partner calls.", secret=True
     )
     """See docs/connect/agent.md, "Calls with partners"."""
-    links_on: str = option("partners", parse_choice("partners", "all"), "partners | all: which records carry a link.")
+    links_on: str = option(
+        "partners",
+        parse_choice("partners", "all"),
+        "partners | all: whether --links marks only the records of partner calls, or all records.",
+    )
     """With ``all``, other members cannot tell which records belong to calls with partners."""
     reserve_mib: int = option(64, parse_count, "Disk space to keep free, in MiB.")
     """If less space is free, the agent rejects CDRs with HTTP 507 and the proxy keeps them."""

@@ -156,8 +156,8 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
             ", ".join(unheard),
             "no vote seen since the queried nodes started",
             (
-                "Retry in a minute, or query more nodes. A node that has just started has only seen the "
-                "votes of a quorum"
+                "Retry in a minute, or query more nodes. A node that has just started may not have seen "
+                "every producer's vote yet"
             ),
         )
     # A chain with a single producer is a trial, where nobody expects fault tolerance.
@@ -199,7 +199,7 @@ def _check_next_election(best: NodeAnswers) -> Iterator[Finding]:
 
 def _describe_tolerance(left: int) -> str:
     if left < 0:
-        return "too few producers are voting for blocks to become final"
+        return "blocks cannot become final because too few producers are voting"
     return (
         f"the chain tolerates {format_count(left, 'more failure')}"
         if left
@@ -336,7 +336,7 @@ def _check_decisions(best: NodeAnswers) -> Iterator[Finding]:
             yield good("governance", about, f"the rule change needs {lacks:,} more voting weight")
         elif each.not_able:
             names = ", ".join(each.not_able)
-            todo = "Ask these members to upgrade to the latest release, or their nodes will stop when it takes effect"
+            todo = "Ask these members to upgrade to the latest release, or their nodes will stop when the rules change"
             yield warn("governance", about, f"the rule change is approved, but may not be supported by: {names}", todo)
         else:
             yield good("governance", about, "the rule change is approved, and all voters support it")
@@ -347,7 +347,7 @@ def _check_members(producers: Producers) -> Iterator[Finding]:
         yield warn(
             "governance",
             struck.member_id,
-            "the member was proven faulty and is ejected until readmitted",
+            "the member was ejected for proven misbehaviour and has not been readmitted",
             (
                 "Run ledgerctl evidence to see what it signed. See docs/operate/troubleshooting.md, A "
                 "producer was ejected"

@@ -81,7 +81,7 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
             "Free up disk space. The proxies keep their CDRs in the meantime",
         )
     elif health.status != "ok":
-        todo = "Check the agent's log. It will exit with status 1 and must be restarted; nothing is lost"
+        todo = "Check the log. The agent will exit with status 1 and must be restarted; no data is lost"
         yield bad("agent", about, f"the agent reports {health.status}: one of its components has stopped", todo)
     if agent.failing_watches:
         errors = [watch.error for name, watch in health.watches.items() if name in agent.failing_watches]

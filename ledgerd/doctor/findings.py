@@ -47,7 +47,7 @@ CHECKS: Final = {
     "finality": "time since the last final block",
     "votes": "which producers are not voting, and since which height",
     "slots": "which producers are missing slots",
-    "signing": "whether a node may vote and seal",
+    "signing": "whether each node can vote and produce blocks",
     "scrub": "when the disk was last verified, and any damage",
     "archive": "what is archived, and any archiving errors",
     "peers": "missing peers, one-sided connections, and connections without TLS",
@@ -56,7 +56,7 @@ CHECKS: Final = {
     "versions": "whether nodes run different versions or rules",
     "governance": "expiring proposals, decisions, stalled voting set changes, ejected members, retiring keys",
     "allowance": "which members have used most of their daily allowance",
-    "agent": "backlog, oldest document, dead letters, free space, watched files",
+    "agent": "backlog, oldest waiting CDR, dead letters, free space, watched files",
     "routing": "partners without trunks, and calls waiting for a chain or an agreement",
 }
 """All checks, in the order of the report. Causes of many faults, such as a full disk, come first."""

@@ -40,10 +40,11 @@ SIGNING_TODO: Final = {
     ),
     "new": "On a new chain, start the other nodes; otherwise this clears by itself. Leave the node running",
     "lost": (
-        "Check that the node's data option points to the right directory, then leave it running until the wait is over"
+        "Check that the node's data option points to the right directory, then leave the node running until it "
+        "resumes signing"
     ),
-    "old": "First check for a second node with this key, then leave this node running until the wait is over",
-    "clock-off": "Fix that machine's clock (chrony, ntpd) and leave the node running",
+    "old": "Make sure that no other node uses this key, then leave this node running until it resumes signing",
+    "clock-off": "Fix the node's system clock (chrony, ntpd) and leave the node running",
 }
 
 
@@ -138,7 +139,10 @@ def _check_sync(node: NodeAnswers, answers: Answers) -> Finding:
                     "the node reports being in sync, but its final block is "
                     f"{format_count(behind, 'block')} behind {best.name}'s"
                 ),
-                "Check the node's peers. If the higher block is proven (use --genesis), restart this node",
+                (
+                    "Check the node's peers. Run this command with --genesis to verify the other node's final "
+                    "block; if it is valid, restart this node"
+                ),
             )
     if sync.state == "in-step":
         return good("sync", node.name, f"in sync, final block {node.status.final.height:,}")
@@ -186,8 +190,8 @@ def _check_damage(node: NodeAnswers) -> Iterator[Finding]:
     if node.status.is_store_damaged:
         what = "the store is damaged: the node still serves intact data, but exits if it needs a damaged part"
         todo = (
-            "The node repairs itself from its peers: transactions within a minute, and the index once the "
-            "chain can run without this node. If the problem persists, the log shows what the node is waiting for. "
+            "The node fetches damaged transactions from its peers within a minute, and rebuilds a damaged index as "
+            "soon as the chain can run without this node. If the problem persists, check the node's log. "
             "If other nodes have the chain, stop this one, move everything except the vault and archive "
             "subdirectories out of its data directory, and start it (with --await-admission if its "
             "member joined after genesis). Otherwise restore a backup. See "
@@ -343,7 +347,7 @@ def _check_clock(node: NodeAnswers, ahead_ms: int, slot_ms: int) -> Finding:
     off_ms = max(0, abs(ahead_ms) - node.clock.error_ms)
     which = "ahead of" if ahead_ms > 0 else "behind"
     what = f"{duration_text(abs(ahead_ms))} {which} the others, give or take {duration_text(node.clock.error_ms)}"
-    todo = "Fix that machine's clock (chrony, ntpd) and leave the node running"
+    todo = "Fix the node's system clock (chrony, ntpd) and leave the node running"
     if off_ms > slot_ms // REFUSE_PART:
         return bad(
             "clock", node.name, f"{what}: a node that is off by more than half a slot does not seal blocks", todo

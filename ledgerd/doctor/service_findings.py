@@ -78,8 +78,9 @@ def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
         todo = f"Assign each trunk in ledgerctl trunks list to its partner, or to {status.member} if it has no partner"
         yield warn("routing", "calls", what, todo)
     if ambiguous := status.calls.get("ambiguous"):
-        what = f"{format_count(ambiguous, 'call')} matched two partners and went only to the first"
-        yield warn("routing", "calls", what, "Assign their trunks as incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN")
+        what = f"{format_count(ambiguous, 'call')} matched two partners; only the first partner was used"
+        todo = "Give each partner's trunk a direction: incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN"
+        yield warn("routing", "calls", what, todo)
     counts = ", ".join(f"{count:,} {state}" for state, count in status.calls.items() if count and state != "ambiguous")
     yield good("routing", "calls", counts or "no calls have arrived yet")
 

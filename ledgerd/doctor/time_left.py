@@ -54,5 +54,5 @@ def expiry_level(left_ms: int) -> Level:
 def expiry_text(left_ms: int) -> str:
     """Return when a call leaves the record window, as the predicate of a sentence."""
     if left_ms < 0:
-        return f"left the record window {duration_text(-left_ms)} ago"
-    return f"leaves the record window in {duration_text(left_ms)}"
+        return f"became too old to record {duration_text(-left_ms)} ago"
+    return f"will be too old to record in {duration_text(left_ms)}"

@@ -408,7 +408,7 @@ async def test_offline_carrier_is_not_shown_as_voting(page: Page, node: DevNode,
     await expect(rows.nth(0)).to_contain_text("no votes since block 2")
     await expect(rows.nth(1)).to_contain_text("none seen yet")
     await expect(rows.nth(0)).to_contain_text("77")
-    await expect(page.locator("[aria-labelledby=turns]")).to_contain_text("across elections")
+    await expect(page.locator("[aria-labelledby=turns]")).to_contain_text("Elections do not reset these counts")
 
 
 async def test_members_are_not_said_to_vote_either(page: Page, node: DevNode, tx_ids: list[str]) -> None:

@@ -251,5 +251,5 @@ async def test_a_true_receipt_of_something_else_proves_nothing(
         await page.route(f"**/v1/records/{tx_ids[0]}/3", other_record)
     await open_proof(page, node, tx_ids[0])
     await page.get_by_label("Trusted genesis hash").fill(chain_id_of(node.genesis()).hex())
-    await expect(verdict(page)).to_have_text("Proven, but for a different record.")
+    await expect(verdict(page)).to_have_text("The proof is for a different record.")
     await expect(page.locator(".said.bad")).to_be_visible()

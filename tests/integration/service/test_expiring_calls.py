@@ -40,7 +40,7 @@ def test_metrics_and_doctor_count_from_the_end_of_each_waiting_call(tmp_path):
             "ledgerd_service_unassigned": 10,
         }
         findings = examine_service(alpha, timeout_s=WAIT_S)
-        assert {each.about: each.level for each in findings if "record window" in each.what} == {
+        assert {each.about: each.level for each in findings if "too old to record" in each.what} == {
             "chain beta, agent": Level.BAD,
             "beta": Level.WARN,
             "calls": Level.WARN,

@@ -94,7 +94,7 @@ def test_objects_in_a_record_get_their_defaults_too() -> None:
 
 @pytest.mark.parametrize("records", [5, None, "calls.csv", b"{}"])
 def test_invalid_records_get_a_readable_error(records: Any) -> None:
-    with pytest.raises(WrongArgument, match="records: invalid records"):
+    with pytest.raises(WrongArgument, match="records: invalid type"):
         list(encode_records(records, RECORDS_PATH))
 
 

@@ -383,7 +383,9 @@ def test_while_nothing_becomes_final_the_newest_block_tells_who_votes() -> None:
         ("votes", "gamma"),
         ("votes", "delta"),
     ]
-    assert found[1].what == "has not voted since block 1,002; too few producers are voting for blocks to become final"
+    assert found[1].what == (
+        "has not voted since block 1,002; blocks cannot become final because too few producers are voting"
+    )
 
 
 def test_chain_without_fault_tolerance_is_reported_while_healthy() -> None:
@@ -469,7 +471,7 @@ def test_with_seven_voters_one_silent_can_wait_and_three_stop_the_chain() -> Non
         each for each in told(Answers([node("alpha", producers=three, candidates=seven)])) if each.check == "votes"
     ]
     assert {(each.level, each.what) for each in stopped} == {
-        (Level.BAD, "has not voted since block 6; too few producers are voting for blocks to become final")
+        (Level.BAD, "has not voted since block 6; blocks cannot become final because too few producers are voting")
     }
 
 

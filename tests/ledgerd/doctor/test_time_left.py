@@ -63,7 +63,7 @@ def test_waiting_calls_are_judged_by_the_time_left_in_the_window(days, level):
         unassigned_left_ms=left_ms,
     )
     findings = [*examine(Answers([], agents=[agent(window_left_ms=left_ms)])), *findings_of_routes(status)]
-    text = f"leaves the record window in {days} d" if days > 0 else "left the record window 1 d ago"
+    text = f"will be too old to record in {days} d" if days > 0 else "became too old to record 1 d ago"
     assert {each.about: each.level for each in findings if each.what.endswith(text)} == (
         {"agent http://agent": level, "beta": Level.WARN}
         if level is Level.OK
