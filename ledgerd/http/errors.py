@@ -234,7 +234,7 @@ TITLES: Final[dict[type[LedgerError], str]] = {
     NotConfigured: "Not configured",
     ServiceDown: "A required service is not responding",
     ChangeNotAllowed: "Not allowed in the current state",
-    Joining: "The node has no chain yet",
+    Joining: "The node is still joining the chain",
     Internal: "Internal error",
 }
 """Title for people of each class of errors; a test compares them with docs/develop/api.md."""

@@ -126,7 +126,7 @@ class ArchiveRepair:
         block_id = read_final_id(self._store, height)
         sealed = None if block_id is None else read_header(self._store, block_id)
         if block_id is None or sealed is None:
-            raise StoreDamaged("a header is missing", where=f"height {height}")
+            raise StoreDamaged("the block header is missing", where=f"height {height}")
         return block_id, sealed.header.tx_root
 
     def _intact_blocks_around(self, span: Span, height: int) -> _Chunk:

@@ -76,7 +76,6 @@ class NodeKeys:
         raise ConfigError(
             "the node key does not belong to a member of this chain",
             where="--key",
-            expected="a node key of a member",
             actual=self._keys[0].key_id,
             hint=(
                 "Use the member's node key. A member that joined after genesis must pass "

@@ -76,7 +76,9 @@ class SegmentRepair:
         needed = [tx_id for tx_id in waste if self._is_needed(tx_id)]
         if needed:
             where = f"transaction {min(needed).hex()}"
-            raise StoreError("no peer has the damaged transactions", where=where, actual=f"{len(needed)} missing")
+            raise StoreError(
+                "no peer has a copy of the damaged transactions", where=where, actual=f"{len(needed)} missing"
+            )
         for group in good:
             await self._write(lambda group=group: self._copy_to_new_file(group))  # type: ignore[misc]
         await self._write(lambda: self._store.delete_file(UnusedFile(number, 0, waste)))

@@ -198,7 +198,7 @@ class NodeStopCondition:
             return "no new block has been finalised yet"
         voting = {key_id for key_id, height in others.votes.items() if height >= others.final_height}
         if not is_quorum(voting):
-            return f"the other producers cannot form a quorum with only {len(voting)} voting"
+            return f"the other producers cannot form a quorum (only {len(voting)} voting)"
         turn, into = divmod(others.slot, 3 * self._heartbeat)
         if others.rank is not None and (turn % others.voters != others.rank or into >= self._heartbeat):
             turns = (others.rank - turn) % others.voters or others.voters

@@ -351,8 +351,7 @@ class Node:
         if self.engine.pool.is_full and not is_urgent:
             raise Overloaded(
                 "too many records are waiting for finality",
-                expected="a quorum of running producers",
-                hint="Keep the records and retry in a few seconds",
+                hint="Keep the records and retry in a few seconds. If this persists, check the producers' status",
             )
 
     # -- queries -----------------------------------------------------------------------------------------------------

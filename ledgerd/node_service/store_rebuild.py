@@ -135,7 +135,8 @@ async def _rebuild_index(
     )
     if is_partial and not will_allow_snapshots(genesis):
         raise StoreError(
-            "this node is missing old blocks, and its chain does not support snapshots", where=str(config.data)
+            "cannot rebuild the index: this node is missing old blocks, and its chain does not support snapshots",
+            where=str(config.data),
         )
     get_log("store").error("repairing damaged rows", error=describe_damage(damage), height=kept.final_height)
     progress = _Progress(kept.final_height)

@@ -307,7 +307,7 @@ def read_join_timeouts(sources: Mapping[str, Mapping[str, Any]], keep_s: int = K
 
 def _required_path(path: Path | None, option: str, hint: str) -> Path:
     if path is None:
-        raise ConfigError("required to sign records", where=option, hint=hint)
+        raise ConfigError("this option is required to sign records", where=option, hint=hint)
     return path
 
 

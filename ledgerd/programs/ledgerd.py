@@ -374,9 +374,11 @@ def refuse_foreign_files(data: Path) -> None:
         raise ConfigError(
             "the directory is not empty and is not a ledgerd data directory",
             where=f"--data {data}",
-            expected="an empty directory or a node's existing data directory",
             actual=", ".join(foreign[:5]),
-            hint="A node that has run before must keep its data directory, which records its votes",
+            hint=(
+                "Use an empty directory for a new node. A node that has run before must keep its data directory, "
+                "which records its votes"
+            ),
         )
 
 

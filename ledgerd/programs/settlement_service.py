@@ -253,7 +253,9 @@ class SettlementFollower:
             add(records, last.height, last.time_ms, events)
         if again_until is not None and (reread_height(self.tables) or 0) <= again_until:
             raise StoreDamaged(
-                "the node is missing blocks that the service has already read", client.url, expected=again_until
+                "the node is missing blocks that the service has already read",
+                client.url,
+                expected=f"blocks up to height {again_until}",
             )
 
     def _open_blocks(self, client: Client, first_height: int) -> Generator[BlockRecords]:

@@ -68,7 +68,7 @@ def make_decision(state: dict[str, Any], request: RuleChangeRequest) -> Decision
     protocol, parameters = state["protocol"], from_readable(state["parameters"], Parameters)
     changed = _change_parameters(parameters, request.parameters)
     if changed.carbon_basis != parameters.carbon_basis and request.rules != "newest":
-        what = "changing the carbon basis requires the tables for that basis"
+        what = "changing the carbon basis requires rules with matching emission factors"
         raise ConfigError(what, where="--set carbon_basis", hint="Add --rules newest")
     version = request.version or max(VERSION_NEWEST, protocol["version"], 2)
     pin = default_rule_set_pin(changed.carbon_basis, version) if request.rules == "newest" else None

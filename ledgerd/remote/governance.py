@@ -194,7 +194,7 @@ def not_final_error(progress: TransactionProgress, tx_id: str, expires: str) -> 
     return LedgerError(
         "timed out waiting for finality",
         where=tx_id,
-        expected="final",
+        expected="status final",
         actual=progress.state,
         hint=f"It can still be included until {expires}: see ledgerctl show tx {tx_id}. "
         + (progress.missing_votes or "Check the producers with ledgerctl doctor"),

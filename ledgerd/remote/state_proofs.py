@@ -61,7 +61,7 @@ def verify_state_answer(
         following = check_voting_proof(change, trusted, chain_id, is_valid=is_valid)
         # [REJECT] Each proof leads from one set to the next
         if following is None:
-            raise InvalidProof("no voting set change is pending at that block", where=f"set_changes[{trusted.set_id}]")
+            raise InvalidProof("the proof does not show a change of voting set", where=f"set_changes[{trusted.set_id}]")
         trusted = following
     check_voting_proof(final, trusted, chain_id, is_valid=is_valid)
     verify_state_proof(final.header.state_root, state_path(*key), value, proof)
@@ -121,5 +121,5 @@ def parse_state_key(text: str) -> StateKey:
         is_good = len(parts[0]) == 2 * length and not set(parts[0]) - set("0123456789abcdef")
     if not is_good:
         kinds = [f"{name}/NAME/NAME" if n == 2 else f"{name}/NAME" if n else name for name, n in PARTS.items()]
-        raise EncodingError("invalid state entry", where="key", expected=" | ".join(kinds), actual=text)
+        raise EncodingError("invalid chain state key", where="key", expected=" | ".join(kinds), actual=text)
     return (kind, *(bytes.fromhex(part) if length else part for part in parts))

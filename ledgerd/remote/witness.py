@@ -123,7 +123,7 @@ class WitnessClient:
             400: "the witness could not parse the request",
             403: "the witness does not recognise the node's log key",
             404: "the witness does not recognise this chain",
-            422: "the history does not extend the one that the witness saw earlier",
+            422: "the node's log is inconsistent with the checkpoint that the witness signed earlier",
         }.get(status, "the witness rejected the request")
         hint = {
             403: "Configure the witness with the verifier key that the node logs at start-up",

@@ -129,7 +129,10 @@ def read_tokens(path: Path, *, bytes_max: int = FILE_BYTES_MAX) -> list[Token]:
 
 
 def _revoke_hint(path: Path) -> str:
-    return f"Revoke unused tokens: ledgerctl token list --file {path}, ledgerctl token revoke NAME --file {path}"
+    return (
+        f"List the tokens with ledgerctl token list --file {path}, "
+        f"then revoke unused ones with ledgerctl token revoke NAME --file {path}"
+    )
 
 
 @contextmanager
@@ -270,7 +273,7 @@ def read_token(path: Path) -> str:
     except OSError as error:
         raise ConfigError(f"cannot read the file: {error.strerror}", where=where) from None
     except UnicodeDecodeError:
-        raise ConfigError("invalid token", where=where) from None
+        raise ConfigError("invalid token", where=where, expected="ASCII text") from None
     if not token or not token.isprintable() or " " in token:
         raise ConfigError("invalid token", where=where, expected="a single line without spaces")
     return token

@@ -13,7 +13,7 @@ const DAY_MS = 86_400_000;
 const RECENT_DAYS = 35;
 /** Fields of the form that decide which calls are claimed. */
 const SELECTION_FIELDS = ["partner", "period", "reason", "outcome", "destination", "direction"];
-const OUTCOMES = [["", "All calls that match the reason"], ["differs", "Calls that differ"], ["only-ours", "Calls only in your " +
+const OUTCOMES = [["", "All calls for the selected reason"], ["differs", "Calls that differ"], ["only-ours", "Calls only in your " +
   "records"], ["only-theirs", "Calls " +
   "only in their records"]];
 const DIRECTIONS = [["", "both"], ["outgoing", "outgoing"], ["incoming", "incoming"]];
@@ -81,7 +81,7 @@ function periodField(accounts, chosen) {
 
 /** Return the calls of a claim with a tick for each, and their sum. `only`: the record of the only call that is ticked. */
 function claimedCallsView({ calls, total, unpriced, amount }, only, currency) {
-  if (!total) return h("p", { class: "empty-note" }, unpriced ? `Prices are not available yet for ${f.plural(unpriced, "call")}.` : "No calls match this reason. You can enter an amount instead.");
+  if (!total) return h("p", { class: "empty-note" }, unpriced ? `Prices are not available yet for ${f.plural(unpriced, "call")}.` : "No calls were found for the selected reason. You can enter an amount instead.");
   const sum = h("p", { class: "lead", role: "status" });
   const ticks = calls.map((call) => h("input", { type: "checkbox", name: "records", value: call.record_ours ?? call.record_theirs, onchange: () => add(),
     checked: !only || [call.record_ours, call.record_theirs].includes(only), "aria-label": `Claim the call at ${f.utcSecond(Date.parse(call.start))}` }));

@@ -153,7 +153,7 @@ function doubtsPanel({ partner, period, differences, gaps, state, lines, our_lin
 const ACCEPTANCES = {
   difference: (value, currency) => `Accept differences of up to ${money(value, currency)}`,
   unpriced: (value) => `Continue without ${f.plural(Number(value), "unpriced call")}`,
-  unexplained: (value, currency) => `Accept an unexplained deviation of up to ${money(value, currency)}`,
+  unexplained: (value, currency) => `Accept an unexplained difference of up to ${money(value, currency)}`,
 };
 
 /** Return the form that signs exactly the figures shown. Each obstacle that can be accepted has its own box. */

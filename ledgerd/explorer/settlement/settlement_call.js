@@ -84,7 +84,7 @@ function billedAmountsPanel(call, places) {
 }
 
 function onlyRecordView({ record, member_id: member }, call) {
-  const text = call.outcome === "duplicate" ? "This record is a duplicate and does not count."
+  const text = call.outcome === "duplicate" ? "This record is a duplicate and is not billed."
     : call.outcome === "waiting" ? "The partner's record is not final yet." : `${member === call.partner ? "You have" : `${call.partner} has`} no record of this call.`;
   return panel(`Record from ${member}`, h("p", null, text), factList(
     ["Start", `${f.utcSecond(record.setup_ms)} UTC`], ["Answered", record.answer_ms ? `${f.utcSecond(record.answer_ms)} UTC` : "never"],

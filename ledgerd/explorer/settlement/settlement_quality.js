@@ -14,7 +14,7 @@ export function qualityPanel(quality, { partner }) {
     shown.map(([title, rows]) => table(`Voice quality by ${title.toLowerCase()}`,
       [[title, "long"], ["Rated", "n"], ["Mean MOS", "n"], ["Below 3.6", "n"], ["Daily trend", "wide"]],
       rows.map((one) => [nameOf(one, partner, scales.size > 1), f.count(one.calls), f.milli(one.mos_milli), f.percent(one.poor, one.calls), trend(one)]), { hidden: true })),
-    h("p", { class: "note" }, "Based on your own records. MOS values are comparable only within the same method, kind and band.")) : null;
+    h("p", { class: "note" }, "Based on your own records. MOS values are comparable only if they have the same estimation method, MOS type and audio band.")) : null;
 }
 
 function nameOf({ by, partner, name, scale }, chosen, hasScales) {

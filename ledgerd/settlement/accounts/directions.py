@@ -53,7 +53,8 @@ def find_assumed(assumed: Sequence[AssumedCalls]) -> Iterator[Gap]:
     # The name is from a CDR, and is printed on terminals and in PDFs.
     example = f", e.g. on trunk {trunk}" if trunk and trunk.isascii() and trunk.isprintable() else ""
     text = (
-        f"Amount in doubt: your trunks do not confirm the direction of {describe_size(calls, seconds)}{example}. "
+        "Amount in doubt: the direction (incoming or outgoing) had to be assumed for "
+        f"{describe_size(calls, seconds)}{example}. "
         f"Set the correct direction for each trunk, {_REPAIR} {format_day(min(one.first_utc_day for one in assumed))}"
     )
     yield Gap("direction", calls, seconds, text)

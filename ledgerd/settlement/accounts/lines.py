@@ -32,7 +32,7 @@ _GAP_WORDS: Final = {
     "waiting": "Calls waiting for the other carrier's record",
     "no-partner": "Records excluded because they specify no partner",
     "streaming": "Records excluded because they are streaming sessions",
-    "frozen": "Backdated rates are not applied to calls whose keys you or the partner reported as deleted",
+    "frozen": "Calls that cannot be repriced at backdated rates because you or the partner deleted their link keys",
 }
 UNREAD_GAP: Final = Gap("unread", 0, 0, "The settlement service has not read all final records yet")
 

@@ -66,8 +66,8 @@ def find_unconfirmed(draft: Draft, threshold: Threshold) -> Iterator[Obstacle]:
         if round_total(amount) > round_total(threshold.limit(draft.entries, currency)):
             value = format_total(amount)
             text = (
-                f"rate changes add {Decimal(value):,} {currency} to differences on calls that are billed according to "
-                "the partner's records"
+                f"new rates increase the difference between your records and the partner's by {Decimal(value):,} "
+                f"{currency}, for calls that are billed according to the partner's records"
             )
             yield Obstacle("difference", text, "Dispute the calls, or accept the difference", "difference", value)
     for currency, amount in sorted(draft.unconfirmed.items()):
@@ -104,7 +104,7 @@ def find_disagreements(
             text = f"the statement differs from the sender's own records by {money}"
             hint = (
                 "Check that both carriers' trunks have the correct direction. Send your own statement, "
-                "or accept the deviation, which then remains in your account as an open item"
+                "or accept the difference, which then remains in your account as an open item"
             )
             yield Obstacle("unexplained", text, hint, "unexplained", format_amount(amount))
     for currency, (calls, amount) in sorted(draft.differences.items()):

@@ -52,7 +52,9 @@ class SignatureRelay:
         try:
             return request.signature.result(self._timeout_s)
         except TimeoutError:
-            raise ConfigError("the browser did not sign in time", hint="Retry, and keep the page open") from None
+            raise ConfigError(
+                "timed out waiting for a signature from the browser", hint="Retry, and keep the page open"
+            ) from None
         finally:
             with self._lock:
                 self._requests.pop(session, None)

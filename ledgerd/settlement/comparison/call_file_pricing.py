@@ -182,7 +182,7 @@ class PricedFiles:
             raise ConfigError("no call file has an LRN column", where="--rate-by", hint=advice.capitalize())
         if not choice and is_stated and not having:
             reading = (
-                "the rate deck is based on LRNs, but the calls have none, so ported numbers may be rated incorrectly"
+                "the rate deck uses LRNs, but no call file has an LRN column, so ported numbers may be misrated"
             )
             self._guesses.append(Guess(RATING_BY_LRN, f"{reading}: {advice}, or confirm with --rate-by number"))
         elif not choice and is_stated:

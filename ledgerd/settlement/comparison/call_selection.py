@@ -131,7 +131,7 @@ def select_own_calls(db: DuckDBPyConnection, side: CallTable, direction: str, wh
         query = f"SELECT DISTINCT direction FROM {name} JOIN {name}_text texts ON texts.rowid = row"
         if not direction and db.execute(query).fetchall() == [(INBOUND,)]:
             advice = "if the supplier bills them, confirm with --direction inbound"
-            return [Guess(DIRECTION, f"all calls in {side.file.file} are marked as inbound, and were rated: {advice}")]
+            return [Guess(DIRECTION, f"all calls in {side.file.file} are marked as inbound but were rated: {advice}")]
         _exclude_direction(db, name, OUTBOUND if direction == INBOUND else INBOUND, is_matched=False)
         if not direction and any(map(AMBIGUOUS_DIRECTION.fullmatch, column.values)):
             other = Alternative("they are the supplier's calls", {"direction": INBOUND})
@@ -160,7 +160,10 @@ def _inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[st
     called = file.columns["called"].name
     if not any(parse_condition(text).column == called for text in where) and (endings := _own_endings(db, file.name)):
         other = Alternative("they are inbound", {"where": tuple(f"{called}!=*{ending}" for ending in endings)})
-        reading = f"calls in {file.file} to numbers that often appear as the caller, such as ...{endings[0]}, are rated"
+        reading = (
+            f"calls in {file.file} to numbers that may be your own (frequent callers such as ...{endings[0]}) "
+            "are rated as outbound"
+        )
         yield Guess(DIRECTION, reading, (other,), confirm=confirm)
 
 

@@ -176,7 +176,7 @@ def doubts_on_matches(files: RatedCalls) -> Iterator[Guess]:
     query = "SELECT count(*), why FROM difference WHERE outcome = 'differs' GROUP BY why ORDER BY 1 DESC, 2"
     count, why = files.first_row(query) or (0, "")
     if count >= MISREAD_CALLS and count > MISREAD_SHARE * pairs:
-        differ = f"{count:,} of the {pairs:,} calls in both files differ in {_DIFFERENCE_WORDS.get(why, why)}"
+        differ = f"{count:,} of the {pairs:,} matched calls differ in {_DIFFERENCE_WORDS.get(why, why)}"
         yield Guess("matches", differ + _describe_misread_column(files, why))
 
 

@@ -191,7 +191,7 @@ def test_what_is_proved_and_what_is_proved_absent(chain: Chain, walked: list[str
     assert chain.ctl("prove", "delegation", "dev", "dev", *genesis)["value"] == delegates["dev"]
     other = ROOT / "genesis.json"
     assert "returned an invalid proof" in chain.refused("prove", "member", "dev", "--genesis", other)
-    assert "invalid state entry" in chain.refused("prove", "crown", *genesis)
+    assert "invalid chain state key" in chain.refused("prove", "crown", *genesis)
 
 
 def test_answers_are_as_the_document_says(chain: Chain, walked: list[str]) -> None:

@@ -284,7 +284,6 @@ def test_a_strangers_key(start: Start, place: ClusterNode, tmp_path: Path) -> No
     assert_refused(
         done,
         "--key: the node key does not belong to a member of this chain",
-        "expected a node key of a member",
         stranger.key_id.hex(),
         "Use the member's node key",
         "A member that joined after genesis must pass --await-admission",

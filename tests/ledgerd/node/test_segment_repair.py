@@ -141,7 +141,7 @@ async def test_segment_that_no_peer_has_is_left_unchanged(
     path = tmp_path / "data" / "segments" / "00000000.seg"
     damage(path, 4)
     found(store)
-    with pytest.raises(StoreError, match="no peer has the damaged transactions"):
+    with pytest.raises(StoreError, match="no peer has a copy of the damaged transactions"):
         await mender(store, genesis, Peers({b"nothing": {}})).repair(0)
     assert store.damage is not None
     readable = 0

@@ -343,7 +343,7 @@ async def test_what_a_witness_refuses(log: Log) -> None:
         setattr(log.witness, field_name, kept)
     await log.cosign_newest_note()
     log.witness.root = bytes(32)
-    with pytest.raises(WitnessRefused, match="does not extend the one that the witness saw"):
+    with pytest.raises(WitnessRefused, match="inconsistent with the checkpoint"):
         await log.cosign_newest_note()
     log.witness.size = 99
     with pytest.raises(WitnessRefused, match="already cosigned a longer history"):

@@ -85,7 +85,7 @@ def test_a_file_never_grows_beyond_what_a_node_reads(ctl, tmp_path: Path, monkey
             break
     assert run.status == 1
     assert run.err.startswith("error: too many tokens for one file\n")
-    assert f"hint: Revoke unused tokens: ledgerctl token list --file {path}" in run.err
+    assert f"hint: List the tokens with ledgerctl token list --file {path}" in run.err
     assert (path.read_bytes(), len(read_tokens(path, bytes_max=1_000))) == (before, number)
     ctl("token", "revoke", "system-0", "--file", path)
     assert ctl("token", "new", "another", "--file", path).status == 0

@@ -125,5 +125,5 @@ def test_the_relay_takes_only_a_valid_signature_from_the_same_session():
         assert relay.exchange("mine", key.sign(bytes(32))) == b"message"
         assert relay.exchange("mine", signature) is None
         assert waiting.result() == signature
-    with pytest.raises(ConfigError, match="did not sign in time"):
+    with pytest.raises(ConfigError, match="timed out waiting for a signature"):
         SignatureRelay(timeout_s=0).request_signature("mine", key.public_key, b"message")
