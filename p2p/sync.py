@@ -192,7 +192,7 @@ class Sync:
         if claimed is not None and claimed.final_height >= height:
             self._continue_download(now_ms)
             raise PeerError(
-                "the peer did not send a header below its claimed final height",
+                "the peer did not send the header of a block that it reports as final",
                 where="headers",
                 expected=f"a header at height {height}",
             )

@@ -154,7 +154,7 @@ def parse_number(text: str, *, comma: bool = False, thousands: str = "") -> str 
 def check_spreadsheet_error(text: str, field: str) -> None:
     """Raise FieldError if a cell has an error of a spreadsheet, such as ``#NAME?``."""
     if _FAILED.fullmatch(text):
-        what, expected = "a spreadsheet replaced the value with an error", "the original value"
+        what, expected = "the cell contains a spreadsheet error", "a value"
         raise FieldError(what, where=field, expected=expected, hint=_HINT)
 
 

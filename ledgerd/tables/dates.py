@@ -278,7 +278,7 @@ def _day_and_month(first: int, following: int, mark: str, order: DateOrder, text
         chosen = by_value or order or ("dmy" if first == following or mark == "." else "")
         if chosen:
             return (first, following) if chosen == "dmy" else (following, first)
-        what, expected = "ambiguous date", "an unambiguous day and month order"
+        what, expected = "ambiguous date", "e.g. 2026-11-24"
     hint = "Specify the order in the mapping, or format the column as 2026-11-24 11:00:00"
     raise FieldError(what, where=field, expected=expected, actual=mask_text(text), hint=hint)
 

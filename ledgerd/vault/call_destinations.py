@@ -115,7 +115,7 @@ def parse_query(body: bytes) -> DestinationQuery:
     except (msgspec.DecodeError, ValueError) as error:
         raise FieldError(f"invalid request: {error}", where="body") from None
     if asked.from_ms > asked.until_ms:
-        raise FieldError("must not be less than from_ms", where="until_ms", expected=f">= {asked.from_ms}")
+        raise FieldError("the range ends before it starts", where="until_ms", expected=f">= {asked.from_ms}")
     return asked
 
 

@@ -96,7 +96,7 @@ class DisputeHolds:
         count = len(records) + len(subjects) + len(periods)
         if not 1 <= count <= TARGETS_MAX or "" in subjects:
             raise ConfigError(
-                "a record, subject or month is required",
+                "invalid number of items to hold",
                 where="hold",
                 expected=f"1 to {TARGETS_MAX} records, subjects and months",
             )

@@ -108,9 +108,9 @@ class VaultEraser:
             raise ConfigError("a subject is required", where="subject", expected="a phone number or URI")
         if party.lstrip("+") in reason:
             raise ConfigError(
-                "the reason must not contain the subject",
+                "must not contain the number or URI being erased",
                 where="reason",
-                hint="The reason is stored in the vault log, so it must not include the number",
+                hint="Remove it, because the reason is kept in the vault log",
             )
         return self._log_erasure("subject", "", reason, now_ms, subject=self.party_hash(party))
 

@@ -285,7 +285,7 @@ class HashIndex:
     def _catch_up(self) -> None:
         """Index the positions after the last run. An interrupted rebuild continues from its last run."""
         if (missing := self.last - self._covered) >= NOTIFY_POSITIONS_MIN:
-            self._notify(f"building vault index {self._name}: {missing:,} entries, about 3 s for each million")
+            self._notify(f"building vault index {self._name}: {missing:,} entries, about 3 s per million")
         # A full tail and one more commit are read without writing, so that a vault on a full disk still opens.
         while self.last - self._covered > 2 * TAIL_POSITIONS_MAX:
             last = min(self._covered + REBUILD_POSITIONS, self.last)

@@ -196,7 +196,7 @@ def _copy_all(db: sqlite3.Connection, path: Path, names: _KeyNames, notify: Noti
     create_tables(db)
     (records,) = db.execute("SELECT coalesce(max(number), 0) FROM old.record").fetchone()
     if records >= NOTIFY_RECORDS_MIN:
-        notify(f"converting the vault: {records:,} records, about {SECONDS_PER_MILLION} s for each million")
+        notify(f"converting the vault: {records:,} records, about {SECONDS_PER_MILLION} s per million")
     _copy_tables(db, damaged)
     db.execute(
         """INSERT INTO shredding SELECT number, kind, iif(kind = 'period', what, ''), reason, time_ms, up_to,

@@ -115,7 +115,9 @@ class PrivateView:
             raise FieldError("this field was erased", where=name, expected=", ".join(self.fields) or "nothing")
         if self.leaves is None:
             hint = "The database may have been restored from a backup taken before these fields were erased"
-            raise FieldError("the hashes of the other fields are missing", where=name, hint=hint)
+            raise FieldError(
+                "cannot prove this field because the hashes of the other fields are missing", where=name, hint=hint
+            )
         return self.fields[name], merkle.inclusion_proof(self.leaves, PRIVATE_FIELDS.index(name))
 
 

@@ -319,7 +319,7 @@ class NumberEvidence:
         alternatives = [Alternative(f"the prefix is {rival}", {"strip_prefix": (rival,)}) for rival in rivals]
         if len(best.group) < CERTAIN_NUMBERS:
             alternatives.append(Alternative("they have no prefix", {"strip_prefix": (NONE,)}))
-        evidence = "" if alternatives else "they do not fit any numbering plan otherwise"
+        evidence = "" if alternatives else "they fit no numbering plan with the prefix"
         return Guess(TECH_PREFIX, reading, tuple(alternatives[-RIVALS_MAX:]), evidence, strip.options)
 
 

@@ -127,7 +127,7 @@ class ComparisonReport:
         verdict = f"According to the rate deck, their calls cost {self._compared(theirs, ours)} ours; {matches}."
         total = comparison.charges.total() if comparison.charges else None
         if total is not None and total.wrong and total.charge is not None:
-            charges = f"They charge {self._compared(total.charge, total.price)} the rate deck price of their own calls."
+            charges = f"They charge {self._compared(total.charge, total.price)} the rate deck price of the same calls."
             verdict = f"{charges} {verdict}"
         elif total is not None and total.wrong:
             wrong = format_count(total.wrong, "call")

@@ -180,7 +180,7 @@ def prove_calls(
 def verify_call_proof(proof: CallProof, statement: Statement) -> None:
     """Check a proof that a call is part of the total of a statement. Raises InvalidProof."""
     if proof.first_seconds > proof.seconds or proof.first_amount > proof.amount:
-        raise InvalidProof("the call's first part exceeds its total", where="first_seconds, first_amount")
+        raise InvalidProof("must not exceed the call's total seconds and amount", where="first_seconds, first_amount")
     total = statement.charges[proof.charged_by].total
     content = proof.salt, proof.tx_id, proof.index, proof.destination
     leaves = make_leaves(content, (proof.seconds, proof.amount), (proof.first_seconds, proof.first_amount))

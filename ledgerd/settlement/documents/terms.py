@@ -179,7 +179,7 @@ def price_rows_for_terms(db: DuckDBPyConnection, where: str, *, has_conditions: 
         codes = re.findall("[0-9]+", condition)
         if len(codes) > CODES_MAX or any(len(code) > CODE_DIGITS_MAX for code in codes):
             raise ConfigError(
-                "the rates depend on caller prefixes that call records cannot distinguish",
+                "a rate has too many caller prefixes, or one that is too long",
                 where=where,
                 expected=f"up to {CODES_MAX} caller prefixes of at most {CODE_DIGITS_MAX} digits",
                 actual=condition[:100],
@@ -201,7 +201,7 @@ def _check_blocked_prefixes(db: DuckDBPyConnection, where: str) -> None:
     if found is not None:
         blocked, priced = found
         raise ConfigError(
-            "an agreement cannot block part of a prefix that has a rate",
+            "an agreement cannot contain a blocked prefix within a priced prefix",
             where=where,
             actual=f"{blocked} is blocked, and {priced} has a rate",
             hint=(

@@ -53,7 +53,7 @@ def read_agreed_terms(
         entry, numbers = settlement.agreement_with(partner), {one.number for one in links if one.member_id == partner}
         if entry is not None and entry.number not in numbers:
             problems.append(
-                f"agreement {entry.number} with {partner}: the link keys are missing; restore the keys file"
+                f"agreement {entry.number} with {partner}: the link keys are missing; restore them from a backup"
             )
         if not numbers:
             continue
@@ -136,7 +136,7 @@ def _find_offer(mail: Correspondence, number: int, agreed: bytes | None) -> Rece
         unread = f"; {mail.unread} messages cannot be read" if mail.unread else ""
         return f"the message containing the agreed terms is missing{unread}"
     if len(offers) > 1:
-        return "several offers were made, and the block that identifies the accepted one has not been read yet"
+        return "waiting for the block that shows which of several offers was accepted"
     ((digest, received),) = offers.items()
     terms = received.offered.terms
     if terms_digest(terms) != digest:

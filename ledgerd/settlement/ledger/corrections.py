@@ -124,7 +124,9 @@ def send_corrections(
             raise ConfigError("invalid duration", where=where, expected=f"0 to {TALK_MS_MAX // 1000:,} seconds")
         if record.start_ms < final_before_ms:
             raise ConfigError(
-                "the keys for the day of this call were deleted", where=where, hint="Propose a credit note instead"
+                "this call can no longer be corrected because the link keys for that day were deleted",
+                where=where,
+                hint="Propose a credit note instead",
             )
         if (
             changed.setdefault(record.place, ChangedRecord(record.place, record.start_ms, 1000 * seconds)).value

@@ -169,7 +169,7 @@ def open_dispute(
             calls = _choose_calls(account, days, why, choice, records)
         elif not amount:
             hint = "Specify the amount you are claiming, or select calls by outcome or destination"
-            raise ConfigError("this reason does not identify any calls", where="--reason", actual=reason, hint=hint)
+            raise ConfigError("this reason requires an amount or a filter", where="--reason", actual=reason, hint=hint)
         whole = sum(call.gain_for(account.own) for call in calls) if calls else parse_amount(amount)
         currency = _claim_currency(account, days, calls)
         if whole <= 0:
@@ -214,8 +214,8 @@ def _claim_currency(account: AccountState, days: Days, calls: Sequence[DisputedC
     first, second = currencies = account.billing_on(days[1]).currencies
     if not calls and first != second:
         text = (
-            f"this period is billed in both {first} and {second}, so a claim must include calls to determine "
-            "its currency"
+            f"this period is billed in both {first} and {second}, so a claim must include calls rather than "
+            "only an amount"
         )
         hint = "Select the calls in one direction, or propose a debit note in the currency of your claim"
         raise ConfigError(text, where="--amount", hint=hint)
@@ -279,7 +279,7 @@ def answer_dispute(
     standing = 0 if case.standing is None else case.standing.amount
     if taken is Step.ACCEPT and amount and parse_amount(amount) != standing:
         raise ConfigError(
-            "the offered amount differs from the amount you are accepting",
+            "does not match the current claim or offer",
             where="--amount",
             expected=f"{format_amount(standing)} {case.currency}",
             actual=f"{format_amount(parse_amount(amount))} {case.currency}",
@@ -288,7 +288,7 @@ def answer_dispute(
     messages = [signed_step(name, step.lower(), actor)]
     if taken is Step.COUNTER:
         if case.claim is None:
-            raise ConfigError("the claim cannot be read", where=dispute_id, hint="Reject the claim as unreadable")
+            raise ConfigError("cannot counter a claim that cannot be read", where=dispute_id, hint="Reject it instead")
         offered = parse_amount(amount)
         _check_claimed_amount(offered, case.claim.whole, case.currency)
         claim = msgspec.structs.replace(case.claim, dispute_id=name, amount=offered, calls=[], more=[], words=words)
@@ -385,8 +385,8 @@ def check_step_is_allowed(case: DisputeCase, own: str, step: Step) -> None:
     raise ConfigError(
         "the dispute is closed" if is_over(case.state) else "you cannot take this action at this stage of the dispute",
         where=case.state.dispute_id.hex()[:8],
-        expected="nothing" if is_over(case.state) else expected,
-        actual=f"{step.name.lower()} while the dispute is {stage}",
+        expected="" if is_over(case.state) else expected,
+        actual="" if is_over(case.state) else f"{step.name.lower()} while the dispute is {stage}",
     )
 
 

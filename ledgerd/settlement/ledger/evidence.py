@@ -156,7 +156,7 @@ def encode_evidence(evidence: Evidence) -> bytes:
             where=evidence.dispute_id.hex()[:8],
             expected=f"at most {EVIDENCE_BYTES_MAX} bytes",
             actual=f"{len(data)} bytes with {len(evidence.receipts)} receipts",
-            hint="Include fewer calls, the most expensive first: --calls 50",
+            hint="Include fewer calls, e.g. --calls 50 for the 50 most expensive",
         )
     return data
 

@@ -123,5 +123,5 @@ def delete_requested_reference_keys(settlement: SettlementClient, tables: Databa
         delete_reference_keys(settlement.key_store, before_day, partner)
         # After a crash before this, the next check sends the message, because the partner's request is still open.
         request_reference_key_deletion(settlement, partner, before_day)
-        hint = "copy the file to your agents"
+        hint = "copy the updated links file to your agents"
         log.warning("link keys deleted", partner=partner, links=str(settlement.key_store.links), hint=hint)

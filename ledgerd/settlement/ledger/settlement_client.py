@@ -388,7 +388,7 @@ class SettlementClient:
         for key in self.key_store.mailboxes:
             if key.public_key in (letter.sender_key, letter.addressee_key):
                 return recover_message_key(letter, key, chain_id=self.signer.chain_id, sender=sender)
-        raise ConfigError("the mailbox key is missing", where=f"a message from {sender}")
+        raise ConfigError("cannot be decrypted because the mailbox key is missing", where=f"message from {sender}")
 
     def _read_pages(self, path: str = "/v1/letters", name: str = "letters") -> list[dict[str, Any]]:
         """Return this member's entries in a paged list of the node: messages, or steps of disputes."""

@@ -97,7 +97,7 @@ def estimate_impact(
 def _notes_on_limits(groups: Sequence[_CallGroup], changed: set[str], conditions: PriceConditions | None) -> list[str]:
     stored, notes = {group.prefix for group in groups}, []
     if any(shorter in stored for prefix in changed for shorter in _prefixes_of(prefix[:-1])):
-        notes.append("the estimate excludes new prefixes that are longer than the digits stored for past calls")
+        notes.append("the estimate excludes some new prefixes, because too few digits are stored for past calls")
     if conditions is not None and groups:
         notes.append("the estimate prices all calls as if the caller's number were unknown")
     return notes

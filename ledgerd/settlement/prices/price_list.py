@@ -159,8 +159,8 @@ def _note_shared_callers(db: DuckDBPyConnection) -> list[str]:
             FROM price_list WHERE starts_with(condition, '{CALLERS_FROM}'))
         GROUP BY prefix, from_ms, code HAVING count(DISTINCT condition) > 1 ORDER BY ALL LIMIT 1""").fetchall()
     return [
-        f"prefix {prefix} has several rates for callers from {code}, and an agreement may apply any of them; "
-        f"keep {code} in only one list of callers"
+        f"prefix {prefix} has several rates for callers from {code}, so its rate in an agreement is ambiguous; "
+        f"list {code} under only one of them"
         for prefix, code in shared
     ]
 

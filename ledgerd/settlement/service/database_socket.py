@@ -83,7 +83,11 @@ class DatabaseResponse(msgspec.Struct, frozen=True):
     def statement_lines(self) -> list[DestinationLine]:
         """Return the totals for a statement. Raises StoreError if the service is too old to have them."""
         if self.lines is None:
-            raise StoreError("ledger-settle run is from an earlier release", where="statement", hint="Restart it")
+            raise StoreError(
+                "the settlement service is running an earlier release",
+                where="statement",
+                hint="Restart ledger-settle run",
+            )
         return self.lines
 
 

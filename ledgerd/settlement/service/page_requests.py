@@ -274,7 +274,7 @@ def page_requester(folder: Path) -> RequestPage:
             return msgspec.structs.replace(sent, export=str(folder / Path(sent.export).name))
         if sent.fault is None and not (sent.task_id or sent.file or bytes(sent.document)):
             raise ServiceDown(
-                "the settlement service is from an earlier release", hint="Ask the operator to restart it"
+                "the settlement service is running an earlier release", hint="Ask the operator to restart it"
             )
         return sent
 

@@ -71,13 +71,13 @@ def find_reassignable(
         check_size(len(records) or 1)
     if missing := sorted(wanted - {record.place for record in records}):
         hint = (
-            "It must be one of your own records from this period, stored by an agent, and from a day covered "
-            "by an agreement"
+            "Only your own records from this period can be reassigned, and only if an agent stores them and "
+            "an agreement covers their day"
         )
         raise ConfigError("this record cannot be reassigned", where=format_period(days), actual=missing[0], hint=hint)
     if not records:
         hint = f"Configure [partners.{partner}] on your agents and restart them, or list the records in a file"
-        raise ConfigError(f"no further records match calls with {partner}", where=format_period(days), hint=hint)
+        raise ConfigError(f"no further records to reassign to {partner}", where=format_period(days), hint=hint)
     return Reassignment(records, seconds)
 
 

@@ -135,7 +135,7 @@ def settle_increment(guess: Guess, pairs: Pairs, fit: Fit) -> Guess:
     total = sum(seconds for seconds, _, _ in timed)
     best = COMMON_INCREMENTS[gaps.index(min(gaps))]
     if fit.agreeing >= AGREEING_SHARE and own_gap <= min(*gaps, NOISE * total):
-        return guess._replace(evidence="the invoice is calculated that way")
+        return guess._replace(evidence="this matches the invoiced minutes")
     if best in {PER_SECOND, PER_MINUTE} or min(gaps) > NOISE * total:
         return guess
     return guess._replace(

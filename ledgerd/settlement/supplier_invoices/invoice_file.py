@@ -156,8 +156,8 @@ class InvoiceFile:
         """Yield what is in doubt about the invoice's columns, lines and totals."""
         yield from self._column_guesses(lines)
         for kind, reading, other, options in (
-            (CALLS, "is counted as calls", "it is not a call charge", ("exclude_lines", "include_lines")),
-            (OTHER, "is not counted as calls", "it is a call charge", ("include_lines", "exclude_lines")),
+            (CALLS, "is treated as a call charge", "it is not a call charge", ("exclude_lines", "include_lines")),
+            (OTHER, "is not treated as a call charge", "it is a call charge", ("include_lines", "exclude_lines")),
         ):
             if labels := tuple(dict.fromkeys(line.label for line in lines if line.is_doubtful and line.kind == kind)):
                 alternative = Alternative(other, {options[0]: labels[:NAMED_MAX]})

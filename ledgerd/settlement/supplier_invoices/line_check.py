@@ -251,7 +251,7 @@ class LineCheck:
         if not names:
             return []
         named = ", ".join(f'"{name}"' for name in names)
-        reading = f"{self.invoice.name}: {named} is counted as outbound calls, although it names no known destination"
+        reading = f"{self.invoice.name}: {named} is treated as a call charge, although its destination is unknown"
         other = Alternative("it is not a call charge", {"exclude_lines": names})
         return [Guess(UNKNOWN_LINE, reading, (other,), confirm={"include_lines": names})]
 

@@ -191,7 +191,7 @@ def test_unknown_party_can_be_erased(keeper: Keeper) -> None:
         ("", "asked to", "is required"),
         (ANNA, "", "invalid value"),
         (ANNA, "two\nlines", "invalid value"),
-        (ANNA, f"of {ANNA[1:]}", "must not include the number"),
+        (ANNA, f"of {ANNA[1:]}", "must not contain the number"),
     ],
 )
 def test_impossible_shredding_is_refused_before_any_change(keeper: Keeper, party: str, reason: str, match: str) -> None:

@@ -228,5 +228,5 @@ def test_long_wait_is_reported(tmp_path, version, monkeypatch):
     folder = vault_of(tmp_path / "many", version, more=100)
     Vault(folder, SECRET, told.append).close()
     Vault(folder, SECRET, told.append).close()
-    began = "converting the vault: 106 records, about 20 s for each million"
+    began = "converting the vault: 106 records, about 20 s per million"
     assert told == ([converted, began, converted] if version < 7 else [converted, converted])

@@ -197,7 +197,7 @@ def test_prices_that_depend_on_the_call(tmp_path: Path) -> None:
     deck.write_text('prefix,destination,rate,origin prefix\n4915,Germany Mobile,0.02,"4915,49151"\n')
     with duckdb.connect() as db:
         load_price_list(db, deck, tmp_path, columns={})
-        with pytest.raises(ConfigError, match="caller prefixes that call records cannot distinguish"):
+        with pytest.raises(ConfigError, match="too many caller prefixes, or one that is too long"):
             price_rows_for_terms(db, "deck.csv", has_conditions=True)
 
 
