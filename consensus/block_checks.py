@@ -97,7 +97,7 @@ def check_carried_certificate(
     # [REJECT] The target is an ancestor, higher than any certified before in this chain
     if votable is None:
         raise InvalidBlock(
-            "the certificate's target must be an ancestor block above the last certified block",
+            "the certificate must be for an ancestor of this block that is later than the last certified block",
             where="certificate.t_height",
             expected=f"{last + 1} to {parent.height}",
             actual=link.target.height,

@@ -126,7 +126,7 @@ class PendingTransactions:
         """Return the encoded records of a stored transaction. Raises StoreDamaged if it is missing."""
         raw = self._store.body(tx_id)
         if raw is None:
-            raise StoreDamaged("a stored transaction is not on disk", where=f"transaction {tx_id.hex()}")
+            raise StoreDamaged("the transaction is missing from the store", where=f"transaction {tx_id.hex()}")
         return decode_noncanonical(raw, Transaction).items
 
     def fill_body(self, builder: BodyBuilder, may_put_into_force: Callable[[Decision], bool] = lambda _: False) -> None:

@@ -240,7 +240,9 @@ class SnapshotReceiver:
         # [REJECT] And no further than to the following one
         if len(changes) != voting.set_id + (1 if following is None else 2):
             raise InvalidProof(
-                "the voting set changes do not match the state", where="snapshot.set_changes", expected=voting.set_id
+                "invalid snapshot: its voting set changes do not match its chain state",
+                where="snapshot.set_changes",
+                expected=voting.set_id,
             )
         # A later version may keep entries in the state that this program cannot read.
         self._check_version(self._final.header.version, self._final.header.height)
@@ -273,7 +275,7 @@ class SnapshotReceiver:
             room -= len(row[0]) + len(row[1])
             # [REJECT] It is no larger than any state
             if room < 0:
-                raise InvalidProof("the state is too large", where="snapshot.state", expected=STATE_BYTES_MAX)
+                raise InvalidProof("the chain state is too large", where="snapshot.state", expected=STATE_BYTES_MAX)
             rows.append((KeySpace.STATE.value + row[0], row[1]))
         try:
             state = state_from_rows(rows, self._final.header.state_root)

@@ -96,7 +96,7 @@ def read_final_block(view: StoreView) -> FinalBlock | None:
         state = state_from_rows(view.scan(*space_range(KeySpace.STATE)), sealed.header.state_root)
         proof = prove_voting_sets(sealed.header, state, decode(certificate, Certificate))
     except EncodingError as error:
-        raise StoreDamaged(f"cannot read the final block: {error}", where="final block") from None
+        raise StoreDamaged(f"the stored data is damaged: {error}", where="final block") from None
     return FinalBlock(proof, sealed, body, state)
 
 

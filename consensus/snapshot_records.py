@@ -96,7 +96,9 @@ class ReceivedRecordKeys:
         self._taken += len(value) // KEY_BYTES
         # [REJECT] It is of a block up to the final one, and of a day that has as many records
         if len(key) != 12 or height > self._height or day is None or self._taken > day.records:
-            raise InvalidProof("the record keys are not listed in the state", where="snapshot.records", actual=key)
+            raise InvalidProof(
+                "invalid snapshot: it contains unexpected record keys", where="snapshot.records", actual=key
+            )
         # [REJECT] It has record keys
         if not value or len(value) % KEY_BYTES:
             raise InvalidProof("a row of record keys is truncated", where="snapshot.records", actual=key)
@@ -159,7 +161,9 @@ def verify_day(store: Store, name: bytes, places: Iterable[int], expected: Daily
         found = update_counted_days(found, height, rows)
     # [REJECT] They are those that counted
     if found[name] != expected:
-        raise InvalidProof("the record keys do not match the state", where="records", actual=name)
+        raise InvalidProof(
+            "invalid snapshot: its record keys do not match its chain state", where="records", actual=name
+        )
 
 
 def _first_row_key(name: bytes) -> bytes:

@@ -227,9 +227,7 @@ def check_genesis(genesis: Genesis) -> None:
         _check_member(member, seen)
     _check_delegations(genesis)
     if not any(member.candidate for member in genesis.members):
-        raise ConfigError(
-            "the genesis file lists no producer candidates", where="members", expected="at least one candidate"
-        )
+        raise ConfigError("the genesis file lists no producer candidates", where="members", expected="at least one")
     try:
         check_rule_set_pin(genesis.rules, where="rules")
     except FieldError as error:

@@ -64,7 +64,7 @@ def codec_delays(codec: str, packet_us: int) -> list[DelayPart]:
     only the packet time is returned: a lower bound.
     """
     if packet_us < 0:
-        raise FieldError("packet time must not be negative", where="packet_us", expected="at least 0", actual=packet_us)
+        raise FieldError("invalid packet time", where="packet_us", expected="at least 0", actual=packet_us)
     parts = [DelayPart("packetisation", packet_us)]
     if codec in LOOK_AHEAD_US:
         frame_us, look_ahead_us = LOOK_AHEAD_US[codec]

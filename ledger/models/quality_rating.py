@@ -145,7 +145,7 @@ def _rate_by_emodel(codec: Codec, method: QualityMethod, network: Network) -> Qu
         own = emodel_of_codec(codec)
         expected = method_name(own) if own else ""
         raise FieldError(
-            f"{codec.name} belongs to a different audio band",
+            f"this method does not support the audio band of {codec.name}",
             where="method",
             expected=expected,
             actual=method_name(method),
@@ -243,7 +243,7 @@ def _rate_by_freeswitch(network: Network) -> QualityRating:
             "FreeSWITCH cannot rate a call in which no packets arrive", where="loss", expected="a value below 100 %"
         )
     r_milli, mos_milli = rated
-    remarks = ["This formula ignores delay and codec, and counts every missing or late packet as a flaw."]
+    remarks = ["This formula ignores delay and codec, and counts only missing or late packets (flaws)."]
     if network.loss_ppm > received:
         remarks.append("FreeSWITCH resets its counter when flaws outnumber packets, so the result is meaningless.")
     method, band = QualityMethod.FREESWITCH, AudioBand.NARROWBAND

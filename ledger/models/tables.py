@@ -21,7 +21,7 @@ from ledger.cdr import EnergyBoundary, EnergyMethod
 from ledger.crypto import hash_of
 from ledger.errors import ConfigError
 
-_INSTALL_AGAIN: Final = "Reinstall ledgerd. To change a value, use a new table id"
+_INSTALL_AGAIN: Final = "Reinstall ledgerd to restore the table. To use different values, add a table with a new id"
 
 TABLE_ROWS_MAX: Final = 10_000
 """Most rows of a table; a longer file is damaged."""

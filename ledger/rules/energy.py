@@ -97,8 +97,8 @@ def _missing_energy_violation(energy: Energy, talk_ms: int) -> Violation:
         "> 0 mJ in total",
         (
             f"The call lasted {talk_ms} ms on a device of class {name}, but used 0 mJ: report the device's "
-            f"energy (at least {least_mw} mW for {name}), or use class none if the device belongs to another "
-            "carrier"
+            f"energy (at least {least_mw} mW for {name}), or set the class to 'none' if the device belongs "
+            "to another carrier"
         ),
     )
 
@@ -113,9 +113,9 @@ def _device_violation(record: CallRecord, energy: Energy, talk_ms: int) -> Viola
         energy.device_mj,
         f"{least_mj}..{most_mj} mJ",
         (
-            f"The device used {energy.device_mj} mJ, but class {_device_name(energy)} uses {least_mj} to "
-            f"{most_mj} mJ in {talk_ms} ms of talk time and {duration_ms} ms from setup to end: check the "
-            "device class, its power and the times"
+            f"The device used {energy.device_mj} mJ, but class {_device_name(energy)} allows {least_mj} to "
+            f"{most_mj} mJ for a call of {duration_ms} ms with {talk_ms} ms of talk time: check the "
+            "device class, its power and the call's timestamps"
         ),
     )
 

@@ -261,8 +261,8 @@ def _check_energy(record: CallRecord, energy: Energy, lasted_ms: int, server_mw_
                 energy.network_mj,
                 f"<= {most_mj}",
                 (
-                    f"The network used {energy.network_mj} mJ, but a line with boundary {boundary} uses at "
-                    f"most {most_mj} mJ for a call of this length and size: check whether the power of "
+                    f"The network used {energy.network_mj} mJ, but boundary {boundary} allows at "
+                    f"most {most_mj} mJ for a call of this duration and data volume: check whether the power of "
                     "several lines was counted"
                 ),
             )
@@ -274,8 +274,9 @@ def _check_energy(record: CallRecord, energy: Energy, lasted_ms: int, server_mw_
             energy.server_mj,
             f"<= {most_mj}",
             (
-                f"The servers used {energy.server_mj} mJ, but a whole server uses at most {most_mj} mJ during "
-                "this call: check the unit, and that the power was divided by the number of concurrent calls"
+                f"The servers used {energy.server_mj} mJ, but an entire server would use at most {most_mj} mJ in "
+                "a call of this duration: check the unit, and that the power was divided by the number of "
+                "concurrent calls"
             ),
         )
     return None

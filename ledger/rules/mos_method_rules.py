@@ -213,8 +213,8 @@ def _check_received(record: CallRecord, quality: Quality) -> Violation | None:
                 quality.packets_expected,
                 f"<= {most + quality.packets_lost}",
                 (
-                    f"{quality.packets_expected} packets expected and {quality.packets_lost} lost imply "
-                    f"that {arrived} arrived, but this leg reports {record.packets_sent} sent and "
+                    f"{quality.packets_expected} packets were expected and {quality.packets_lost} were lost, "
+                    f"so {arrived} arrived, but this leg reports {record.packets_sent} sent and "
                     f"{record.packets_received} received: check for counters from another call, or from "
                     "several streams"
                 ),
@@ -379,7 +379,7 @@ def _unratable_violation(record: CallRecord, quality: Quality, model: Emodel) ->
         field, value, bound = "quality.band", AudioBand(quality.band).name.lower(), band
         why = f"the band is {value}, and {model.name} is for {band} calls"
     elif record.codec not in model.impairments:
-        field, value, bound = "codec", record.codec, f"a ratable {band} codec from table codecs-1"
+        field, value, bound = "codec", record.codec, f"a supported {band} codec from table codecs-1"
         why = f"codec {record.codec} has no confirmed {band} impairment factor"
     elif not quality.packets_expected:
         field, value, bound = "quality.packets_expected", 0, "> 0"

@@ -287,7 +287,7 @@ def _tables_for_c() -> dict[str, list[int]]:
     """
     bounds = list(integer_fields_of(CallRecord))
     if tuple(name for name, _ in bounds) != _records.FIELDS:
-        raise ValueError("the C module has different fields")
+        raise ValueError("the C extension's record fields do not match CallRecord")
     idd_milli = list(load_delay_impairments())
     assert idd_milli == sorted(idd_milli), "the impairment must not decrease with delay"
     g107 = EMODELS[0]

@@ -251,8 +251,8 @@ def _flags_of_media(record: CallRecord) -> Iterator[Flag]:
                     packets * frame,
                     (
                         f"{packets} packets {name} in {codec.name} should be {packets * frame} octets "
-                        f"({frame} each), but {octets} were counted: check for counted headers, a different "
-                        "packet time, or telephone events"
+                        f"({frame} each), but {octets} were counted: check for headers included in the count, "
+                        "a different packet time, or DTMF events"
                     ),
                 )
 
@@ -267,8 +267,8 @@ def _flags_of_quality(record: CallRecord, quality: Quality) -> Iterator[Flag]:
             quality.mean.mos_milli,
             f"no MOS for less than {RATABLE_MS} ms of talk time",
             (
-                f"MOS {format_milli(quality.mean.mos_milli)} is based on {talked_ms} ms of talk time, less "
-                f"than {RATABLE_MS} ms: use longer calls to assess the line"
+                f"MOS {format_milli(quality.mean.mos_milli)} is based on {talked_ms} ms of talk time, but a "
+                f"reliable score needs at least {RATABLE_MS} ms: use longer calls to assess quality"
             ),
         )
     elif 0 < expected < RATABLE_PACKETS:
@@ -278,8 +278,8 @@ def _flags_of_quality(record: CallRecord, quality: Quality) -> Iterator[Flag]:
             expected,
             f">= {RATABLE_PACKETS}",
             (
-                f"MOS {format_milli(quality.mean.mos_milli)} is based on {expected} packets, fewer than "
-                f"{RATABLE_PACKETS}: use longer calls to assess the line"
+                f"MOS {format_milli(quality.mean.mos_milli)} is based on {expected} packets, but a reliable score "
+                f"needs at least {RATABLE_PACKETS}: use longer calls to assess quality"
             ),
         )
     if quality.method in _AVERAGES_REPORTS and quality.samples < (usual := talked_ms // SAMPLE_MS):
@@ -307,8 +307,8 @@ def _flags_of_quality(record: CallRecord, quality: Quality) -> Iterator[Flag]:
                 jitter_us,
                 f"<= {1000 * buffer_ms}",
                 (
-                    f"Jitter was {format_ms(jitter_us)} ({name}), above the jitter buffer's {buffer_ms} ms, "
-                    "but 0 packets were discarded: check whether both belong to the same stream"
+                    f"The {name} jitter of {format_ms(jitter_us)} exceeds the {buffer_ms} ms jitter buffer, "
+                    "but no packets were discarded: check that these values belong to the same stream"
                 ),
             )
 

@@ -29,7 +29,7 @@ from ledger.rules.record_checks_in_c import accepts_record, compile_rules_for_c
 from ledger.rules.written_rule_compiler import compile_flagging_rules, compile_written_rule
 from ledger.state_entries import RuleEffect, WrittenRule
 
-_INSTALL_HINT: Final = "Install the ledgerd release that this chain's rules require"
+_INSTALL_HINT: Final = "Install a ledgerd release that supports this chain's rules"
 
 MODULES: Final[Mapping[tuple[str, int], RuleModule]] = MappingProxyType(
     {
@@ -73,7 +73,7 @@ def read_vectors(module: str, version: int) -> bytes:
     except OSError as error:
         where = f"ledger/rules/vectors/{name}"
         raise ConfigError(
-            "cannot read the conformance vectors", where=where, actual=error, hint=_INSTALL_HINT
+            "cannot read the rule module's test cases", where=where, actual=error, hint=_INSTALL_HINT
         ) from None
 
 
@@ -127,7 +127,7 @@ class RuleSet:
             for table_id in module.tables:
                 if table_id not in pinned:
                     raise ConfigError(
-                        f"rule module {module.name} reads a table that is not pinned",
+                        f"rule module {module.name} requires a table that is not pinned in the chain's rules",
                         where="rules.tables",
                         expected=table_id,
                     )
@@ -173,7 +173,9 @@ def run_vectors(module: RuleModule) -> int:
         documents = [_with_values_at(vectors.base, case.set) for case in vectors.cases]
         records = [from_readable(document, record_type_of_json(document)) for document in documents]
     except (msgspec.DecodeError, EncodingError, KeyError, TypeError) as error:
-        raise ConfigError("conformance vectors are damaged", where=where, actual=error, hint=_INSTALL_HINT) from error
+        raise ConfigError(
+            "the rule module's test cases are damaged", where=where, actual=error, hint=_INSTALL_HINT
+        ) from error
     check = module.compile_check(module.defaults, RuleContext(frozenset(vectors.carbon_tables)))
     # Natively, call-shape is asked as well. What is taken there must hold; the rest is judged here.
     natively = {(one.name, one.version): one.defaults for one in (call_shape.MODULE, module)}
@@ -185,7 +187,7 @@ def run_vectors(module: RuleModule) -> int:
             actual = None
         if actual != case.expected:
             raise ConfigError(
-                "a rule's verdict differs from its conformance vector",
+                "the rule module failed its self-test",
                 where=f"{where}: {case.name}",
                 expected=case.expected or "no violation",
                 actual=actual or "no violation",
@@ -222,7 +224,7 @@ def _check_pinned_tables(pins: list[TablePin], carbon_basis: str) -> frozenset[s
             raise ConfigError("this release does not include the table", where=where, hint=_INSTALL_HINT)
         if table.table_hash != pin.sha256:
             raise ConfigError(
-                "this release has a different table with this id",
+                "this release's copy of the table differs from the one the chain uses",
                 where=where,
                 expected=pin.sha256,
                 actual=table.table_hash,
@@ -256,7 +258,7 @@ def _find_module(pin: RulePin) -> RuleModule:
     actual = sha256(read_vectors(module.name, module.version)).digest()
     if actual != pin.vectors_sha256:
         raise ConfigError(
-            "this release has different conformance vectors",
+            "this release's copy of the rule module differs from the one the chain uses",
             where=where,
             expected=pin.vectors_sha256,
             actual=actual,

@@ -46,7 +46,7 @@ def _check_rtp(record: StreamRecord, _parameters: Mapping[str, int]) -> Violatio
                 number,
                 0,
                 (
-                    f"The session was delivered over HTTP, but {name} is {number}, which applies only to RTP: "
+                    f"The session was delivered over HTTP, but {name} is {number}. This field applies only to RTP: "
                     "send 0, or set the delivery to real_time"
                 ),
             )

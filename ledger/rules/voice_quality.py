@@ -103,8 +103,8 @@ def _check_counters(quality: Quality, lost: int, expected: int) -> Violation | N
             events,
             f"<= {min(lost, expected - lost + 1)}",
             (
-                f"{lost} lost and {expected - lost} received packets cannot form {events} loss runs: check "
-                "that the counters belong to the same stream"
+                f"{events} loss events are not possible with {lost} packets lost and {expected - lost} received: "
+                "check that the counters belong to the same stream"
             ),
         )
     if expected and not lost and quality.mean.loss_ppm:

@@ -217,7 +217,7 @@ def apply_agreement(state: State, payload: Agreement, context: TransactionContex
     ):
         expected = f"a signature by an active govern key of {other}"
         raise UnusableTransaction(
-            "the offer was not signed by this member", "accepted.consent", expected, accepted.consent.key_id
+            "the other member has not signed the offer", "accepted.consent", expected, accepted.consent.key_id
         )
     keys = [offer.public_key, accepted.public_key]
     entry = AgreementEntry(

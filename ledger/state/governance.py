@@ -287,7 +287,7 @@ def _admit(state: State, proposal: Proposal, height: int) -> State:
     # [IGNORE] Who is admitted is new, and there is room
     if member_id in state.members:
         raise UnusableTransaction(
-            "the member already exists", "proposal.member_id", expected="a new name", actual=member_id
+            "the member already exists", "proposal.member_id", expected="an unused member id", actual=member_id
         )
     if len(state.members) >= MEMBERS_MAX:
         raise UnusableTransaction("too many members", "proposal.member_id", expected=f"< {MEMBERS_MAX}")

@@ -218,7 +218,9 @@ def _check_granted(state: State, member_id: str) -> None:
     granted = sum(entry.granted_by == member_id for entry in ranges.values())
     # [IGNORE] The member has not granted too many
     if granted > GRANTED_MAX:
-        raise UnusableTransaction("this member has granted too many ranges", "prefixes", f"<= {GRANTED_MAX}", granted)
+        raise UnusableTransaction(
+            "this member has assigned too many number ranges", "prefixes", f"<= {GRANTED_MAX}", granted
+        )
 
 
 def apply_announcing(state: State, payload: AnnouncingChange, context: TransactionContext) -> State:
@@ -271,7 +273,7 @@ def apply_warning(state: State, payload: WarningChange, context: TransactionCont
     if payload.until_ms is None:
         # [IGNORE] There is something to take back
         if present.pop(name, None) is None:
-            raise UnusableTransaction("this member has not issued such a warning", "prefix", "", payload.prefix)
+            raise UnusableTransaction("there is no matching warning to withdraw", "prefix", "", payload.prefix)
     else:
         # [IGNORE] It is not over, and will be within the bound
         if not time_ms < payload.until_ms <= time_ms + WARNING_MS_MAX:

@@ -132,7 +132,10 @@ def read_payload(
         # [REJECT] The chain has the action that is proposed
         if isinstance(first, Proposal) and ADDED_ACTIONS.get(first.action, 1) > version:
             raise InvalidTransaction(
-                "this action is not enabled on this chain", where="proposal.action", actual=first.action.name
+                "this action is not enabled on this chain",
+                where="proposal.action",
+                actual=first.action.name,
+                hint="It requires a later protocol version: see ledgerctl upgrade",
             )
         return first
     # [REJECT] There is exactly one item

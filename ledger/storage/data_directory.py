@@ -131,13 +131,19 @@ def check_free_space(path: Path, size: int) -> None:
     disk = os.statvfs(path)
     free = disk.f_bavail * disk.f_frsize
     if free < size:
-        raise StoreFull("the disk is full", where=str(path), expected=f"{size} bytes free", actual=free, hint=FREE_ROOM)
+        raise StoreFull(
+            "not enough disk space",
+            where=str(path),
+            expected=f"at least {size} bytes free",
+            actual=free,
+            hint=FREE_ROOM,
+        )
     # File systems without a limit on files report 0 of 0.
     if size and disk.f_files and disk.f_favail < RESERVE_FILES:
         raise StoreFull(
             "the file system has run out of inodes",
             where=str(path),
-            expected=f"{RESERVE_FILES} free inodes",
+            expected=f"at least {RESERVE_FILES} free inodes",
             actual=disk.f_favail,
             hint=FREE_ROOM,
         )
