@@ -141,7 +141,7 @@ class DeadLetterHandler:
                 good.append((retry.kind, document))
                 done.append(retry)
                 continue
-            reason = fault.sentence() if fault is not None else f"no adapter for kind {retry.kind}"
+            reason = fault.sentence() if fault is not None else f"unknown CDR source type {retry.kind}"
             letter = dead_letter_event(
                 retry.document, kind=retry.kind, stage="intake", reason=reason, time_ms=self._now_ms()
             )

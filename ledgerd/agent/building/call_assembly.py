@@ -34,7 +34,7 @@ GROUP_MS: Final = 10_000
 
 NO_CALL: Final = "the call for this quality report never arrived, or was already recorded without it"
 NO_REST: Final = "incomplete call: the matching start or end never arrived"
-ANOTHER: Final = "duplicate start or end for a call that already has both"
+ANOTHER: Final = "duplicate start or end event for a call that is already complete"
 
 
 @dataclass(frozen=True, slots=True)

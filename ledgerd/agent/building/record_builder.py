@@ -138,7 +138,7 @@ class RecordBuilder:
         """Parse a document with the adapter of its platform; return RejectedDocument if that fails."""
         adapter = self._adapters.get(document.kind)
         if adapter is None:
-            return RejectedDocument(f"no adapter for kind {document.kind}")
+            return RejectedDocument(f"unknown CDR source type {document.kind}")
         try:
             return parse_stored(adapter, document.document)
         except LedgerError as error:

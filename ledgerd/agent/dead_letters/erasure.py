@@ -42,7 +42,7 @@ AS_PARTY: Final = "the subject is the caller or callee"
 AS_TEXT: Final = "the document contains the subject's number or name"
 BY_CALL: Final = "the call was made in that period"
 BY_ARRIVAL: Final = "received in that period; the call's time is unreadable"
-PERHAPS_SHORT: Final = "possible match, but too short to be certain"
+PERHAPS_SHORT: Final = "possible match, but the matching text is too short to be certain"
 PERHAPS_NO_TEXT: Final = "the document is not text and cannot be searched"
 PERHAPS_BEFORE: Final = "received after that period; the call's time is unreadable"
 

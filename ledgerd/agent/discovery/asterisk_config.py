@@ -39,7 +39,9 @@ def read_asterisk_config(path: Path, timezone: str) -> CallSource:
     general = _read_sections(folder / "cdr.conf")
     if general.get("general", {}).get("enable", "yes").lower() in {"no", "false", "0", "off"}:
         raise ConfigError(
-            "CDR logging is disabled in Asterisk", where=str(folder / "cdr.conf"), expected="enable = yes"
+            "CDR logging is disabled in Asterisk",
+            where=str(folder / "cdr.conf"),
+            hint="Set enable = yes under [general]",
         )
     for name in names:
         found = _READERS[name](folder, general, timezone) if name in _READERS else None

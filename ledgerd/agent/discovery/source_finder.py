@@ -76,9 +76,7 @@ def _find_in_file(path: Path, timezone: str) -> CallSource:
             return read_sip_proxy_config(path, timezone)
         if "bootstrap.servers" in text:
             hint = "Run: ledger-agent connect kafka://HOST:PORT/TOPIC --kafka-config " + str(path)
-            raise ConfigError(
-                "a Kafka topic is required", where=str(path), expected="a URL that includes the topic", hint=hint
-            )
+            raise ConfigError("a Kafka topic is required in addition to this file", where=str(path), hint=hint)
         raise ConfigError(
             "unrecognised configuration file", where=str(path), expected="a file listed in docs/connect/connect.md"
         )

@@ -72,7 +72,7 @@ def adapter_for_mapping(source: str, by_name: Mapping[str, Adapter], *, where: s
     adapter = by_name.get(source)
     if not isinstance(adapter, MappedAdapter):
         expected = ", ".join(sorted(name for name, each in by_name.items() if isinstance(each, MappedAdapter)))
-        hint = "Tables of known platforms do not need a source: see docs/connect/databases.md"
+        hint = "For a supported platform's table, omit the source option: see docs/connect/databases.md"
         raise ConfigError(
             "unknown mapping",
             where=where,

@@ -90,7 +90,7 @@ def check_supports_growing_files(adapter: Adapter) -> None:
     """Raise EncodingError if an adapter cannot read files to which the platform appends row by row."""
     if adapter.table is None and not adapter.has_json:
         raise EncodingError(
-            "files from this platform cannot be followed as they grow", where="source", actual=adapter.name
+            "this platform's files cannot be followed while they are being written", where="source", actual=adapter.name
         )
 
 

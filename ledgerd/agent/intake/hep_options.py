@@ -40,9 +40,9 @@ def parse_hep_settings(name: str, table: Mapping[str, Any]) -> HepSettings:
             raise ConfigError(
                 "a list of allowed senders or a key is required",
                 where=f"{where}.{HEP_OPTION}",
-                expected="the senders option with the addresses of your SIP servers, or the key_file option",
                 hint=(
-                    "Otherwise, anyone who can reach this port could create records. With --hep, add e.g. "
+                    "Without one, anyone who can reach this port could create records. Set senders to the "
+                    "addresses of your SIP servers, or set key_file. With --hep, add e.g. "
                     "--hep-senders 192.0.2.10,192.0.2.11"
                 ),
             )

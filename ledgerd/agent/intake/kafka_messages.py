@@ -42,7 +42,7 @@ class MessageReader:
             raise ConfigError(
                 "this option does not apply to this source",
                 where=where,
-                expected="a source whose files have a header row",
+                hint="Remove it, or use a source whose files have a header row",
             )
         self._head = f"{columns.strip()}\n".encode() if columns else b""
 

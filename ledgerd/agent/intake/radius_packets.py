@@ -61,7 +61,7 @@ def read_clients(path: Path) -> RadiusClients:
             expected = "an address or network, e.g. 192.0.2.7 or 192.0.2.0/24"
             raise ConfigError("invalid address", where=where, expected=expected) from None
         if not secret.strip():
-            raise ConfigError("missing shared secret", where=where, expected="the secret after the address")
+            raise ConfigError("missing shared secret", where=where, expected="an address, a space and the secret")
         if network in found:
             raise ConfigError("duplicate address", where=where, expected="one secret per address")
         found[network] = secret.strip().encode("utf-8", "surrogateescape")
@@ -111,10 +111,10 @@ def parse_request(data: bytes, secret: bytes, names: Dictionary, arrival_s: int)
         raise EncodingError("malformed request", where="radius", expected="an RFC 2866 packet", actual=error) from None
     if packet.code not in {protocol.AccountingRequest, protocol.StatusServer}:
         raise EncodingError(
-            "the packet is not an accounting request", where="radius", expected="Accounting-Request", actual=packet.code
+            "unsupported packet type", where="radius", expected="an Accounting-Request packet", actual=packet.code
         )
     if not is_genuine:
-        raise EncodingError("wrong shared secret", where="radius", expected="the secret in the clients file")
+        raise EncodingError("wrong shared secret", where="radius", expected="the secret listed in the clients file")
     attributes = _attributes_of(packet, names)
     same = {name: value for name, value in attributes.items() if name != "Acct-Delay-Time"}
     digest = hashlib.blake2b(msgspec.json.encode(same), digest_size=16).digest()

@@ -191,7 +191,7 @@ class WatchedFolder:
         # This is checked before any file is read, because a file that cannot be moved would be read again and again.
         if not os.access(directory, os.W_OK | os.X_OK):
             raise StoreError(
-                "cannot move files out of this directory", where=str(directory), expected="write permission"
+                "cannot move processed files out of this directory without write permission", where=str(directory)
             )
         for name in (FAILED,) if self._settings.is_deleted else (DONE, FAILED):
             (directory / name).mkdir(mode=0o700, exist_ok=True)

@@ -137,7 +137,7 @@ class CallSorter:
                 return source
             sources.append((PendingDocument(number, b"", document_role(source), kind, 0, document), source))
         calls = assemble_calls(sources, times=JoinTimeouts(), now_ms=TIME_MS_MAX).calls
-        return calls[0].call if calls else "the documents of a held call can no longer be assembled into a call"
+        return calls[0].call if calls else "a held call can no longer be rebuilt from its CDRs"
 
     def _wait_ms(self, source: Source) -> int:
         """Return how long a document waits before its call is examined."""
@@ -150,7 +150,7 @@ class CallSorter:
         """Return a parsed document, or why it cannot be parsed."""
         adapter = self._adapters.get(kind)
         if adapter is None:
-            return "a held call is damaged" if kind == DAMAGED else f"no adapter for kind {kind}"
+            return "a held call is damaged" if kind == DAMAGED else f"unknown CDR source type {kind}"
         try:
             return parse_stored(adapter, document)
         except LedgerError as error:

@@ -233,7 +233,7 @@ class Spool:
             raise StoreFull(
                 "the disk is nearly full",
                 where=str(self._directory),
-                expected=f"{self._reserve_bytes + size} bytes free",
+                expected=f"at least {self._reserve_bytes + size} bytes free",
                 actual=free,
                 hint=FREE_ROOM,
             )

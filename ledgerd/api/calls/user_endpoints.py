@@ -142,10 +142,8 @@ async def post_own_record(request: web.Request) -> web.Response:
 def _check_own_record(call: UserCall, end: CallEnd, record: CallRecord) -> None:
     """Raise FieldError if a user's record does not match the call as the carrier's proxy saw it."""
     if record.leg == Leg.TRANSIT or record.service == Service.EMERGENCY:
-        expected = "leg originating or terminating, and a service other than emergency"
-        raise FieldError(
-            "the record must describe the user's own leg of the call", where="record.leg", expected=expected
-        )
+        expected = "the originating or terminating leg of a non-emergency call"
+        raise FieldError("users cannot submit this type of record", where="record.leg", expected=expected)
     if not call.began_ms - CLOCK_TOLERANCE_MS <= record.setup_ms <= record.end_ms <= end.end_ms + CLOCK_TOLERANCE_MS:
         expected = f"setup_ms at or after {call.began_ms}, and end_ms before {end.end_ms}"
         raise FieldError(
@@ -178,9 +176,7 @@ def _check_numbers(call: UserCall, record: CallRecord, revealed: list[dict[str, 
     callers = {"", f"+{caller}"} if is_caller else {f"+{caller}" if caller else ""}
     if numbers.get("caller") not in callers or numbers.get("callee") != f"+{callee}":
         hint = "A call cannot be recorded if it arrived with a different number from the one announced"
-        raise FieldError(
-            "the numbers do not match this call", where="revealed", expected="the call's caller and callee", hint=hint
-        )
+        raise FieldError("the numbers do not match this call's caller and callee", where="revealed", hint=hint)
 
 
 async def _check_user_signature(

@@ -79,7 +79,7 @@ ROUTES: Final = (
         "/v1/records/{tx_id}/{index}",
         endpoints.get_record,
         "getRecord",
-        "Get a record and its state",
+        "Get a record and its status",
         (
             "Private fields are included if the token has the `private` role and the node belongs to the "
             "carrier that created the record."

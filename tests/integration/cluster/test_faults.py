@@ -151,7 +151,8 @@ def test_a_full_disk_refuses_records_and_recovers_by_itself(tmp_path: Path) -> N
             all_final(nodes, feeder)
             assert metric(full, "ledgerd_disk_full") == 0
             assert any(
-                "the disk is full" in event["error"] for event in events(full, "disk full, waiting for free space")
+                "not enough disk space" in event["error"] or "the disk is full" in event["error"]
+                for event in events(full, "disk full, waiting for free space")
             )
             for node in nodes:
                 assert_clean_log(node)

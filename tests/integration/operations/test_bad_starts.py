@@ -407,7 +407,7 @@ def test_a_directory_of_other_things(start: Start, place: ClusterNode, tmp_path:
 def test_a_disk_without_room(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     with small_disk(tmp_path / "data", mib=1) as data:
         done = start(*alone(place, tmp_path))
-    assert_refused(done, data, "the disk is full", "bytes free", "Free some disk space")
+    assert_refused(done, data, "not enough disk space", "bytes free", "Free some disk space")
 
 
 def test_a_development_chain_that_cannot_be_written(start: Start, tmp_path: Path) -> None:

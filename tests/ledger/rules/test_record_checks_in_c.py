@@ -279,5 +279,5 @@ def test_rules_that_only_python_knows_have_no_plan() -> None:
 
 def test_c_module_that_accepts_invalid_input_is_not_used(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledger.rules.ruleset.accepts_record", lambda _plan, _record: True)
-    with pytest.raises(ConfigError, match="conformance vector"):
+    with pytest.raises(ConfigError, match="failed its self-test"):
         RULES.run_conformance_vectors()

@@ -103,7 +103,7 @@ def test_fewer_modules_check_less():
     [
         (changed(0, module="call-shapes"), "does not include the rule module"),
         (changed(0, version=2), "call-shape version 2"),
-        (changed(0, vectors_sha256=bytes(32)), "different conformance vectors"),
+        (changed(0, vectors_sha256=bytes(32)), "copy of the rule module differs"),
         (changed(0, parameters=[RuleParameter("slack", 1)]), "unknown rule module parameter"),
         (changed(0, parameters=[RuleParameter("packet_slack", 1)] * 2), "sorted and unique"),
         (RuleSetPin(PIN.modules, PIN.tables[1:]), "table that is not pinned"),
@@ -113,7 +113,7 @@ def test_fewer_modules_check_less():
         ),
         (
             RuleSetPin(PIN.modules, [msgspec.structs.replace(PIN.tables[0], sha256=bytes(32)), *PIN.tables[1:]]),
-            "a different table with this id",
+            "copy of the table differs",
         ),
     ],
 )
@@ -144,7 +144,7 @@ def test_a_direct_chain_takes_direct_tables_and_no_other():
         (b"{}", "damaged"),
         (
             read_vectors("call-shape", 1).replace(b'"expected": null', b'"expected": "call-shape/x"', 1),
-            "verdict differs",
+            "failed its self-test",
         ),
         (read_vectors("call-shape", 1).replace(b'"answer_ms": 0', b'"answer_mz": 0', 1), "damaged"),
         (read_vectors("call-shape", 1).replace(b'"answer_ms": 0', b'"setup_ms.x": 0', 1), "damaged"),

@@ -183,7 +183,7 @@ def test_nobody_fills_the_state(monkeypatch: pytest.MonkeyPatch) -> None:
         granted(state, "alba", "99", "alba")
     monkeypatch.setattr(numbering, "GRANTED_MAX", 3)
     state = apply_grant(registered(), Grant(["1", "2", "3"], "alba"), at("dora", NOW_MS))
-    with pytest.raises(UnusableTransaction, match="too many ranges"):
+    with pytest.raises(UnusableTransaction, match="too many number ranges"):
         granted(state, "dora", "4", "alba")
     # The others have room all the same.
     state = apply_grant(state, Grant(["11", "12", "13"], "bora"), at("alba", NOW_MS))

@@ -85,7 +85,7 @@ async def test_other_content_and_what_cannot_be_a_record_are_dead_letters(tmp_pa
     assert sum(world.counted.values()) == 1
     assert reasons == [
         "building: end_time: invalid time",
-        "building: no adapter for kind 99",
+        "building: unknown CDR source type 99",
         "building: HTTP 409: a record for this call and leg was already submitted with different content",
         "building: record.end_ms: the call is too old: it ended before the chain's record window",
     ]
