@@ -128,5 +128,5 @@ def check_for_block(tx: CheckedTransaction, state: State, block_time_ms: int) ->
             "the call was set up before the chain's retention cutoff",
             where="setup_ms",
             expected=f">= {first_minute * MINUTE_MS}",
-            actual=f"minute {tx.minutes[0].minute}",
+            actual=tx.minutes[0].minute * MINUTE_MS,
         )

@@ -126,7 +126,7 @@ def parse_count(value: Any, *, where: str) -> int:
     """Return an integer from 0 to 999,999,999. Raises ConfigError."""
     text = str(value)
     if isinstance(value, bool) or not text.isascii() or not text.isdecimal() or len(text) > 9:
-        raise ConfigError("invalid number", where=where, expected="a non-negative integer", actual=value)
+        raise ConfigError("invalid number", where=where, expected="an integer from 0 to 999999999", actual=value)
     return int(text)
 
 

@@ -96,7 +96,9 @@ class TransactionSubmitter:
                 )
             if found["standing"] != "active" or self.role not in found["roles"]:
                 raise ConfigError(
-                    f"this key does not have the {self.role} role",
+                    f"this key does not have the {self.role} role"
+                    if found["standing"] == "active"
+                    else "this key is not active",
                     where="--key",
                     expected=f"an active {self.role} key of {found['member_id']}",
                     actual=f"{found['standing']}, {' and '.join(found['roles'])}",

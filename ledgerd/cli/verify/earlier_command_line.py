@@ -62,9 +62,8 @@ def verify(
         raise ConfigError("only one target is allowed", where="TARGET", hint="Use --compare to compare several nodes")
     target = targets[0]
     if reference:
-        refuse_unused_options(
-            "the reference implementation cannot resume an audit", {"--resume": resume, "--dask": dask}
-        )
+        refuse_unused_options("the reference implementation cannot resume an audit", {"--resume": resume})
+        refuse_unused_options("the reference implementation runs on one machine", {"--dask": dask})
         refuse_unused_options("the reference implementation does not support signed notes", {"--key": keys})
         if since or save_checkpoint:
             raise ConfigError("the reference implementation does not support checkpoints", where="--reference")

@@ -181,9 +181,7 @@ class PricedFiles:
         if choice == "lrn" and not having:
             raise ConfigError("no call file has an LRN column", where="--rate-by", hint=advice.capitalize())
         if not choice and is_stated and not having:
-            reading = (
-                "the rate deck uses LRNs, but no call file has an LRN column, so ported numbers may be misrated"
-            )
+            reading = "the rate deck uses LRNs, but no call file has an LRN column, so ported numbers may be misrated"
             self._guesses.append(Guess(RATING_BY_LRN, f"{reading}: {advice}, or confirm with --rate-by number"))
         elif not choice and is_stated:
             self._guesses.append(Guess(RATING_BY_LRN, "calls are rated by LRN", evidence="the rate deck specifies it"))
