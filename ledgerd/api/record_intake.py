@@ -291,8 +291,10 @@ class RecordIntake:
         directory = self._writer.vault.directory
         free = free_bytes(directory)
         if free < RESERVE_BYTES:
-            expected = f"{RESERVE_BYTES} bytes free"
-            raise StoreFull("the disk is full", where=str(directory), expected=expected, actual=free, hint=FREE_ROOM)
+            expected = f"at least {RESERVE_BYTES} bytes free"
+            raise StoreFull(
+                "not enough disk space", where=str(directory), expected=expected, actual=free, hint=FREE_ROOM
+            )
 
     async def _submit(self, items: list[bytes]) -> Sequence[RecordRef]:
         """Have the node sign and store records.
