@@ -169,7 +169,7 @@ def verify_consistency(old_size: int, new_size: int, old_root: bytes, new_root: 
     _check_hashes([old_root, new_root, *path])
     if old_size in {0, new_size}:
         if path:
-            raise InvalidProof("the Merkle path is too long", where="path", expected="no hashes", actual=len(path))
+            raise InvalidProof("the Merkle path is too long", where="path", expected="0 hashes", actual=len(path))
         _check_root(old_root, new_root if old_size else EMPTY_ROOT, "old_root")
         return
     position, last = old_size - 1, new_size - 1

@@ -313,7 +313,7 @@ def _check_can_continue(saved: SavedAudit, source: ChainSource, known: Sequence[
         is_last = block.height == height and block.history_root is None
         if block.height <= height and not is_last and _known_row(block) not in saved.found:
             raise ConfigError(
-                f"the saved audit is past height {block.height} and did not check this block",
+                f"cannot check block {block.height}, because the audit resumes after it",
                 where="--resume",
                 hint="Run the audit without --resume, or specify only blocks above the saved height",
             )

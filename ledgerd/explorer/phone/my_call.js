@@ -278,7 +278,7 @@ class CallPage {
       setContent(said,
         h("ul", { class: "names" }, STATES.map((name, i) =>
           h("li", null, h("span", { class: `tag ${i <= reached ? "good" : ""}`, "data-state": name }, name)))),
-        h("p", null, link(`record/${txId}/0`, `Record 0 of ${txId}`)));
+        h("p", null, link(`record/${txId}/0`, `First record in transaction ${txId}`)));
       if (END_STATES.includes(state)) {
         await this.showOutcome(txId, state, said);
         return;

@@ -93,7 +93,7 @@ class OpenCheck:
         """Begin to check the files. Raises ApiError if a check is running, or if files are missing."""
         roles = self._files.keys()
         if not (roles >= {"invoice", "ours", "price"} or roles - {"price"} == {"ours", "theirs"}):
-            raise ApiError("Add your calls and the supplier's calls, or your calls, an invoice and a rate deck")
+            raise ApiError("Add your calls, plus either the supplier's calls or an invoice and a rate deck")
         if self.step:
             raise ApiError("The check is still running")
         self.step = "Waiting for other checks to finish"

@@ -166,7 +166,7 @@ def test_what_is_known_must_have_been_looked_for(parts: Parts, tmp_path: Path) -
     stop_after(parts.to_source(), parts.genesis, file, 8, known=known)
     stop_after(parts.to_source(), parts.genesis, file, 10)
     assert audit(parts.to_source(), parts.genesis, file, known=known).ok
-    with pytest.raises(ConfigError, match="the saved audit is past height 4"):
+    with pytest.raises(ConfigError, match="cannot check block 4, because the audit resumes"):
         audit(parts.to_source(), parts.genesis, file, known=[KnownBlock(4, parts.blocks[3].stated_id)])
     last = [KnownBlock(14, parts.blocks[13].stated_id)]
     assert audit(parts.to_source(), parts.genesis, file, known=last).ok
