@@ -178,7 +178,7 @@ def wait_for_last_votes(client: Client, *, timeout_s: float = LAG_WAIT_S) -> Non
     final, unfinal = tips["final"]["height"], tips["head"]["height"] - tips["final"]["height"]
     if not 2 <= unfinal <= LAG_BLOCKS_MAX:
         return
-    sealed = client.get(f"/v1/headers?from={final + 1}&count={unfinal - 1}")["headers"]
+    sealed = client.get(f"/v1/light/headers?from={final + 1}&count={unfinal - 1}")["headers"]
     wanted = max((each["header"]["height"] for each in sealed if each["header"]["tx_count"]), default=final)
     while final < wanted and time.monotonic() < deadline:
         time.sleep(POLL_S / 4)

@@ -17,7 +17,8 @@ from ledgerd.api import ApiParts, make_app
 from ledgerd.audit.light.client import LightClient
 from ledgerd.audit.light.follow import Follower
 from ledgerd.audit.proofs.final_block import ProofReader
-from ledgerd.remote import ApiFault
+from ledgerd.remote import ApiFault, Client
+from ledgerd.remote.governance import wait_for_last_votes
 from ledgerd.remote.light_source import ApiSource
 from tests.integration.api_node import ApiNode
 from tests.integration.openapi_check import check_answer
@@ -75,6 +76,21 @@ async def test_answers_are_as_the_document_says(client: TestClient) -> None:
     assert await get(client, "/v1/light/headers?from=99") == (200, {"headers": []})
     status, answer = await get(client, "/v1/light/history?height=0&size=59")
     assert (status, len(answer["path"])) == (200, 6)
+
+
+async def test_a_command_finds_unfinal_transactions_in_the_headers(client: TestClient) -> None:
+    _, answer = await get(client, "/v1/light/headers")
+    height = next(each["header"]["height"] for each in answer["headers"] if each["header"]["tx_count"])
+    finals = [height - 1, height - 1, height]
+
+    class LaggingNode(Client):
+        def get(self, path):
+            if path == "/v1/head":
+                return {"final": {"height": finals.pop(0)}, "head": {"height": height + 1}}
+            return super().get(path)
+
+    await asyncio.to_thread(wait_for_last_votes, LaggingNode(str(client.make_url("")).rstrip("/")), timeout_s=600)
+    assert finals == []
 
 
 @pytest.mark.parametrize(
