@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import io
 import subprocess
+import sysconfig
 import tarfile
+import tomllib
+import venv
 from pathlib import Path
 
 import pytest
@@ -29,4 +32,16 @@ def unpack_commit(commit: str, folder: Path, *parts: str) -> Path:
         pytest.skip("this checkout has no history")
     with tarfile.open(fileobj=io.BytesIO(found.stdout)) as archive:
         unpack(archive, folder)
+    return folder
+
+
+def install_release(commit: str, folder: Path) -> Path:
+    """Install an earlier release without its C modules, in an environment that has the libraries of this one."""
+    unpack_commit(commit, folder)
+    venv.create(folder / ".venv", symlinks=True)
+    (site,) = folder.glob(".venv/lib/python*/site-packages")
+    (site / "release.pth").write_text(f"{folder}\n{sysconfig.get_path('purelib')}\n")
+    for name, entry in tomllib.loads((folder / "pyproject.toml").read_text())["project"]["scripts"].items():
+        module, function = entry.split(":")
+        (folder / ".venv" / "bin" / name).write_text(f"from {module} import {function}\n{function}()\n")
     return folder

@@ -6,11 +6,8 @@ import json
 import re
 import subprocess
 import sys
-import sysconfig
 import time
-import tomllib
 import urllib.request
-import venv
 from pathlib import Path
 
 import pytest
@@ -27,23 +24,11 @@ from harness.warm_start import run_program  # noqa: E402
 from ledgerd.setup.local_processes import stop_all  # noqa: E402
 from tests.integration.cluster_kit import MEMBERS, get, is_final, wait_until  # noqa: E402
 from tests.integration.documented_commands import blocks_of, logical_lines  # noqa: E402
-from tests.unpacking import unpack_commit  # noqa: E402
+from tests.unpacking import install_release  # noqa: E402
 
-RELEASES = "4fea4c1", "33aa0435"
+RELEASES = "4fea4c1", "33aa0435", "ff634c10"
 """The commits of the earlier releases."""
 CALLER = "+442071838750"
-
-
-def install(commit: str, folder: Path) -> Path:
-    """Install an earlier release without its C modules, in an environment that has the libraries of this one."""
-    unpack_commit(commit, folder)
-    venv.create(folder / ".venv", symlinks=True)
-    (site,) = folder.glob(".venv/lib/python*/site-packages")
-    (site / "release.pth").write_text(f"{folder}\n{sysconfig.get_path('purelib')}\n")
-    for name, entry in tomllib.loads((folder / "pyproject.toml").read_text())["project"]["scripts"].items():
-        module, function = entry.split(":")
-        (folder / ".venv" / "bin" / name).write_text(f"from {module} import {function}\n{function}()\n")
-    return folder
 
 
 def hand_in(node: Machine, call_id: str) -> None:
@@ -118,7 +103,7 @@ def private_calls(node: Machine, program: Path) -> int:
 @pytest.mark.slow
 @pytest.mark.parametrize("commit", RELEASES)
 def test_a_network_is_upgraded_under_load_and_set_back(commit: str, tmp_path: Path) -> None:
-    program = install(commit, tmp_path / "program")
+    program = install_release(commit, tmp_path / "program")
     earlier = Release(program)
     cluster = earlier.found(tmp_path / "network", MEMBERS, slot_ms=500, epoch_slots=8)
     nodes = [Machine(place, release=earlier) for place in cluster.nodes]
