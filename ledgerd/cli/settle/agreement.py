@@ -142,12 +142,7 @@ def propose(
     clock_tolerance: Annotated[
         int, typer.Option(help="Tolerance for clock differences, in seconds.", min=0, max=3600)
     ] = 300,
-    dispute_days: Annotated[
-        int,
-        typer.Option(
-            help="Days allowed for objecting to a statement. This term is recorded but not enforced.", min=1, max=365
-        ),
-    ] = 30,
+    dispute_days: Annotated[int, typer.Option(help="Days to dispute a statement; not enforced.", min=1, max=365)] = 30,
     answer_days: Annotated[int, typer.Option(help="Days allowed for each response in a dispute.", min=1, max=366)] = 30,
     unanswered: Annotated[
         Literal["accepted", "dropped"], typer.Option(help="What happens to a claim that is not answered in time.")
