@@ -48,7 +48,7 @@ JOINING_DAY_PREFIX = KeySpace.META.value + b"joining-day/"
 """Name of a day of the record index -> its entry in the state, once its rows are complete and verified."""
 JOINED = KeySpace.META.value + b"joined"
 JOINED_BASE = KeySpace.META.value + b"joined-base"
-ASK_ELSEWHERE = "Query a node that has all blocks"
+OTHER_NODE_HINT = "Query a node that has all blocks"
 
 
 class SigningWaitRow(Wire, frozen=True):
@@ -159,7 +159,7 @@ def below_snapshot_error(joined: JoinedSnapshotRow, height: int) -> ArchiveUnava
     return ArchiveUnavailable(
         f"this node joined from a snapshot at block {joined.height} and does not have block {height}",
         where=f"height {height}",
-        hint=ASK_ELSEWHERE,
+        hint=OTHER_NODE_HINT,
     )
 
 

@@ -85,7 +85,7 @@ class CallKeyCertificateStore:
 
     def _rate_limit_of(self, member_id: str) -> RateLimit:
         if member_id not in self._limits:
-            self._limits[member_id] = RateLimit(limits.CARDS_AT_ONCE, 1, limits.CARDS_AGAIN_MS)
+            self._limits[member_id] = RateLimit(limits.CARDS_BURST_MAX, 1, limits.CARDS_REFILL_MS)
         return self._limits[member_id]
 
     def expire(self, *, wall_ms: int) -> None:

@@ -38,9 +38,9 @@ class _Peer:
 
     def __init__(self) -> None:
         self.reaches: frozenset[PeerId] = frozenset()
-        self.received = RateLimit(limits.CALL_MESSAGES_AT_ONCE, limits.CALL_MESSAGES_PER_S, 1_000)
-        self.sent = RateLimit(limits.CALL_MESSAGES_SENT_AT_ONCE, limits.CALL_MESSAGES_SENT_PER_S, 1_000)
-        self.relayed = RateLimit(limits.RELAYED_AT_ONCE, limits.RELAYED_PER_S, 1_000)
+        self.received = RateLimit(limits.CALL_MESSAGES_BURST_MAX, limits.CALL_MESSAGES_PER_S, 1_000)
+        self.sent = RateLimit(limits.CALL_MESSAGES_SENT_BURST_MAX, limits.CALL_MESSAGES_SENT_PER_S, 1_000)
+        self.relayed = RateLimit(limits.RELAYED_BURST_MAX, limits.RELAYED_PER_S, 1_000)
 
 
 class CallRouting:

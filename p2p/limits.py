@@ -160,7 +160,7 @@ SNAPSHOT_BEHIND_BLOCKS = 1_000
 """A snapshot may be this much older than the final height in the sender's status: the rest is synced quickly."""
 SNAPSHOT_ANSWER_MS = 15_000
 """Timeout for a snapshot or a part of it: after this another peer is asked."""
-SNAPSHOT_AGAIN_MS = 10_000
+SNAPSHOT_RETRY_MS = 10_000
 """After this, a peer that refused to send a snapshot is asked again."""
 
 # --- Calls ----------------------------------------------------------------------------------------------------
@@ -177,25 +177,25 @@ CARD_LIFE_MS_MAX = 26 * 3_600_000
 """A call key is replaced every day, and valid for an hour longer; another hour allows for clock skew."""
 CARD_AHEAD_MS_MAX = 60_000
 """A certificate may be dated this far in the future, because of clock skew."""
-CARDS_AT_ONCE = 64
+CARDS_BURST_MAX = 64
 """Burst of new certificates from one member: its nodes may restart often during setup."""
-CARDS_AGAIN_MS = 30_000
+CARDS_REFILL_MS = 30_000
 """After a burst, one new certificate of a member is accepted in each period of this length."""
 CARDS_INTERVAL_MS = 300_000
 """Interval at which all certificates are sent again, in case some were refused."""
 CALL_MESSAGES_PER_S = 2_500
 """Rate per peer and per member: enough for 1,000 calls per second, which take a tenth of a core."""
-CALL_MESSAGES_AT_ONCE = 5_000
+CALL_MESSAGES_BURST_MAX = 5_000
 """Burst: two seconds of that rate."""
 CALL_MESSAGES_SENT_PER_S = 2_000
 """Rate at which messages are sent to one peer; lower, because they may arrive in bursts."""
-CALL_MESSAGES_SENT_AT_ONCE = 3_000
+CALL_MESSAGES_SENT_BURST_MAX = 3_000
 """Burst: one and a half seconds of that rate."""
 CALL_PAUSE_MS = 10
 """Pause before the next message of a peer that exceeds the rate."""
 RELAYED_PER_S = 500
 """Rate of messages forwarded for one peer."""
-RELAYED_AT_ONCE = 1_000
+RELAYED_BURST_MAX = 1_000
 """Burst: two seconds of that rate."""
 NEXT_HOPS_MAX = 2
 """Most peers that get a message about a call to forward it, if its addressee is not connected. They belong to different
@@ -209,7 +209,7 @@ NOTICE_LIFE_MS_MAX = 3_600_000
 """Maximum lifetime of a notice: an outdated registration expires within an hour."""
 NOTICES_MAX = 32
 """Notices in one message: their signatures take 3 ms to check."""
-NOTICE_BYTES_MORE = 512
+NOTICE_OVERHEAD_BYTES = 512
 """Memory that each notice takes in addition to its own bytes."""
 NOTICES_BYTES_PER_MEMBER = 16 * 1024 * 1024
 """Notices of one member: 20,000 of 300 bytes."""
@@ -217,17 +217,17 @@ NOTICES_BYTES_MAX = 128 * 1024 * 1024
 """Notices of all members, who share it equally if there are more than eight."""
 NOTICES_PER_S = 10
 """Rate of new notices per member: 20,000 users, each published every half an hour."""
-NOTICES_AT_ONCE = 1_000
+NOTICES_BURST_MAX = 1_000
 """Burst of new notices: many users may register at the same time."""
 NOTICES_INTERVAL_MS = 60_000
 """Interval of NoticeDigests messages."""
 NOTICE_DIGESTS_MIN_MS = 20_000
 """Minimum interval at which a peer's NoticeDigests are processed: with a thousand members this takes milliseconds."""
-NOTICES_AGAIN_MS = 30_000
+NOTICES_RETRY_MS = 30_000
 """After this, a group of notices that is still incomplete is requested again."""
 NOTICES_WANTED = 500
 """Most notices to request per second: checking their signatures takes a twentieth of a core."""
-NOTICE_ANSWERS_AT_ONCE = 10
+NOTICE_ANSWERS_BURST_MAX = 10
 """Burst of answered requests per peer."""
 
 # --- Penalties ------------------------------------------------------------------------------------------------
@@ -245,7 +245,7 @@ SCORED_PEERS_MAX = 1_024
 
 WASTED_PERCENT = 5
 """Share of a core that one peer may waste with useless messages; honest peers need a hundredth of it."""
-WASTED_AT_ONCE_MS = 1_000
+WASTED_BURST_MS = 1_000
 """Burst: a peer that was offline announces thousands of transactions that are final already."""
 ANSWERS_DIVISOR = 10
 """The time for answering a peer's requests counts only a tenth as wasted, because a peer that syncs requests

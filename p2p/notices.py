@@ -43,7 +43,7 @@ class _MemberNotices:
         self.groups: list[dict[bytes, Notice]] = [{} for _ in range(GROUPS)]
         self.digests = [0] * GROUPS
         self.used = 0
-        self.allowed = RateLimit(limits.NOTICES_AT_ONCE, limits.NOTICES_PER_S, 1_000)
+        self.allowed = RateLimit(limits.NOTICES_BURST_MAX, limits.NOTICES_PER_S, 1_000)
         self.asked_ms: dict[int, int] = {}
 
     @property
@@ -112,7 +112,7 @@ class NoticeStore:
 
     def peer_up(self, peer_id: PeerId) -> None:
         """Add a peer that has connected."""
-        self._answers[peer_id] = RateLimit(limits.NOTICE_ANSWERS_AT_ONCE, 1, 1_000)
+        self._answers[peer_id] = RateLimit(limits.NOTICE_ANSWERS_BURST_MAX, 1, 1_000)
         self._comparisons[peer_id] = RateLimit(2, 1, limits.NOTICE_DIGESTS_MIN_MS)
 
     def peer_down(self, peer_id: PeerId) -> None:
@@ -250,7 +250,7 @@ class NoticeStore:
                 own = self._by_member[member_id]
                 if own.digests[number] == digest:
                     del missing[member_id, number]
-                elif now_ms - own.asked_ms.get(number, 0) >= limits.NOTICES_AGAIN_MS:
+                elif now_ms - own.asked_ms.get(number, 0) >= limits.NOTICES_RETRY_MS:
                     del missing[member_id, number]
                     own.asked_ms[number] = now_ms
                     groups.setdefault(member_id, []).append(number)
@@ -287,4 +287,4 @@ def _sort_key(notice: Notice) -> tuple[int, bytes]:
 
 
 def _size_of(notice: Notice) -> int:
-    return len(notice.raw) + limits.NOTICE_BYTES_MORE
+    return len(notice.raw) + limits.NOTICE_OVERHEAD_BYTES

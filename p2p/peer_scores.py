@@ -90,7 +90,7 @@ class WastedTime:
     def pause_ms(self, peer: PeerId, *, now_ms: int) -> int:
         """Return for how many milliseconds to read nothing from ``peer``, as it wasted too much time; 0 if not."""
         entry = self._by_peer.get(peer)
-        too_much_us = self._left_us(entry, now_ms) - 1_000 * limits.WASTED_AT_ONCE_MS if entry else 0
+        too_much_us = self._left_us(entry, now_ms) - 1_000 * limits.WASTED_BURST_MS if entry else 0
         return max(0, -(-too_much_us // _WASTED_US_PER_MS))
 
     @staticmethod

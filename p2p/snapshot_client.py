@@ -135,7 +135,7 @@ class SnapshotClient:
     def _process(self, message: Message, request: _Request, peer: _Peer, now_ms: int) -> None:
         if isinstance(message, NoSnapshot):
             peer.refusal = message.reason
-            peer.retry_ms = None if message.why is SnapshotRefusal.NEVER else now_ms + limits.SNAPSHOT_AGAIN_MS
+            peer.retry_ms = None if message.why is SnapshotRefusal.NEVER else now_ms + limits.SNAPSHOT_RETRY_MS
             if message.why is SnapshotRefusal.GONE:
                 peer.refusal, peer.retry_ms = "", now_ms
                 peer.failures += 1
@@ -184,7 +184,7 @@ class SnapshotClient:
         if self._request is not None and now_ms >= self._request.due_ms:
             peer = self._peers[self._request.peer]
             peer.failures += 1
-            peer.refusal, peer.retry_ms = "a peer did not respond", now_ms + limits.SNAPSHOT_AGAIN_MS
+            peer.refusal, peer.retry_ms = "a peer did not respond", now_ms + limits.SNAPSHOT_RETRY_MS
             self._request = None
         self._request_snapshot(now_ms)
 

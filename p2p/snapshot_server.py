@@ -26,7 +26,7 @@ SnapshotRequest: TypeAlias = GetSnapshot | GetPart
 GONE = NoSnapshot(SnapshotRefusal.GONE, "this snapshot has expired")
 BUSY = NoSnapshot(SnapshotRefusal.LATER, "this node is serving the maximum number of snapshots")
 BEHIND = NoSnapshot(SnapshotRefusal.LATER, "this node has not reached that height yet")
-GATHERING = NoSnapshot(SnapshotRefusal.LATER, "this node is still fetching the history of the chain")
+STILL_FETCHING = NoSnapshot(SnapshotRefusal.LATER, "this node is still fetching the history of the chain")
 
 
 @dataclass(slots=True)
@@ -159,7 +159,7 @@ class SnapshotServer:
             if header.height < from_height:
                 return BEHIND
             if not has_block_id_roots(view, header.height):
-                return GATHERING
+                return STILL_FETCHING
             is_kept = True
         finally:
             if not is_kept:

@@ -146,7 +146,7 @@ def test_bounds_that_are_written_as_numbers() -> None:
         cdr.PUE_MILLI_MAX,
         votes.TARGET_AHEAD_MAX,
         governance.PROPOSAL_LIFETIME_MS_MAX,
-        governance.KEYS_EVER_MAX,
+        governance.LIFETIME_KEYS_MAX,
     ):
         assert f"{number:,}" in PROTOCOL
 

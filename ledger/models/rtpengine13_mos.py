@@ -46,7 +46,7 @@ OPUS_IE_MILLI: Final = 10_200
 OPUS_BPL_MILLI: Final = 4_300
 
 _PPM_PER_PERCENT: Final = 10_000
-_UNHEARD_PERCENT: Final = 93
+_LOSS_PERCENT_MAX: Final = 93
 """More loss than this counts as Ry 0."""
 _STEEP_US: Final = 177_300
 
@@ -75,7 +75,7 @@ def _r_e5(rtt_us: int, jitter_us: int, loss_ppm: int) -> int:
     if one_way_us > _STEEP_US:
         delay_milli += 11 * (one_way_us - _STEEP_US) // 100
     loss_percent = loss_ppm // _PPM_PER_PERCENT
-    ry = 9_320 - 100 * loss_percent if loss_percent <= _UNHEARD_PERCENT else 0
+    ry = 9_320 - 100 * loss_percent if loss_percent <= _LOSS_PERCENT_MAX else 0
     return 18 * ry * ry // 10 - 27_900 * ry + 112_662_000 - 100 * delay_milli
 
 

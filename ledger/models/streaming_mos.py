@@ -91,9 +91,9 @@ _SPAN_MS: Final = 300_000
 """The longest session that the standard is made for."""
 _STALL: Final = to_fixed_point("0.10693372")
 """1 / 9.35158684: each stall costs a tenth."""
-_WAITED: Final = to_fixed_point("0.52685222")
+_WAIT_WEIGHT: Final = to_fixed_point("0.52685222")
 """0.48412879 / 0.91890815: the weight of waiting time relative to playing time."""
-_PATIENCE: Final = to_fixed_point("0.0000322752526667")
+_WAIT_PENALTY_PER_MS: Final = to_fixed_point("0.0000322752526667")
 """0.48412879 / 15,000 ms: after 31 s of waiting the score falls faster, and reaches the minimum at 62 s (Amendment 1).
 """
 
@@ -286,6 +286,6 @@ def stall_factor(stalls: int, waited_ms: int, shown_ms: int) -> int:
     waited_ms: total waiting time, including that before the first picture. shown_ms: > 0.
     """
     span_ms = max(shown_ms, _SPAN_MS)
-    exponent = _STALL * stalls * _SPAN_MS // span_ms + _WAITED * waited_ms // shown_ms
-    patience = min(ONE, max(0, 2 * ONE - _PATIENCE * waited_ms * _SPAN_MS // span_ms))
+    exponent = _STALL * stalls * _SPAN_MS // span_ms + _WAIT_WEIGHT * waited_ms // shown_ms
+    patience = min(ONE, max(0, 2 * ONE - _WAIT_PENALTY_PER_MS * waited_ms * _SPAN_MS // span_ms))
     return exp2(-(exponent * ONE // _LN2)) * patience >> FRACTION_BITS

@@ -21,7 +21,7 @@ from ledger.cdr import EnergyBoundary, EnergyMethod
 from ledger.crypto import hash_of
 from ledger.errors import ConfigError
 
-_INSTALL_AGAIN: Final = "Reinstall ledgerd to restore the table. To use different values, add a table with a new id"
+_REINSTALL_HINT: Final = "Reinstall ledgerd to restore the table. To use different values, add a table with a new id"
 
 TABLE_ROWS_MAX: Final = 10_000
 """Most rows of a table; a longer file is damaged."""
@@ -107,7 +107,7 @@ def _read(name: str, columns: tuple[str, ...]) -> list[dict[str, str]]:
         reader = csv.DictReader(text.splitlines())
         rows = list(reader)
     except (OSError, UnicodeDecodeError, csv.Error) as error:
-        raise ConfigError("cannot read table", where=where, actual=error, hint=_INSTALL_AGAIN) from error
+        raise ConfigError("cannot read table", where=where, actual=error, hint=_REINSTALL_HINT) from error
     found = tuple(reader.fieldnames or ())
     if found != columns:
         raise ConfigError("the table has unexpected columns", where=where, expected=columns, actual=found)
@@ -270,5 +270,5 @@ def verify_tables() -> None:
                 where=f"table {table_id}",
                 expected=expected,
                 actual=actual,
-                hint=_INSTALL_AGAIN,
+                hint=_REINSTALL_HINT,
             )

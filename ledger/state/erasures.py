@@ -21,7 +21,7 @@ from ledger.util.time_units import DAY_MS
 
 REQUEST: Final = "request"
 """The rule of an erasure at a person's request; other rules are retention times."""
-RECORDS_LEAST: Final = 100
+RECORD_COUNT_MIN: Final = 100
 """Smaller numbers of records are rounded up to this."""
 ERASED_MAX: Final = 100
 ERASURE_PREFIX: Final = KeySpace.META.value + b"erasure/"
@@ -75,7 +75,7 @@ def round_records(rule: str, records: int) -> int:
 
     With the exact number, whoever knows how often a person calls could recognise that person's request.
     """
-    records = max(records, RECORDS_LEAST)
+    records = max(records, RECORD_COUNT_MIN)
     if rule == REQUEST:
         return int(10 ** len(str(records - 1)))
     unit = int(10 ** (len(str(records)) - 2))

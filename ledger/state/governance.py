@@ -41,7 +41,7 @@ from ledger.state_entries import (
 PROPOSALS_PER_MEMBER_MAX = 8
 """Most open proposals of one member. There is no limit for all members together, which a few could use up."""
 PROPOSAL_LIFETIME_MS_MAX = 30 * 86_400_000
-KEYS_EVER_MAX = 4_096
+LIFETIME_KEYS_MAX = 4_096
 """Most keys of one member, including revoked ones: the state keeps them for ever, so that no id is used twice."""
 
 
@@ -123,8 +123,10 @@ def _check_own_keys(own: Mapping[bytes, KeyEntry]) -> None:
     # [IGNORE] It has not too many keys, now or with those it had: what was a key is remembered for ever
     if len(active) > KEYS_MAX:
         raise UnusableTransaction("too many active keys", "changes", expected=f"<= {KEYS_MAX}", actual=len(active))
-    if len(own) > KEYS_EVER_MAX:
-        raise UnusableTransaction("too many keys, including revoked ones", "changes", expected=f"<= {KEYS_EVER_MAX}")
+    if len(own) > LIFETIME_KEYS_MAX:
+        raise UnusableTransaction(
+            "too many keys, including revoked ones", "changes", expected=f"<= {LIFETIME_KEYS_MAX}"
+        )
 
 
 def _reserved_keys(state: State, time_ms: int) -> set[bytes]:

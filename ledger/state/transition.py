@@ -56,7 +56,7 @@ PAYLOADS_PER_MEMBER_MAX = 8
 
 TX_BATCH_SIZE: Final = 256
 """Transactions that are added to a block in one step."""
-TOGETHER_RECORDS_MAX: Final = 16
+BATCHED_TX_RECORDS_MAX: Final = 16
 """Larger transactions are added one by one: joining their record keys first would take longer."""
 
 
@@ -204,7 +204,7 @@ class BodyBuilder:
         records, sizes, envelopes = Counter[str](), Counter[str](), dict[str, Envelope]()
         for tx in txs:
             envelope = tx.envelope
-            if tx.payload is not None or tx.has_repeats or envelope.item_count > TOGETHER_RECORDS_MAX:
+            if tx.payload is not None or tx.has_repeats or envelope.item_count > BATCHED_TX_RECORDS_MAX:
                 return False
             envelopes[envelope.member_id] = envelope
             records[envelope.member_id] += envelope.item_count

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import StoreDamaged, StoreError, StoreFull, StoreLocked, StoreVersion
-from ledger.storage.durable_files import FREE_ROOM, replace_file, store_error_of, sync_directory, write_all
+from ledger.storage.durable_files import DISK_FULL_HINT, replace_file, store_error_of, sync_directory, write_all
 from ledger.storage.segments import REPAIR
 from ledger.storage.store import FORMAT_BEFORE, FORMAT_VERSION
 
@@ -136,7 +136,7 @@ def check_free_space(path: Path, size: int) -> None:
             where=str(path),
             expected=f"at least {size} bytes free",
             actual=free,
-            hint=FREE_ROOM,
+            hint=DISK_FULL_HINT,
         )
     # File systems without a limit on files report 0 of 0.
     if size and disk.f_files and disk.f_favail < RESERVE_FILES:
@@ -145,5 +145,5 @@ def check_free_space(path: Path, size: int) -> None:
             where=str(path),
             expected=f"at least {RESERVE_FILES} free inodes",
             actual=disk.f_favail,
-            hint=FREE_ROOM,
+            hint=DISK_FULL_HINT,
         )

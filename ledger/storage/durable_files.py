@@ -13,7 +13,7 @@ from ledger.errors import StoreError, StoreFull
 
 FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """Errors of the operating system for a disk without space."""
-FREE_ROOM: Final = "Nothing was written. Free some disk space and retry"
+DISK_FULL_HINT: Final = "Nothing was written. Free some disk space and retry"
 
 
 def replace_file(path: Path, data: bytes | Iterable[bytes], *, mode: int = 0o600) -> None:
@@ -62,5 +62,5 @@ def sync_directory(path: Path) -> None:
 def store_error_of(error: OSError, where: Path | str) -> StoreError:
     """Return the StoreError for an error of the operating system."""
     if error.errno in FULL:
-        return StoreFull("the disk is full", where=str(where), actual=error.strerror, hint=FREE_ROOM)
+        return StoreFull("the disk is full", where=str(where), actual=error.strerror, hint=DISK_FULL_HINT)
     return StoreError("disk write failed", where=str(where), actual=error.strerror or error)

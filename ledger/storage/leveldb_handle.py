@@ -21,7 +21,7 @@ else:
 
 from ledger.errors import StoreDamaged, StoreError, StoreFull
 from ledger.storage.data_directory import write_format
-from ledger.storage.durable_files import FREE_ROOM, FULL, sync_directory
+from ledger.storage.durable_files import DISK_FULL_HINT, FULL, sync_directory
 from ledger.storage.leveldb_log_repair import cut_unfinished_write
 from ledger.storage.segments import REPAIR
 from ledger.storage.store import StoreView
@@ -244,7 +244,7 @@ def error_of(error: plyvel.Error, where: Path) -> StoreError:
     cause = error.args[0] if error.args else ""
     text = cause.decode("utf-8", "replace") if isinstance(cause, bytes) else str(cause)
     if not isinstance(error, plyvel.CorruptionError):
-        for codes, kind, hint in ((FULL, StoreFull, FREE_ROOM), (_NOT_DAMAGE, StoreError, "")):
+        for codes, kind, hint in ((FULL, StoreFull, DISK_FULL_HINT), (_NOT_DAMAGE, StoreError, "")):
             if any(os.strerror(code) in text for code in codes):
                 return kind("LevelDB operation failed", where=str(where), actual=text, hint=hint)
     return StoreDamaged("LevelDB detected corruption", where=str(where), actual=text, hint=REPAIR)

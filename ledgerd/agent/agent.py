@@ -36,7 +36,7 @@ from ledgerd.agent.delivery.outbox import Signer
 from ledgerd.agent.delivery.record_window import CHECK_INTERVAL_S, WaitingCallScanner
 from ledgerd.agent.delivery.rules_monitor import RulesMonitor
 from ledgerd.agent.delivery.submit_key_check import SubmitKeyCheck
-from ledgerd.agent.spool.spool import FREE_ROOM, RESERVE_BYTES
+from ledgerd.agent.spool.spool import DISK_FULL_HINT, RESERVE_BYTES
 from ledgerd.agent.spool_processor import IntakePriority, SpoolProcessor
 from ledgerd.agent.spool_service import SpoolService, VaultLocation
 from ledgerd.cdr.builder import CarrierProfile
@@ -330,7 +330,7 @@ class Agent(SpoolService):
         # Half of the reserve is kept free for dead letters and the cursor, however many documents the spool has.
         free, least = shutil.disk_usage(self._settings.spool).free, self._settings.reserve_bytes // 2
         if free < least:
-            raise StoreFull("the disk is full", where=str(self._settings.spool), actual=free, hint=FREE_ROOM)
+            raise StoreFull("the disk is full", where=str(self._settings.spool), actual=free, hint=DISK_FULL_HINT)
         is_anything = self._builder.process_batch()
         if is_anything:
             self._busy_ms = steady_ms()

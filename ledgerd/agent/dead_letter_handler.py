@@ -30,9 +30,9 @@ from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector, is_reduc
 
 STAGES: Final = ("intake", "building", "delivery", "spool")
 """The stages at which a document may become a dead letter."""
-RETRY_LOOK_S: Final = 1.0
+RETRY_POLL_INTERVAL_S: Final = 1.0
 """How often the queue is checked for dead letters that are to be retried."""
-RETRIES_AT_ONCE: Final = 32
+RETRY_BATCH_SIZE: Final = 32
 """The most dead letters that are retried with the same disk syncs. The spool's writer has room for all of them, even if
 each is as long as a document may be."""
 
@@ -95,14 +95,14 @@ class DeadLetterHandler:
     async def retry_marked(self) -> None:
         """Retry the dead letters that are marked for it, at intervals until cancelled."""
         while True:
-            await asyncio.sleep(RETRY_LOOK_S)
+            await asyncio.sleep(RETRY_POLL_INTERVAL_S)
             if not len(self._letters):
                 continue
             try:
                 await self._in_thread(self._letters.refresh)
                 retries = await self._in_thread(self._letters.retries)
-                for first in range(0, len(retries), RETRIES_AT_ONCE):
-                    await self._retry(retries[first : first + RETRIES_AT_ONCE])
+                for first in range(0, len(retries), RETRY_BATCH_SIZE):
+                    await self._retry(retries[first : first + RETRY_BATCH_SIZE])
             except LedgerError as error:
                 self._log.error("dead letters: retry failed", error=error.sentence())
 

@@ -29,7 +29,7 @@ from ledger.errors import (
     UnusableTransaction,
 )
 from ledger.state.validation import record_keys
-from ledger.storage.durable_files import FREE_ROOM
+from ledger.storage.durable_files import DISK_FULL_HINT
 from ledger.storage.leveldb import RESERVE_BYTES
 from ledger.transaction import Transaction
 from ledgerd.api.backend import Backend
@@ -293,7 +293,7 @@ class RecordIntake:
         if free < RESERVE_BYTES:
             expected = f"at least {RESERVE_BYTES} bytes free"
             raise StoreFull(
-                "not enough disk space", where=str(directory), expected=expected, actual=free, hint=FREE_ROOM
+                "not enough disk space", where=str(directory), expected=expected, actual=free, hint=DISK_FULL_HINT
             )
 
     async def _submit(self, items: list[bytes]) -> Sequence[RecordRef]:

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import asdict
 
-from consensus.rows import ASK_ELSEWHERE, below_snapshot_error, read_block, read_dropped_blocks, read_joined_snapshot
+from consensus.rows import OTHER_NODE_HINT, below_snapshot_error, read_block, read_dropped_blocks, read_joined_snapshot
 from consensus.tree import BlockNode
 from ledger.block import Block, bitmap_indexes, block_id_of, is_void
 from ledger.cdr import read_records
@@ -128,7 +128,7 @@ def missing_data_hint(node: Backend) -> str:
     The hint is empty if this node did not join by a snapshot: then it does not lack old blocks.
     """
     joined = read_joined_snapshot(node.store)
-    return f"This node joined from a snapshot of block {joined.height}. {ASK_ELSEWHERE}" if joined is not None else ""
+    return f"This node joined from a snapshot of block {joined.height}. {OTHER_NODE_HINT}" if joined is not None else ""
 
 
 def block_view(node: Backend, block: Block) -> schemas.Block:

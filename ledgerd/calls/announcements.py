@@ -33,7 +33,7 @@ TOTAL_MAX: Final = 1_000_000
 SAME_KEY_MAX: Final = 32
 """Maximum number of announcements in one bucket with the same numbers, or the same Call-ID."""
 CONFIRMED_MAX: Final = 50_000
-FREED_AT_ONCE: Final = 4
+EXPIRY_BATCH_SIZE: Final = 4
 """Expired entries that are freed with each new announcement: freeing all at once would take milliseconds."""
 
 MayConfirm = Callable[[str, str], bool]
@@ -280,7 +280,7 @@ class Announcements:
         known = self._confirmed.get(announcement_id) or NOBODY
         self._confirmed.put(announcement_id, known | {member_id}, now_ms + RINGING_MS)
 
-    def expire(self, now_ms: int, entries: int = FREED_AT_ONCE) -> None:
+    def expire(self, now_ms: int, entries: int = EXPIRY_BATCH_SIZE) -> None:
         """Remove expired announcements, and free some of their memory: up to ``entries`` entries of each dictionary."""
         if now_ms < self._expiry_ms and not self._expired:
             return

@@ -11,7 +11,7 @@ import msgspec
 
 from ledgerd.calls.announcements import ID_BYTES, RINGING_MS, split_ids
 from ledgerd.calls.messages import REPORTS_MAX, CallArrival, CallEnd, Reports
-from ledgerd.calls.sent_calls import CALLS_MAX, TALKING_MS
+from ledgerd.calls.sent_calls import ANSWERED_CALL_TTL_MS, CALLS_MAX
 from ledgerd.calls.ttl_cache import TTLCache
 
 SAME_CALLER_MAX: Final = 32
@@ -75,7 +75,7 @@ class ArrivedCalls:
             if before:
                 present = [one for one in split_ids(before) if one in self and one != announcement_id]
                 ids = b"".join([announcement_id, *present])[: SAME_CALLER_MAX * ID_BYTES]
-            self._by_caller.put(key, ids, now_ms + TALKING_MS)
+            self._by_caller.put(key, ids, now_ms + ANSWERED_CALL_TTL_MS)
         return True
 
     def on_call_answered(self, announcement_id: bytes, *, now_ms: int, wall_ms: int) -> bool:
@@ -85,7 +85,7 @@ class ArrivedCalls:
             return False
         if not call.answer_ms:
             call.answer_ms, call.answered_ms = wall_ms, now_ms
-        self._calls.set_expiry(announcement_id, now_ms + TALKING_MS)
+        self._calls.set_expiry(announcement_id, now_ms + ANSWERED_CALL_TTL_MS)
         return True
 
     def on_call_ended(

@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 
 from ledger.number_entries import InterconnectionPoint
 
-MOS_LEAST_MILLI: Final = 1_000
-MOS_MOST_MILLI: Final = 4_500
+WORST_MOS_MILLI: Final = 1_000
+BEST_MOS_MILLI: Final = 4_500
 """The highest MOS that calls reach."""
 FEW_RECORDS: Final = 20
 """If a zone has fewer records, its quality is estimated from its own records and those of all zones."""
@@ -66,7 +66,7 @@ def rank_points(
     most_ug = max([co2_ug[point.grid_zone] for point in points if point.grid_zone in co2_ug], default=0)
     known = [quality[point.grid_zone] for point in points if point.grid_zone in quality]
     records = sum(each.records for each in known)
-    mean_milli = sum(each.mos_milli * each.records for each in known) // records if records else MOS_MOST_MILLI
+    mean_milli = sum(each.mos_milli * each.records for each in known) // records if records else BEST_MOS_MILLI
     ranked = []
     for point in points:
         ug, of_place = co2_ug.get(point.grid_zone), quality.get(point.grid_zone)
@@ -84,4 +84,4 @@ def _quality_cost(quality: GridZoneQuality | None, mean_milli: int) -> int:
     """
     count, mos_milli = (0, 0) if quality is None else (quality.records, quality.mos_milli)
     mos_milli = (mos_milli * count + mean_milli * FEW_RECORDS) // (count + FEW_RECORDS)
-    return 1_000 * (MOS_MOST_MILLI - min(mos_milli, MOS_MOST_MILLI)) // (MOS_MOST_MILLI - MOS_LEAST_MILLI)
+    return 1_000 * (BEST_MOS_MILLI - min(mos_milli, BEST_MOS_MILLI)) // (BEST_MOS_MILLI - WORST_MOS_MILLI)

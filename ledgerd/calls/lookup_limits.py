@@ -13,7 +13,7 @@ from typing import Final
 from ledgerd.calls.ttl_cache import TTLCache
 from p2p.rate_limit import RateLimit
 
-AT_ONCE: Final = 1_000
+BURST_MAX: Final = 1_000
 LOOKUPS_PER_S: Final = 2
 """Lookups of users that a member may make in a second: a million numbers take it six days."""
 STATUS_PER_S: Final = 20
@@ -42,7 +42,7 @@ class LookupLimits:
         """Count a question about a number; return False if the member has reached its limit."""
         limit = self._limits.get(member_id)
         if limit is None:
-            limit = self._limits[member_id] = RateLimit(AT_ONCE, self._per_s, 1_000)
+            limit = self._limits[member_id] = RateLimit(BURST_MAX, self._per_s, 1_000)
         if not limit.take(now_ms=now_ms):
             self.refused += 1
             return False

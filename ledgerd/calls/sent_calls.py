@@ -22,13 +22,13 @@ from ledgerd.calls.ttl_cache import TTLCache, join_time_and_key, key_of, time_of
 
 ARRIVAL_MS: Final = 2_000
 """How long after the answer the report ``CallArrival`` may come."""
-TALKING_MS: Final = 12 * 3_600_000
+ANSWERED_CALL_TTL_MS: Final = 12 * 3_600_000
 ENDED_MS: Final = 60_000
 """How long after the end of a call the other carrier's report ``CallEnd`` may come."""
 REPEAT_MS: Final = 20_000
 """Announcements are repeated this often until the call is answered: two of three may be lost."""
-REPEATED_AT_ONCE: Final = 250
-CHECKED_AT_ONCE: Final = 5_000
+REPEAT_BATCH_SIZE: Final = 250
+CHECK_BATCH_SIZE: Final = 5_000
 CALLS_MAX: Final = 250_000
 FORWARDED_MAX: Final = 4
 """How often one call may be forwarded: enough for several telephones that ring at once."""
@@ -117,7 +117,9 @@ class SentCalls:
         self._calls.put(announcement_id, call, call.announced_ms + RINGING_MS)
         _add_to_index(self._by_callee, _callee_key(call.callee), announcement_id, call.announced_ms + RINGING_MS)
         if call.caller:
-            _add_to_index(self._by_caller, call.caller.encode(), announcement_id, call.announced_ms + TALKING_MS)
+            _add_to_index(
+                self._by_caller, call.caller.encode(), announcement_id, call.announced_ms + ANSWERED_CALL_TTL_MS
+            )
         for member_id in filter(None, (call.member_id, call.also_id)):
             self._ringing.setdefault(member_id, deque()).append(join_time_and_key(call.announced_ms, announcement_id))
 
@@ -173,7 +175,7 @@ class SentCalls:
         for member_id, ringing in self._ringing.items():
             due_ms = max(now_ms - REPEAT_MS, self._restarted_ms.get(member_id, -1))
             self._drop_finished(ringing, due_ms)
-            while ringing and time_of(ringing[0]) <= due_ms and len(found) < REPEATED_AT_ONCE:
+            while ringing and time_of(ringing[0]) <= due_ms and len(found) < REPEAT_BATCH_SIZE:
                 announcement_id = key_of(ringing.popleft())
                 call = self._calls.get(announcement_id)
                 if call is not None and self._is_ringing(call):
@@ -186,7 +188,7 @@ class SentCalls:
 
         until_ms: calls whose last announcement was later than this stay in the queue.
         """
-        for _ in range(CHECKED_AT_ONCE):
+        for _ in range(CHECK_BATCH_SIZE):
             if not ringing or time_of(ringing[0]) > until_ms:
                 return
             call = self._calls.get(key_of(ringing[0]))
@@ -254,7 +256,7 @@ class SentCalls:
         if call is None or call.answered_ms:
             return None
         call.answered_ms = now_ms
-        self._calls.set_expiry(announcement_id, now_ms + TALKING_MS)
+        self._calls.set_expiry(announcement_id, now_ms + ANSWERED_CALL_TTL_MS)
         if not call.arrived_ms or not call.talked_ms:
             # It may have arrived a moment ago, for the first time or after it failed on another route.
             self._unconfirmed.append(announcement_id)

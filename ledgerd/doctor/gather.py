@@ -56,7 +56,7 @@ T = TypeVar("T")
 ANSWER_BYTES_MAX: Final = 8 << 20
 """Maximum number of bytes that are read of an answer."""
 HEALTH_BYTES_MAX: Final = 1 << 20
-TIMEOUTS_IN_ALL: Final = 6
+TOTAL_TIMEOUT_FACTOR: Final = 6
 """Time limit for all answers of an address, as a multiple of that for one answer."""
 PROOF_S: Final = 60.0
 """Time limit for following a node from the genesis file on."""
@@ -83,7 +83,7 @@ def gather(urls: Sequence[str], *, genesis: Genesis | None, timeout_s: float) ->
     for an invalid address.
     """
     clients = {url: Client(url, timeout_s=timeout_s) for url in dict.fromkeys(urls)}
-    limit_s = TIMEOUTS_IN_ALL * timeout_s + (PROOF_S if genesis is not None else 0)
+    limit_s = TOTAL_TIMEOUT_FACTOR * timeout_s + (PROOF_S if genesis is not None else 0)
     looked = _run_all({url: _address_examiner(client, genesis, timeout_s) for url, client in clients.items()}, limit_s)
     found = [looked.get(url) or _AddressResult(_timeout_answer(url, limit_s)) for url in clients]
     nodes = [each.answers for each in found if isinstance(each.answers, NodeAnswers)]

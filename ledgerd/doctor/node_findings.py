@@ -13,7 +13,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.doctor.answers import Answers, NodeAnswers
 from ledgerd.doctor.findings import Finding, bad, duration_text, good, warn
 from ledgerd.doctor.time_left import check_disk
-from ledgerd.node.monitoring.clock_skew import REFUSE_PART, WARN_PART
+from ledgerd.node.monitoring.clock_skew import SUSPEND_SLOT_DIVISOR, WARN_SLOT_DIVISOR
 from ledgerd.runtime.count_format import format_count
 
 NEAR_BLOCKS: Final = 3
@@ -158,7 +158,10 @@ def _check_sync(node: NodeAnswers, answers: Answers) -> Finding:
         )
     elif sync.state in {"syncing", "stalled"} and node.status.is_disk_full:
         todo = "Free up disk space on the node"
-    elif sync.state in {"syncing", "stalled"} and abs(node.status.clock_skew_ms) > answers.slot_ms // REFUSE_PART:
+    elif (
+        sync.state in {"syncing", "stalled"}
+        and abs(node.status.clock_skew_ms) > answers.slot_ms // SUSPEND_SLOT_DIVISOR
+    ):
         todo = "Correct the node's clock"
     return (bad if sync.state in {"alone", "stalled"} else warn)("sync", node.name, what, todo)
 
@@ -331,7 +334,7 @@ def _check_clocks(answers: Answers) -> Iterator[Finding]:
         ahead_ms = max(ahead_ms, -node.status.clock_skew_ms, key=abs)
         yield _check_clock(node, ahead_ms, slot_ms)
     error_ms = max(node.clock.error_ms for node in answers.nodes)
-    if abs(middle_ms) - error_ms > slot_ms // WARN_PART:
+    if abs(middle_ms) - error_ms > slot_ms // WARN_SLOT_DIVISOR:
         yield warn(
             "clock",
             "this machine",
@@ -348,10 +351,10 @@ def _check_clock(node: NodeAnswers, ahead_ms: int, slot_ms: int) -> Finding:
     which = "ahead of" if ahead_ms > 0 else "behind"
     what = f"{duration_text(abs(ahead_ms))} {which} the others, give or take {duration_text(node.clock.error_ms)}"
     todo = "Fix the node's system clock (chrony, ntpd) and leave the node running"
-    if off_ms > slot_ms // REFUSE_PART:
+    if off_ms > slot_ms // SUSPEND_SLOT_DIVISOR:
         return bad(
             "clock", node.name, f"{what}: a node that is off by more than half a slot does not seal blocks", todo
         )
-    if off_ms > slot_ms // WARN_PART:
+    if off_ms > slot_ms // WARN_SLOT_DIVISOR:
         return warn("clock", node.name, f"{what}: its blocks arrive too late for some peers", todo)
     return good("clock", node.name, what)

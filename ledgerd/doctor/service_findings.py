@@ -26,7 +26,7 @@ from ledgerd.doctor.time_left import EXPIRY_ADVICE, check_disk, expiry_level, ex
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.count_format import format_count
 
-CHAINS_AT_ONCE: Final = 8
+CONCURRENT_CHAINS_MAX: Final = 8
 _WAITING_ADVICE: Final = {
     "no chain": "Invite {0} (ledgerctl invite {0}), or remove its trunks (ledgerctl trunks remove {0})",
     "not running": "The calls will be delivered as soon as the chain is running again",
@@ -49,7 +49,7 @@ def examine_service(carrier: Carrier, *, timeout_s: float, chain_name: str = "")
         return [bad("answer", carrier.api_url, f"unexpected response: {error}", todo)]
     chains = [chain for chain in status.chains if chain_name in {"", chain.name}]
     examine_chain = partial(_examine_chain, carrier, timeout_s=timeout_s, is_brief=not chain_name)
-    with use_default_tokens({carrier.api_url: token}), ThreadPoolExecutor(CHAINS_AT_ONCE) as threads:
+    with use_default_tokens({carrier.api_url: token}), ThreadPoolExecutor(CONCURRENT_CHAINS_MAX) as threads:
         of_chains = [finding for findings in threads.map(examine_chain, chains) for finding in findings]
     of_intake = _name_spool(examine(gather([carrier.agent_url], genesis=None, timeout_s=timeout_s)), carrier.spool)
     # The parts share a disk, so their own figures would promise too many days.

@@ -29,7 +29,7 @@ Network: TypeAlias = IPv4Network | IPv6Network
 
 REQUESTS_PER_S: Final = 20
 """Maximum requests of one client in a second: enough for a light client to get 2,560 headers."""
-REQUESTS_AT_ONCE: Final = 200
+REQUESTS_BURST_MAX: Final = 200
 """Maximum burst of requests: a browser fetches the 50 files of the explorer together, and several may share an
 address."""
 CONNECTIONS_MAX: Final = 64
@@ -103,7 +103,7 @@ class ClientLimits:
             _decrement(self._requests, client)
 
     def _rate_limit_of(self, client: Network) -> RateLimit:
-        found = self._asked.pop(client, None) or RateLimit(REQUESTS_AT_ONCE, REQUESTS_PER_S, 1_000)
+        found = self._asked.pop(client, None) or RateLimit(REQUESTS_BURST_MAX, REQUESTS_PER_S, 1_000)
         self._asked[client] = found
         drop_oldest(self._asked, CLIENTS_MAX)
         return found

@@ -66,7 +66,7 @@ PAUSE_S: Final = 0.1
 HEALTH_BYTES: Final = 1_000
 OK: Final = 200
 """HTTP status of ``/healthz`` if a node is synchronised. With any other status, the node may lack blocks."""
-TOLD_MAX: Final = 20
+LOGGED_DIFFERENCES_MAX: Final = 20
 """Maximum number of differences that a step logs. The tables have all of them."""
 
 
@@ -275,10 +275,10 @@ class SettlementFollower:
         differences = self._matching.add_records(records, height, time_ms, events)
         if records:
             self._release_ms = now_ms() + IDLE_MS
-        for one in differences[:TOLD_MAX]:
+        for one in differences[:LOGGED_DIFFERENCES_MAX]:
             self._log.info("billing difference found", **_log_fields_of(one))
-        if len(differences) > TOLD_MAX:
-            self._log.info("further billing differences", count=len(differences) - TOLD_MAX)
+        if len(differences) > LOGGED_DIFFERENCES_MAX:
+            self._log.info("further billing differences", count=len(differences) - LOGGED_DIFFERENCES_MAX)
 
 
 def _open_tables(settings: SettleSettings, chain_id: bytes, member_id: str) -> CallDatabase:

@@ -7,13 +7,13 @@ from typing import Any, Final
 
 from ledger.rules.written_rule_compiler import FIELDS, RuleNode
 
-DEEDS: Final = {"refuse": "refused", "flag": "marked"}
+VERDICT_WORDS: Final = {"refuse": "refused", "flag": "marked"}
 """The word for what happens to calls that match a written rule, by the rule's verdict."""
 
 
 def rule_sentence(rule: dict[str, Any]) -> str:
     """Return a written rule as a sentence."""
-    return f"rule {rule['name']}: a call is {DEEDS[rule['verdict']]} if {rule['text']}"
+    return f"rule {rule['name']}: a call is {VERDICT_WORDS[rule['verdict']]} if {rule['text']}"
 
 
 def describe_changes(decision: dict[str, Any], in_force: dict[str, Any]) -> list[str]:

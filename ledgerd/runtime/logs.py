@@ -155,7 +155,7 @@ _FIELD: Final = re.compile(
 )
 _QUOTES: Final = re.compile(r"""(?:[:(`"]|(?<![a-z]{2})').*""", re.DOTALL)
 """Where an error begins to quote another one, which may contain received values. "the chain's" is no quote."""
-_PRIVATE_LOOK: Final = re.compile(r"[0-9]{5}|@", re.ASCII)
+_POSSIBLY_PRIVATE: Final = re.compile(r"[0-9]{5}|@", re.ASCII)
 
 
 def log_refusal(part: str, event: str, error: LedgerError) -> None:
@@ -168,7 +168,7 @@ def refusal_fields(error: LedgerError) -> dict[str, str]:
     """Return log fields that say why something was refused, without quoting what was received."""
     facts = {"code": error.code}
     words = _QUOTES.sub("", error.what).strip()
-    if words and not _PRIVATE_LOOK.search(words):
+    if words and not _POSSIBLY_PRIVATE.search(words):
         facts["reason"] = words
     if error.what not in _NAMED_BY_SENDER and _FIELD.fullmatch(error.where):
         facts["field"] = error.where

@@ -59,10 +59,10 @@ PLACES: Final = ("address", "node", "member_id")
 REASONS: Final = ("error", "reason", "why")
 """Fields with the reason of a problem. A new reason is logged at once, unless only numbers in it have changed."""
 FIRST_INTERVAL_MS: Final = 60_000
-LONGEST_MS: Final = 3_600_000
+INTERVAL_MS_MAX: Final = 3_600_000
 RESOLVED_AFTER_MS: Final = 600_000
 """A problem that did not occur for this long, which is longer than any retry interval, has ended."""
-TOLD_MAX: Final = 1_024
+TRACKED_EVENTS_MAX: Final = 1_024
 _FIGURES: Final = re.compile(r"\d+")
 
 
@@ -78,7 +78,7 @@ class Reminder:
         if self._told_ms is not None:
             if self._told_ms <= now_ms < self._told_ms + self._distance_ms:
                 return False
-            self._distance_ms = min(2 * self._distance_ms, LONGEST_MS)
+            self._distance_ms = min(2 * self._distance_ms, INTERVAL_MS_MAX)
         self._told_ms = now_ms
         return True
 
@@ -110,7 +110,7 @@ class RepeatFilter:
         if met is None or now_ms - met.at_ms >= RESOLVED_AFTER_MS:
             met = _RepeatedEvent(now_ms)
         self._met[key], met.at_ms = met, now_ms
-        drop_oldest(self._met, TOLD_MAX)
+        drop_oldest(self._met, TRACKED_EVENTS_MAX)
         if not met.reminder.is_due(now_ms):
             met.left_out += 1
             raise structlog.DropEvent

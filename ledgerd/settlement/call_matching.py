@@ -25,7 +25,7 @@ PAIRING_ROUNDS_MAX: Final = 12
 """Rounds in which calls choose their best match; nearly all pairs are found in the first."""
 BUSY_CALLS: Final = 10
 """If a number has more calls than this at the same time, those that agree in everything are paired in their order."""
-CALLS_AT_ONCE_MAX: Final = 100
+SIMULTANEOUS_CALLS_MAX: Final = 100
 """More calls than this to one number at the same time are never compared each with each, which would take time and
 memory that grow with their square.
 """
@@ -101,7 +101,7 @@ def remove_remaining_duplicates(db: DuckDBPyConnection, side: str) -> None:
         INSERT INTO {side}_twice
         WITH alone AS (
                 SELECT {side}.*, coalesce(start_ms, answer_ms) AS begun FROM {side} SEMI JOIN alone_{side} USING (row)
-                QUALIFY count(*) OVER (PARTITION BY number, begun // {DUPLICATE_MS}) <= {CALLS_AT_ONCE_MAX}
+                QUALIFY count(*) OVER (PARTITION BY number, begun // {DUPLICATE_MS}) <= {SIMULTANEOUS_CALLS_MAX}
             ),
             near AS (SELECT *, unnest([begun // {DUPLICATE_MS} + place for place in [-1, 0, 1]]) AS slot FROM alone)
         SELECT DISTINCT ON (a.row) a.* EXCLUDE (begun, slot)
@@ -202,7 +202,7 @@ def _pair_bursts(db: DuckDBPyConnection, key: str, near_ms: int, reason_sql: str
     is_busy, talk = f"{key} IN (FROM busy)", "(talk_ms + 500) // 1000"
     is_odd = f"({reason_sql}) IS NOT NULL OR a.number IS DISTINCT FROM b.number"
     steps = [(f"caller, {talk}, rang_ms // 1000", 0), (f"caller, {talk}", 0)]
-    steps += [(same, CALLS_AT_ONCE_MAX) for same in ("caller", talk, "NULL")]
+    steps += [(same, SIMULTANEOUS_CALLS_MAX) for same in ("caller", talk, "NULL")]
     # Two calls that a border between slots separates are in the same slot once the borders are moved.
     for (same, calls_min), shift_ms in product(steps, (0, near_ms // 2)):
         ranked = f"""(SELECT *, hash({key}, (moment + {shift_ms}) // {near_ms}, {same}) AS lot,
@@ -216,7 +216,7 @@ def _pair_bursts(db: DuckDBPyConnection, key: str, near_ms: int, reason_sql: str
             DELETE FROM alone_theirs WHERE row IN (SELECT theirs FROM pair)""")
     for side in ("ours", "theirs"):
         db.execute(f"""CREATE OR REPLACE TEMP TABLE crowd_{side} AS FROM alone_{side} WHERE {is_busy}
-                QUALIFY count(*) OVER (PARTITION BY {key}, moment // {near_ms}) > {CALLS_AT_ONCE_MAX};
+                QUALIFY count(*) OVER (PARTITION BY {key}, moment // {near_ms}) > {SIMULTANEOUS_CALLS_MAX};
             DELETE FROM alone_{side} WHERE row IN (SELECT row FROM crowd_{side})""")
     return True
 

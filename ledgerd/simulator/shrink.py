@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 RUNS_MAX = 600
 """Largest number of runs, which take about half a minute with four nodes."""
-SEEDS_EACH = 3
+SEEDS_PER_PLAN = 3
 """Number of seeds with which each smaller plan is tried."""
 
 
@@ -60,7 +60,7 @@ class Shrinker:
 
     def _attempt(self, plan: Plan) -> bool:
         """Run a smaller plan with several seeds. If one has the same violation, keep it and return True."""
-        for turn in range(SEEDS_EACH):
+        for turn in range(SEEDS_PER_PLAN):
             if self.runs >= self._runs_max:
                 return False
             self.runs += 1

@@ -9,7 +9,7 @@ import msgspec
 
 from ledgerd.sip.messages import Audio, Endpoint
 
-BRIEF_MS: Final = 2_000
+SIMULTANEOUS_MS: Final = 2_000
 """Two events that are at most this far apart count as simultaneous."""
 
 
@@ -105,4 +105,4 @@ class Call(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     @property
     def is_brief(self) -> bool:
         """Return whether the call was hung up as soon as it was answered."""
-        return bool(self.answer_ms) and self.has_end and self.end_ms - self.answer_ms <= BRIEF_MS
+        return bool(self.answer_ms) and self.has_end and self.end_ms - self.answer_ms <= SIMULTANEOUS_MS

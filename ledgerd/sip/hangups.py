@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from ledgerd.sip import timers
-from ledgerd.sip.calls import BRIEF_MS, Doubt, Side
+from ledgerd.sip.calls import SIMULTANEOUS_MS, Doubt, Side
 from ledgerd.sip.legs import Dialog, Leg
 from ledgerd.sip.messages import Endpoint
 from ledgerd.sip.transactions import Transaction
@@ -57,7 +57,7 @@ def find_hangup(
         for dialog in dialogs
         for bye in read_byes(leg, dialog, path)
         # A BYE that was not accepted yields to any later sign of life.
-        if (bye.is_accepted or alive_ms <= bye.time_ms + BRIEF_MS)
+        if (bye.is_accepted or alive_ms <= bye.time_ms + SIMULTANEOUS_MS)
         # An earlier call may have had the same Call-ID and tags.
         and bye.time_ms >= path[0].time_ms - (0 if path[0].has_request else timers.RINGING_MS)
     ]
@@ -84,10 +84,10 @@ def find_hangup(
     for bye in byes:
         # One party hung up in vain, and the other noticed a little later.
         is_probable = bye.wait_ms == timers.UNCONFIRMED_MS and bye.side is not first.side
-        if is_probable and BRIEF_MS < first.time_ms - bye.time_ms <= timers.RETRY_MS:
+        if is_probable and SIMULTANEOUS_MS < first.time_ms - bye.time_ms <= timers.RETRY_MS:
             first = bye
     # Of two BYEs that cross, the earlier one shows who hung up, whatever became of it.
-    crossing = [bye for bye in byes if abs(bye.time_ms - first.time_ms) <= BRIEF_MS]
+    crossing = [bye for bye in byes if abs(bye.time_ms - first.time_ms) <= SIMULTANEOUS_MS]
     first = first._replace(side=min(crossing, key=lambda bye: bye.time_ms).side)
     if len({bye.side for bye in byes}) == 1 or any(bye.is_from_party for bye in byes):
         return first

@@ -13,10 +13,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledgerd.sip import timers
-from ledgerd.sip.calls import BRIEF_MS, GUESSED_ENDS, Call, Doubt, Side
+from ledgerd.sip.calls import GUESSED_ENDS, SIMULTANEOUS_MS, Call, Doubt, Side
 from ledgerd.sip.legs import Leg, party_key
 
-_UNKNOWN_MS: Final = 2 * BRIEF_MS
+_UNKNOWN_MS: Final = 2 * SIMULTANEOUS_MS
 """The distance between two events of which only one has happened."""
 SAME_TIME_MS: Final = 1_000
 """How far the times of two legs may differ if they only share one party."""
@@ -65,13 +65,13 @@ def distance_ms(inbound: Call, outbound: Call, link: Link) -> int | None:
         # Across the two addresses of a border controller, only the times show that the legs belong together.
         began_later = 0 < inbound.answer_ms < outbound.setup_ms
         are_parallel = inbound.server == outbound.server or inbound.destination == outbound.destination
-        if began_later or are_parallel or (both_answered and max(answer_ms, end_ms) > BRIEF_MS):
+        if began_later or are_parallel or (both_answered and max(answer_ms, end_ms) > SIMULTANEOUS_MS):
             return None
     mismatches = (bool(inbound.answer_ms) != bool(outbound.answer_ms)) + (inbound.has_end != outbound.has_end)
     return abs(outbound.setup_ms - inbound.setup_ms) + answer_ms + end_ms + mismatches * _UNKNOWN_MS
 
 
-def are_simultaneous(first: Call, second: Call, tolerance_ms: int = BRIEF_MS) -> bool:
+def are_simultaneous(first: Call, second: Call, tolerance_ms: int = SIMULTANEOUS_MS) -> bool:
     """Return whether two calls were answered, or not, and ended at the same times."""
     gap_ms = max(abs(first.answer_ms - second.answer_ms), abs(first.end_ms - second.end_ms))
     return first.has_end and second.has_end and gap_ms <= tolerance_ms
@@ -106,7 +106,7 @@ def join(inbound: Call, outbound: Sequence[Call], legs: str) -> list[Call]:
         return [call]
     lacks_answer = bool(answered) and not inbound.answer_ms and not inbound.has_end
     is_transferred = len(answered) > 1 or (
-        first.has_end and first.end_ms + BRIEF_MS < inbound.end_ms and _was_referred(first)
+        first.has_end and first.end_ms + SIMULTANEOUS_MS < inbound.end_ms and _was_referred(first)
     )
     if lacks_answer or is_transferred or (legs == "sent" and (answered or inbound.answer_ms)):
         return [_with_times_of(call, first), *answered[1:]]
@@ -119,7 +119,7 @@ def _may_feed(inbound: Call, outbound: Call) -> bool:
         outbound.source.address == inbound.source.address != inbound.server.address
     )
     # The clocks of two servers may differ. Without the INVITE, the setup time is that of a response.
-    tolerance_ms = timers.RINGING_MS if Doubt.NO_INVITE in inbound.doubts else BRIEF_MS
+    tolerance_ms = timers.RINGING_MS if Doubt.NO_INVITE in inbound.doubts else SIMULTANEOUS_MS
     return (
         inbound.ends_at_server
         and not outbound.is_received
@@ -142,7 +142,7 @@ def _was_referred(call: Call) -> bool:
 
 def _is_surplus(call: Call, answered: Sequence[Call]) -> bool:
     return call.is_brief and any(
-        abs(other.answer_ms - call.answer_ms) <= BRIEF_MS and (other.end_ms > call.end_ms or not other.has_end)
+        abs(other.answer_ms - call.answer_ms) <= SIMULTANEOUS_MS and (other.end_ms > call.end_ms or not other.has_end)
         for other in answered
     )
 
@@ -167,7 +167,7 @@ def _with_times_of(call: Call, outbound: Call) -> Call:
 
 def _with_both_ends(call: Call, inbound: Call, outbound: Call) -> Call:
     """Return a call that has the times of its inbound leg, unless the outbound leg shows that it lasted longer."""
-    if outbound.has_end and outbound.end_ms > inbound.end_ms + (BRIEF_MS if inbound.has_end else 0):
+    if outbound.has_end and outbound.end_ms > inbound.end_ms + (SIMULTANEOUS_MS if inbound.has_end else 0):
         doubts = [doubt for doubt in inbound.doubts if doubt not in GUESSED_ENDS or not inbound.has_end]
         doubts += [doubt for doubt in outbound.doubts if doubt in GUESSED_ENDS]
         return replace(call, end_ms=outbound.end_ms, ended_by=outbound.ended_by, doubts=tuple(dict.fromkeys(doubts)))
@@ -177,7 +177,7 @@ def _with_both_ends(call: Call, inbound: Call, outbound: Call) -> Call:
     is_other_callee = party_key(inbound.request_uri or inbound.callee) != party_key(call.request_uri)
     if outbound.has_end:
         # A server often answers early, to play a ringing tone; that alone is no reason for doubt.
-        differ = inbound.end_ms > outbound.end_ms + BRIEF_MS or (
+        differ = inbound.end_ms > outbound.end_ms + SIMULTANEOUS_MS or (
             is_other_callee and not are_simultaneous(inbound, outbound)
         )
     else:

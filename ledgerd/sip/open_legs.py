@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from ledgerd.sip.calls import BRIEF_MS, Call
+from ledgerd.sip.calls import SIMULTANEOUS_MS, Call
 from ledgerd.sip.joining import Link, are_simultaneous, distance_ms, find_link, is_one_host
 from ledgerd.sip.legs import DIALOGS_MAX, INVITES_MAX, Leg
 from ledgerd.sip.messages import Message, digest
@@ -210,7 +210,7 @@ def _may_be_one_call(first: OpenLeg, second: OpenLeg) -> bool:
         return False
     link = find_link(first.leg, second.leg)
     if link is Link.ONE_PARTY:
-        return first.ringing_from is not None or abs(one.time_ms - other.time_ms) <= BRIEF_MS
+        return first.ringing_from is not None or abs(one.time_ms - other.time_ms) <= SIMULTANEOUS_MS
     return link is not None
 
 

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from ledgerd.sip import timers
-from ledgerd.sip.calls import BRIEF_MS, Call, Doubt, Side
+from ledgerd.sip.calls import SIMULTANEOUS_MS, Call, Doubt, Side
 from ledgerd.sip.hangups import CHALLENGES, Hangup, find_hangup, read_byes
 from ledgerd.sip.legs import Dialog, Leg, party_key
 from ledgerd.sip.messages import Audio
@@ -140,7 +140,7 @@ def _is_same_dialog(answer: _Answer, path: list[Transaction], response: Response
     """Return whether a response repeats an answer on a hop whose place in the route is not known."""
     if response.tag not in answer.tags:
         return False
-    is_new_request = path[0].has_request and path[0].time_ms > answer.response.time_ms + BRIEF_MS
+    is_new_request = path[0].has_request and path[0].time_ms > answer.response.time_ms + SIMULTANEOUS_MS
     return not is_new_request
 
 
@@ -149,14 +149,16 @@ def _may_be_replaced(leg: Leg, response: Response, upstream: list[_Answer]) -> b
     dialog = leg.dialog(response.tag)
     byes = [bye.time_ms for bye in dialog.caller_byes] if dialog else []
     return bool(upstream) and not any(
-        bye_ms <= response.time_ms + BRIEF_MS and not _has_bye_near(leg, answer, bye_ms)
+        bye_ms <= response.time_ms + SIMULTANEOUS_MS and not _has_bye_near(leg, answer, bye_ms)
         for bye_ms in byes
         for answer in upstream
     )
 
 
 def _has_bye_near(leg: Leg, answer: _Answer, time_ms: int) -> bool:
-    return any(abs(bye.time_ms - time_ms) <= BRIEF_MS for each in _dialogs(leg, answer) for bye in each.caller_byes)
+    return any(
+        abs(bye.time_ms - time_ms) <= SIMULTANEOUS_MS for each in _dialogs(leg, answer) for bye in each.caller_byes
+    )
 
 
 def _has_no_source(answer: _Answer, responses: list[tuple[list[Transaction], Response]]) -> bool:
@@ -221,7 +223,7 @@ def _find_end(leg: Leg, answer: _Answer, known_tags: set[str]) -> Hangup:
     if hangup.doubt is not Doubt.NO_BYE:
         return hangup
     # A BYE with a tag that no answer has. Right after the answer, it would be for another branch of a fork.
-    earliest_ms = max(response.time_ms + BRIEF_MS, hangup.time_ms - BRIEF_MS)
+    earliest_ms = max(response.time_ms + SIMULTANEOUS_MS, hangup.time_ms - SIMULTANEOUS_MS)
     for dialog in leg.dialogs:
         for bye in read_byes(leg, dialog, answer.path) if dialog.tag not in known_tags else ():
             is_confirmed = any(hop.answers for hop in (*dialog.caller_byes, *dialog.callee_byes))
@@ -240,7 +242,7 @@ def _before_reuse(answer: _Answer, hangup: Hangup, answers: list[_Answer]) -> Ha
 def _is_absorbed(answer: _Answer, hangup: Hangup) -> bool:
     """Return whether a server hung up on an answer that came after it had refused the caller."""
     head = answer.path[0]
-    is_brief = hangup.doubt is not Doubt.NO_BYE and hangup.time_ms - answer.response.time_ms <= BRIEF_MS
+    is_brief = hangup.doubt is not Doubt.NO_BYE and hangup.time_ms - answer.response.time_ms <= SIMULTANEOUS_MS
     return is_brief and head.failure is not None and not head.answers
 
 
@@ -250,7 +252,7 @@ def _without_surplus_forks(leg: Leg, ended: list[tuple[_Answer, Hangup]]) -> lis
     def usage(pair: tuple[_Answer, Hangup]) -> int:
         answer, hangup = pair
         talk_ms = hangup.time_ms - answer.response.time_ms
-        if hangup.doubt is not Doubt.NO_BYE and talk_ms <= BRIEF_MS:
+        if hangup.doubt is not Doubt.NO_BYE and talk_ms <= SIMULTANEOUS_MS:
             return 0
         is_acknowledged = any(dialog.ack_ms for dialog in _dialogs(leg, answer))
         # A callee that gets no ACK hangs up after 32 s.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ledgerd.sip.calls import BRIEF_MS
+from ledgerd.sip.calls import SIMULTANEOUS_MS
 from ledgerd.sip.legs import Leg
 from ledgerd.sip.messages import Endpoint
 from ledgerd.sip.transactions import Transaction
@@ -108,7 +108,7 @@ def _nearness(hop: Transaction, ancestor: Transaction) -> tuple[int, bool, int]:
 def _may_feed(upstream: Transaction, hop: Transaction) -> bool:
     """Return whether a server was handling ``upstream`` when ``hop`` was sent."""
     # The clocks of two servers may differ, but an INVITE from outside always comes first.
-    tolerance_ms = 0 if upstream.from_server else BRIEF_MS
+    tolerance_ms = 0 if upstream.from_server else SIMULTANEOUS_MS
     return (
         upstream.to_server
         and upstream.time_ms - tolerance_ms <= hop.time_ms

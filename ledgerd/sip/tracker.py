@@ -17,7 +17,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledgerd.sip import timers
-from ledgerd.sip.calls import BRIEF_MS, GUESSED_ENDS, Call, Doubt
+from ledgerd.sip.calls import GUESSED_ENDS, SIMULTANEOUS_MS, Call, Doubt
 from ledgerd.sip.framing import Framer, is_keep_alive
 from ledgerd.sip.joining import join
 from ledgerd.sip.legs import Leg
@@ -36,7 +36,7 @@ EARLY_MAX: Final = 10_000
 """The maximum number of messages that wait for an INVITE that they may have overtaken."""
 EARLY_PER_CALL_MAX: Final = 32
 SERVERS_MAX: Final = 10_000
-CHECKS_AT_ONCE: Final = 5_000
+CHECK_BATCH_SIZE: Final = 5_000
 """The maximum number of legs that one call of ``pop_ended`` checks."""
 
 _NEVER_IN_CALLS: Final = (b"REGISTER ", b"PUBLISH ")
@@ -237,7 +237,7 @@ class CallTracker:
         trace = own_trace or (self._recent.find(call_id, message.to_tag) if message.to_tag else None)
         if trace is not None and not (own_trace and trace.is_new_call(message, envelope.time_ms)):
             self.counts.late += 1
-            if message.method == "BYE" and trace.lacks_bye and envelope.time_ms > trace.until_ms + BRIEF_MS:
+            if message.method == "BYE" and trace.lacks_bye and envelope.time_ms > trace.until_ms + SIMULTANEOUS_MS:
                 self.counts.late_byes += 1
                 trace.lacks_bye = False
             return
@@ -283,7 +283,7 @@ class CallTracker:
         self._expire_early(now_ms)
         self._recent.expire(now_ms)
         self._reinvites.expire(now_ms)
-        for _ in range(CHECKS_AT_ONCE):
+        for _ in range(CHECK_BATCH_SIZE):
             if not self._checks or self._checks[0][0] > now_ms:
                 break
             check_ms, number = heapq.heappop(self._checks)
@@ -443,5 +443,5 @@ def _remainders(calls: list[Call], recorded_until_ms: int) -> list[Call]:
     return [
         replace(call, setup_ms=recorded_until_ms, answer_ms=recorded_until_ms, doubts=(*call.doubts, Doubt.CONTINUED))
         for call in calls
-        if call.answer_ms and call.end_ms > recorded_until_ms + BRIEF_MS
+        if call.answer_ms and call.end_ms > recorded_until_ms + SIMULTANEOUS_MS
     ]

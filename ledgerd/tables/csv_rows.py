@@ -22,7 +22,7 @@ ROW_LINES_MAX: Final = 64
 """
 COMPLETE_ROWS_MIN: Final = 3
 """After this many lines that are complete rows themselves, an open quote is considered a mistake."""
-TELLING_CELLS_MIN: Final = 3
+ROW_CELLS_MIN: Final = 3
 """The fewest cells by which a line is recognized as a row. With fewer, it may be a sentence with a comma."""
 
 _QUOTED_WORD: Final = re.compile(r'(?:\A|[,;\t|])"\w')
@@ -85,7 +85,7 @@ def unwrap_single_cell(line: str) -> str:
     if found is None:
         return line
     row = found[1].replace('""', '"')
-    return row if max(map(row.count, ",;\t|")) + 1 >= TELLING_CELLS_MIN else line
+    return row if max(map(row.count, ",;\t|")) + 1 >= ROW_CELLS_MIN else line
 
 
 def split_row(text: str, delimiter: str = ",", *, is_strict: bool = True) -> list[str] | None:
@@ -197,8 +197,8 @@ def _contain_rows(lines: Iterable[str], table: RowFormat) -> bool:
     count = 0
     for line in lines:
         cells = split_row(line.rstrip("\r"), table.delimiter) or ()
-        is_row = len(cells) >= TELLING_CELLS_MIN
+        is_row = len(cells) >= ROW_CELLS_MIN
         count = count + 1 if is_row and table.is_known and table.fits(cells) else 0
-        if count == COMPLETE_ROWS_MIN or (is_row and len(_QUOTED_WORD.findall(line)) >= TELLING_CELLS_MIN):
+        if count == COMPLETE_ROWS_MIN or (is_row and len(_QUOTED_WORD.findall(line)) >= ROW_CELLS_MIN):
             return True
     return False

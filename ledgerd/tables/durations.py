@@ -43,7 +43,7 @@ _CLOCK_WITH_UNIT: Final = re.compile(
 """``18:25 min`` has minutes and seconds, ``1:25 h`` hours and minutes."""
 _DIGITS_ALONE: Final = re.compile(r"([0-9]{2})([0-5][0-9])([0-5][0-9])", re.ASCII)
 """Hours, minutes and seconds without separators: ``000105``."""
-_TWICE: Final = re.compile(r"([^()]+?) ?\(([^()]+)\)")
+_TWO_FORMATS: Final = re.compile(r"([^()]+?) ?\(([^()]+)\)")
 """A duration in two formats, as reports show it: ``65s (1m 5s)``, ``65 (00:01:05)``."""
 _PART_OF_A_DAY: Final = re.compile(r"0?[.,]([0-9]{1,22})|([1-9])(?:[.,]([0-9]{1,17}))?[eE]-0?([1-9])", re.ASCII)
 ROUNDED_DIGITS: Final = 7
@@ -65,7 +65,7 @@ def parse_duration_ms(text: str, *, is_clock: bool, is_days: bool = False) -> in
     """
     if text.isdecimal() and not is_clock:
         return None
-    twice = _TWICE.fullmatch(text) if text[-1:] == ")" else None
+    twice = _TWO_FORMATS.fullmatch(text) if text[-1:] == ")" else None
     if twice:
         return _parse_twice_ms(twice[1], twice[2], is_clock=is_clock)
     named = _CLOCK_WITH_UNIT.fullmatch(text) if text[-1:].isalpha() else None

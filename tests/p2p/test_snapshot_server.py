@@ -13,7 +13,7 @@ from ledger.block import block_id_of
 from ledger.storage.store import KeySpace, MemoryStore, MemoryView
 from p2p import limits
 from p2p.messages import GetPart, GetSnapshot, Message, NoSnapshot, Snapshot, SnapshotPart, SnapshotRefusal
-from p2p.snapshot_server import BEHIND, BUSY, GATHERING, GONE, SnapshotServer
+from p2p.snapshot_server import BEHIND, BUSY, GONE, STILL_FETCHING, SnapshotServer
 from tests.ledgerd.audit.chains import Cluster, make_genesis, make_raw
 from tests.p2p.snapshot_kit import governed_rows, store_of
 
@@ -160,7 +160,7 @@ def test_it_does_not_compute_the_history_of_years_for_one_question(
 ) -> None:
     monkeypatch.setattr(snapshot_reader, "HISTORY_LEAVES", 8)
     monkeypatch.setattr(snapshot_reader, "COMPUTED_MAX", 2)
-    assert ask(giver, GetSnapshot(0), PEERS[0], 0) is GATHERING
+    assert ask(giver, GetSnapshot(0), PEERS[0], 0) is STILL_FETCHING
     for index in range(5):
         store._put(history_root_key(index), bytes(32))
     assert isinstance(ask(giver, GetSnapshot(0), PEERS[0], 0), Snapshot)

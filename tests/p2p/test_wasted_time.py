@@ -7,7 +7,7 @@ from p2p.peer_scores import WastedTime
 
 PEER, OTHER = b"\x01" * 20, b"\x02" * 20
 MS = 1_000
-AT_ONCE = limits.WASTED_AT_ONCE_MS * MS
+AT_ONCE = limits.WASTED_BURST_MS * MS
 
 
 def test_a_little_for_nothing_is_forgiven() -> None:
@@ -32,7 +32,7 @@ def test_a_peer_costs_its_share_for_nothing_and_no_more() -> None:
 def test_premature_charge_is_refunded() -> None:
     wasted = WastedTime()
     wasted.add(PEER, 2 * AT_ONCE, now_ms=0)
-    assert wasted.pause_ms(PEER, now_ms=0) == 100 * limits.WASTED_AT_ONCE_MS // limits.WASTED_PERCENT
+    assert wasted.pause_ms(PEER, now_ms=0) == 100 * limits.WASTED_BURST_MS // limits.WASTED_PERCENT
     wasted.add(PEER, -2 * AT_ONCE, now_ms=0)
     assert wasted.pause_ms(PEER, now_ms=0) == 0
 

@@ -34,7 +34,7 @@ GROUP_MS: Final = 10_000
 
 NO_CALL: Final = "the call for this quality report never arrived, or was already recorded without it"
 NO_REST: Final = "incomplete call: the matching start or end never arrived"
-ANOTHER: Final = "duplicate start or end event for a call that is already complete"
+DUPLICATE_EVENT: Final = "duplicate start or end event for a call that is already complete"
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,7 +216,7 @@ def _join_parts(
     for begin, first in begins:
         matching = [(end, last) for end, last in ends if end.number not in taken and _are_of_one_dialog(first, last)]
         if any(may_belong_to_call(dialog, first) for dialog in dialogs):
-            result.dead.append((begin, ANOTHER))
+            result.dead.append((begin, DUPLICATE_EVENT))
         elif not matching:
             _postpone_or_reject([begin], NO_REST, result, times, now_ms)
         else:
@@ -243,7 +243,7 @@ def _join_first_match(
     whole, reason = None, ""
     for end, last in matching:
         if whole is not None:
-            result.dead.append((end, ANOTHER))
+            result.dead.append((end, DUPLICATE_EVENT))
             continue
         try:
             due_ms = max(begin.taken_ms, end.taken_ms) + times.report_wait_ms(first.platform)

@@ -27,7 +27,7 @@ WORKERS_MAX: Final = 2
 """The most workers: two build as many records as one agent can commit."""
 RESTART_DELAY_S: Final = 10.0
 """The pause after a worker could not be started."""
-TRIES: Final = 2
+WORKER_ATTEMPTS_MAX: Final = 2
 """After a batch has crashed this many workers, the agent builds it itself."""
 
 
@@ -124,9 +124,9 @@ class WorkerPool:
             self._change_counts(ready=1, starting=-1)
 
     def _run_task(self, frames: Sequence[Frame], now_ms: int) -> list[BuildResult]:
-        """Have an idle worker build records. If none is idle, or TRIES workers crash, build them in this process."""
+        """Have an idle worker build records. If none is idle, or workers keep crashing, build them in this process."""
         task = encode_task(BuildTask(now_ms, list(frames)))
-        for _ in range(TRIES):
+        for _ in range(WORKER_ATTEMPTS_MAX):
             try:
                 worker = self._idle.get_nowait()
             except Empty:

@@ -42,9 +42,9 @@ AS_PARTY: Final = "the subject is the caller or callee"
 AS_TEXT: Final = "the document contains the subject's number or name"
 BY_CALL: Final = "the call was made in that period"
 BY_ARRIVAL: Final = "received in that period; the call's time is unreadable"
-PERHAPS_SHORT: Final = "possible match, but the matching text is too short to be certain"
-PERHAPS_NO_TEXT: Final = "the document is not text and cannot be searched"
-PERHAPS_BEFORE: Final = "received after that period; the call's time is unreadable"
+UNCERTAIN_SHORT_MATCH: Final = "possible match, but the matching text is too short to be certain"
+UNCERTAIN_NOT_TEXT: Final = "the document is not text and cannot be searched"
+UNCERTAIN_CALL_TIME: Final = "received after that period; the call's time is unreadable"
 
 _ESCAPED: Final = re.compile(rb"\\u00([0-9a-fA-F]{2})")
 _BETWEEN_DIGITS: Final = re.compile(rb"(?<=[0-9])[ .()/-]+(?=[0-9])")
@@ -142,8 +142,8 @@ class PartyTarget:
         if parsed.parties is not None:
             return None
         if any(needle in text for needle in self._weak):
-            return ErasureMatch(is_sure=False, why=PERHAPS_SHORT)
-        return None if is_text(parsed.document) else ErasureMatch(is_sure=False, why=PERHAPS_NO_TEXT)
+            return ErasureMatch(is_sure=False, why=UNCERTAIN_SHORT_MATCH)
+        return None if is_text(parsed.document) else ErasureMatch(is_sure=False, why=UNCERTAIN_NOT_TEXT)
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +163,7 @@ class MonthTarget:
         if parsed.arrival_month == self.period:
             return ErasureMatch(is_sure=True, why=BY_ARRIVAL)
         is_later = parsed.arrival_month is None or parsed.arrival_month > self.period
-        return ErasureMatch(is_sure=False, why=PERHAPS_BEFORE) if is_later else None
+        return ErasureMatch(is_sure=False, why=UNCERTAIN_CALL_TIME) if is_later else None
 
 
 @dataclass(frozen=True, slots=True)

@@ -55,20 +55,20 @@ POST_TRANSACTIONS: Final = 32
 POST_BYTES: Final = 1024 * 1024
 SIMULTANEOUS_POSTS_MAX: Final = 3
 """The number of simultaneous requests, because a node answers each only after a disk sync."""
-ASK_TRANSACTIONS: Final = 64
+STATUS_BATCH_SIZE: Final = 64
 """The most transactions in one status request."""
-ASK_MS_MIN: Final = 500
+FIRST_POLL_DELAY_MS: Final = 500
 """The time between submitting a transaction and the first request for its status."""
-ASK_AGAIN_MS: Final = 250
+POLL_INTERVAL_MS: Final = 250
 """The time until the second status request; each later interval is a fifth longer. Most transactions are final within
 two seconds."""
-ASK_MS_MAX: Final = 5_000
-LATER_MS: Final = 5_000
+POLL_INTERVAL_MS_MAX: Final = 5_000
+RETRY_DELAY_MS: Final = 5_000
 ALLOWANCE_MS: Final = 60_000
 """The pause after a node has refused transactions because the member has used up its daily allowance of data. It is
 short, because the members can vote for a higher allowance at any time."""
 IDLE_S: Final = 0.25
-RESTING_S: Final = 10.0
+EMPTY_QUEUE_PAUSE_S: Final = 10.0
 """Replaces ``IDLE_S`` while there is nothing to deliver. A new transaction ends the pause at once."""
 CLOCK_CHECK_MS: Final = 60_000
 """How often a node is asked for its time if there are no other requests."""
@@ -124,7 +124,7 @@ class _LoadedTransaction:
     is_counted: bool = False
     not_before_ms: int = 0
     """The earliest time to submit the transaction or ask for its status, by the monotonic clock."""
-    wait_ms: int = ASK_AGAIN_MS
+    wait_ms: int = POLL_INTERVAL_MS
     is_signing_key_outdated: bool = False
     """The transaction was signed with an earlier key of the agent, which a node does not accept any more."""
 
@@ -212,7 +212,7 @@ class Delivery:
                 if await work():
                     continue
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(RESTING_S if self._is_resting else IDLE_S):
+                    async with asyncio.timeout(EMPTY_QUEUE_PAUSE_S if self._is_resting else IDLE_S):
                         await self._grown.wait()
                 self._grown.clear()
             except StoreError as error:
@@ -327,11 +327,11 @@ class Delivery:
             if outcome.fate is SubmitOutcome.STORED and not loaded.is_counted:
                 loaded.is_counted = True
                 self.counters.stored += sent.records
-            loaded.node, loaded.wait_ms = url, ASK_AGAIN_MS
-            loaded.not_before_ms = self._steady_ms() + ASK_MS_MIN
+            loaded.node, loaded.wait_ms = url, POLL_INTERVAL_MS
+            loaded.not_before_ms = self._steady_ms() + FIRST_POLL_DELAY_MS
         elif outcome.fate is SubmitOutcome.LATER:
             self._log.warning("delivery too early, records kept", node=url, why=outcome.reason)
-            loaded.not_before_ms = self._steady_ms() + LATER_MS
+            loaded.not_before_ms = self._steady_ms() + RETRY_DELAY_MS
             self._time_due_ms = 0
         elif outcome.fate is SubmitOutcome.ALLOWANCE:
             if self._steady_ms() >= self._no_allowance_until_ms:
@@ -356,7 +356,7 @@ class Delivery:
         # The node that stored the transaction is asked, unless it fails.
         failing = self._targets.failure_counts
         url = due[0].node if not failing.get(due[0].node) else await self._choose_node()
-        batch = list(islice((held for held in due if held.node in {due[0].node, url}), ASK_TRANSACTIONS))
+        batch = list(islice((held for held in due if held.node in {due[0].node, url}), STATUS_BATCH_SIZE))
         await self._request_statuses(url, batch)
         return len(due) > len(batch)
 
@@ -367,7 +367,7 @@ class Delivery:
         now_ms = self._steady_ms()
         for loaded in batch:
             loaded.not_before_ms = now_ms + loaded.wait_ms
-            loaded.wait_ms = min(loaded.wait_ms * 6 // 5, ASK_MS_MAX)
+            loaded.wait_ms = min(loaded.wait_ms * 6 // 5, POLL_INTERVAL_MS_MAX)
         if promises is None:
             self._note_node_failure(url, answer)
             return

@@ -32,7 +32,7 @@ from ledgerd.agent.delivery.outbox import Signer
 from ledgerd.runtime.clock import LedgerClock
 from ledgerd.vault.erasure_reports import REPORT_INTERVAL_S, STATUS_POLL_S, ErasureReports, ErasureTransaction
 
-AT_ONCE: Final = 32
+TX_BATCH_SIZE: Final = 32
 """The most transactions in one request to a node."""
 
 
@@ -81,7 +81,7 @@ class ErasureReporter:
             return False
         while await asyncio.to_thread(self._receipts.create_report, self._sign):
             pass
-        waiting = (await asyncio.to_thread(self._receipts.pending_reports))[:AT_ONCE]
+        waiting = (await asyncio.to_thread(self._receipts.pending_reports))[:TX_BATCH_SIZE]
         url, wait_ms = self._targets.choose(self._steady_ms())
         if waiting and not wait_ms:
             ids = ",".join(one.tx_id.hex() for one in waiting)

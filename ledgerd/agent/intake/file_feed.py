@@ -35,7 +35,7 @@ PAUSE_S: Final = 1.0
 RESPONSE_TIMEOUT_S: Final = 60.0
 ANSWER_BYTES_MAX: Final = 4 * 1024 * 1024
 FAULTS_NAMED_MAX: Final = 20
-LATER: Final = frozenset({0, 408, 429, 500, 502, 503, 504, 507})
+RETRYABLE_STATUSES: Final = frozenset({0, 408, 429, 500, 502, 503, 504, 507})
 """HTTP statuses after which a post is sent again; 0 stands for no answer."""
 
 
@@ -191,7 +191,7 @@ class HttpSink:
         patient_until_s = self._steady_s() + RETRY_TIMEOUT_S
         while True:
             answered = self._post(chunk.body, self._media_type)
-            if answered.status not in LATER or not answered.is_trusted:
+            if answered.status not in RETRYABLE_STATUSES or not answered.is_trusted:
                 break
             if self._steady_s() >= patient_until_s:
                 raise StoreError(f"the agent is temporarily unable to accept records: {_answer_text(answered)}")

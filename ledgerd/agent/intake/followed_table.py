@@ -20,15 +20,15 @@ from datetime import UTC, datetime, timedelta
 from types import MappingProxyType
 from typing import Final
 
-from ledgerd.agent.intake.table_progress import MARK_S, ReadPosition, RowTally, TableProgress
+from ledgerd.agent.intake.table_progress import MARK_INTERVAL_S, ReadPosition, RowTally, TableProgress
 from ledgerd.agent.intake.table_reconciliation import Reconciliation, TableReconciler
 from ledgerd.cdr.databases.call_table import PAGE_ROWS, CallTable, KeyedRow, TableReader
 from ledgerd.cdr.databases.session import Row
 
-NUMBERED_S: Final = {60: 6, 600: 60, 3600: 360}
+REREAD_BY_NUMBER_S: Final = {60: 6, 600: 60, 3600: 360}
 """How often rows are read again if a table numbers them, by their age: those of the last 60 seconds every 6 seconds,
 and so on. The longest period exceeds the duration of any transaction."""
-TIMED_S: Final = {60: 1, 600: 10, 7200: 120, 100_000: 1667}
+REREAD_BY_TIME_S: Final = {60: 1, 600: 10, 7200: 120, 100_000: 1667}
 """How often the newest rows are read again if a table is ordered by the start of calls: those of the last 60 seconds
 every second, and so on. So a call of an hour is found at most two minutes after its end. The longest period exceeds the
 duration of any call."""
@@ -38,7 +38,7 @@ UNFINISHED_S: Final = 5
 """The interval at which the row of a call that goes on is read again."""
 UNFINISHED_MAX_S: Final = 86_400
 """The time after which the row of a call is stored even if it still has no end of the call."""
-AHEAD: Final = timedelta(hours=14)
+ZONE_OFFSET_MAX: Final = timedelta(hours=14)
 """The greatest offset of a time zone. A row that is further in the future has a wrong time, and is not used as
 a position."""
 RECENT_ROWS: Final = 10_000
@@ -99,7 +99,7 @@ class TableFollower:
         self._ends = [place for place, name in enumerate(table.columns) if name in table.ends]
         self._delay_s = delay_s
         self._choose = choose
-        self._parts_s = NUMBERED_S if table.key.is_numbered else TIMED_S
+        self._parts_s = REREAD_BY_NUMBER_S if table.key.is_numbered else REREAD_BY_TIME_S
         self._due_s = dict.fromkeys(self._parts_s, 0.0)
         self._back: str | None = None
         """The key from which the newest part of the table is being read again; None if it is not."""
@@ -200,7 +200,7 @@ class TableFollower:
         """
         back = recent[0].key if len(recent) == RECENT_ROWS else ""
         # It is unknown which row is at this position.
-        mark = ReadPosition(now_s - 2 * max(NUMBERED_S), max(first, back, key=self._order), b"")
+        mark = ReadPosition(now_s - 2 * max(REREAD_BY_NUMBER_S), max(first, back, key=self._order), b"")
         self._state.begin_at_key(first, mark)
 
     def _start_key(self, now_s: int) -> str:
@@ -232,7 +232,7 @@ class TableFollower:
         """Return the newest row of a page, but none whose time is in the future; None if there is no such row."""
         if self.table.key.is_numbered:
             return page[-1] if page else None
-        latest = (datetime.fromtimestamp(now_s, UTC) + AHEAD).strftime("%Y-%m-%d %H:%M:%S")
+        latest = (datetime.fromtimestamp(now_s, UTC) + ZONE_OFFSET_MAX).strftime("%Y-%m-%d %H:%M:%S")
         return next((row for row in reversed(page) if row.key <= latest), None)
 
     # -- rows --------------------------------------------------------------------------------------------------------
@@ -321,7 +321,7 @@ class TableFollower:
         marks = list(self._state.positions())
         if not marks:
             return None
-        until_s = (now_s if self._is_caught_up else marks[0].at_s) - part_s - MARK_S
+        until_s = (now_s if self._is_caught_up else marks[0].at_s) - part_s - MARK_INTERVAL_S
         return next((mark.key for mark in marks if mark.at_s <= until_s), marks[-1].key)
 
 

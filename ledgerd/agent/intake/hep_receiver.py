@@ -35,7 +35,7 @@ from ledgerd.sip.messages import Endpoint
 from ledgerd.sip.traces import Trace
 from ledgerd.sip.tracker import CallTracker
 
-DATAGRAMS_AT_ONCE: Final = 100
+DATAGRAM_BATCH_SIZE: Final = 100
 """The most datagrams that are read before other tasks may run."""
 BUFFER_BYTES: Final = 8 * 1024 * 1024
 """The size requested for the receive buffer; the system limits it to net.core.rmem_max."""
@@ -43,7 +43,7 @@ CONNECTIONS_MAX: Final = 64
 """The most TCP connections; each sender has one."""
 AUTH_TIMEOUT_S: Final = 10.0
 """How long a connection from an unknown address may stay open without sending the key."""
-CDRS_AT_ONCE: Final = 1_000
+CDR_BATCH_SIZE: Final = 1_000
 CDRS_WAITING_MAX: Final = 100_000
 """The most CDRs that wait in memory while the disk fails. If there are more, the oldest are lost."""
 SENDERS_MAX: Final = 1_000
@@ -133,7 +133,7 @@ class HepReceiver:
             self.counters.failed += len(self._unstored) - CDRS_WAITING_MAX
             del self._unstored[:-CDRS_WAITING_MAX]
         while self._unstored:
-            batch = [FoundDocument(cdr.document) for cdr in self._unstored[:CDRS_AT_ONCE]]
+            batch = [FoundDocument(cdr.document) for cdr in self._unstored[:CDR_BATCH_SIZE]]
             self.counters.add_stored(await self._keep(self._adapter, batch))
             # After a crash before the journal is written, these calls get another CDR, which the ledger refuses.
             del self._unstored[: len(batch)]
@@ -206,7 +206,7 @@ class HepReceiver:
     def _read_datagrams(self, opened: socket.socket) -> None:
         receive, take = opened.recvfrom, self._process_packet
         with contextlib.suppress(BlockingIOError):
-            for _ in range(DATAGRAMS_AT_ONCE):
+            for _ in range(DATAGRAM_BATCH_SIZE):
                 data, address = receive(PACKET_BYTES_MAX)
                 take(data, address[0])
 

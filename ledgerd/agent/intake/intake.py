@@ -19,7 +19,7 @@ from ledger.errors import EncodingError, LedgerError, StoreError, StoreFull
 from ledgerd.agent.intake.document_reader import GZIP_MAGIC, gunzip_body, read_documents
 from ledgerd.agent.intake.figure_monitor import FigureMonitor
 from ledgerd.agent.intake.sensitive_documents import remove_sensitive_parties
-from ledgerd.agent.spool.spool import FREE_ROOM
+from ledgerd.agent.spool.spool import DISK_FULL_HINT
 from ledgerd.agent.spool.writer import SpoolWriter
 from ledgerd.cdr.invalid_record_limit import check_line_count, check_skipped_rows, has_too_many_invalid
 from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocument
@@ -363,7 +363,7 @@ class Intake:
 
     def _check_disk_space(self) -> None:
         if not self._has_room():
-            raise StoreFull("the disk is nearly full", where=str(self._where), hint=FREE_ROOM)
+            raise StoreFull("the disk is nearly full", where=str(self._where), hint=DISK_FULL_HINT)
 
 
 async def _validate_all(adapter: Adapter, found: Sequence[FoundDocument]) -> list[FoundDocument]:

@@ -22,11 +22,11 @@ SEEN_MAX: Final = 2_000_000
 """The most rows whose checksums are stored: those of a day with 23 calls a second, in 80 MB. If an older row is read
 again, the ledger still counts its call once."""
 CHECKSUM_BYTES: Final = 12
-MARK_S: Final = 10
+MARK_INTERVAL_S: Final = 10
 """The interval at which positions are stored. After an hour, only one for each hour is kept."""
 HOUR_S: Final = 3600
-MARKS_S: Final = 40 * 86_400
-PURGE_S: Final = 60
+MARK_RETENTION_S: Final = 40 * 86_400
+PURGE_INTERVAL_S: Final = 60
 SEGMENT_DAYS: Final = 35
 """How many days back a table is reconciled: a chain accepts calls of the last 35 days."""
 
@@ -177,8 +177,8 @@ class TableProgress:
                 key, row = mark
                 self._set_position(key=key, has_read="1")
                 # Only the first position of every few seconds is stored.
-                db.execute("INSERT OR IGNORE INTO mark VALUES (?, ?, ?)", (now_s - now_s % MARK_S, key, row))
-            if now_s - self._purged_s >= PURGE_S:
+                db.execute("INSERT OR IGNORE INTO mark VALUES (?, ?, ?)", (now_s - now_s % MARK_INTERVAL_S, key, row))
+            if now_s - self._purged_s >= PURGE_INTERVAL_S:
                 self._purged_s = now_s
                 self._purge(now_s)
 
@@ -215,12 +215,12 @@ class TableProgress:
 
     def _purge(self, now_s: int) -> None:
         """Delete the oldest checksums, positions and tallies."""
-        self._db.execute("DELETE FROM tally WHERE at_s < ?", (now_s - MARKS_S,))
+        self._db.execute("DELETE FROM tally WHERE at_s < ?", (now_s - MARK_RETENTION_S,))
         self._db.execute("DELETE FROM seen WHERE number <= (SELECT MAX(number) FROM seen) - ?", (SEEN_MAX,))
         self._db.execute(
             "DELETE FROM mark WHERE at_s < ? OR"
             " (at_s < ? AND at_s NOT IN (SELECT MAX(at_s) FROM mark GROUP BY at_s / ?))",
-            (now_s - MARKS_S, now_s - HOUR_S, HOUR_S),
+            (now_s - MARK_RETENTION_S, now_s - HOUR_S, HOUR_S),
         )
 
     @contextmanager

@@ -29,7 +29,7 @@ from ledgerd.agent.intake.watches import StoreDocuments, WatchCounters, check_na
 from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
 from ledgerd.cdr.platforms.base import Adapter
 
-FILES_AT_ONCE: Final = 64
+FILE_BATCH_SIZE: Final = 64
 """The most small files that are stored with the same disk syncs."""
 GROUP_BYTES_MAX: Final = 4 * 1024 * 1024
 """The most bytes of files that are stored with the same disk syncs; a larger file is read alone, in chunks."""
@@ -327,11 +327,11 @@ class WatchedFolder:
 
 
 def _group_files(files: Sequence[tuple[str, _SeenFile]]) -> Iterator[list[tuple[str, _SeenFile]]]:
-    """Yield files in their order, in groups of up to FILES_AT_ONCE, which are stored at the same time."""
+    """Yield files in their order, in groups of up to FILE_BATCH_SIZE, which are stored at the same time."""
     group: list[tuple[str, _SeenFile]] = []
     size = 0
     for name, seen in files:
-        if group and (len(group) == FILES_AT_ONCE or size + seen.stamp.size > GROUP_BYTES_MAX):
+        if group and (len(group) == FILE_BATCH_SIZE or size + seen.stamp.size > GROUP_BYTES_MAX):
             yield group
             group, size = [], 0
         group.append((name, seen))

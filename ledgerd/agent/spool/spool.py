@@ -96,7 +96,7 @@ RESERVE_BYTES: Final = 64 * 1024 * 1024
 READ_BYTES: Final = FRAME_BYTES_MAX + 512 * 1024
 """The size of one read: at least one whole frame, and about a batch of ordinary documents."""
 
-FREE_ROOM: Final = "Free some space on this disk; senders still have the CDRs that were rejected"
+DISK_FULL_HINT: Final = "Free some space on this disk; senders still have the CDRs that were rejected"
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,7 +235,7 @@ class Spool:
                 where=str(self._directory),
                 expected=f"at least {self._reserve_bytes + size} bytes free",
                 actual=free,
-                hint=FREE_ROOM,
+                hint=DISK_FULL_HINT,
             )
 
     def _free_bytes(self) -> int:

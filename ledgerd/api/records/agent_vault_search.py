@@ -23,7 +23,7 @@ from ledgerd.vault.key_files import month_of
 from ledgerd.vault.stored_spellings import calls_of_spellings, stored_spellings
 from ledgerd.vault.vault import NumberedRecord, Vault
 
-CALLS_AT_ONCE: Final = 50
+RESPONSE_CALLS_MAX: Final = 50
 """Maximum number of calls in a response."""
 
 _NUMBER: Final = re.compile("[0-9]{1,18}")
@@ -68,7 +68,7 @@ def find_calls(vault: Vault, region: str, body: bytes) -> bytes:
         field = view.fields.get("call_id")
         if search.call_id and (field is None or field.value != search.call_id):
             continue
-        if len(results) == CALLS_AT_ONCE:
+        if len(results) == RESPONSE_CALLS_MAX:
             return _encode_response(results, last_cursor)
         last_cursor = cursor
         results.append(

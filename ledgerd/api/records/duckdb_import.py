@@ -17,7 +17,7 @@ from ledger.genesis import VERSION_NEWEST
 from ledger.rules import record_checks_in_c
 from ledgerd.api.records.columns import BLOCK_BITS, COLUMNS, NATIVE_NAMES, transaction_rows
 
-ROWS_AT_ONCE: Final = 100
+ROW_BATCH_SIZE: Final = 100
 """Number of rows that Python encodes before other threads can run. It takes a third of a millisecond."""
 GROUP_BYTES: Final = 50_000
 """Size of the transactions whose rows are encoded before other threads can run, unless Python has to encode more."""
@@ -83,10 +83,10 @@ def _encode_transaction(raw: bytes | None, item: BodyItem, position: int) -> Ite
         raise StoreDamaged("a final transaction is missing", where=where)
     try:
         rows = transaction_rows(raw, item, position)
-        while chunk := list(islice(rows, ROWS_AT_ONCE)):
+        while chunk := list(islice(rows, ROW_BATCH_SIZE)):
             # No value contains a bracket or comma.
             yield msgspec.json.encode(chunk)[2:-2].replace(b"],[", b"\n").replace(b",null", b",") + b"\n"
-            if len(chunk) == ROWS_AT_ONCE:
+            if len(chunk) == ROW_BATCH_SIZE:
                 time.sleep(0)
     except msgspec.MsgspecError as error:
         raise StoreDamaged(f"cannot be read: {error}", where=where) from None

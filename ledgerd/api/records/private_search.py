@@ -48,7 +48,7 @@ CALL_SPAN_MS: Final = 600_000
 """Maximum time between the setups of records with the same Call-ID.
 
 Once a record is found, calls that were set up longer than this before it are not searched."""
-KEYS_AT_ONCE: Final = 500
+KEY_BATCH_SIZE: Final = 500
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,8 +170,8 @@ class _SearchRun:
 
     def _record_places_of(self, calls: list[NumberedRecord]) -> Iterator[tuple[bytes, int]]:
         """Yield the positions of calls on the ledger; calls that are not there yet are left out."""
-        for start in range(0, len(calls), KEYS_AT_ONCE):
-            batch = calls[start : start + KEYS_AT_ONCE]
+        for start in range(0, len(calls), KEY_BATCH_SIZE):
+            batch = calls[start : start + KEY_BATCH_SIZE]
             rows = self._vault.find_by_number(batch)
             for call in batch:
                 row = rows.get(call.record_key)

@@ -28,7 +28,7 @@ RECORDS_MAX: Final = 1_000
 """Maximum number of records in a page."""
 RECORDS_DEFAULT: Final = 100
 TOKEN_CHARACTERS_MAX: Final = 200
-FILES_AT_ONCE: Final = 64
+FILE_BATCH_SIZE_MAX: Final = 64
 
 _LISTED_SQL: Final = ", ".join(
     LISTED_COLUMNS["position" if name == "height" else name] for name in FoundRecord.__struct_fields__
@@ -123,7 +123,7 @@ def first_keys(
     pending = sorted(files, key=lambda file: -file.last_ms if order.is_falling else file.first_ms)
     keys, size = list[tuple[int, int]](), 1
     while pending:
-        batch, pending, size = pending[:size], pending[size:], min(4 * size, FILES_AT_ONCE)
+        batch, pending, size = pending[:size], pending[size:], min(4 * size, FILE_BATCH_SIZE_MAX)
         bound = f"{column} {sign} {keys[-1][0]}" if len(keys) == count else "true"
         keys += session.rows(
             f"SELECT {column}, position FROM {session.source(batch)} WHERE {where.sql} AND {bound} "

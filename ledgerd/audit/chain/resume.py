@@ -27,7 +27,7 @@ from ledgerd.audit.chain.seen_records import SeenRecords, SpillFile, SpillFrameT
 
 MAGIC: Final = b"ledger-verify resume\n"
 VERSION: Final = 1
-SAVE_EVERY_S: Final = 10.0
+SAVE_INTERVAL_S: Final = 10.0
 """Interval at which the progress is saved. An interruption loses at most the work since the last time."""
 SAVE_TIME_DIVISOR: Final = 20
 """Saving may take at most this fraction (1/20) of the time. After a slow save, the next one is postponed."""
@@ -83,7 +83,7 @@ class ResumeFile:
         """
         self._path = path
         self._genesis = genesis
-        self._save_at = time.monotonic() + SAVE_EVERY_S
+        self._save_at = time.monotonic() + SAVE_INTERVAL_S
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         self._file = cast("BinaryIO", os.fdopen(fd, "r+b"))
         try:
@@ -146,7 +146,7 @@ class ResumeFile:
         self._sync()
         self._save_points.append((saved.point.height, self._file.tell()))
         now = time.monotonic()
-        self._save_at = now + max(SAVE_EVERY_S, SAVE_TIME_DIVISOR * (now - started))
+        self._save_at = now + max(SAVE_INTERVAL_S, SAVE_TIME_DIVISOR * (now - started))
 
     def discard_above(self, height: int) -> None:
         """Delete the progress above ``height`` that was saved since the file was opened.

@@ -396,7 +396,9 @@ class CallMessenger:
     def _process_content(self, node_id: PeerId, member_id: str, content: bytes) -> None:
         limit = self._limits.get(member_id)
         if limit is None:
-            limit = self._limits[member_id] = RateLimit(limits.CALL_MESSAGES_AT_ONCE, limits.CALL_MESSAGES_PER_S, 1_000)
+            limit = self._limits[member_id] = RateLimit(
+                limits.CALL_MESSAGES_BURST_MAX, limits.CALL_MESSAGES_PER_S, 1_000
+            )
         if not limit.take(now_ms=steady_ms()):
             self.dropped["too many"] += 1
             self._liveness.message_lost(member_id, now_ms=steady_ms())

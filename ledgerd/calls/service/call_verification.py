@@ -46,7 +46,7 @@ from ledgerd.calls.service.mismatch_alarms import MismatchAlarms
 from ledgerd.calls.service.number_lookup import NumberReader
 from ledgerd.calls.service.number_responder import NumberResponder
 from ledgerd.calls.service.pending_verdicts import PendingVerdicts
-from ledgerd.calls.service.proxy_monitor import HOPELESS_MS, ProxyMonitor
+from ledgerd.calls.service.proxy_monitor import ANNOUNCE_DELAY_MS_MAX, ProxyMonitor
 from ledgerd.calls.service.user_subscriptions import UserSubscriptions
 from ledgerd.calls.ttl_cache import TTLCache
 from ledgerd.calls.verdicts import Assessment, assess
@@ -63,8 +63,8 @@ PAUSED_MS: Final = 500
 COUNTED_MS: Final = 32_000
 """Requests for a verdict on the same call count as one call in the metrics if they come within this time."""
 COUNTED_MAX: Final = 100_000
-FREED_AT_ONCE: Final = 2_000
-USER_AGAIN_MS: Final = 500
+EXPIRY_BATCH_SIZE: Final = 2_000
+USER_POLL_INTERVAL_MS: Final = 500
 """How often a proxy asks again while a user may refuse the ringing call."""
 PAUSE_S: Final = 0.010
 """How often pauses of this process are looked for while proxies use the API."""
@@ -321,7 +321,7 @@ class CallVerification:
             if self.subscriptions.on_call_arrived(one, call.callee, found.verdict, is_refused=is_refused):
                 is_refused, found = True, replace(found, why="the user rejected the call")
             elif decisions.may_refuse(one) and self.arrived.is_ringing(one):
-                again_ms = again_ms or USER_AGAIN_MS
+                again_ms = again_ms or USER_POLL_INTERVAL_MS
         return VerdictResult(found, is_refused, warnings, again_ms)
 
     def _assess(self, call: IncomingCall) -> Assessment:
@@ -441,7 +441,7 @@ class CallVerification:
         overdue = [] if self._was_paused else self.sent.take_missing_arrivals(now_ms=time_ms)
         self.arrived.expire(time_ms)
         self._counted.expire(time_ms)
-        self.announcements.expire(time_ms, FREED_AT_ONCE)
+        self.announcements.expire(time_ms, EXPIRY_BATCH_SIZE)
         reports = self._reports.drain()
         for member_id, announcement_id, call in self.sent.take_due_announcements(now_ms=time_ms):
             self._send(member_id, call.make_announcement(announcement_id, now_ms()))
@@ -509,7 +509,7 @@ class CallVerification:
 
         If this process was paused, this method first gives proxies time to announce the calls that they sent meanwhile.
         """
-        until_ms, since_ms = steady_ms() + HOPELESS_MS, -1
+        until_ms, since_ms = steady_ms() + ANNOUNCE_DELAY_MS_MAX, -1
         while True:
             await self.proxies.wait_for_requests()
             is_lost, wait_ms = (

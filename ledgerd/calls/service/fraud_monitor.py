@@ -34,7 +34,7 @@ PAUSE_S: Final = 0.002
 LINE_BYTES: Final = 12
 CLOCK_SET_MS: Final = 3_600_000
 """If the wall clock is changed by less than this, baselines (what is usual) are not adapted."""
-AT_ONCE: Final = 100
+EVENT_BATCH_SIZE: Final = 100
 """Events that are processed together, in half a millisecond: one by one they take twice as long, because the
 processor's caches are filled for each."""
 _BEGUN, _ANSWERED, _ENDED = range(3)
@@ -103,7 +103,7 @@ class FraudMonitor:
                 self._begun.discard(call_handle)
                 self._ended.add(call_handle)
             self._events.append(event)
-        if len(self._events) >= AT_ONCE:
+        if len(self._events) >= EVENT_BATCH_SIZE:
             self.process_events()
         return is_known
 

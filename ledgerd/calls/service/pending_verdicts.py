@@ -33,8 +33,8 @@ LATE_MS: Final = 3_000
 """If a call is announced within this time after the verdict ``contradicted``, its announcement was late."""
 DISTRUST_MS: Final = 10_000
 """For so long after a late announcement, denials of its carrier do not count, because its proxies are overloaded."""
-AGAIN_MS_MIN: Final = 50
-AGAIN_MS_MAX: Final = 1_000
+RETRY_DELAY_MS_MIN: Final = 50
+RETRY_DELAY_MS_MAX: Final = 1_000
 
 
 class _Inquiry(msgspec.Struct, gc=False):
@@ -116,7 +116,7 @@ class PendingVerdicts:
             expected_ms = self._expected_ms(member_id) if waited_ms < OPEN_MS else 0
             found = replace(found, why=f"{member_id} did not confirm in time whether it sent this call")
             # The longer it takes, the less often a proxy asks.
-            return found, expected_ms and min(max(expected_ms, waited_ms, AGAIN_MS_MIN), AGAIN_MS_MAX)
+            return found, expected_ms and min(max(expected_ms, waited_ms, RETRY_DELAY_MS_MIN), RETRY_DELAY_MS_MAX)
         if inquiry.statement is ConfirmationStatus.DENIED and self._is_denial_credible(
             call, inquiry.began_ms, member_id
         ):
@@ -145,7 +145,7 @@ class PendingVerdicts:
         if inquiry is None:
             inquiry = _Inquiry(time_ms)
             # Longer than anybody asks: a proxy that came a moment too late would begin again, and again.
-            self._inquiries.put(key, inquiry, time_ms + OPEN_MS + 2 * AGAIN_MS_MAX)
+            self._inquiries.put(key, inquiry, time_ms + OPEN_MS + 2 * RETRY_DELAY_MS_MAX)
         return inquiry
 
     async def _wait_for_answers(self, call: IncomingCall, inquiry: _Inquiry, event: asyncio.Event) -> Assessment:

@@ -32,7 +32,7 @@ from ledgerd.runtime.logs import run_in_background
 from p2p.rate_limit import RateLimit
 
 TOKEN_BYTES_MAX: Final = 4_096
-AT_ONCE: Final = 2_000
+SIGNATURES_BURST_MAX: Final = 2_000
 SIGNATURES_PER_S: Final = 200
 """Number of signatures that one carrier may leave in a second."""
 LIMITS: Final = PortLimits(silent_max=64, request_s=10.0)
@@ -91,7 +91,9 @@ class PlacementService:
     async def _post_passport(self, request: web.Request) -> web.Response:
         """Store the signature of a call to the number in the path for a minute, until it is too old."""
         code, callee, now_s = await self._carrier_of(request), _digits_in(request), time.time()
-        if not self._limits.setdefault(code, RateLimit(AT_ONCE, SIGNATURES_PER_S, 1_000)).take(now_ms=steady_ms()):
+        if not self._limits.setdefault(code, RateLimit(SIGNATURES_BURST_MAX, SIGNATURES_PER_S, 1_000)).take(
+            now_ms=steady_ms()
+        ):
             raise TooManyRequests("too many signatures", expected=f"{SIGNATURES_PER_S} a second")
         body = await read_body(request, content_type=CONTENT_TYPE, bytes_max=TOKEN_BYTES_MAX)
         passports = parse_passports(body.decode("ascii", "replace"))

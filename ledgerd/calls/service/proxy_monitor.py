@@ -35,7 +35,7 @@ overloaded. In measurements, nodes with 250 calls a second each had no such paus
 accepted records as fast as they could had at least six."""
 SAMPLES: Final = 200
 LATE_SAMPLE_MS: Final = 3
-CROWDED: Final = ((12, 1_000), (1, 300))
+WAIT_MS_BY_LATE_COUNT: Final = ((12, 1_000), (1, 300))
 """Numbers of late samples, each with the milliseconds that proxies then get to announce their calls.
 
 If this process is late in so many of its last ``SAMPLES`` samples, other programs compete for the cores. Proxies, which
@@ -45,7 +45,7 @@ OVERLOADED: Final = 30
 """With so many late samples, it cannot be estimated how late proxies are."""
 NEGLIGIBLE_MS: Final = 40
 """A shorter backlog is ignored, because it delays no call for longer than its proxy would wait."""
-HOPELESS_MS: Final = 3_000
+ANNOUNCE_DELAY_MS_MAX: Final = 3_000
 """If proxies need longer than this to announce their calls, the calls count as lost: no verdict waits so long."""
 BACKLOG_MS_MAX: Final = 30_000
 GIVE_UP_MS: Final = 30
@@ -159,7 +159,7 @@ class ProxyMonitor:
         """Return whether proxies may have sent calls that this node will announce much too late or never."""
         time_ms = steady_ms()
         is_cut_off = any(KEEP_ALIVE_MS < time_ms - last_ms < REMOVED_MS for last_ms in self._keep_alives_ms.values())
-        return is_cut_off or self._backlog_end_ms - time_ms > HOPELESS_MS or time_ms < self._lost_ms + LOST_MS
+        return is_cut_off or self._backlog_end_ms - time_ms > ANNOUNCE_DELAY_MS_MAX or time_ms < self._lost_ms + LOST_MS
 
     def backlog_ms(self, since_ms: int = -1) -> int:
         """Return how long proxies may still need to announce all calls that they have sent; 0 if all are announced.
@@ -168,9 +168,11 @@ class ProxyMonitor:
         """
         left_ms = self._backlog_end_ms - steady_ms() if since_ms < 0 else BACKLOG_FACTOR * (self.paused_ms - since_ms)
         if self._late_count >= OVERLOADED:
-            return HOPELESS_MS + 1
+            return ANNOUNCE_DELAY_MS_MAX + 1
         if since_ms < 0:
-            left_ms = max(left_ms, next((wait_ms for count, wait_ms in CROWDED if self._late_count >= count), 0))
+            left_ms = max(
+                left_ms, next((wait_ms for count, wait_ms in WAIT_MS_BY_LATE_COUNT if self._late_count >= count), 0)
+            )
         if len(self._frequent_ms) == FREQUENT:
             left_ms = max(left_ms, self._frequent_ms[0] + FREQUENT_WITHIN_MS - steady_ms())
         return left_ms if left_ms >= NEGLIGIBLE_MS else 0

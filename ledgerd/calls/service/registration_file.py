@@ -24,7 +24,7 @@ from ledgerd.runtime.logs import get_log
 
 FILE: Final = "registrations"
 """Name of the file in the node's data directory."""
-AT_ONCE: Final = 500
+BATCH_SIZE: Final = 500
 """Number of registrations that are encoded or decoded before waiting requests of proxies are processed."""
 SAVE_S: Final = 1.0
 REST_FACTOR: Final = 20
@@ -72,9 +72,9 @@ class RegistrationFile:
 
     async def _save(self, registrations: Registrations) -> None:
         every, parts = list(registrations), []
-        for first in range(0, len(every), AT_ONCE):
+        for first in range(0, len(every), BATCH_SIZE):
             nonce = os.urandom(NONCE_BYTES)
-            encoded = msgspec.msgpack.encode(every[first : first + AT_ONCE])
+            encoded = msgspec.msgpack.encode(every[first : first + BATCH_SIZE])
             parts.append(nonce + self._cipher.encrypt(nonce, encoded, None))
             await asyncio.sleep(0)
         try:

@@ -16,7 +16,7 @@ import msgspec
 from ledger.storage.durable_files import replace_file
 from ledgerd.calls.announcements import RINGING_MS
 from ledgerd.calls.messages import CallDecision, UserDecision
-from ledgerd.calls.sent_calls import TALKING_MS
+from ledgerd.calls.sent_calls import ANSWERED_CALL_TTL_MS
 from ledgerd.calls.ttl_cache import TTLCache
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.logs import get_log
@@ -77,7 +77,7 @@ class UserDecisions:
         self._refused.expire(time_ms)
         self._update_undecided(message)
         is_screening = message.answer is CallDecision.ASKED
-        self._notified.put(one, time_ms + SCREENING_MS if is_screening else 0, time_ms + TALKING_MS)
+        self._notified.put(one, time_ms + SCREENING_MS if is_screening else 0, time_ms + ANSWERED_CALL_TTL_MS)
         if message.answer is CallDecision.REFUSED:
             refusal = Refusal(_hash_callee(one, message.callee), now_ms() + RINGING_MS)
             self._refused.put(one, refusal, time_ms + RINGING_MS)

@@ -52,8 +52,8 @@ NOT_FOUND_MS: Final = 5_000
 LOOKUPS_MAX: Final = 100_000
 REGISTER_S: Final = 3.0
 """How long a user who registers at another member's node waits for the number's carrier."""
-SHARE_S: Final = 1.0
-SHARED_AT_ONCE: Final = 200
+SHARE_INTERVAL_S: Final = 1.0
+SHARE_BATCH_SIZE: Final = 200
 """Registrations that are sent every second to a node of this member that has restarted."""
 
 
@@ -286,7 +286,7 @@ class UserRegistrations:
     async def run(self) -> None:
         """Update this member's other nodes every second until cancelled."""
         while True:
-            await asyncio.sleep(SHARE_S)
+            await asyncio.sleep(SHARE_INTERVAL_S)
             self.share_registrations()
             self.share_called_numbers()
 
@@ -301,9 +301,9 @@ class UserRegistrations:
     def share_registrations(self) -> None:
         """Send the next registrations that ``resend_if_own_member`` has queued to this member's other nodes.
 
-        At most ``SHARED_AT_ONCE`` are sent at a time, the latest first.
+        At most ``SHARE_BATCH_SIZE`` are sent at a time, the latest first.
         """
-        for _ in range(min(SHARED_AT_ONCE, len(self._to_share))):
+        for _ in range(min(SHARE_BATCH_SIZE, len(self._to_share))):
             self._messenger.send(self._member_id() or "", self._to_share.pop())
 
 

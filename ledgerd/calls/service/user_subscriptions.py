@@ -17,7 +17,7 @@ import msgspec
 
 from ledgerd.calls.arrived_calls import FIRST_FAILURE
 from ledgerd.calls.messages import CallAnnouncement, CallArrival, CallDecision, CallEnd, PlacedCall, Verdict
-from ledgerd.calls.sent_calls import TALKING_MS
+from ledgerd.calls.sent_calls import ANSWERED_CALL_TTL_MS
 from ledgerd.calls.service.user_decisions import SCREENING_MS, UserDecisions
 from ledgerd.calls.ttl_cache import TTLCache
 from ledgerd.http.errors import Overloaded, TooManyRequests
@@ -46,9 +46,9 @@ END_MS: Final = 3_000
 """How long a user's record waits for the proxy's report that the call has ended: both are sent at the same moment."""
 END_POLL_S: Final = 0.02
 NUMBERS_MAX: Final = 100_000
-RECORDS_AT_ONCE: Final = 200
-RECORDS_EVERY_MS: Final = 10_000
-"""After ``RECORDS_AT_ONCE`` records, the user of a number may submit one in this time.
+RECORDS_BURST_MAX: Final = 200
+RECORDS_REFILL_MS: Final = 10_000
+"""After ``RECORDS_BURST_MAX`` records, the user of a number may submit one in this time.
 
 That is more often than people make calls, and adds little to the records of the carrier itself."""
 
@@ -204,7 +204,7 @@ class UserSubscriptions:
         if call is None or call.commitment not in {b"", commitment}:
             return False
         if not call.commitment and not self._count_against_limit(
-            "record", call.number, RECORDS_AT_ONCE, 1, RECORDS_EVERY_MS
+            "record", call.number, RECORDS_BURST_MAX, 1, RECORDS_REFILL_MS
         ):
             raise TooManyRequests("too many CDRs submitted for this number", where="record", hint="Retry in a minute")
         call.commitment = commitment
@@ -244,7 +244,7 @@ class UserSubscriptions:
         if self._calls.get(message.announcement_id) is not None or subscriptions[0].is_flooded(steady_ms()):
             return
         call = UserCall(message.callee, message.caller, subscriptions[0].public_key, now_ms(), until_ms)
-        self._calls.put(message.announcement_id, call, steady_ms() + TALKING_MS)
+        self._calls.put(message.announcement_id, call, steady_ms() + ANSWERED_CALL_TTL_MS)
         self.decisions.add(
             message.announcement_id, message.callee, CallDecision.ASKED if until_ms else CallDecision.TOLD
         )
@@ -271,7 +271,7 @@ class UserSubscriptions:
         if not self._count_against_limit("call", message.caller, FLOOD_CALLS, FLOOD_CALLS, FLOOD_MS):
             return False
         call = UserCall(message.caller, message.callee, public_key, now_ms())
-        self._calls.put(one, call, steady_ms() + TALKING_MS)
+        self._calls.put(one, call, steady_ms() + ANSWERED_CALL_TTL_MS)
         event = {"event": "placed", "callee": f"+{message.callee}", "carrier": message.carrier, "at_ms": call.began_ms}
         self._notify(call.number, message.announcement_id, event)
         return True

@@ -25,8 +25,8 @@ T = TypeVar("T")
 FETCH_S: Final = 5.0
 FETCHES_MAX: Final = 20
 """Largest number of downloads of one cache at the same time; no more are begun meanwhile."""
-RENEWED_MS: Final = 3_600_000
-RETRIED_MS: Final = 60_000
+REFRESH_INTERVAL_MS: Final = 3_600_000
+RETRY_DELAY_MS: Final = 60_000
 KEPT_MS: Final = 24 * 3_600_000
 """How long the last copy of a document is used if it cannot be fetched again."""
 KEPT_MAX: Final = 5_000
@@ -118,9 +118,9 @@ class DocumentCache(Generic[T]):
         try:
             async with asyncio.timeout(FETCH_S):
                 found: T | None = await fetch(url)
-            renewed_ms, kept_ms = RENEWED_MS, KEPT_MS
+            renewed_ms, kept_ms = REFRESH_INTERVAL_MS, KEPT_MS
         except Exception as error:  # noqa: BLE001 - a stranger has written the document
             self._on_failure(url, error)
             found = before[0] if before is not None else None
-            renewed_ms, kept_ms = RETRIED_MS, RENEWED_MS if found is None else KEPT_MS
+            renewed_ms, kept_ms = RETRY_DELAY_MS, REFRESH_INTERVAL_MS if found is None else KEPT_MS
         self._kept.put(key, (found, steady_ms() + renewed_ms), steady_ms() + kept_ms)

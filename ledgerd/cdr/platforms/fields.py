@@ -46,7 +46,7 @@ bits."""
 
 DIGITS_MAX: Final = 18
 """A number with up to so many digits fits into any field, and is not checked further."""
-_NOBODYS_NAME: Final = re.compile(r"[.?-]*|0[0-]{7,}|<[a-z]*>|\[object [a-z]+\]", re.ASCII)
+_PLACEHOLDER_NAME: Final = re.compile(r"[.?-]*|0[0-]{7,}|<[a-z]*>|\[object [a-z]+\]", re.ASCII)
 """Matches placeholders in lower case: only punctuation, a long row of zeros, ``<unknown>``, or ``[object object]`` from
 JavaScript."""
 
@@ -292,7 +292,7 @@ def is_placeholder(text: str) -> bool:
 
     Otherwise all calls with the same placeholder would count as one call.
     """
-    return text.lower() in NO_FIGURE or _NOBODYS_NAME.fullmatch(text.lower()) is not None
+    return text.lower() in NO_FIGURE or _PLACEHOLDER_NAME.fullmatch(text.lower()) is not None
 
 
 def parse_scaled_number(text: str, places: int, unit: str = "") -> int | None:

@@ -21,10 +21,10 @@ from ledgerd.tables.dates import DateOrder
 NEAR_MS: Final = 450_000
 """Half of the smallest difference between two time zones. If a row's time is this near to its identifier's, the
 configured time zone is right."""
-APART_MS: Final = 3000
+START_TOLERANCE_MS: Final = 3000
 """The greatest usual difference between the start in a row and the time in its identifier. Either may be the earlier
 one."""
-LATER_MS: Final = 180_000
+SECOND_ROW_WINDOW_MS: Final = 180_000
 """The time within which a second row of the same call usually begins, such as a row for voicemail after the telephone
 rang."""
 FAR_MS: Final = 27 * 3_600_000
@@ -107,11 +107,11 @@ def find_start(time: datetime, zone: tzinfo, field: str, id_ms: int | None, step
     if min(map(abs, behind.values())) < NEAR_MS and not is_skipped:
         return CallStart((min(found, key=lambda ms: abs(behind[ms])),), zone, is_other=False, is_skipped=False)
     (as_utc_ms,), _ = possible_times(time, UTC, field)
-    ahead_ms, apart_ms = as_utc_ms - (id_ms or 0), max(APART_MS, step_ms)
+    ahead_ms, apart_ms = as_utc_ms - (id_ms or 0), max(START_TOLERANCE_MS, step_ms)
     # All rows of a call have the same identifier, so later rows may begin any time after it.
     later = tuple(ms for ms in found if behind[ms] > 0)
     # UTC is also the default if no time zone is configured.
-    late_ms = HOUR_MS - 1 if not later else max(LATER_MS, apart_ms) if zone is UTC else apart_ms
+    late_ms = HOUR_MS - 1 if not later else max(SECOND_ROW_WINDOW_MS, apart_ms) if zone is UTC else apart_ms
     offset_min = _utc_offset_minutes(ahead_ms, apart_ms, late_ms)
     if offset_min is not None:
         offset = timedelta(minutes=offset_min)
@@ -132,7 +132,7 @@ def _utc_offset_minutes(ahead_ms: int, early_ms: int, late_ms: int) -> int | Non
     fitting = [minutes for minutes in _OFFSETS_MIN if -early_ms <= ahead_ms - minutes * 60_000 <= late_ms]
     if not fitting:
         return None
-    is_plain = len(fitting) == 1 or ahead_ms - fitting[0] * 60_000 <= max(LATER_MS, early_ms)
+    is_plain = len(fitting) == 1 or ahead_ms - fitting[0] * 60_000 <= max(SECOND_ROW_WINDOW_MS, early_ms)
     return fitting[0] if is_plain else None
 
 

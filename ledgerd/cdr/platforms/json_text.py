@@ -48,9 +48,9 @@ _LOGGED: Final = re.compile(rb"[^{\"]{0,120}[A-Za-z][^{\"]{0,120}[\s:](\{.*\})\s
 IN_A_STRING: Final = re.compile(rb'\{(?:\\+[nrt]|\s)*\\+"')
 """Matches the start of an object within a string: queues and log collectors may encode JSON as a string, even twice."""
 
-_ALMOST: Final = re.compile(rb"(" + _STRING + rb")|,(?=\s*[}\]])|(-?\b(?i:nan|inf(?:inity)?)\b)", re.DOTALL)
+_LENIENT_TOKEN: Final = re.compile(rb"(" + _STRING + rb")|,(?=\s*[}\]])|(-?\b(?i:nan|inf(?:inity)?)\b)", re.DOTALL)
 """Matches a string, an extra comma before a closing bracket, or NaN and infinity, which JSON does not have."""
-_ALMOST_STRING: Final = re.compile(rb'[\x00-\x1f]|\\u[0-9a-fA-F]{4}|\\["\\/bfnrt]|\\')
+_ESCAPE_OR_CONTROL: Final = re.compile(rb'[\x00-\x1f]|\\u[0-9a-fA-F]{4}|\\["\\/bfnrt]|\\')
 """Matches control characters, valid escape sequences, and backslashes that belong to none."""
 
 _PART: Final = re.compile(r"sub_cdr_[0-9]+")
@@ -217,9 +217,9 @@ def repair_json_syntax(text: bytes) -> bytes:
         return b"\\u%04x" % odd[0] if odd < b" " else b"\\\\" if odd == b"\\" else odd
 
     def in_json(found: re.Match[bytes]) -> bytes:
-        return _ALMOST_STRING.sub(escaped, found[1]) if found[1] else b"null" if found[2] else b""
+        return _ESCAPE_OR_CONTROL.sub(escaped, found[1]) if found[1] else b"null" if found[2] else b""
 
-    return _ALMOST.sub(in_json, text)
+    return _LENIENT_TOKEN.sub(in_json, text)
 
 
 class InnerObjects(NamedTuple):

@@ -29,7 +29,7 @@ _OWN_WORDS: Final = re.compile(
     re.ASCII | re.VERBOSE,
 )
 """Matches descriptions that come from adapters and parsers, and therefore quote no part of a document."""
-_PRIVATE_LOOK: Final = re.compile(r"[0-9]{5}|@", re.ASCII)
+_POSSIBLY_PRIVATE: Final = re.compile(r"[0-9]{5}|@", re.ASCII)
 """Matches names that may be private, such as a telephone number that is used as a key. No platform's field has such a
 name."""
 
@@ -41,6 +41,6 @@ def mask_values(error: E) -> E:
     where, actual = error.where, error.actual
     if not _OWN_WORDS.fullmatch(actual):
         actual = mask_text(actual)
-    if _PRIVATE_LOOK.search(where):
+    if _POSSIBLY_PRIVATE.search(where):
         where = mask_text(where)
     return type(error).from_error(error, where=where, actual=actual)

@@ -23,7 +23,7 @@ from ledgerd.cdr.platforms.radius import make_radius
 from ledgerd.cdr.platforms.streaming.logs import make_cmcd
 from ledgerd.cdr.platforms.streaming.player_reports import make_player
 
-MAKERS: Final[Mapping[str, AdapterFactory]] = {
+ADAPTER_FACTORIES: Final[Mapping[str, AdapterFactory]] = {
     "kamailio": make_kamailio,
     "kamailio-acc": make_kamailio_acc,
     "rtpengine": make_rtpengine,
@@ -62,9 +62,11 @@ class Adapters:
         """Create all adapters, each with the options in its table ``[sources.NAME]``. Raises ConfigError."""
         options = _without_join_wait(options)
         for name in options:
-            if name not in MAKERS:
-                raise ConfigError("unknown platform", where=f"sources.{name}", expected=", ".join(sorted(MAKERS)))
-        made = [make(options.get(name, {})) for name, make in MAKERS.items()]
+            if name not in ADAPTER_FACTORIES:
+                raise ConfigError(
+                    "unknown platform", where=f"sources.{name}", expected=", ".join(sorted(ADAPTER_FACTORIES))
+                )
+        made = [make(options.get(name, {})) for name, make in ADAPTER_FACTORIES.items()]
         self.built_in: Mapping[str, Adapter] = {adapter.name: adapter for adapter in made}
         # Each mapping receives posts under its own name, but in the spool, their documents all have the same kind.
         mappings = next(adapter.mappings for adapter in made if isinstance(adapter, MappingAdapters))

@@ -22,13 +22,13 @@ _STRICT: Final = csv.reader((), strict=True).dialect
 """The CSV dialect that refuses wrong quotes. It is created only once, because that takes as long as reading a short
 row."""
 
-MISFIT: Final = "*"
+ROW_ERROR_FIELD: Final = "*"
 """The field with the reason why a row is invalid; no platform has a column of this name."""
 CELL_CHARACTERS_MAX: Final = 400
 """Unused cells are shortened to this length if a row is too long to keep: even a hundred of them fit."""
 LEFT_OUT: Final = "excluded by [skip] in the mapping"
 TORN_QUOTES: Final = "unclosed or misplaced quote"
-MEND: Final = f'Correct the row. If you are editing a dead letter, also remove its "{MISFIT}" field'
+FIX_ROW_HINT: Final = f'Correct the row. If you are editing a dead letter, also remove its "{ROW_ERROR_FIELD}" field'
 SEVERAL_CALLS: Final = "several calls in one line"
 ONE_LINE: Final = "If you post with curl, use --data-binary, because --data removes line breaks"
 
@@ -71,18 +71,18 @@ def named_row(names: Sequence[str], cells: Sequence[str]) -> dict[str, Any]:
 
 def check_width(row: object) -> None:
     """Raise FieldError if a row is damaged, or has more or fewer cells than columns."""
-    if isinstance(row, dict) and MISFIT in row:
-        misfit = row[MISFIT]
+    if isinstance(row, dict) and ROW_ERROR_FIELD in row:
+        misfit = row[ROW_ERROR_FIELD]
         actual = str(misfit[0] if isinstance(misfit, list) and misfit else misfit)
         if actual == TORN_QUOTES:
-            hint = MEND
+            hint = FIX_ROW_HINT
             raise FieldError(actual, where="cdr", expected='CSV quoting, e.g. "a ""b"" c"', hint=hint)
         raise FieldError(
             "the row does not match the header",
             where="cdr",
             expected="as many columns as the header",
             actual=actual,
-            hint=ONE_LINE if actual.endswith(SEVERAL_CALLS) else MEND,
+            hint=ONE_LINE if actual.endswith(SEVERAL_CALLS) else FIX_ROW_HINT,
         )
 
 

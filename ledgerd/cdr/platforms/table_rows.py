@@ -14,7 +14,7 @@ from ledger.commitment import PRIVATE_TEXT_MAX
 from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, FoundDocument, NonCallRow, ParsedTextPart
 from ledgerd.cdr.platforms.row_documents import (
     LEFT_OUT,
-    MISFIT,
+    ROW_ERROR_FIELD,
     SEVERAL_CALLS,
     TORN_QUOTES,
     encode_row,
@@ -301,12 +301,12 @@ class TableRowReader:
             return raw
         cells = split_row(text, self._delimiter) if self._table.has_quotes else self._split_without_quotes(text)
         if cells is None:
-            return self._encode_document({MISFIT: [TORN_QUOTES, text]})
+            return self._encode_document({ROW_ERROR_FIELD: [TORN_QUOTES, text]})
         row = named_row(self._names, cells)
         reason = f"{len(cells)} columns for {self._count} names"
         if has_several_calls(cells):
             reason += f": {SEVERAL_CALLS}"
-        return self._encode_document({**row, MISFIT: [reason, *cells[len(self._names) :]]})
+        return self._encode_document({**row, ROW_ERROR_FIELD: [reason, *cells[len(self._names) :]]})
 
     def _encode_document(self, row: object) -> bytes:
         if not self._table.mapping:
@@ -321,7 +321,7 @@ def unique_names(names: Sequence[str], table: TableFormat) -> list[str]:
     for number, name in enumerate(names, 1):
         key = normalize_name(name)
         spelled = table.spelled.get(key) or name.strip("\ufeff\"' \t\r\n\u00a0")
-        if not key or key in keys or spelled == MISFIT:
+        if not key or key in keys or spelled == ROW_ERROR_FIELD:
             spelled = f"{spelled} ({number})".strip()
         keys.add(key)
         written.append(spelled)

@@ -26,7 +26,7 @@ from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocumen
 from ledgerd.cdr.platforms.codec_names import find_codecs
 from ledgerd.cdr.platforms.mapping.named_row import NamedRow
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, merge_key
-from ledgerd.cdr.platforms.row_documents import MISFIT
+from ledgerd.cdr.platforms.row_documents import ROW_ERROR_FIELD
 from ledgerd.cdr.record_checks import EndsInFuture, check_valid
 from ledgerd.cdr.record_quality import LEFT_OUT_PREFIX
 from ledgerd.tables.cell_values import mask_text
@@ -206,7 +206,7 @@ def find_field_value(document: bytes, where: str) -> str:
         row = row[1]
     columns = _COLUMNS.fullmatch(where)
     names = columns[1].split(", ") if columns else [where]
-    if not isinstance(row, dict) or MISFIT in row:
+    if not isinstance(row, dict) or ROW_ERROR_FIELD in row:
         return ""
     values = [value for name in names if (value := NamedRow(row).find(name)) is not None]
     return ", ".join(str(value) for value in values if not isinstance(value, dict | list))

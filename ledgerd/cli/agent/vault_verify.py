@@ -37,7 +37,7 @@ COMMITMENTS_MAX = 1_000
 """Maximum number of records that are compared with the chain."""
 RECEIPTS_MAX = 1_000
 """Maximum number of erasure reports that are compared with the chain; the latest are chosen."""
-SHRED_AGAIN_HINT = "run ledger-agent vault shred again"
+REPEAT_SHRED_HINT = "run ledger-agent vault shred again"
 FORMAT_VERSION_SLICE = slice(60, 64)
 """The position of the format version (``user_version``) in an SQLite database file."""
 
@@ -141,7 +141,7 @@ def _check_vault(vault: Vault, log: list[LoggedErasure], party: str, result: Ver
         left = [format_count(one.records, "record")] if one.records else []
         left += [format_count(one.keys, "key")] if one.keys else []
         if left:
-            result.wrong.append(f"vault: {' and '.join(left)} with erased data in {one.period}; {SHRED_AGAIN_HINT}")
+            result.wrong.append(f"vault: {' and '.join(left)} with erased data in {one.period}; {REPEAT_SHRED_HINT}")
     if not result.wrong:
         subjects = sum(one.kind == "subject" for one in log)
         gone = f"{format_count(subjects, 'subject')} and {format_count(len(log) - subjects, 'month')}"
@@ -152,7 +152,7 @@ def _check_vault(vault: Vault, log: list[LoggedErasure], party: str, result: Ver
         records = len(vault.records_of(party))
         result.wrong.append(
             f"vault: found {format_count(records, 'record')} for this subject, possibly from calls made after "
-            f"the erasure; {SHRED_AGAIN_HINT}"
+            f"the erasure; {REPEAT_SHRED_HINT}"
         )
     elif party:
         result.good.append("vault: no trace of this subject")
@@ -166,19 +166,19 @@ def _check_agent_cdrs(
         "incomplete calls", letters.count_incomplete_calls(target, vault), "document", "they are removed within a day"
     )
     if HeldCalls.exist_in(vault):
-        result.add("held calls", len(letters.find_held_calls(target, vault)), "call", SHRED_AGAIN_HINT)
+        result.add("held calls", len(letters.find_held_calls(target, vault)), "call", REPEAT_SHRED_HINT)
     if letters.spool is None:
         result.open.append(
             "spool, dead letters: not checked because there is no spool next to this vault; specify one with --spool"
         )
         return
-    result.add("spool", letters.count_spooled_cdrs(target, includes_built=True), "document", SHRED_AGAIN_HINT)
+    result.add("spool", letters.count_spooled_cdrs(target, includes_built=True), "document", REPEAT_SHRED_HINT)
     if find_journals(letters.spool, vault):
         result.add(
             "mirrored calls", letters.count_mirrored_calls(target, include_ended=True), "call", MIRRORED_CALLS_HINT
         )
     report = letters.find(target)
-    result.add("dead letters", len(report.shredded) + letters.count_closed_letters(target), "letter", SHRED_AGAIN_HINT)
+    result.add("dead letters", len(report.shredded) + letters.count_closed_letters(target), "letter", REPEAT_SHRED_HINT)
     if report.held:
         result.open.append(f"dead letters: {format_count(len(report.held), 'letter')} kept until the hold is released")
     if report.undecided:

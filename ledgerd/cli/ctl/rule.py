@@ -20,7 +20,7 @@ from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
 from ledgerd.cli.ctl.upgrade import approve_decision, print_trial
-from ledgerd.remote.decision_text import DEEDS, rule_text
+from ledgerd.remote.decision_text import VERDICT_WORDS, rule_text
 from ledgerd.remote.decisions import RuleChangeRequest, make_decision
 from ledgerd.remote.rule_trial import WrittenRuleCheck, try_rules
 
@@ -82,7 +82,7 @@ def _lacks_answer_check(root: RuleNode) -> bool:
 def check(rule: RuleText, is_flag: Flag = False) -> None:
     """Explain a rule in plain English. Does not require a node."""
     found = _parse_rule("rule", rule, is_flag=is_flag)
-    typer.echo(f"A call is {DEEDS[found.verdict.name.lower()]} if {rule_text(parse_rule(found.text))}")
+    typer.echo(f"A call is {VERDICT_WORDS[found.verdict.name.lower()]} if {rule_text(parse_rule(found.text))}")
 
 
 @rule_app.command("try")
@@ -97,7 +97,7 @@ def try_out(
     """List recent records that a rule would have refused or flagged."""
     found = _parse_rule("rule", rule, is_flag=is_flag)
     trial = try_rules(at.client(), WrittenRuleCheck(found), hours * 3_600_000)
-    print_trial(trial, DEEDS[found.verdict.name.lower()], as_json=at.as_json)
+    print_trial(trial, VERDICT_WORDS[found.verdict.name.lower()], as_json=at.as_json)
 
 
 @rule_app.command("propose")

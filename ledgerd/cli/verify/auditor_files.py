@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from ledgerd.audit.light.seen_states import SeenState
 
 CHECKPOINT_BYTES_MAX: Final = 1 << 20
-GENESIS_HERE: Final = Path("genesis.json")
+DEFAULT_GENESIS_PATH: Final = Path("genesis.json")
 DEVELOPMENT_NAMES: Final = frozenset({"devnet", "development"})
 """Names of the development chain in this repository, and of chains that ``ledgerd --dev`` founds."""
 SEEN_BYTES_MAX: Final = 16 << 20
@@ -43,18 +43,18 @@ def trusted_genesis(path: Path | None, urls: Sequence[str] = ()) -> Genesis:
 
     if path is not None:
         return read_genesis(path)
-    if not GENESIS_HERE.is_file():
+    if not DEFAULT_GENESIS_PATH.is_file():
         raise ConfigError(
             "a genesis file is required", where="--genesis", hint="Specify the chain's genesis.json with --genesis FILE"
         )
-    genesis = read_genesis(GENESIS_HERE)
+    genesis = read_genesis(DEFAULT_GENESIS_PATH)
     chain_id = chain_id_of(genesis).hex()
-    typer.echo(f"genesis: {genesis_summary(GENESIS_HERE, genesis)}", err=True)
+    typer.echo(f"genesis: {genesis_summary(DEFAULT_GENESIS_PATH, genesis)}", err=True)
     for url in urls:
         found = _fetch_chain_id(url)
         if found not in {"", chain_id}:
             raise ConfigError(
-                f"this node is on a different chain from {GENESIS_HERE} in the current directory",
+                f"this node is on a different chain from {DEFAULT_GENESIS_PATH} in the current directory",
                 where=url,
                 expected=chain_id,
                 actual=found,

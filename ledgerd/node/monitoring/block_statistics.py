@@ -29,7 +29,7 @@ MOS_BINS: Final = 40
 ZONES_MAX: Final = 300
 """Maximum of grid zones; further ones are counted as OTHER_ZONES."""
 OTHER_ZONES: Final = "other"
-_MOS_LEAST_MILLI: Final = 1_000
+_MOS_MILLI_MIN: Final = 1_000
 
 
 class MosKey(NamedTuple):
@@ -121,7 +121,7 @@ class RecordFigures:
         figures.count += 1
         figures.sum_milli += mos_milli
         figures.minimum_milli = min(figures.minimum_milli, mos_milli)
-        figures.bins[min((mos_milli - _MOS_LEAST_MILLI) // MOS_BIN_MILLI, MOS_BINS - 1)] += 1
+        figures.bins[min((mos_milli - _MOS_MILLI_MIN) // MOS_BIN_MILLI, MOS_BINS - 1)] += 1
 
     def _add_energy(self, energy: LeanEnergy) -> None:
         zone = self.zones.get(energy.grid_zone)

@@ -14,9 +14,9 @@ from typing import Any, Final
 
 from ledgerd.runtime.repeated_log_events import Reminder
 
-WARN_PART: Final = 4
+WARN_SLOT_DIVISOR: Final = 4
 """Log a warning if the skew exceeds a quarter of a slot, because blocks may arrive too late."""
-REFUSE_PART: Final = 2
+SUSPEND_SLOT_DIVISOR: Final = 2
 """Suspend sealing if the skew exceeds half a slot: a block would be nearer to the slot of another producer."""
 FAR_MS: Final = 30_000
 """Above this skew, sealing is suspended at once, because no message is delayed that long. After a block for a future
@@ -35,8 +35,8 @@ class ClockMonitor:
 
     def __init__(self, slot_ms: int, log: Any) -> None:
         self.is_off = False
-        self._allowed_ms = slot_ms // WARN_PART
-        self._refused_ms = slot_ms // REFUSE_PART
+        self._allowed_ms = slot_ms // WARN_SLOT_DIVISOR
+        self._refused_ms = slot_ms // SUSPEND_SLOT_DIVISOR
         self._log = log
         self._check_ms = 0
         self._since_ms: int | None = None

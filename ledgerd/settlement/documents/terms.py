@@ -22,7 +22,7 @@ from ledger.errors import ConfigError
 from ledger.state_entries import Day
 from ledgerd.settlement.periods import EPOCH, format_day
 from ledgerd.settlement.prices.price_conditions import CALLERS_FROM, ORIGIN, REGIONS, PriceListConditions, region_codes
-from ledgerd.settlement.prices.price_list_reader import FOR_EVER_MS
+from ledgerd.settlement.prices.price_list_reader import FOREVER_MS
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -216,7 +216,7 @@ def _make_price_row(row: tuple[Any, ...]) -> PriceRow:
     if len(_DIGITS.findall(destination)) > _NAME_DIGITS_MAX:
         destination = _DIGITS.sub("", destination)
     name = "".join(each if each.isprintable() else " " for each in destination)[:60]
-    until = None if until_ms >= FOR_EVER_MS else until_ms
+    until = None if until_ms >= FOREVER_MS else until_ms
     if more and more[-1].startswith(CALLERS_FROM):
         # Sorted, so that their order cannot encode anything else.
         more[-1] = CALLERS_FROM + ",".join(sorted(set(more[-1].removeprefix(CALLERS_FROM).split(","))))

@@ -40,7 +40,7 @@ KEYS_SUFFIX: Final = ".index"
 """Of the file by which duplicates are found."""
 COPY_STORAGE_VERSION: Final = "v1.0.0"
 """The format of copies. DuckDB 1.1 and later can open them."""
-FOR_EVER_MS: Final = 9_000_000_000_000
+FOREVER_MS: Final = 9_000_000_000_000
 
 SYNC_POLL_S: Final = 0.05
 
@@ -131,7 +131,7 @@ class DatabaseReader(ABC):
                 yield rows
 
     def differences(
-        self, after_ms: int = 0, until_ms: int = FOR_EVER_MS, *, partner: str = "", limit: int = 0
+        self, after_ms: int = 0, until_ms: int = FOREVER_MS, *, partner: str = "", limit: int = 0
     ) -> list[dict[str, Any]]:
         """Return the differing calls that were found after ``after_ms`` and until ``until_ms``, the earliest first.
 
@@ -374,7 +374,7 @@ class CallDatabase(LocalReader):
         changed = 0
         query = "SELECT partner FROM book.settled UNION SELECT partner FROM book.record"
         for (partner,) in self.db.execute(query).fetchall():
-            before_ms = first_days.get(partner, FOR_EVER_MS // DAY_MS) * DAY_MS
+            before_ms = first_days.get(partner, FOREVER_MS // DAY_MS) * DAY_MS
             for table in ("record", "settled", "known_number"):
                 # Tokens of numbers can stay: without the deleted keys nobody can test which number they are of.
                 update = (

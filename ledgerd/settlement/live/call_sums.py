@@ -30,7 +30,7 @@ from ledgerd.settlement.live.account_calls import (
     read_calendar,
     units_sql,
 )
-from ledgerd.settlement.live.call_database import FOR_EVER_MS, CallDatabase, DatabaseReader
+from ledgerd.settlement.live.call_database import FOREVER_MS, CallDatabase, DatabaseReader
 from ledgerd.settlement.periods import Days
 
 QUIET_MS: Final = 3_600_000
@@ -71,7 +71,7 @@ def read_call_sums(tables: DatabaseReader, breakdown: Breakdown) -> list[CallSum
     closed = {} if _unknown_records(tables, breakdown) else _read_closed_days(tables, breakdown)
     sums = [each for day in closed.values() for each in day]
     first_days = [0, *(day + 1 for day in closed)]
-    for first, following in zip(first_days, [*closed, FOR_EVER_MS // DAY_MS], strict=True):
+    for first, following in zip(first_days, [*closed, FOREVER_MS // DAY_MS], strict=True):
         if first < following:
             sums += _sum_calls(tables, breakdown, (first, following - 1))
     return sums

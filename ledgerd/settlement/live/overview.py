@@ -18,7 +18,7 @@ from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.live.account_calls import IS_ANSWERED
 from ledgerd.settlement.live.billing_totals import CHARGES_SQL, Balance, make_balances
-from ledgerd.settlement.live.call_database import FOR_EVER_MS, DatabaseReader
+from ledgerd.settlement.live.call_database import FOREVER_MS, DatabaseReader
 from ledgerd.settlement.live.database_schema import PUBLIC_COLUMNS
 from ledgerd.settlement.live.difference_totals import GAIN_SQL, REASON_SQL
 from ledgerd.settlement.money import format_total, to_call_units
@@ -293,7 +293,7 @@ def find_calls(tables: DatabaseReader, partner: str, records: Sequence[str]) -> 
 
 def read_recent_months(tables: DatabaseReader, limit: int) -> list[str]:
     """Return the latest months that have calls, such as ``2027-01``, the latest first."""
-    months, before_ms = list[str](), FOR_EVER_MS
+    months, before_ms = list[str](), FOREVER_MS
     # DuckDB finds the first row of an order without reading the others.
     latest = "(SELECT start_ms FROM book.{} WHERE start_ms < $1 ORDER BY start_ms DESC LIMIT 1)"
     query = f"SELECT greatest({latest.format('settled')}, {latest.format('record')})"

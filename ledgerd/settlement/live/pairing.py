@@ -225,7 +225,7 @@ class Pairing:
     def _neighbours(self, group: _Group) -> Iterator[tuple[CallLeg, CallLeg, int]]:
         """Yield each of our records with the partner's that are nearest in time, and how much later those are."""
         theirs = sorted((self._moment(leg), leg.id, leg) for leg in group[1])
-        reach = rules.CALLS_AT_ONCE_MAX if len(theirs) <= rules.CALLS_AT_ONCE_MAX else rules.BUSY_CALLS
+        reach = rules.SIMULTANEOUS_CALLS_MAX if len(theirs) <= rules.SIMULTANEOUS_CALLS_MAX else rules.BUSY_CALLS
         for ours in group[0]:
             moment = self._moment(ours)
             at = bisect_left(theirs, (moment,))
@@ -241,7 +241,7 @@ class Pairing:
                 rules.BUSY_CALLS,
             ),
             (_rounded_talk, rules.BUSY_CALLS),
-            (lambda _: None, rules.CALLS_AT_ONCE_MAX),
+            (lambda _: None, rules.SIMULTANEOUS_CALLS_MAX),
         ]
         for group in groups:
             ours = group[0]

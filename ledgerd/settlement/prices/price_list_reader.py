@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
     from ledgerd.tables.table_file import TableFile
 
-FOR_EVER_MS: Final = 2**62
+FOREVER_MS: Final = 2**62
 DATES_MAX: Final = 10_000
 """Number of different dates that are read to detect their format."""
 TERMS_MAX: Final = 1_000
@@ -55,7 +55,7 @@ _DATELESS: Final = "CAST(0 AS BIGINT)"
 _CENT_CELL: Final = re.compile(r"[0-9.,]+ ?(?:c|ct|cts|cents?|p|pence|¢)", re.IGNORECASE)
 _FIRST_RATE: Final = re.compile(r"initial|first|(?:price|rate)1(?![0-9])")
 """Finds the name of a rate that applies only to the minimum duration."""
-_AT_ONCE: Final = "asap|now|immediate.*|current|sofort"
+_IMMEDIATE_WORDS: Final = "asap|now|immediate.*|current|sofort"
 """What decks write instead of an effective date."""
 _DELETED: Final = "delet.*|remov.*|discontinu.*|withdrawn|closed|expired|inactive|disabled|inbound"
 _BLOCKED: Final = "block.*|barred|suspend.*|not available|unavailable|no route|reject.*"
@@ -564,7 +564,7 @@ class PriceListReader:
 
     def _validity_sql(self, price: PriceColumns, is_deleted: str) -> tuple[str, str]:
         """Return the SQL of the first and the last time at which a price is valid."""
-        from_ms, until_ms = self._date_sql("valid_from", _DATELESS), self._date_sql("valid_to", str(FOR_EVER_MS))
+        from_ms, until_ms = self._date_sql("valid_from", _DATELESS), self._date_sql("valid_to", str(FOREVER_MS))
         if is_deleted != "(FALSE)":
             # The date of a deleted price is the day on which it ends.
             from_ms, until_ms = (
@@ -591,7 +591,7 @@ class PriceListReader:
         where = f"{self.sheet.name}, column {self.sheet.names[place]}"
         time = self._date_parser([row[0] for row in rows], where)(f"trim(c{place})")
         bad = self._db.execute(f"""SELECT rowid, c{place} FROM price_list_text WHERE {time} IS NULL
-            AND NOT regexp_full_match(trim(c{place}), '|{NO_TIME}|{_AT_ONCE}', 'i') LIMIT 1""").fetchone()
+            AND NOT regexp_full_match(trim(c{place}), '|{NO_TIME}|{_IMMEDIATE_WORDS}', 'i') LIMIT 1""").fetchone()
         if bad is not None:
             line = bad[0] + self.sheet.head_lines + 1
             raise InputError("invalid date", where=f"{where}, line {line}", expected="e.g. 2026-12-31", actual=bad[1])

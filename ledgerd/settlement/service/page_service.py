@@ -76,7 +76,7 @@ RESPONSES_MAX: Final = 32
 """Number of responses in a cache."""
 KEEP_FACTOR: Final = 10
 """A response is cached this many times as long as it took to create."""
-READ_AGAIN_S: Final = 60.0
+REFRESH_INTERVAL_S: Final = 60.0
 """Time after which disputes are read again, because some end by a deadline."""
 _REASONS: Final = {reason_name(reason): text for reason, text in REASONS.items()}
 CACHED_VIEWS: Final = ("overview", "accounts", "review", "balances", "disputes", "rates", "agreements")
@@ -110,7 +110,7 @@ class ResponseCache:
 
 
 class DisputeCache:
-    """Caches the disputes with all partners for READ_AGAIN_S seconds, or until one of them changes on the chain."""
+    """Caches the disputes with all partners for REFRESH_INTERVAL_S, or until one of them changes on the chain."""
 
     def __init__(self, settlement: SettlementClient) -> None:
         self._settlement = settlement
@@ -124,7 +124,7 @@ class DisputeCache:
         """Return all disputes, the latest first."""
         states = {name: self._settlement.disputes_with(name) for name in sorted(self._settlement.partners())}
         # A dispute may also end by its deadline, without a change on the chain.
-        if states != self._states or time.monotonic() > self._read_s + READ_AGAIN_S:
+        if states != self._states or time.monotonic() > self._read_s + REFRESH_INTERVAL_S:
             found, calls = list[Dispute](), dict[str, responses.DisputeReference]()
             for name in (name for name, known in states.items() if known):
                 mail = self._settlement.correspondence(name)

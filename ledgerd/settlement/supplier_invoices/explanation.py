@@ -22,12 +22,12 @@ from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
 
 TALK_NOISE_S: Final = Fraction(1, 2)
 """By how many seconds the talk times of a call in two carriers' records differ, on average."""
-CLOSER_ALONE: Final = 200
-CLOSER_TOGETHER: Final = 8
+SINGLE_LINE_FIT_FACTOR: Final = 200
+MULTI_LINE_FIT_FACTOR: Final = 8
 """Another increment than the deck's is given as a reason only if its minutes are this many times closer to those of a
 line: for a line alone, and if most lines that differ show the same increment.
 """
-ALONE_CALLS_MIN: Final = 10
+SINGLE_LINE_CALLS_MIN: Final = 10
 """A line with fewer calls may fit an increment by chance, so it is not evidence on its own."""
 INVOICED_AMOUNTS: Final = frozenset({"credit", "charge", "no calls", "no price"})
 """Kinds of reasons whose amounts are on the invoice itself. Differences from rounding are not added to them."""
@@ -112,7 +112,7 @@ def find_style(pairs: Sequence[tuple[LineSums, CallSums]], step_s: Fraction, dec
     off = [
         (billed, seconds, ours) for billed, seconds, ours in timed if abs(seconds - ours.billed) > step_s * billed.lines
     ]
-    fitting = [_fitting_increments(billed, ours, step_s, CLOSER_TOGETHER) for billed, _, ours in off]
+    fitting = [_fitting_increments(billed, ours, step_s, MULTI_LINE_FIT_FACTOR) for billed, _, ours in off]
     votes = Counter(increment for increments in fitting for increment in increments)
     style = style._replace(
         # Two of three lines may fit by chance.
@@ -270,11 +270,13 @@ def _explain_minutes(
     assert billed.seconds is not None
     rate, parts, seconds = Fraction(our_calls.worth, our_calls.billed), list[_ExactReason](), our_calls.billed
     fitting = [
-        one for one in _fitting_increments(billed, our_calls, style.step_s, CLOSER_TOGETHER) if one in style.increments
+        one
+        for one in _fitting_increments(billed, our_calls, style.step_s, MULTI_LINE_FIT_FACTOR)
+        if one in style.increments
     ]
     # If most lines simply have more minutes, this one may fit an increment by chance.
-    if not fitting and not style.has_other_minutes and our_calls.calls >= ALONE_CALLS_MIN:
-        fitting = _fitting_increments(billed, our_calls, style.step_s, CLOSER_ALONE)
+    if not fitting and not style.has_other_minutes and our_calls.calls >= SINGLE_LINE_CALLS_MIN:
+        fitting = _fitting_increments(billed, our_calls, style.step_s, SINGLE_LINE_FIT_FACTOR)
     if fitting and not style.has_talk_minutes:
         seconds = our_calls.rounded[COMMON_INCREMENTS.index(fitting[0])]
         same = [str(one) for one in fitting if our_calls.rounded[COMMON_INCREMENTS.index(one)] == seconds]
@@ -305,7 +307,7 @@ def _fitting_increments(billed: LineSums, our_calls: CallSums, step_s: Fraction,
     gaps = sorted((abs(billed.seconds - seconds), index) for index, seconds in enumerate(our_calls.rounded))
     noise_s = unknown_s + our_calls.calls * TALK_NOISE_S
     # Whole minutes look imprecise, but not if they are exactly right in most lines.
-    is_exact = closer == CLOSER_TOGETHER and not more and off_s > unknown_s
+    is_exact = closer == MULTI_LINE_FIT_FACTOR and not more and off_s > unknown_s
     return [
         COMMON_INCREMENTS[index]
         for gap, index in gaps

@@ -55,7 +55,7 @@ Json = dict[str, Any]
 @pytest.fixture(autouse=True)
 def no_long_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.programs.ledger_agent.STOP_S", 0.3)
-    monkeypatch.setattr("ledgerd.agent.delivery.delivery.ASK_MS_MIN", 10)
+    monkeypatch.setattr("ledgerd.agent.delivery.delivery.FIRST_POLL_DELAY_MS", 10)
     monkeypatch.setattr("ledgerd.agent.delivery.delivery.IDLE_S", 0.02)
     monkeypatch.setattr("ledgerd.agent.agent.BATCH_DELAY_S", 0.01)
     monkeypatch.setattr(node_selection, "BACKOFF_MS_MIN", 4)

@@ -25,7 +25,7 @@ FIXTURES = ROOT / "tests" / "ledgerd" / "fixtures"
 @pytest.fixture(autouse=True)
 def no_long_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.programs.ledger_agent.STOP_S", 0.3)
-    monkeypatch.setattr("ledgerd.agent.delivery.delivery.ASK_MS_MIN", 10)
+    monkeypatch.setattr("ledgerd.agent.delivery.delivery.FIRST_POLL_DELAY_MS", 10)
     monkeypatch.setattr("ledgerd.agent.delivery.delivery.IDLE_S", 0.02)
     monkeypatch.setattr("ledgerd.agent.agent.BATCH_DELAY_S", 0.01)
     monkeypatch.setattr("ledgerd.agent.intake.watches.POLL_INTERVAL_S", 0.02)

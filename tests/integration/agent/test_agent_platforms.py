@@ -76,7 +76,7 @@ def that_night(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.agent.agent.now_ms", now_ms)
     monkeypatch.setattr("ledgerd.agent.spool_service.now_ms", now_ms)
     monkeypatch.setattr("ledgerd.programs.ledger_agent.STOP_S", 0.3)
-    monkeypatch.setattr("ledgerd.agent.delivery.delivery.ASK_MS_MIN", 10)
+    monkeypatch.setattr("ledgerd.agent.delivery.delivery.FIRST_POLL_DELAY_MS", 10)
     monkeypatch.setattr("ledgerd.agent.delivery.delivery.IDLE_S", 0.02)
     monkeypatch.setattr("ledgerd.agent.agent.BATCH_DELAY_S", 0.01)
 

@@ -218,7 +218,7 @@ async def test_long_calls_are_written_late(
     servers: dict[str, Server], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """FreePBX' table has no numbers, and finds a call by when it began."""
-    monkeypatch.setattr(followed_table, "TIMED_S", dict.fromkeys(followed_table.TIMED_S, 0))
+    monkeypatch.setattr(followed_table, "REREAD_BY_TIME_S", dict.fromkeys(followed_table.REREAD_BY_TIME_S, 0))
     server = server_of(MariaDB, servers)
     server.make_database("pbx", *_cdr("DATETIME")[:2])
     reader = Reader(server, "pbx", tmp_path, timezone="Europe/Vienna", begin="start")

@@ -47,7 +47,7 @@ needs_radclient = pytest.mark.skipif(shutil.which("radclient") is None, reason="
 @pytest.fixture(autouse=True)
 def no_long_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.programs.ledger_agent.STOP_S", 0.3)
-    monkeypatch.setattr("ledgerd.agent.delivery.delivery.ASK_MS_MIN", 10)
+    monkeypatch.setattr("ledgerd.agent.delivery.delivery.FIRST_POLL_DELAY_MS", 10)
     monkeypatch.setattr("ledgerd.agent.delivery.delivery.IDLE_S", 0.02)
     monkeypatch.setattr("ledgerd.agent.agent.BATCH_DELAY_S", 0.01)
     monkeypatch.setattr("ledgerd.cdr.platforms.radius.JOIN_WAIT_S", 1)

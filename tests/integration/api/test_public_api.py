@@ -42,7 +42,7 @@ async def ask(session: ClientSession, url: str, client: str = "") -> int:
 
 
 async def test_frequent_requests_are_rate_limited(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(client_limits, "REQUESTS_AT_ONCE", 3)
+    monkeypatch.setattr(client_limits, "REQUESTS_BURST_MAX", 3)
     async with ClientSession() as session:
         # Whatever it says of itself: no proxy is trusted here.
         assert [await ask(session, url, f"192.0.2.{number}") for number in range(5)] == [200, 200, 200, 429, 429]
@@ -53,7 +53,7 @@ async def test_frequent_requests_are_rate_limited(url: str, monkeypatch: pytest.
 
 @pytest.mark.parametrize("url", [[LOOPBACK]], indirect=True)
 async def test_behind_a_proxy_each_client_has_its_own_limit(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(client_limits, "REQUESTS_AT_ONCE", 2)
+    monkeypatch.setattr(client_limits, "REQUESTS_BURST_MAX", 2)
     async with ClientSession() as session:
         for client in ("192.0.2.1", "192.0.2.2"):
             assert [await ask(session, url, client) for _ in range(3)] == [200, 200, 429]

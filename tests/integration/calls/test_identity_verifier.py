@@ -138,7 +138,7 @@ async def test_revoked_certificate_is_no_longer_accepted(tmp_path, monkeypatch):
         late = lister.revoke([carriers["late"].certificate], is_indirect=True, signer_url=f"{site.url}/lister.pem")
         site.files["/late.crl"] = late.public_bytes(Encoding.DER)
         assert "late" in await ask(carriers)
-        later_ms = web_documents.steady_ms() + web_documents.RENEWED_MS
+        later_ms = web_documents.steady_ms() + web_documents.REFRESH_INTERVAL_MS
         monkeypatch.setattr(web_documents, "steady_ms", lambda: later_ms)
         # Nobody waits for the new list.
         assert "late" in await ask({"late": carriers["late"]})
@@ -146,7 +146,7 @@ async def test_revoked_certificate_is_no_longer_accepted(tmp_path, monkeypatch):
         assert await ask({"late": carriers["late"]}) == set()
         # The last list counts for as long as there is no new one.
         site.files.clear()
-        later_ms += web_documents.RENEWED_MS
+        later_ms += web_documents.REFRESH_INTERVAL_MS
         await ask(carriers)
         await asyncio.gather(*verifier._revocations._fetching.values())
         assert await ask({"gone": carriers["gone"]}) == set()

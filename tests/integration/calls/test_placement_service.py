@@ -173,7 +173,7 @@ async def test_other_programs_use_the_service_as_the_standard_says(network, monk
     assert (await ask("alfa", path, *kind, "-d", token))[0] == 201
     # It proves nothing, and would only hide others.
     await until(lambda: len(placed) == 1)
-    monkeypatch.setattr(placement_service, "AT_ONCE", 1)
+    monkeypatch.setattr(placement_service, "SIGNATURES_BURST_MAX", 1)
     monkeypatch.setattr(placement_service, "SIGNATURES_PER_S", 0)
     assert [(await ask("bravo", path, *kind, "-d", token))[0] for _ in range(2)] == [201, 429]
 

@@ -15,7 +15,7 @@ from ledger.crypto import PrivateKey, key_id_of
 from ledger.errors import UnusableTransaction
 from ledger.genesis import KEYS_MAX, MEMBERS_MAX, Candidate, MemberKey, Role
 from ledger.state.governance import (
-    KEYS_EVER_MAX,
+    LIFETIME_KEYS_MAX,
     PROPOSAL_LIFETIME_MS_MAX,
     PROPOSALS_PER_MEMBER_MAX,
     apply_non_record_payload,
@@ -235,7 +235,7 @@ def test_how_many_keys_a_member_has() -> None:
 
 
 def test_how_many_keys_a_member_ever_has() -> None:
-    full = STATE.changed(many_keys(KEYS_EVER_MAX - 1, KeyStatus.REVOKED))
+    full = STATE.changed(many_keys(LIFETIME_KEYS_MAX - 1, KeyStatus.REVOKED))
     assert refusal(full, "bora", KeyChanges([add()])) == ("changes", "too many keys, including revoked ones")
     assert apply(full, "alba", KeyChanges([add()]))
 

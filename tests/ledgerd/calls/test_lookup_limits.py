@@ -2,25 +2,25 @@
 
 from __future__ import annotations
 
-from ledgerd.calls.lookup_limits import AT_ONCE, LOOKUPS_PER_S, LookupLimits
+from ledgerd.calls.lookup_limits import BURST_MAX, LOOKUPS_PER_S, LookupLimits
 
 
 def test_a_member_that_tries_all_numbers_is_stopped() -> None:
     limits = LookupLimits()
     hour_s = 3_600
     allowed = sum(limits.count_lookup("bravo", str(number), now_ms=100 * number) for number in range(10 * hour_s))
-    assert allowed <= AT_ONCE + LOOKUPS_PER_S * hour_s
+    assert allowed <= BURST_MAX + LOOKUPS_PER_S * hour_s
     assert limits.refused == 10 * hour_s - allowed
     assert limits.count_lookup("charlie", "1", now_ms=1_000 * hour_s)
 
 
 def test_questions_before_calls_do_not_count() -> None:
     limits = LookupLimits()
-    for number in range(3 * AT_ONCE):
+    for number in range(3 * BURST_MAX):
         assert limits.count_lookup("bravo", str(number), now_ms=0)
         # Of two calls, the question was only one.
         limits.refund("bravo", str(number))
         limits.refund("bravo", str(number))
         limits.refund("charlie", str(number))
-    asked = [limits.count_lookup("bravo", str(number), now_ms=0) for number in range(AT_ONCE + 1)]
-    assert asked == [True] * AT_ONCE + [False]
+    asked = [limits.count_lookup("bravo", str(number), now_ms=0) for number in range(BURST_MAX + 1)]
+    assert asked == [True] * BURST_MAX + [False]

@@ -10,11 +10,11 @@ from ledgerd.calls.arrived_calls import SAME_CALLER_MAX, ArrivedCalls
 from ledgerd.calls.messages import CallAnnouncement, CallArrival, CallConfirmation, CallEnd, ForwardedCall, Verdict
 from ledgerd.calls.numbers import call_id_hash_of
 from ledgerd.calls.sent_calls import (
+    ANSWERED_CALL_TTL_MS,
     ARRIVAL_MS,
     FORWARDED_MAX,
+    REPEAT_BATCH_SIZE,
     REPEAT_MS,
-    REPEATED_AT_ONCE,
-    TALKING_MS,
     SentCall,
     SentCalls,
 )
@@ -112,9 +112,9 @@ def test_calls_are_forgotten():
     assert len(calls) == 0
     calls = sent()
     calls.on_call_answered(ID, now_ms=10)
-    kinds(calls, TALKING_MS)
+    kinds(calls, ANSWERED_CALL_TTL_MS)
     assert len(calls) == 1
-    kinds(calls, TALKING_MS + 10)
+    kinds(calls, ANSWERED_CALL_TTL_MS + 10)
     assert len(calls) == 0
 
 
@@ -236,13 +236,13 @@ def test_whoever_was_told_of_a_call_is_told_again_until_somebody_answers():
 
 def test_restarted_node_is_sent_all_ringing_calls():
     calls = sent(at_ms=1)
-    for number in range(REPEATED_AT_ONCE + 9):
+    for number in range(REPEAT_BATCH_SIZE + 9):
         calls.add(number.to_bytes(15), SentCall("bravo", "442071838750", "4930901820", "", "", 2))
     calls.add(b"other", SentCall("charlie", "442071838750", "33142685300", "", "", 2))
     calls.on_node_restarted("bravo", now_ms=100)
-    assert [len(repeated(calls, 101)) for _ in range(3)] == [REPEATED_AT_ONCE, 10, 0]
+    assert [len(repeated(calls, 101)) for _ in range(3)] == [REPEAT_BATCH_SIZE, 10, 0]
     calls.on_node_restarted("bravo", now_ms=200)
-    for number in range(REPEATED_AT_ONCE + 9):
+    for number in range(REPEAT_BATCH_SIZE + 9):
         calls.on_call_ended(number.to_bytes(15), now_ms=201)
     calls.on_call_ended(ID, now_ms=201)
     assert repeated(calls, 202) == []

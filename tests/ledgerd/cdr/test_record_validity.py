@@ -70,7 +70,7 @@ def holds(built: BuiltRecord) -> CallRecord:
 
 
 def made(name: str, **options: object) -> Adapter:
-    return registry.MAKERS[name](options)
+    return registry.ADAPTER_FACTORIES[name](options)
 
 
 def preset(name: str) -> MappedAdapter:
@@ -194,7 +194,7 @@ def test_every_fixture_and_every_adapter_is_tried() -> None:
     }
     assert files - others == set(READ_BY) - {"rtcp-xr"}
     tried = {adapter.name for _, adapter in CASES}
-    assert {make({}).name for name, make in registry.MAKERS.items() if name != "mapped"} <= tried
+    assert {make({}).name for name, make in registry.ADAPTER_FACTORIES.items() if name != "mapped"} <= tried
 
 
 @pytest.mark.parametrize(("name", "adapter"), CASES, ids=[f"{name} {adapter.name}" for name, adapter in CASES])

@@ -15,7 +15,7 @@ from structlog.testing import capture_logs
 from ledger.errors import ConfigError
 from ledgerd.cdr.partner_references import parse_partners
 from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
-from ledgerd.cdr.platforms.registry import MAKERS, Adapters
+from ledgerd.cdr.platforms.registry import ADAPTER_FACTORIES, Adapters
 from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.config.energy_options import EnergyTable, parse_energy_profile
 from ledgerd.config.option_values import parse_path
@@ -88,13 +88,13 @@ def test_wrong_type_in_energy_names_the_field():
     assert "Expected `str`, got `array`" in str(refused.value)
 
 
-@pytest.mark.parametrize("name", MAKERS)
+@pytest.mark.parametrize("name", ADAPTER_FACTORIES)
 def test_no_value_in_sources_causes_a_traceback(name):
     def parse(table):
         sources = {name: {"pbx": table} if name == "mapped" else table}
         read_join_timeouts(sources)
         # The other adapters take time to build, and have their own cases.
-        MAKERS[name]({key: value for key, value in sources[name].items() if key != "join_wait_s"})
+        ADAPTER_FACTORIES[name]({key: value for key, value in sources[name].items() if key != "join_wait_s"})
 
     assert_only_config_errors(parse, {}, {"join_wait_s", *keys_of(parse, {})})
     if name == "mapped":
@@ -135,8 +135,8 @@ def test_secret_file_of_a_watch_is_checked(tmp_path, address, option):
 
 
 def test_own_mapping_wins_over_every_built_in_name():
-    sources = {"mapped": {name: {"preset": "freepbx"} for name in MAKERS}}
+    sources = {"mapped": {name: {"preset": "freepbx"} for name in ADAPTER_FACTORIES}}
     adapters = Adapters(sources)
-    assert all(isinstance(adapters.by_name[name], MappedAdapter) for name in MAKERS)
+    assert all(isinstance(adapters.by_name[name], MappedAdapter) for name in ADAPTER_FACTORIES)
     assert not any(isinstance(one, MappedAdapter) for one in (*adapters.built_in.values(), *adapters.by_kind.values()))
     assert not read_join_timeouts(sources).wait_ms

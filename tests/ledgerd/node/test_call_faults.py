@@ -112,7 +112,7 @@ def test_a_flood_of_one_member_is_not_noticed_by_others(make: Make) -> None:
         if number % 1_000 == 0:
             assert other.wire.send("alba", call(number))
             network.deliver()
-    assert taken <= limits.CALL_MESSAGES_AT_ONCE
+    assert taken <= limits.CALL_MESSAGES_BURST_MAX
     assert [member_id for member_id, _ in victim.heard] == ["cima"] * 20
     assert victim.rejected == []
 
@@ -124,7 +124,7 @@ def test_flooding_through_a_peer_is_throttled_at_that_peer(make: Make) -> None:
     card = addressee.wire._keys.card
     for _ in range(3_000):
         between.take(evil, evil.wire._keys.encrypt(b"junk", card, now_ms=network.now_ms))
-    assert len(network.under_way) <= limits.RELAYED_AT_ONCE
+    assert len(network.under_way) <= limits.RELAYED_BURST_MAX
     network.deliver()
     assert between.wire.send("cima", call(1))
     network.deliver()
@@ -260,7 +260,7 @@ def test_certificate_flood_is_throttled_and_not_relayed(make: Make) -> None:
     for number in range(200):
         victim.take(evil, Cards([signed_card(evil, from_ms=network.now_ms + number)]))
     to_evil = [decode_message(frame) for _, addressee, frame in network.under_way if addressee == evil.peer_id]
-    assert len(network.under_way) - len(to_evil) < limits.CARDS_AT_ONCE
+    assert len(network.under_way) - len(to_evil) < limits.CARDS_BURST_MAX
     # It may have begun anew, once.
     assert [type(message) for message in to_evil] == [Cards, Reaches, NoticeDigests]
     network.deliver()
@@ -270,7 +270,7 @@ def test_certificate_flood_is_throttled_and_not_relayed(make: Make) -> None:
 
 
 def test_one_member_cannot_take_the_room_of_others(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "NOTICES_BYTES_PER_MEMBER", 10 * (limits.NOTICE_BYTES_MORE + 4))
+    monkeypatch.setattr(limits, "NOTICES_BYTES_PER_MEMBER", 10 * (limits.NOTICE_OVERHEAD_BYTES + 4))
     network = make("alba", "evil", "cima", links="01 02 12")
     victim, evil, other = network.nodes
     for number in range(0, 64, 32):
@@ -319,7 +319,7 @@ def test_requests_without_end_are_not_answered(make: Make) -> None:
     network.deliver()
     for _ in range(100):
         one.take(evil, GetNotices([MemberNoticeGroups("alba", [0] * 64), MemberNoticeGroups("nobody", [1])]))
-    assert len(network.under_way) <= limits.NOTICE_ANSWERS_AT_ONCE
+    assert len(network.under_way) <= limits.NOTICE_ANSWERS_BURST_MAX
     assert not evil.take(VirtualNode(network, one.key, "gone"), Reaches([bytes(20)]))
 
 
@@ -333,7 +333,7 @@ def test_news_without_end_cost_little(make: Make) -> None:
         network.now_ms += 10
     asked = [decode_message(frame) for _, addressee, frame in network.under_way if addressee == evil.key.key_id]
     assert sum(isinstance(message, GetNotices) for message in asked) <= 2
-    for _ in range(limits.CALL_MESSAGES_AT_ONCE + 100):
+    for _ in range(limits.CALL_MESSAGES_BURST_MAX + 100):
         victim.take(evil, Reaches([]))
     assert victim.wire.dropped["too many"] >= 50
     network.under_way.clear()

@@ -17,7 +17,7 @@ from tests.ledgerd.node.call_network import Network, call
 MEMBERS = ("alba", "alba", "bora", "cima", "dora")
 NODE = st.integers(0, len(MEMBERS) - 1)
 PAIRS = list(combinations(range(len(MEMBERS)), 2))
-SPREAD_S = (len(MEMBERS) - 1) * (limits.NOTICES_INTERVAL_MS + limits.NOTICES_AGAIN_MS) // 1_000
+SPREAD_S = (len(MEMBERS) - 1) * (limits.NOTICES_INTERVAL_MS + limits.NOTICES_RETRY_MS) // 1_000
 """A notice that came as an answer goes on to the next peer when it compares what it has, and asks for what it lacks."""
 
 

@@ -18,7 +18,7 @@ from tests.p2p.gossip_network import CHAIN, block_of
 PEER, OTHER = b"\x01" * 20, b"\x02" * 20
 NEWS = Announce([bytes(32)])
 BLOCK: Block = block_of([bytes(32)], 1, CHAIN, slot=1)
-LONG_MS = 2 * limits.WASTED_AT_ONCE_MS
+LONG_MS = 2 * limits.WASTED_BURST_MS
 
 
 @dataclass
@@ -79,7 +79,7 @@ def test_questions_that_are_answered_at_once_count_as_well(clock: Clock) -> None
     """Each costs a turn: a member that asked for what took no time used most of a core."""
     inbox = Inbox(WastedTime())
     question = GetTransactions([bytes(32)])
-    for _ in range(limits.WASTED_AT_ONCE_MS * 1_000 * limits.ANSWERS_DIVISOR // inbox_module.REQUEST_US + 1):
+    for _ in range(limits.WASTED_BURST_MS * 1_000 * limits.ANSWERS_DIVISOR // inbox_module.REQUEST_US + 1):
         handle(inbox, clock, question, Verdict.ACCEPT, took_ms=0)
     assert pauses(inbox)
 

@@ -12,7 +12,13 @@ from typing import Any
 import pytest
 import structlog
 
-from ledgerd.runtime.repeated_log_events import LONGEST_MS, REPEATED_EVENTS, RESOLVED_AFTER_MS, TOLD_MAX, RepeatFilter
+from ledgerd.runtime.repeated_log_events import (
+    INTERVAL_MS_MAX,
+    REPEATED_EVENTS,
+    RESOLVED_AFTER_MS,
+    TRACKED_EVENTS_MAX,
+    RepeatFilter,
+)
 
 ROOT = Path(__file__).parents[3]
 FULL = "disk full, transactions refused"
@@ -43,7 +49,7 @@ def test_a_disk_that_is_full_for_a_day_takes_some_thirty_lines() -> None:
     assert told[:5] == [(0, None), (60, 59), (180, 119), (420, 239), (900, 479)]
     distances = [later[0] - earlier[0] for earlier, later in pairwise(told)]
     assert distances == sorted(distances)
-    assert distances[-1] == LONGEST_MS // 1_000
+    assert distances[-1] == INTERVAL_MS_MAX // 1_000
     assert 25 < len(told) < 35
 
 
@@ -71,9 +77,9 @@ def test_one_off_events_are_logged_every_time() -> None:
 
 def test_peers_without_end_take_no_memory_without_end() -> None:
     log = Log()
-    for number in range(TOLD_MAX + 1):
+    for number in range(TRACKED_EVENTS_MAX + 1):
         log.tell("peer connection failed", address=str(number))
-    assert log.tell("peer connection failed", address=str(TOLD_MAX)) is None
+    assert log.tell("peer connection failed", address=str(TRACKED_EVENTS_MAX)) is None
     # The first was forgotten for the last.
     assert log.tell("peer connection failed", address="0")
 

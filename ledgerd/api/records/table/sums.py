@@ -20,11 +20,11 @@ from ledgerd.api.records.table.partitions import PARTITION_OPTIONS, PARTITION_RE
 from ledgerd.api.records.table.snapshot import RecordFile, SumsFile
 
 UNSUMMED_RECORDS_MAX: Final = 200_000
-FILES_AT_ONCE: Final = 64
+FILE_BATCH_SIZE: Final = 64
 PERIODS_PER_FILE: Final = 24
 NEW_ROWS_MIN: Final = 150_000
 REWRITES_MAX: Final = 8
-"""New sums are compacted once they are FILES_AT_ONCE files, or have NEW_ROWS_MIN rows and an eighth of the rows that
+"""New sums are compacted once they are FILE_BATCH_SIZE files, or have NEW_ROWS_MIN rows and an eighth of the rows that
 the compaction rewrites. So the cost for each record stays the same as the sums grow."""
 MOS_MILLI_MIN: Final = 1_000
 BIN_MILLI: Final = 100
@@ -130,7 +130,7 @@ def _overlapping(files: Sequence[SumsFile], width_ms: int, from_ms: int, until_m
 def add_sums(session: Session) -> bool:
     """Sum the next records if enough have arrived, or their partition is closed; return whether some were."""
     summed_height, files, rows = session.snapshot.progress.summed_height, [], 0
-    for file in session.snapshot.above(summed_height)[:FILES_AT_ONCE]:
+    for file in session.snapshot.above(summed_height)[:FILE_BATCH_SIZE]:
         if rows < PARTITION_RECORDS:
             files.append(file)
             rows += file.rows
@@ -152,7 +152,9 @@ def compact_sums(session: Session) -> bool:
             continue
         first_ms, last_ms = min(file.first_ms for file in new), max(file.last_ms for file in new)
         rewritten = sum(file.rows for file in _overlapping(files, width_ms, first_ms, last_ms + 1))
-        if len(new) >= FILES_AT_ONCE or sum(file.rows for file in new) >= max(NEW_ROWS_MIN, rewritten // REWRITES_MAX):
+        if len(new) >= FILE_BATCH_SIZE or sum(file.rows for file in new) >= max(
+            NEW_ROWS_MIN, rewritten // REWRITES_MAX
+        ):
             _compact(session, new, [file for file in files if file.is_compacted])
             return True
     return False
@@ -196,8 +198,10 @@ def sums_without(session: Session, dropped: Sequence[RecordFile]) -> tuple[list[
                 added += _write(session, rest, width_ms, is_compacted=file.is_compacted)
     kept = snapshot.between(0, hour_end_ms, above=dropped[-1].last_height)
     where = Condition(f"setup_ms < {hour_end_ms} AND position < {(summed_height + 1) << BLOCK_BITS}", ())
-    for start in range(0, len(kept), FILES_AT_ONCE):
-        added += _write(session, f"({_records_sql(session, kept[start : start + FILES_AT_ONCE], where).sql})", HOUR_MS)
+    for start in range(0, len(kept), FILE_BATCH_SIZE):
+        added += _write(
+            session, f"({_records_sql(session, kept[start : start + FILE_BATCH_SIZE], where).sql})", HOUR_MS
+        )
     remaining = [file for file in snapshot.sums if file not in removed]
     if hourly := _overlapping([*remaining, *added], HOUR_MS, 0, day_end_ms):
         added += _write(session, f"(FROM {session.verified_source(hourly)} WHERE start_ms < {day_end_ms})", DAY_MS)

@@ -108,7 +108,7 @@ class CucmRow(Values):
 
 
 MEDIA_TYPES: Final = frozenset({"text/csv", "text/plain"})
-CLOCKS_APART_MS: Final = 1000
+TIME_TOLERANCE_MS: Final = 1000
 """How far the times in a CDR may contradict each other: several processes write them, each in whole seconds."""
 
 CDR_NAME: Final = "cucm-cdr"
@@ -238,7 +238,7 @@ def _times(fields: CucmRow) -> tuple[int, int, int]:
         if not time_ms:
             raise FieldError("missing value", where=name, expected="seconds since 1970")
     first_ms = answer_ms or end_ms
-    if setup_ms > first_ms + CLOCKS_APART_MS:
+    if setup_ms > first_ms + TIME_TOLERANCE_MS:
         expected = f"at most {first_ms // 1000} s"
         raise FieldError(
             "this time is later than the answer or end of the call",
@@ -257,7 +257,7 @@ def _times(fields: CucmRow) -> tuple[int, int, int]:
     duration_s = fields.optional_number("duration", U32_MAX) or 0
     if duration_s and not answer_ms:
         fields.notes.append("duration left out: the call was never connected")
-    elif duration_s and abs(end_ms - answer_ms - duration_s * 1000) > CLOCKS_APART_MS:
+    elif duration_s and abs(end_ms - answer_ms - duration_s * 1000) > TIME_TOLERANCE_MS:
         expected = f"{(end_ms - answer_ms) // 1000} s from connection to end"
         raise FieldError(
             "the duration does not match the connect and disconnect times",

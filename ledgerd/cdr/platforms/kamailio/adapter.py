@@ -41,7 +41,7 @@ from ledgerd.cdr.platforms.kamailio.cdr_fields import (
     INTEGER_DIGITS_MAX,
     JITTER_MS_MAX,
     LOSS_PERCENT_MAX,
-    MORE,
+    MOS_MORE_FIGURES,
     PPM_PER_PERCENT,
     RINGING_MS_MAX,
     US_PER_MS,
@@ -294,7 +294,7 @@ def _expand_mos_more(values: Mapping[str, str]) -> Mapping[str, str]:
     found = dict(values)
     for pair in values["mos_more"].split(";"):
         name, _, value = pair.partition("=")
-        if name in MORE and name not in values:
+        if name in MOS_MORE_FIGURES and name not in values:
             found[name] = value
     return found
 

@@ -18,7 +18,9 @@ from ledgerd.cdr.platforms.hangup_causes import parse_reason_header, released_by
 RINGING_MS_MAX: Final = 24 * 3_600_000
 """The longest time from INVITE to answer. An earlier setup time belongs to another call."""
 
-MORE: Final = frozenset(f"{figure}_{which}" for figure in ("loss", "jitter", "rtt") for which in ("min", "max"))
+MOS_MORE_FIGURES: Final = frozenset(
+    f"{figure}_{which}" for figure in ("loss", "jitter", "rtt") for which in ("min", "max")
+)
 """Figures that are read from the field ``mos_more``; separate fields take precedence."""
 
 PROXY: Final = "proxy"

@@ -21,7 +21,7 @@ from ledgerd.cdr.platforms.fields import UNSET, check_raw_size
 
 NOT_TEXT: Final = "NON-UTF8"
 """What acc_json writes in place of text that is not UTF-8."""
-LIKENESS_MIN: Final = 0.7
+SIMILARITY_MIN: Final = 0.7
 """How similar two names must be, by ``difflib``, to suspect a typing error: ``form`` and ``from`` have 0.75, ``to`` and
 ``tot`` 0.8."""
 _FIELD_NAME: Final = re.compile(r"[A-Za-z_-]{1,20}", re.ASCII)
@@ -117,7 +117,7 @@ def read_tolerantly(document: Mapping[str, Any], *, core: frozenset[str], read: 
 def describe_mistyped_fields(missing: Iterable[str], others: Collection[str]) -> list[str]:
     """Return a note for each missing field whose name may be mistyped in the document: ``form`` for ``from``."""
     names = [name for name in others if _FIELD_NAME.fullmatch(name)]
-    found = ((name, difflib.get_close_matches(name, names, 1, LIKENESS_MIN)) for name in missing)
+    found = ((name, difflib.get_close_matches(name, names, 1, SIMILARITY_MIN)) for name in missing)
     return [f"field {name} is missing: {alike[0]} may be a misspelling of it" for name, alike in found if alike]
 
 

@@ -34,7 +34,7 @@ from ledgerd.tables.dates import DateOrder, ParsedTime, parse_date
 SKIPPED: Final = "a local time does not exist because of a clock change: the offset before the change was used"
 INEXACT: Final = "the times are not accurate to the second because a spreadsheet rounded them"
 
-NOT_TOLD: Final = "the ringing time is unknown: recorded as zero"
+RINGING_UNKNOWN: Final = "the ringing time is unknown: recorded as zero"
 SECOND_MS: Final = 1000
 
 _NOTHING: Final[frozenset[str]] = frozenset()
@@ -92,7 +92,7 @@ def find_times(mapping: CdrMapping, values: RowValues, order: DateOrder = "") ->
         durations = durations._replace(duration=durations.ringing)
     if is_missed and durations.duration is None and setup and not answer and not end:
         durations = durations._replace(duration=0)
-        values.notes.append(NOT_TOLD)
+        values.notes.append(RINGING_UNKNOWN)
     if answered == "true" and not answer and durations.talk is None:
         raise FieldError("missing value", where="answer", expected="an answer time or talk time for an answered call")
     step_ms = max(mapping.time_step_ms, step_ms)

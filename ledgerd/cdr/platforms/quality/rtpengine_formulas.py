@@ -22,7 +22,7 @@ from ledger.models import rtpengine10_mos, rtpengine13_mos
 from ledgerd.cdr.platforms.fields import check_options, choose_option
 from ledgerd.cdr.platforms.parsed_calls import SourceQuality, SourceQualityReading
 
-MEANS_APART_MILLI: Final = 300
+MEANS_MARGIN_MILLI: Final = 300
 """If only mean figures are known, another formula than the configured one is preferred only if its MOS is nearer to the
 reported mean by at least this much. Even the right formula does not give exactly the mean MOS, because it is applied to
 the means of round trip, jitter and loss."""
@@ -96,7 +96,7 @@ def likely_formulas(qualities: Sequence[SourceQuality], named: QualityMethod, *,
     nearest = min(order, key=lambda formula: _total_mos_difference_milli(formula, means))
     if _total_mos_difference_milli(order[0], means) - _total_mos_difference_milli(
         nearest, means
-    ) < MEANS_APART_MILLI * len(means):
+    ) < MEANS_MARGIN_MILLI * len(means):
         return order
     return sorted(order, key=lambda formula: _total_mos_difference_milli(formula, means))
 

@@ -30,7 +30,7 @@ from ledgerd.calls.sent_calls import ARRIVAL_MS, REPEAT_MS
 from ledgerd.calls.service import call_verification as desk_module
 from ledgerd.calls.service import pending_verdicts, proxy_monitor, user_subscriptions
 from ledgerd.calls.service.call_verification import CallVerification
-from ledgerd.calls.service.pending_verdicts import AGAIN_MS_MAX
+from ledgerd.calls.service.pending_verdicts import RETRY_DELAY_MS_MAX
 from ledgerd.calls.service.stir_service import StirService
 from ledgerd.calls.service.user_subscriptions import UserSubscriptions
 from ledgerd.node_service.call_process import CallServer
@@ -382,7 +382,7 @@ async def test_whoever_is_far_away_is_heard_while_the_phone_rings(carriers, is_g
     for _ in range(2):
         answer = await bravo.ask("verdict", **call)
         assert answer["verdict"] == "unknown"
-        assert 80 <= answer["again_ms"] <= AGAIN_MS_MAX
+        assert 80 <= answer["again_ms"] <= RETRY_DELAY_MS_MAX
     if is_genuine:
         await alfa.tell("", **call)
     (ask_now,) = bravo.wire.waiting

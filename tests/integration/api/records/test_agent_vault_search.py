@@ -23,7 +23,7 @@ NUMBER = "+442071838750"
 
 async def test_a_running_agent_finds_its_calls(tmp_path, monkeypatch):
     """Pages of two, and three calls looked through at once, so that a search has several steps."""
-    monkeypatch.setattr(agent_vault_search, "CALLS_AT_ONCE", 2)
+    monkeypatch.setattr(agent_vault_search, "RESPONSE_CALLS_MAX", 2)
     monkeypatch.setattr(agent_vault_search, "CALLS_MAX", 3)
     made = make_development_chain(NodeConfig(dev=True, data=tmp_path / "node", api=HERE, listen=HERE), now_ms())
     async with running_node(made.config) as running:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from ledger.cdr import Observer
 from ledgerd.agent.building.call_assembly import (
-    ANOTHER,
+    DUPLICATE_EVENT,
     NO_CALL,
     NO_REST,
     AssemblyResult,
@@ -121,12 +121,12 @@ def test_of_two_ends_of_one_dialog_the_earlier_counts():
     for ends in ((end(end_ms=9000), end(end_ms=8990)), (end(end_ms=8990), end(end_ms=9000))):
         result = gathered(begin(), *ends)
         assert [joined.call.end_ms for joined in result.calls] == [8990]
-        assert [reason for _, reason in dead_of(result)] == [ANOTHER]
+        assert [reason for _, reason in dead_of(result)] == [DUPLICATE_EVENT]
 
 
 def test_two_beginnings_of_one_dialog():
     result = gathered(begin(answer_ms=2500), begin(), end())
-    assert (parts_of(result), dead_of(result)) == ([[2, 3]], [(1, ANOTHER)])
+    assert (parts_of(result), dead_of(result)) == ([[2, 3]], [(1, DUPLICATE_EVENT)])
 
 
 def test_dialogs_of_one_call_id_are_calls_of_their_own():

@@ -139,7 +139,7 @@ def test_each_row_is_stored_once(steps: list[tuple[str, int]]) -> None:
 
 def test_only_new_rows_are_read_from_the_end_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also one that was being written when the agent began."""
-    monkeypatch.setattr(followed_table, "NUMBERED_S", dict.fromkeys(followed_table.NUMBERED_S, 0))
+    monkeypatch.setattr(followed_table, "REREAD_BY_NUMBER_S", dict.fromkeys(followed_table.REREAD_BY_NUMBER_S, 0))
     table = Table()
     table.begin(5, is_over=True)
     table.begin(1, is_over=True)
@@ -178,7 +178,7 @@ def test_the_order_of_rows_does_not_matter(tmp_path: Path) -> None:
 def test_late_rows_are_found_in_a_table_that_has_new_rows_at_every_look(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(followed_table, "NUMBERED_S", dict.fromkeys(followed_table.NUMBERED_S, 0))
+    monkeypatch.setattr(followed_table, "REREAD_BY_NUMBER_S", dict.fromkeys(followed_table.REREAD_BY_NUMBER_S, 0))
     table, stored = Table(), []
     followed = TableFollower(table, TABLE, TableProgress(tmp_path / "state", "calls"), begin="start")  # type: ignore[arg-type]
     table.begin(1, is_over=True)

@@ -37,7 +37,7 @@ class Stopped(BaseException):
 
 @pytest.fixture(autouse=True)
 def saved_after_each_block(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(resume_module, "SAVE_EVERY_S", 0.0)
+    monkeypatch.setattr(resume_module, "SAVE_INTERVAL_S", 0.0)
     monkeypatch.setattr(resume_module, "SAVE_TIME_DIVISOR", 0)
 
 

@@ -17,7 +17,7 @@ from ledgerd.calls.sent_calls import ARRIVAL_MS
 from ledgerd.calls.service import call_verification, number_responder, pending_verdicts
 from ledgerd.calls.service.call_verification import CallVerification
 from ledgerd.calls.service.number_lookup import NumberReader
-from ledgerd.calls.service.pending_verdicts import AGAIN_MS_MAX, OPEN_MS
+from ledgerd.calls.service.pending_verdicts import OPEN_MS, RETRY_DELAY_MS_MAX
 from ledgerd.calls.service.stir_service import StirService
 from tests.integration.api.calls.test_calls_api import Wire
 from tests.waiting import until
@@ -166,7 +166,7 @@ async def test_nobody_waits_for_ever_for_a_node_that_never_answers(world, monkey
     bravo.messenger.is_hanging = True
     while again_ms := (await bravo.verdict(bravo.incoming_call(ANNA, BEN, "1@sbc"))).again_ms:
         now_ms += again_ms + 1
-    assert OPEN_MS <= now_ms - began_ms <= OPEN_MS + AGAIN_MS_MAX + 1
+    assert OPEN_MS <= now_ms - began_ms <= OPEN_MS + RETRY_DELAY_MS_MAX + 1
 
 
 async def test_a_harmless_number_beside_the_shown_one_helps_no_forger(world: World) -> None:

@@ -15,11 +15,11 @@ from ledgerd.api.calls.call_endpoints import CallEndpoints
 from ledgerd.calls.service import call_verification, pending_verdicts, proxy_monitor
 from ledgerd.calls.service.call_verification import CallVerification
 from ledgerd.calls.service.proxy_monitor import (
+    ANNOUNCE_DELAY_MS_MAX,
     BACKLOG_FACTOR,
     BACKLOG_MS_MIN,
     FREQUENT,
     FREQUENT_WITHIN_MS,
-    HOPELESS_MS,
     LOST_MS,
     NEAR_MS,
     ProxyMonitor,
@@ -57,7 +57,7 @@ async def desks(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[CallVeri
     However busy this machine is, pauses count as those that the tests make, and nobody gives up.
     """
     for module in (proxy_monitor, call_verification):
-        monkeypatch.setattr(module, "HOPELESS_MS", 60_000)
+        monkeypatch.setattr(module, "ANNOUNCE_DELAY_MS_MAX", 60_000)
     monkeypatch.setattr(proxy_monitor, "FREQUENT_PAUSE_MS", 60_000)
     monkeypatch.setattr(proxy_monitor, "LATE_SAMPLE_MS", 60_000)
     for name in ("OPEN_MS", "LATE_MS"):
@@ -177,7 +177,7 @@ def test_short_pauses_mean_something_only_if_there_are_many(clock):
         clock.now_ms += 20
         ours.add_process_pause(15)
     assert ours.may_have_lost_announcements()
-    clock.now_ms += HOPELESS_MS
+    clock.now_ms += ANNOUNCE_DELAY_MS_MAX
     assert not ours.may_have_lost_announcements()
 
 
@@ -216,7 +216,7 @@ def test_unauthorised_client_cannot_report_a_call(clock):
 
 async def test_an_answer_waits_until_proxies_have_told_of_their_calls(monkeypatch):
     """Also of those that they had no process for during the pause; another pause keeps them from it."""
-    monkeypatch.setattr(call_verification, "HOPELESS_MS", 60_000)
+    monkeypatch.setattr(call_verification, "ANNOUNCE_DELAY_MS_MAX", 60_000)
     desk = CallVerification(UNCONNECTED, lambda: "alfa", lambda: NUMBERS)
     loop = asyncio.get_running_loop()
     desk.proxies.add_process_pause(40)

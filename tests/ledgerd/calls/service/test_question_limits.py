@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from ledgerd.calls.lookup_limits import AT_ONCE, STATUS_PER_S
+from ledgerd.calls.lookup_limits import BURST_MAX, STATUS_PER_S
 from ledgerd.calls.messages import ConfirmationStatus, NumberQuestion
 from ledgerd.calls.number_status import NumberStatus
 from ledgerd.calls.sent_calls import SentCalls
@@ -16,7 +16,7 @@ from ledgerd.calls.service.number_responder import NumberResponder
 from tests.integration.api.calls.test_calls_api import Wire
 from tests.ledgerd.calls.service.test_everyday_calls import ANNA, BEN, NUMBERS
 
-NUMBERS_ASKED = [f"44207946{number:04}" for number in range(AT_ONCE + 200)]
+NUMBERS_ASKED = [f"44207946{number:04}" for number in range(BURST_MAX + 200)]
 
 
 async def test_only_a_call_that_arrives_as_announced_is_refunded():
@@ -56,17 +56,17 @@ async def statements(responder, sender, numbers, announced_by=None):
 
 async def test_status_of_numbers_cannot_be_listed(responder, monkeypatch):
     told, withheld = ConfirmationStatus.ELSEWHERE, ConfirmationStatus.UNKNOWN
-    assert await statements(responder, "bravo", NUMBERS_ASKED) == {told: AT_ONCE, withheld: 200}
+    assert await statements(responder, "bravo", NUMBERS_ASKED) == {told: BURST_MAX, withheld: 200}
     assert responder.limits.refused == 200
-    assert await statements(responder, "bravo", NUMBERS_ASKED[AT_ONCE:], "charlie") == {withheld: 200}
-    assert await statements(responder, "charlie", NUMBERS_ASKED[AT_ONCE:]) == {told: 200}
+    assert await statements(responder, "bravo", NUMBERS_ASKED[BURST_MAX:], "charlie") == {withheld: 200}
+    assert await statements(responder, "charlie", NUMBERS_ASKED[BURST_MAX:]) == {told: 200}
     monkeypatch.setattr(number_responder, "steady_ms", lambda: 1_000)
-    assert (await statements(responder, "bravo", NUMBERS_ASKED[AT_ONCE:]))[told] == STATUS_PER_S
+    assert (await statements(responder, "bravo", NUMBERS_ASKED[BURST_MAX:]))[told] == STATUS_PER_S
 
 
 async def test_honest_questions_do_not_use_up_the_limit(responder):
     """Calls from ported numbers, a flood of forged calls from one number, and the carrier's own questions."""
     await statements(responder, "bravo", NUMBERS_ASKED, "charlie")
-    await statements(responder, "bravo", NUMBERS_ASKED[:1] * 40 * AT_ONCE)
+    await statements(responder, "bravo", NUMBERS_ASKED[:1] * 40 * BURST_MAX)
     await statements(responder, "alfa", NUMBERS_ASKED)
     assert responder.limits.refused == 0

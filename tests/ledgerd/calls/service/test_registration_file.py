@@ -28,7 +28,7 @@ async def read(folder: Path, secret: bytes = b"alfa's") -> Registrations:
 
 
 async def test_after_a_restart_users_are_where_they_were(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(registration_file, "AT_ONCE", 2)
+    monkeypatch.setattr(registration_file, "BATCH_SIZE", 2)
     known = await read(tmp_path)
     keeping = asyncio.create_task(RegistrationFile(tmp_path, b"alfa's").keep_saving(known))
     await asyncio.sleep(0)

@@ -169,7 +169,7 @@ async def test_a_carrier_that_is_down_or_does_not_answer_keeps_no_call_waiting(
 
 
 async def test_too_many_lookups_get_no_answer(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lookup_limits, "AT_ONCE", 3)
+    monkeypatch.setattr(lookup_limits, "BURST_MAX", 3)
     alfa, bravo, charlie = (network.nodes[name] for name in ("alfa-1", "bravo-1", "charlie-1"))
     alfa.register(NUMBER, ADDRESS, 3_600_000)
     for number in range(3):
@@ -184,7 +184,7 @@ async def test_too_many_lookups_get_no_answer(network: Network, monkeypatch: pyt
 async def test_lookup_is_refunded_whichever_node_sees_the_call(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(lookup_limits, "AT_ONCE", 3)
+    monkeypatch.setattr(lookup_limits, "BURST_MAX", 3)
     first, second, bravo = (network.nodes[name] for name in ("alfa-1", "alfa-2", "bravo-1"))
     for number in range(20):
         digits, arrival = f"4420718387{number:02}", (first, second)[number % 2]

@@ -13,7 +13,7 @@ from ledger.state.state import EMPTY_STATE
 from ledgerd.calls.messages import CallAnnouncement, CallEnd, CallMessage, PlacedCall, Verdict
 from ledgerd.calls.numbering import Numbering
 from ledgerd.calls.service import user_decisions, user_subscriptions
-from ledgerd.calls.service.call_verification import USER_AGAIN_MS, CallVerification
+from ledgerd.calls.service.call_verification import USER_POLL_INTERVAL_MS, CallVerification
 from ledgerd.calls.service.user_decisions import UNDECIDED_MS
 from ledgerd.calls.service.user_subscriptions import FLOOD_CALLS, SAME_NUMBER_MAX, UserSubscriptions
 from ledgerd.http.errors import Overloaded, TooManyRequests
@@ -57,7 +57,7 @@ async def test_a_call_that_rings_can_still_be_refused(monkeypatch: pytest.Monkey
         desk.on_message("bravo", announced(number))
         asked = desk.incoming_call(f"+{CALLER}", f"+{ANNA}", f"{number}@b", announced(number).announcement_id)
         answer = await desk.verdict(asked)
-        assert (answer.is_refused, answer.again_ms) == (False, USER_AGAIN_MS)
+        assert (answer.is_refused, answer.again_ms) == (False, USER_POLL_INTERVAL_MS)
     one, two, three = (announced(number).announcement_id for number in (1, 2, 3))
     assert desk.subscriptions.record_decision(one, True)
     asked = desk.incoming_call(f"+{CALLER}", f"+{ANNA}", "1@b", one)
@@ -252,7 +252,7 @@ async def test_both_ends_of_a_call_within_a_carrier_have_one_record_each():
 
 async def test_a_number_has_so_many_calls_and_records_at_a_time(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(user_subscriptions, "steady_ms", lambda: 1_000_000)
-    monkeypatch.setattr(user_subscriptions, "RECORDS_AT_ONCE", 2)
+    monkeypatch.setattr(user_subscriptions, "RECORDS_BURST_MAX", 2)
     lines = UserSubscriptions({ANNA: KEY, BERT: b"key of bert"}.get)
     placed = [
         lines.on_call_placed(PlacedCall(number.to_bytes(16), ANNA, CALLER, None)) for number in range(FLOOD_CALLS + 2)

@@ -16,7 +16,7 @@ from ledger.cdr import record_key_of
 from ledger.commitment import PrivateField, check_field, make_private_part, party_commitment
 from ledger.errors import ConfigError, FieldError, InvalidProof, StoreLocked
 from ledgerd.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocuments
-from ledgerd.agent.dead_letters.erasure import AS_PARTY, AS_TEXT, BY_ARRIVAL, BY_CALL, PERHAPS_NO_TEXT
+from ledgerd.agent.dead_letters.erasure import AS_PARTY, AS_TEXT, BY_ARRIVAL, BY_CALL, UNCERTAIN_NOT_TEXT
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, dead_letter_event
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.audit.receipts.receipt import verify_receipt
@@ -298,7 +298,7 @@ def test_nothing_of_a_forgotten_subject_is_left_in_the_agents_directory(agents: 
     assert done["dead_letters"] == {
         "shredded": {read: AS_PARTY, cut: AS_TEXT},
         "held": {},
-        "undecided": {no_text: PERHAPS_NO_TEXT},
+        "undecided": {no_text: UNCERTAIN_NOT_TEXT},
     }
     assert (done["spool"], done["spooled_documents"]) == (str(tmp_path), 0)
     left = bytes_in(tmp_path)
@@ -310,7 +310,7 @@ def test_nothing_of_a_forgotten_subject_is_left_in_the_agents_directory(agents: 
     assert b"+12025550123" in left
     again = agents.said(*ask)
     assert "0 dead letters deleted\n1 dead letter left for you" in again
-    assert f"  {no_text}  {PERHAPS_NO_TEXT}\n" in again
+    assert f"  {no_text}  {UNCERTAIN_NOT_TEXT}\n" in again
 
 
 def test_records_waiting_in_the_spool_are_reported(agents: Commands, tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from ledgerd.settlement.live.call_prices import CallPricer
 from ledgerd.settlement.prices.increments import CallRounding
 from ledgerd.settlement.prices.price_conditions import HOURS, JURISDICTION, ORIGIN, condition_name_sql
 from ledgerd.settlement.prices.price_list import PriceList
-from ledgerd.settlement.prices.price_list_reader import FOR_EVER_MS
+from ledgerd.settlement.prices.price_list_reader import FOREVER_MS
 from ledgerd.settlement.prices.rating import price_calls
 from tests.ledgerd.settlement.days import DAY_MS, MIDNIGHT_MS
 
@@ -44,7 +44,7 @@ def price_in_sql(deck, conditions, rounding, calls) -> dict[int, tuple[int | Non
         for row, (digits, origin, answer_ms, talk_ms) in enumerate(calls)
     ]
     rows = [
-        msgspec.structs.asdict(row) | {"until_ms": row.until_ms or FOR_EVER_MS, "length": len(row.prefix)}
+        msgspec.structs.asdict(row) | {"until_ms": row.until_ms or FOREVER_MS, "length": len(row.prefix)}
         for row in deck
     ]
     named = conditions and conditions_from_terms(conditions, deck)

@@ -17,7 +17,7 @@ from ledgerd.cdr.platforms.identifier_times import OTHER_ZONE
 from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, MappingAdapters, make_mapped, read_mapping
 from ledgerd.cdr.platforms.mapping.column_formats import date_order_of
 from ledgerd.cdr.platforms.mapping.mapped_call import is_skipped
-from ledgerd.cdr.platforms.mapping.mapped_times import NOT_TOLD, SKIPPED
+from ledgerd.cdr.platforms.mapping.mapped_times import RINGING_UNKNOWN, SKIPPED
 from ledgerd.cdr.platforms.mapping.mapping_file import parse_mapping, preset_names
 from ledgerd.cdr.platforms.parsed_calls import SourceQuality, SourceQualityReading
 from ledgerd.cdr.platforms.registry import Adapters
@@ -488,7 +488,7 @@ def test_a_missed_call_whatever_stands_where_its_answer_would(row, end_ms, notes
     call = small(**{"state": "No Answer", "up": None, "talk": None, **row}, more=MISSED)
     assert (call.setup_ms, call.answer_ms, call.end_ms) == (10_000, 0, end_ms)
     told = [note.partition(" left out: ")[0] for note in call.notes]
-    assert told == [*notes, *[NOT_TOLD] * (end_ms == 10_000)]
+    assert told == [*notes, *[RINGING_UNKNOWN] * (end_ms == 10_000)]
 
 
 @pytest.mark.parametrize(
