@@ -18,6 +18,7 @@ from ledger.codec import U16, Bytes20, Bytes32, Bytes33, Count, MemberId, TimeMs
 from ledger.crypto import check_public_key, hash_of, key_id_of
 from ledger.errors import ConfigError, FieldError, LedgerError
 from ledger.readable_json import from_readable, parse_json, to_readable
+from ledger.util.time_units import DAY_MS
 
 VERSION_NEWEST = 3
 """The newest version of the protocol that this program knows; ``ledger.state.protocol_versions`` says what each has."""
@@ -69,7 +70,7 @@ class Parameters(Wire, frozen=True):
     """After so many blocks without finality, empty blocks are sealed only while a quorum is connected."""
     heartbeat_slots: Annotated[int, Meta(ge=1, le=1_000_000)]
     """After so many slots without transactions, an empty block is sealed."""
-    record_window_ms: Annotated[int, Meta(ge=60_000, le=366 * 86_400_000)]
+    record_window_ms: Annotated[int, Meta(ge=60_000, le=366 * DAY_MS)]
     """Records that ended longer ago than this, in block time, are refused."""
     block_records_max: Annotated[int, Meta(ge=1, le=1_000_000)]
     block_bytes_max: Annotated[int, Meta(ge=1_024, le=256 * 1024 * 1024)]

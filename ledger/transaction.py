@@ -20,11 +20,12 @@ from ledger.block import TxId
 from ledger.codec import Bytes20, Bytes32, Bytes64, MemberId, TimeMs, Wire, decode_each
 from ledger.crypto import PrivateKey, hash_of
 from ledger.errors import EncodingError
+from ledger.util.time_units import DAY_MS
 
 ITEMS_MAX = 1_000
 """Most items in one transaction: to verify a signature takes as long as the other checks of about a hundred records."""
 TRANSACTION_BYTES_MAX = 512 * 1024
-LIFETIME_MS_MAX = 24 * 3_600_000
+LIFETIME_MS_MAX = DAY_MS
 """Longest time until a transaction expires: nodes remember ids until then."""
 
 

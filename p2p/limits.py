@@ -5,6 +5,8 @@ Times are milliseconds, sizes bytes, everything else a count.
 
 from __future__ import annotations
 
+from ledger.util.time_units import HOUR_MS
+
 # --- Frames ---------------------------------------------------------------------------------------------------
 
 FRAME_BYTES_MAX = 4 * 1024 * 1024
@@ -151,7 +153,7 @@ SNAPSHOT_SHARED_MS = 60_000
 """A snapshot that is younger than this is used for further peers."""
 SNAPSHOT_IDLE_MS = 30_000
 """A snapshot that nobody read for this long is closed: it keeps deleted rows on the disk."""
-SNAPSHOT_AGE_MS = 3_600_000
+SNAPSHOT_AGE_MS = HOUR_MS
 """Greatest age of a snapshot: it is then closed, even if a peer still reads it."""
 SNAPSHOT_RECORDS_PER_S = 200_000
 """The two times above grow by a second for this many record keys: the age for all keys, which takes a peer at a
@@ -173,7 +175,7 @@ CARDS_MAX = 32
 """Call-key certificates (``CallKeyCertificate``) in one message: their signatures take 3 ms to check."""
 CARDS_PER_MEMBER_MAX = 8
 """Most nodes of one member that can receive messages about calls."""
-CARD_LIFE_MS_MAX = 26 * 3_600_000
+CARD_LIFE_MS_MAX = 26 * HOUR_MS
 """A call key is replaced every day, and valid for an hour longer; another hour allows for clock skew."""
 CARD_AHEAD_MS_MAX = 60_000
 """A certificate may be dated this far in the future, because of clock skew."""
@@ -205,7 +207,7 @@ URGENT_MESSAGES_MAX = 1_024
 
 NOTICE_BYTES_MAX = 1_024
 """Maximum size of one notice (data that a member publishes); a user's registration with signature takes a third."""
-NOTICE_LIFE_MS_MAX = 3_600_000
+NOTICE_LIFE_MS_MAX = HOUR_MS
 """Maximum lifetime of a notice: an outdated registration expires within an hour."""
 NOTICES_MAX = 32
 """Notices in one message: their signatures take 3 ms to check."""

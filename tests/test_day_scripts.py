@@ -17,8 +17,10 @@ from ledgerd.cdr.platforms.registry import Adapters
 sys.path.insert(0, str(Path(__file__).parents[1] / "scripts"))
 
 from demos.day.chain import ChainRecords, differences
-from demos.day.documents import DAY_MS, PLATFORMS, Document, key_of, make_day
+from demos.day.documents import PLATFORMS, Document, key_of, make_day
 from demos.day.main import plan_kills
+
+from ledger.util.time_units import DAY_MS
 
 SECRET = bytes(range(32))
 START_MS = 20_000 * DAY_MS

@@ -37,10 +37,11 @@ from ledger.state_entries import (
     ProposalAction,
     ProposalEntry,
 )
+from ledger.util.time_units import DAY_MS
 
 PROPOSALS_PER_MEMBER_MAX = 8
 """Most open proposals of one member. There is no limit for all members together, which a few could use up."""
-PROPOSAL_LIFETIME_MS_MAX = 30 * 86_400_000
+PROPOSAL_LIFETIME_MS_MAX = 30 * DAY_MS
 LIFETIME_KEYS_MAX = 4_096
 """Most keys of one member, including revoked ones: the state keeps them for ever, so that no id is used twice."""
 

@@ -14,13 +14,14 @@ from functools import lru_cache
 from typing import Final
 
 from ledger.crypto import PrivateKey, key_id_of
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.calls.message_encryption import DecryptedMessage, MessageDecryptor, MessageEncryptor, derive_key
 from p2p import limits
 from p2p.call_key_certificates import call_key_digest
 from p2p.call_messages import CallKeyCertificate, Sealed
 
-REPLACE_MS: Final = 24 * 3_600_000
-OVERLAP_MS: Final = 3_600_000
+REPLACE_MS: Final = DAY_MS
+OVERLAP_MS: Final = HOUR_MS
 """How long a replaced key still decrypts messages, because others may learn of the next one late."""
 KEYS_KNOWN: Final = 1_024
 """Maximum number of cached ids of other nodes' keys."""

@@ -21,11 +21,12 @@ from ledger.codec import Bytes16, Bytes20, Bytes33, Bytes64, MemberId, TimeMs, W
 from ledger.crypto import PrivateKey, hash_of, is_valid_signature
 from ledger.errors import BadSignature, FieldError
 from ledger.state_entries import KeyEntry
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.calls.revoked_certificates import Revocation, RevokedCertificates
 from ledgerd.calls.ttl_cache import TTLCache
 
-LIFE_MS_MAX: Final = 3_600_000
-CERTIFICATE_LIFE_MS_MAX: Final = 366 * 24 * 3_600_000
+LIFE_MS_MAX: Final = HOUR_MS
+CERTIFICATE_LIFE_MS_MAX: Final = 366 * DAY_MS
 AHEAD_MS: Final = 60_000
 """How far the clock of the registering user or node may be ahead of this one."""
 ADDRESS_CHARACTERS_MAX: Final = 200

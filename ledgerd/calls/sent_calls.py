@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from ledger.util.time_units import HOUR_MS
 from ledgerd.calls.alarms import ALTERED, LONGER, NOT_ANSWERED, NOT_ARRIVED
 from ledgerd.calls.announcements import ID_BYTES, RINGING_MS, split_ids
 from ledgerd.calls.messages import CallAnnouncement, CallArrival, CallConfirmation, CallEnd, ForwardedCall, Verdict
@@ -22,7 +23,7 @@ from ledgerd.calls.ttl_cache import TTLCache, join_time_and_key, key_of, time_of
 
 ARRIVAL_MS: Final = 2_000
 """How long after the answer the report ``CallArrival`` may come."""
-ANSWERED_CALL_TTL_MS: Final = 12 * 3_600_000
+ANSWERED_CALL_TTL_MS: Final = 12 * HOUR_MS
 ENDED_MS: Final = 60_000
 """How long after the end of a call the other carrier's report ``CallEnd`` may come."""
 REPEAT_MS: Final = 20_000

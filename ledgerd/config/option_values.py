@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.cdr.numbers import check_region
 
 _KEY_ID = re.compile(r"[0-9a-f]{40}")
@@ -25,7 +25,7 @@ Parser = Callable[..., Any]
 T = TypeVar("T")
 S = TypeVar("S", bound=msgspec.Struct)
 
-_UNITS_MS = {"d": DAY_MS, "h": 3_600_000}
+_UNITS_MS = {"d": DAY_MS, "h": HOUR_MS}
 
 
 def option(

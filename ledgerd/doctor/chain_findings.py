@@ -10,6 +10,7 @@ from typing import Final
 
 from consensus.engine import STALL_SLOTS
 from consensus.votes import faults_tolerated
+from ledger.util.time_units import DAY_MS
 from ledgerd.doctor.answers import Answers, NodeAnswers
 from ledgerd.doctor.findings import Finding, bad, duration_text, good, megabytes_text, warn
 from ledgerd.runtime.count_format import format_count
@@ -25,7 +26,7 @@ SILENT_BLOCKS: Final = 3
 MISSED_MIN: Final = 3
 """Fewer missed slots in an epoch are not reported, because a restart causes them."""
 NO_TOLERANCE: Final = "but the chain tolerates no failures"
-EXPIRES_SOON_MS: Final = 86_400_000
+EXPIRES_SOON_MS: Final = DAY_MS
 ALLOWANCE_WARN_PERCENT: Final = 80
 ALLOWANCE_PARTS: Final = {"records": "records", "other": "encrypted messages and other data"}
 CHANGE_WARN_MS: Final = 5 * 60_000

@@ -34,6 +34,7 @@ from ledger.state.transition import block_time_ms
 from ledger.storage.durable_files import store_error_of
 from ledger.storage.store import KeySpace, Store, WriteBatch, transaction_key
 from ledger.transaction import Transaction
+from ledger.util.time_units import HOUR_MS
 from ledgerd.audit.archive.archive_file import (
     HEIGHTS_PER_FILE,
     ArchiveReader,
@@ -53,7 +54,7 @@ T = TypeVar("T")
 
 CHECK_S: Final = 60.0
 """Interval of checks for old blocks."""
-REPAIR_RETRY_MS: Final = 3_600_000
+REPAIR_RETRY_MS: Final = HOUR_MS
 """After this, a failed repair of an archive file is tried again."""
 PAUSE_RATIO: Final = 1.0
 """Seconds of pause for each second of work: at most half of a core and of the disk is used."""

@@ -20,6 +20,7 @@ from ledger.codec import Count, Wire, decode, encode
 from ledger.errors import EncodingError, LedgerError, StoreDamaged, StoreError
 from ledger.storage.segments import FROM_PEERS
 from ledger.storage.store import KeySpace, VerifiedPortion
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
 from ledgerd.runtime.threads import run_in_thread
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
     from ledgerd.node.monitoring.node_status import ScrubStatus
 
 SCRUB_ROW: Final = KeySpace.META.value + b"scrub"
-PERIOD_MS: Final = 30 * 86_400_000
+PERIOD_MS: Final = 30 * DAY_MS
 """Default period in which everything is read once."""
 STEP_S: Final = 0.005
 """Time of one step, during which other threads may have to wait."""

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from ledger.rules.written_rule_compiler import FIELDS, RuleNode
+from ledger.util.time_units import DAY_MS, HOUR_MS
 
 VERDICT_WORDS: Final = {"refuse": "refused", "flag": "marked"}
 """The word for what happens to calls that match a written rule, by the rule's verdict."""
@@ -76,7 +77,7 @@ _SIGNS: Final = {
     "//": "divided by",
     "%": "modulo",
 }
-_UNITS: Final = ((86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s"))
+_UNITS: Final = ((DAY_MS, "d"), (HOUR_MS, "h"), (60_000, "min"), (1_000, "s"))
 _PRECEDENCE: Final = {"or": 1, "and": 2, "not": 3, "*": 6, "//": 6, "%": 6, "+": 5, "-": 5}
 """The precedence of each operator: the highest is evaluated first. Comparisons are not listed; theirs is 4."""
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 import structlog
 
 from ledger.util.caches import drop_oldest
+from ledger.util.time_units import HOUR_MS
 from ledgerd.runtime.clock import steady_ms
 
 REPEATED_EVENTS: Final = frozenset(
@@ -59,7 +60,7 @@ PLACES: Final = ("address", "node", "member_id")
 REASONS: Final = ("error", "reason", "why")
 """Fields with the reason of a problem. A new reason is logged at once, unless only numbers in it have changed."""
 FIRST_INTERVAL_MS: Final = 60_000
-INTERVAL_MS_MAX: Final = 3_600_000
+INTERVAL_MS_MAX: Final = HOUR_MS
 RESOLVED_AFTER_MS: Final = 600_000
 """A problem that did not occur for this long, which is longer than any retry interval, has ended."""
 TRACKED_EVENTS_MAX: Final = 1_024

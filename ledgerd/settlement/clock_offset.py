@@ -15,6 +15,8 @@ from operator import add
 from statistics import median
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from ledger.util.time_units import HOUR_MS
+
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
@@ -22,7 +24,7 @@ START_TIME: Final = "start_ms"
 ANSWER_TIME: Final = "coalesce(answer_ms, start_ms)"
 """SQL of the times by which calls can be compared. Some files have only the time of the answer."""
 
-OFFSET_MS_MAX: Final = 27 * 3_600_000
+OFFSET_MS_MAX: Final = 27 * HOUR_MS
 """Larger differences are not measured: time zones are at most 26 hours apart."""
 RARE_CALLS_MAX: Final = 3
 """A number with at most this many calls in a file is rarely called."""

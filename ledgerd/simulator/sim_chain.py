@@ -36,11 +36,12 @@ from ledger.state.state import State
 from ledger.state.transition import block_time_ms
 from ledger.state.validation import CheckedTransaction, KeyOf, check_transaction
 from ledger.transaction import Kind, make_transaction
+from ledger.util.time_units import DAY_MS, HOUR_MS
 
 GENESIS_MS = 1_767_225_600_000
 """2026-01-01T00:00:00Z, start of slot 0 of every simulated chain."""
 SLOT_MS = 1_000
-LIFETIME_MS = 3_600_000
+LIFETIME_MS = HOUR_MS
 MAX_UNFINAL = 12
 HEARTBEAT_SLOTS = 30
 EPOCH_SLOTS = 10
@@ -186,7 +187,7 @@ def make_genesis(
         producer_count=seats or members,
         max_unfinal=MAX_UNFINAL,
         heartbeat_slots=HEARTBEAT_SLOTS,
-        record_window_ms=86_400_000,
+        record_window_ms=DAY_MS,
         block_records_max=1_000,
         block_bytes_max=4 * HEAVY_RECORDS_BYTES if is_heavy else 1_000_000,
         member_share_milli=1_000,

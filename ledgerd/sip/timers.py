@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from ledger.util.time_units import DAY_MS, HOUR_MS
+
 LINGER_MS: Final = 2_000
 """After a certain end: the time for late copies and the other side's BYE."""
 FAILOVER_MS: Final = 5_000
@@ -19,8 +21,8 @@ RINGING_MS: Final = 300_000
 """Without a final response. Proxies give up after three minutes (RFC 3261, timer C)."""
 CHECK_MS: Final = 300_000
 """The longest time between two checks of an open leg."""
-GUESS_MS: Final = 3_600_000
+GUESS_MS: Final = HOUR_MS
 """After RTCP fell silent, a session timer expired or a BYE went nowhere. A record cannot be corrected, so a late one is
 better than one that cuts the call short."""
-LOST_MS: Final = 24 * 3_600_000
+LOST_MS: Final = DAY_MS
 """For an answered call with no sign of an end."""

@@ -6,6 +6,7 @@ import re
 from decimal import Decimal
 from typing import Final
 
+from ledger.util.time_units import HOUR_MS
 from ledgerd.tables.dates import DAY_S
 
 CLOCK_CHARACTERS_MAX: Final = 12
@@ -29,7 +30,7 @@ _WORDS: Final = re.compile(
 )
 _TERM: Final = re.compile(r"([0-9]{1,12}(?:[.,][0-9]{1,9})?) ?([^\W\d_]{1,8})\.?[ ,]*")
 _TERM_MS: Final = {
-    **dict.fromkeys(("h", "hr", "hrs", "hour", "hours", "std"), Decimal(3_600_000)),
+    **dict.fromkeys(("h", "hr", "hrs", "hour", "hours", "std"), Decimal(HOUR_MS)),
     **dict.fromkeys(("m", "mn", "min", "mins", "minute", "minutes", "minuten"), Decimal(60_000)),
     **dict.fromkeys(("s", "sec", "secs", "second", "seconds", "sek", "sekunden", "seg"), Decimal(1000)),
     "ms": Decimal(1),

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from zoneinfo import ZoneInfo
 
 from ledger.errors import FieldError, InputError
-from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.tables.cell_lookup import NO_VALUE, DistinctValues, lookup_sql, quote_sql
 from ledgerd.tables.cell_values import clean_cell
 from ledgerd.tables.dates import ParsedTime, is_year_first, normalize_date, parse_date, split_zone_name
@@ -123,7 +123,7 @@ def read_time(text: str, order: str = DAY_FIRST) -> Moment | None:
     if moment is None and (midnight := _to_moment(_parse(f"{text} 00:00:00"))):
         moment = midnight._replace(step_ms=DAY_MS)
     if moment is not None and not moment.is_zoned and name in _ZONE_HOURS:
-        return Moment(moment.ms - _ZONE_HOURS[name] * 3_600_000, is_zoned=True, step_ms=moment.step_ms)
+        return Moment(moment.ms - _ZONE_HOURS[name] * HOUR_MS, is_zoned=True, step_ms=moment.step_ms)
     return moment
 
 

@@ -14,6 +14,7 @@ from ledger.codec import encode
 from ledger.crypto import PrivateKey
 from ledger.state.erasures import ERASED_MAX, ErasureNote, ErasureNotes
 from ledger.transaction import Kind, make_transaction, tx_id_of
+from ledger.util.time_units import HOUR_MS
 from ledgerd.vault.erasure_log import unreported_erasures
 from ledgerd.vault.vault_files import VaultFiles
 
@@ -27,7 +28,7 @@ class ErasureTransaction(NamedTuple):
 
 
 Sign = Callable[[list[ErasureNote]], ErasureTransaction]
-LIFETIME_MS: Final = 3_600_000
+LIFETIME_MS: Final = HOUR_MS
 """Time until a transaction expires. If no block contains it by then, a new one is signed."""
 STATUS_POLL_S: Final = 2.0
 """Interval at which the status of a sent report is requested."""

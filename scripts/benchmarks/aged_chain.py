@@ -36,6 +36,7 @@ from ledger.state.state import State
 from ledger.state.validation import CheckedTransaction, KeyOf, check_transaction
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import WriteBatch
+from ledger.util.time_units import HOUR_MS
 from ledgerd.api.records.table.record_table import RecordTable
 from ledgerd.api.records.table.upkeep import Upkeep
 from ledgerd.runtime.clock import now_ms
@@ -49,7 +50,7 @@ DISTINCT_RECORDS: Final = scaled(1_000_000, 12_000)
 BLOCK_RECORDS: Final = scaled(4, 1) * BATCH_RECORDS
 MEMBERS: Final = ("aged", "late")
 """The second has no seat, and its node nothing yet."""
-AGE_MS: Final = 3_600_000
+AGE_MS: Final = HOUR_MS
 """All blocks are older."""
 OWN_FILES: Final = ("node.pem", "submit.pem", "govern.pem")
 SOURCES: Final = ("ledger", "consensus", "ledgerd/api/records")

@@ -31,6 +31,7 @@ from ledger.codec import ZERO32, encode
 from ledger.genesis import Role, chain_id_of, rule_set_id_of
 from ledger.state.state import genesis_state
 from ledger.transaction import make_transaction, tx_id_of
+from ledger.util.time_units import HOUR_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster
@@ -46,7 +47,6 @@ WAITING_BYTES = 4 * 1024 * 1024
 """What the bad peer keeps under way."""
 BLOCK_IDS = scaled(40_000, 400)
 RECORDS = scaled(500, 5)
-HOUR_MS = 3_600_000
 TARGET_PERCENT = 60.0
 """Answers may take half a core."""
 

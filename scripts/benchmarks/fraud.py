@@ -13,9 +13,10 @@ from collections import Counter, deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from benchmarks.fraud_month import DAY_MS, LEARNING_DAYS, MINUTE_MS, START_MS, Call, Month
+from benchmarks.fraud_month import LEARNING_DAYS, START_MS, Call, Month
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
+from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.calls.fraud.countries import country_code_of
 from ledgerd.calls.fraud.fraud_detector import FraudDetector
 

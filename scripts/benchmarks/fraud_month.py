@@ -11,12 +11,13 @@ import random
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
+
 START_MS = 1_796_601_600_000
 """Monday, 2026-12-07."""
 DAYS = 28
 LEARNING_DAYS = 7
 """Before the first attack."""
-MINUTE_MS, HOUR_MS, DAY_MS = 60_000, 3_600_000, 86_400_000
 NEIGHBOURS = ("33", "49", "34", "39", "353", "31", "48", "1212", "1415", "61", "91", "92", "40", "90", "27")
 DEAR = ("252", "239", "675", "53", "1473", "1876", "371", "216", "224", "960", "678", "682", "881", "235", "257")
 """Where an attack earns most."""

@@ -16,8 +16,9 @@ from benchmarks.processes import cpu_s, pid_of, run_python
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from benchmarks.solo import SoloChain, fill_chain
-from benchmarks.traffic import DAY_MS, prepare_records, yesterday_ms
+from benchmarks.traffic import prepare_records, yesterday_ms
 from ledger.crypto import PrivateKey
+from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS

@@ -17,13 +17,13 @@ import duckdb
 from benchmarks.processes import Run, run_python
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
+from ledger.util.time_units import DAY_MS
 
 CALLS: Final = scaled(1_000_000, 2_000)
 DECK_ROWS: Final = scaled(250_000, 1_000)
 AHEAD_MS: Final = 41_000
 ODD: Final = 1_000
 """One call of so many is of each kind of difference."""
-DAY_MS: Final = 86_400_000
 BEGIN_MS: Final = 1_796_860_800_000
 """10 December 2026."""
 SETTLE_S_TARGET: Final = 6

@@ -22,11 +22,11 @@ import msgspec
 from benchmarks.dense import DUPLICATE_SHARE, LATE_MS_MAX, LATE_SHARE, MEMBERS, RECORDS_PER_MEMBER_S, Chain
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
-from benchmarks.traffic import DAY_MS, prepare_records, read_batches
+from benchmarks.traffic import prepare_records, read_batches
 from ledger.genesis import Genesis
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import MemoryStore
-from ledger.util.time_units import HOUR_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.api.records.columns import BLOCK_BITS, COLUMNS
 from ledgerd.api.records.figures import compute_figures
 from ledgerd.api.records.filters import read_filters

@@ -25,15 +25,15 @@ from benchmarks.scale import scaled
 from ledger.codec import encode
 from ledger.crypto import PrivateKey
 from ledger.transaction import ITEMS_MAX, make_transaction
+from ledger.util.time_units import DAY_MS, HOUR_MS
 
-DAY_MS = 86_400_000
 TRAFFIC_RECORDS = scaled(2_000_000, 20_000)
 RECORDS_PER_S = 12_000
 """Calls that end each second: a billion a day. The calls that end in one second began in some twenty minutes."""
 CHUNK_RECORDS = scaled(50_000, 10_000)
 """Records of one file."""
 BATCH_RECORDS = scaled(ITEMS_MAX, 20)
-LIFETIME_MS = 4 * 3_600_000
+LIFETIME_MS = 4 * HOUR_MS
 KEEP_S = 86_400
 """Records of another day or version are deleted when they are this old."""
 SOURCES = ("harness.synthetic_records", "ledger.cdr", "ledger.codec", "ledger.models.tables")

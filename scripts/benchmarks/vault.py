@@ -15,6 +15,7 @@ from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from ledger.codec import encode
 from ledger.commitment import make_private_part
+from ledger.util.time_units import DAY_MS
 from ledgerd.vault.compression import compress
 from ledgerd.vault.record_rows import EncodedEntry
 from ledgerd.vault.vault import RecordPosition, Vault
@@ -30,7 +31,7 @@ SEARCHES = scaled(200, 5)
 SECRET = bytes(range(32))
 FIRST_MS = 1_767_225_600_000
 """2026-01-01."""
-MONTH_MS = 30 * 86_400_000
+MONTH_MS = 30 * DAY_MS
 
 
 def run() -> list[Figure]:

@@ -19,10 +19,11 @@ from demos.day import documents as day_documents
 from harness.synthetic_records import Traffic, generate_records
 
 from ledger.cdr import CallRecord, ReleasedBy
+from ledger.util.time_units import HOUR_MS
 
 SUBSCRIBERS: Final = 250_000
 """Who calls, and who is called, in the busiest hour."""
-SPREAD_MS: Final = 3_600_000
+SPREAD_MS: Final = HOUR_MS
 """The calls end within an hour, which is over when they are posted."""
 AGE_MS: Final = 4 * SPREAD_MS
 SEED: Final = 13

@@ -17,13 +17,13 @@ from ledger.cdr import record_key_of
 from ledger.codec import encode
 from ledger.genesis import chain_id_of
 from ledger.transaction import make_transaction, tx_id_of
+from ledger.util.time_units import HOUR_MS
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster
 
 RECORDS: Final = 5
-LIFETIME_MS: Final = 6 * 3_600_000
-HOUR_MS: Final = 3_600_000
+LIFETIME_MS: Final = 6 * HOUR_MS
 ANSWER_S: Final = 5.0
 AGAIN_S: Final = 0.1
 

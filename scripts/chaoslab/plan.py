@@ -11,6 +11,8 @@ from enum import StrEnum
 from random import Random
 from typing import Final
 
+from ledger.util.time_units import HOUR_MS
+
 
 class Kind(StrEnum):
     """What can go wrong."""
@@ -59,7 +61,7 @@ AT_DISK: Final = frozenset({Kind.FULL})
 WAVE_S: Final = 8.0
 """Faults of a wave begin within this."""
 LASTS_S: Final = (0.2, 3.0)
-CLOCK_MS: Final = (50, 300, 1_200, 10_000, 3_600_000)
+CLOCK_MS: Final = (50, 300, 1_200, 10_000, HOUR_MS)
 """How far clocks are off at most: most of the time a little, and sometimes an hour."""
 
 

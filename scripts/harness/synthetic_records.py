@@ -36,6 +36,7 @@ from ledger.errors import ConfigError
 from ledger.models import carbon, emodel, energy, rtpengine10_mos
 from ledger.models.rounding import divide_half_up
 from ledger.models.tables import CODECS, NETWORK_FACTORS
+from ledger.util.time_units import DAY_MS
 
 HOURLY_WEIGHTS: Final = (
     15,
@@ -132,8 +133,8 @@ class Traffic:
             "calls_per_hour": (1, 3_600_000_000),
             "answered_percent": (0, 100),
             "unmeasured_percent": (0, 100),
-            "holding_mean_ms": (1_000, 86_400_000),
-            "start_ms": (7 * 86_400_000, 1 << 50),
+            "holding_mean_ms": (1_000, DAY_MS),
+            "start_ms": (7 * DAY_MS, 1 << 50),
         }
         for name, (least, most) in bounds.items():
             if not least <= (value := getattr(self, name)) <= most:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from ledger.errors import FieldError
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.building.pending_documents import DocumentRole, PendingDocument
 from ledgerd.cdr.joining import (
     add_quality_reports,
@@ -26,7 +27,7 @@ from ledgerd.cdr.platforms.streaming.logs import may_be_partial_session, merge_s
 
 CORRECTION_MS: Final = 300_000
 """How long a document with a probably mistyped field name waits for a corrected one before its record is signed."""
-KEEP_MS: Final = 24 * 3_600_000
+KEEP_MS: Final = DAY_MS
 """How long parts of an incomplete call are kept, unless the configuration sets another time."""
 
 GROUP_MS: Final = 10_000

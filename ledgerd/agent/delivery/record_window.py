@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from ledger.cdr import read_records
 from ledger.codec import decode
 from ledger.transaction import Transaction
+from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.building.pending_documents import PendingDocument, PendingDocuments
 from ledgerd.agent.delivery.outbox import Outbox
 from ledgerd.agent.spool.frames import Frame
@@ -23,7 +24,7 @@ from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourcePart
 from ledgerd.runtime.spool_files import SpoolPosition
 
 CHECK_INTERVAL_S: Final = 10.0
-SLOW_MS: Final = 3_600_000
+SLOW_MS: Final = HOUR_MS
 """A queue that moves is read only if its first entry has waited this long."""
 BATCH_DOCUMENTS: Final = 1_000
 BATCH_TRANSACTIONS: Final = 10

@@ -19,6 +19,7 @@ import msgspec
 
 from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import replace_file, store_error_of, write_all
+from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.intake.journal_1_0 import ReleasedCall, to_leg
 from ledgerd.cdr.platforms.hep_cdrs import make_cdr
 from ledgerd.sip.legs import Leg
@@ -27,7 +28,7 @@ from ledgerd.sip.traces import Trace, leg_key
 
 LINES_MIN: Final = 10_000
 """The file is not rewritten before this many lines were appended."""
-REWRITE_MS: Final = 3_600_000
+REWRITE_MS: Final = HOUR_MS
 """The longest time that a call stays in the file after its end, because the file contains personal data."""
 
 _FILE_NAME: Final = re.compile(r"calls-[A-Za-z0-9_-]+")

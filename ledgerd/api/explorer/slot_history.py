@@ -18,10 +18,11 @@ from consensus.epochs import Schedule, producer_at
 from consensus.tree import BlockNode
 from ledger.genesis import Genesis
 from ledger.state.transition import block_time_ms
+from ledger.util.time_units import DAY_MS
 from ledgerd.api.backend import Backend
 from ledgerd.http.errors import Overloaded
 
-HISTORY_MS: Final = 24 * 3_600_000
+HISTORY_MS: Final = DAY_MS
 EPOCHS_MAX: Final = 2_000
 """Maximum number of epochs to remember. With short epochs, they cover less than a day."""
 PAUSE_S: Final = 1.0

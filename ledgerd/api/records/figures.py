@@ -20,7 +20,7 @@ from ledger.errors import FieldError
 from ledger.models.rounding import divide_half_up
 from ledger.models.tables import CODECS
 from ledger.util.caches import drop_oldest
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.api.context import CONTEXT
 from ledgerd.api.records.filters import Filters
 from ledgerd.api.records.record_endpoints import QUERIES, TABLE, filters_of, sync_heights
@@ -61,7 +61,7 @@ GROUPINGS: Final = {
     "sip": Grouping(("sip_code",), lambda code: {"sip_code": code}),
     "zone": Grouping(("grid_zone",), lambda zone: {"grid_zone": zone}),
     "minute": _by_time(60_000),
-    "hour": _by_time(3_600_000),
+    "hour": _by_time(HOUR_MS),
     "day": _by_time(DAY_MS),
 }
 """The groupings that a request can name. ``route`` groups by carrier and leg, such as calls that end at a carrier."""

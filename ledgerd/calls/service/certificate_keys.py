@@ -16,10 +16,11 @@ from msgspec import Meta
 
 from ledger.codec import Bytes20, Wire, encode
 from ledger.state_entries import KeyEntry
+from ledger.util.time_units import HOUR_MS
 from ledgerd.runtime.clock import now_ms
 
 KEYS_MAX: Final = 40
-LIFE_MS: Final = 3_600_000
+LIFE_MS: Final = HOUR_MS
 RENEW_S: Final = 1_200.0
 """Interval at which the notice is published again: two attempts may fail before it expires."""
 RETRY_S: Final = 2.0

@@ -18,6 +18,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import EncodingError
+from ledger.util.time_units import HOUR_MS
 from ledgerd.calls.alarms import Alarm
 from ledgerd.calls.fraud.baseline_file import decode_baselines, encode_baselines
 from ledgerd.calls.fraud.countries import region_country_code
@@ -32,7 +33,7 @@ SAVE_S: Final = 3_600.0
 PAUSE_S: Final = 0.002
 """Pause between writing two parts of the file, so that calls are processed meanwhile."""
 LINE_BYTES: Final = 12
-CLOCK_SET_MS: Final = 3_600_000
+CLOCK_SET_MS: Final = HOUR_MS
 """If the wall clock is changed by less than this, baselines (what is usual) are not adapted."""
 EVENT_BATCH_SIZE: Final = 100
 """Events that are processed together, in half a millisecond: one by one they take twice as long, because the

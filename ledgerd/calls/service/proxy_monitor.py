@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Final, Protocol
 
+from ledger.util.time_units import HOUR_MS
 from ledgerd.runtime.clock import steady_ms
 
 PAUSE_MS_MIN: Final = 5
@@ -59,7 +60,7 @@ With docs/opensips/calls.cfg, OpenSIPS checks once a second whether its node is 
 through other networks."""
 KEEP_ALIVE_MS: Final = 3_500
 """Proxies send a keep-alive every second; two of three may be late."""
-REMOVED_MS: Final = 3_600_000
+REMOVED_MS: Final = HOUR_MS
 """A proxy without a keep-alive for so long was shut down."""
 NAMES_MAX: Final = 1_000
 BACKLOG_MAX: Final = 4_096

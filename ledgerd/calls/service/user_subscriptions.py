@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
+from ledger.util.time_units import HOUR_MS
 from ledgerd.calls.arrived_calls import FIRST_FAILURE
 from ledgerd.calls.messages import CallAnnouncement, CallArrival, CallDecision, CallEnd, PlacedCall, Verdict
 from ledgerd.calls.sent_calls import ANSWERED_CALL_TTL_MS
@@ -40,7 +41,7 @@ CHECK_S: Final = 4.0
 """How soon a subscription ends after the user's registration has ended, or was replaced by one with another key."""
 POLL_MS: Final = 2
 """How often a waiting request of a proxy checks for the decision of a program."""
-RECORD_MS: Final = 3_600_000
+RECORD_MS: Final = HOUR_MS
 """How long after the end of a call its user may submit a record (CDR) of it."""
 END_MS: Final = 3_000
 """How long a user's record waits for the proxy's report that the call has ended: both are sent at the same moment."""

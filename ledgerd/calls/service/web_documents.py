@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 import aiohttp
 from aiohttp.resolver import ThreadedResolver
 
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.calls.ttl_cache import TTLCache
 from ledgerd.runtime.clock import steady_ms
 from ledgerd.runtime.logs import run_in_background
@@ -25,9 +26,9 @@ T = TypeVar("T")
 FETCH_S: Final = 5.0
 FETCHES_MAX: Final = 20
 """Largest number of downloads of one cache at the same time; no more are begun meanwhile."""
-REFRESH_INTERVAL_MS: Final = 3_600_000
+REFRESH_INTERVAL_MS: Final = HOUR_MS
 RETRY_DELAY_MS: Final = 60_000
-KEPT_MS: Final = 24 * 3_600_000
+KEPT_MS: Final = DAY_MS
 """How long the last copy of a document is used if it cannot be fetched again."""
 KEPT_MAX: Final = 5_000
 

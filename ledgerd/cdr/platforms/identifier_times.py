@@ -27,7 +27,7 @@ one."""
 SECOND_ROW_WINDOW_MS: Final = 180_000
 """The time within which a second row of the same call usually begins, such as a row for voicemail after the telephone
 rang."""
-FAR_MS: Final = 27 * 3_600_000
+FAR_MS: Final = 27 * HOUR_MS
 """More than the greatest difference between two time zones. If the times differ by more, the identifier does not
 contain a time."""
 

@@ -18,6 +18,7 @@ from ledger.errors import EncodingError, LedgerError
 from ledger.genesis import Parameters
 from ledger.models.quality_rating import method_name
 from ledger.state.validation import Rules
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.building.call_assembly import GROUP_MS, JoinTimeouts, assemble_calls, document_role
 from ledgerd.agent.building.pending_documents import DocumentRole, PendingDocument
 from ledgerd.agent.intake.document_reader import BEGIN_BYTES, Read, read_documents
@@ -33,7 +34,7 @@ from ledgerd.tables.cell_values import mask_text
 
 SALTS: Final = [bytes(32)] * 7
 """Salts for the commitments in tried records. They need not be random, because these records are never published."""
-ANY_AGE_MS: Final = 100 * 366 * 86_400_000
+ANY_AGE_MS: Final = 100 * 366 * DAY_MS
 REPORT_NOTE: Final = "a quality report, which will be attached to its call"
 NO_FIGURES_NOTE: Final = (
     "the platform reported no MOS, and it cannot be calculated without round-trip time, jitter and loss"

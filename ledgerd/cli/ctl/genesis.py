@@ -225,7 +225,7 @@ def print_genesis(genesis: Genesis, where: str) -> None:
         "seats": parameters.producer_count,
         "slot_ms": parameters.slot_ms,
         "epoch_slots": f"{parameters.epoch_slots}, {parameters.epoch_slots * parameters.slot_ms / 1000:g} s",
-        "record window": f"{parameters.record_window_ms / 86_400_000:g} days",
+        "record window": f"{parameters.record_window_ms / DAY_MS:g} days",
         "carbon basis": parameters.carbon_basis,
         "rule set": rule_set_id_of(genesis.rules).hex(),
         "rules": ", ".join(f"{rule.module} {rule.version}" for rule in genesis.rules.modules),

@@ -15,7 +15,7 @@ from ledger.codec import decode, encode
 from ledger.errors import ConfigError, EncodingError
 from ledger.rules.written_rule_compiler import FIELDS, RuleNode, parse_rule
 from ledger.state_entries import RuleEffect, WrittenRule
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
@@ -96,7 +96,7 @@ def try_out(
 ) -> None:
     """List recent records that a rule would have refused or flagged."""
     found = _parse_rule("rule", rule, is_flag=is_flag)
-    trial = try_rules(at.client(), WrittenRuleCheck(found), hours * 3_600_000)
+    trial = try_rules(at.client(), WrittenRuleCheck(found), hours * HOUR_MS)
     print_trial(trial, VERDICT_WORDS[found.verdict.name.lower()], as_json=at.as_json)
 
 

@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from ledger.state.decision import Decision
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import expand_option_classes
@@ -177,7 +177,7 @@ def try_out(
     client = at.client()
     state = client.get("/v1/decisions")
     print_trial(
-        try_rules(client, rules_after(find_decision(state, decision), state), hours * 3_600_000), as_json=at.as_json
+        try_rules(client, rules_after(find_decision(state, decision), state), hours * HOUR_MS), as_json=at.as_json
     )
 
 

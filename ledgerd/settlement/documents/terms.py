@@ -20,6 +20,7 @@ from msgspec import Meta
 from ledger.codec import U32, Bytes32, Count, TimeMs, Wire, encode
 from ledger.errors import ConfigError
 from ledger.state_entries import Day
+from ledger.util.time_units import HOUR_MS
 from ledgerd.settlement.periods import EPOCH, format_day
 from ledgerd.settlement.prices.price_conditions import CALLERS_FROM, ORIGIN, REGIONS, PriceListConditions, region_codes
 from ledgerd.settlement.prices.price_list_reader import FOREVER_MS
@@ -117,7 +118,7 @@ class Terms(Wire, frozen=True):
     """Price lists of both carriers, in the order of their names; null for a carrier that accepts no calls."""
     talk_tolerance_ms: Annotated[int, Meta(ge=0, le=60_000)]
     """Talk times that differ by no more are equal."""
-    clock_tolerance_ms: Annotated[int, Meta(ge=0, le=3_600_000)]
+    clock_tolerance_ms: Annotated[int, Meta(ge=0, le=HOUR_MS)]
     """How far the two clocks may be apart."""
     call_places: Annotated[int, Meta(ge=0, le=8)]
     """Decimals of the price of a call."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, Literal
 
+from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.accounts.views import CorrectionView
 from ledgerd.settlement.documents.account_messages import Correction, CorrectionKind
 from ledgerd.settlement.documents.comments import comment_text
@@ -16,7 +17,7 @@ from ledgerd.settlement.live.partner_records import Assignment
 from ledgerd.settlement.live.partner_terms import Amendment, TermsChange
 from ledgerd.settlement.periods import format_day
 
-TALK_MS_MAX: Final = 7 * 86_400_000
+TALK_MS_MAX: Final = 7 * DAY_MS
 """Longest duration to which a call can be corrected."""
 CORRECTION_DAYS_MAX: Final = 35
 """The longest period, and some days for clocks and time zones."""

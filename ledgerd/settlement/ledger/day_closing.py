@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from ledger.errors import LedgerError
+from ledger.util.time_units import HOUR_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.ledger.account_state import AccountState
@@ -13,7 +14,7 @@ from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.live.call_database import CallDatabase
 from ledgerd.settlement.live.call_sums import close_day, find_days_to_close, reopen_coarse_days
 
-INTERVAL_MS: Final = 3_600_000
+INTERVAL_MS: Final = HOUR_MS
 STEP_CALLS: Final = 1_000_000
 """A step ends with the day in which it has added up this many calls, so that new blocks do not wait long."""
 QUERY_CALLS: Final = 25_000

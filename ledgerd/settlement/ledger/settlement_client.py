@@ -34,7 +34,7 @@ from ledger.state_entries import (
 )
 from ledger.storage.durable_files import replace_file
 from ledger.transaction import Kind, tx_id_of
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter, not_final_error
 from ledgerd.settlement.documents.account_messages import (
@@ -68,7 +68,7 @@ from ledgerd.settlement.documents.terms import (
 from ledgerd.settlement.ledger.key_store import KeyStore, lock_directory
 from ledgerd.settlement.periods import DAYS_MAX
 
-LIFETIME_MS: Final = 3_600_000
+LIFETIME_MS: Final = HOUR_MS
 """Time after which a transaction that is in no block expires."""
 TIMEOUT_S: Final = 120
 """Time to wait until a transaction is final."""

@@ -16,7 +16,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.settlement.accounts.books import CallGroup, Sums
 from ledgerd.settlement.accounts.entries import Side, other_side
 from ledgerd.settlement.accounts.lines import make_gap
@@ -33,7 +33,7 @@ from ledgerd.settlement.live.account_calls import (
 from ledgerd.settlement.live.call_database import FOREVER_MS, CallDatabase, DatabaseReader
 from ledgerd.settlement.periods import Days
 
-QUIET_MS: Final = 3_600_000
+QUIET_MS: Final = HOUR_MS
 """A day is closed once it has ended and none of its calls has changed for this long."""
 _NAMED_SQL: Final = "named AS (SELECT unnest(string_split($named, ' ')))"
 _IS_NAMED: Final = "(record_ours IN (FROM named) OR record_theirs IN (FROM named))"

@@ -14,6 +14,7 @@ from collections.abc import Callable, Hashable, Iterator, Sequence
 from itertools import product
 from typing import Final
 
+from ledger.util.time_units import HOUR_MS
 from ledgerd.settlement import call_matching as rules
 from ledgerd.settlement.clock_offset import (
     ANSWER_TIME,
@@ -38,7 +39,7 @@ OFFSET_LIFETIME_MS: Final = 10_000
 """A well-founded clock offset is used for this long before it is measured again."""
 UNRESOLVED_MAX: Final = 40
 """Number of records that are compared again with each step, because only their times keep them from being paired."""
-UNRESOLVED_MS: Final = 3_600_000
+UNRESOLVED_MS: Final = HOUR_MS
 """They are compared again until the calls of a step are this much later."""
 
 LegPair = tuple[CallLeg, CallLeg]

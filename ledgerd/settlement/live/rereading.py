@@ -12,14 +12,14 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.settlement.live.bulk_insert import create_table
 from ledgerd.settlement.live.call_database import FOREVER_MS, CallDatabase, DatabaseReader
 from ledgerd.settlement.live.open_records import SHIFT_MS_MAX
 from ledgerd.settlement.live.partner_records import RecordToMatch
 from ledgerd.settlement.live.partner_terms import PartnerTerms, TermsChange
 
-EARLY_MS: Final = 3_600_000
+EARLY_MS: Final = HOUR_MS
 """A record may be in a block this long before its call began, if the carrier's clock is ahead."""
 ADDED_AGENT_DAYS: Final = 35
 """Number of past days whose calls an added agent is asked for."""

@@ -15,7 +15,7 @@ from typing import Final, Literal
 import msgspec
 
 from ledger.errors import ConfigError, LedgerError
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.accounts.entries import other_side
 from ledgerd.settlement.accounts.posting import deviation
@@ -29,7 +29,7 @@ from ledgerd.settlement.money import format_amount
 from ledgerd.settlement.periods import Calendar, Cycle, Days, format_day, period_of
 from ledgerd.settlement.service.alerts import AlertSender
 
-RECORDS_DELAY_MS: Final = 3_600_000
+RECORDS_DELAY_MS: Final = HOUR_MS
 """Time after the end of a period until its last records have arrived."""
 DAYS_BACK: Final = 7
 """Number of past days that are checked, in case the service was not running."""

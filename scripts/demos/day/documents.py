@@ -24,7 +24,6 @@ from ledger.crypto import hash_of
 from ledger.models import freeswitch_mos, rtpengine10_mos
 from ledger.models.tables import CODECS
 
-DAY_MS: Final = 86_400_000
 PLATFORMS: Final = ("kamailio", "freeswitch", "asterisk-json")
 """By their names in ``/v1/ingest/NAME``."""
 SHARES: Final = (0,) * 16 + (1,) * 2 + (2,) * 2

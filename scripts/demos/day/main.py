@@ -24,9 +24,10 @@ import msgspec  # noqa: E402
 from harness.stage import NotHeld, Screen, final_height, held, play, start  # noqa: E402
 
 from demos.day.chain import ChainRecords, differences, read_chain  # noqa: E402
-from demos.day.documents import DAY_MS, PLATFORMS, key_of, make_day  # noqa: E402
+from demos.day.documents import PLATFORMS, key_of, make_day  # noqa: E402
 from demos.day.proxies import CONNECTIONS, Proxy, Rate  # noqa: E402
 from ledger.errors import LedgerError  # noqa: E402
+from ledger.util.time_units import DAY_MS, HOUR_MS  # noqa: E402
 from ledgerd.runtime.keyfile import read_secret  # noqa: E402
 from ledgerd.setup.cluster import Cluster, add_agent, make_cluster  # noqa: E402
 from ledgerd.setup.founding import DEFAULT_PARAMETERS  # noqa: E402
@@ -165,7 +166,7 @@ class Day:
             for document in make_day(self.options.seed, self.options.records, self.start_ms):
                 facts.keys.append(key_of(document, member_id, secret))
                 facts.platforms[document.platform] += 1
-                facts.hours[document.end_ms // 3_600_000 % 24] += 1
+                facts.hours[document.end_ms // HOUR_MS % 24] += 1
                 facts.answered += document.is_answered
                 facts.measured += document.is_measured
                 next(by_name[document.platform]).put(document)

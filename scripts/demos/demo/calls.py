@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-HOUR_MS: Final = 3_600_000
+from ledger.util.time_units import HOUR_MS
+
 NAMES: Final = ("alpha", "beta")
 COUNTRIES: Final = ("the United Kingdom", "France")
 """Where the customers of each carrier are."""

@@ -32,6 +32,7 @@ from demos.demo.settle import CALLS, CALLS_MAX, CALLS_MIN, Settlement  # noqa: E
 from demos.demo.verified_calls import Arranged  # noqa: E402
 from ledger.errors import LedgerError  # noqa: E402
 from ledger.readable_json import to_readable  # noqa: E402
+from ledger.util.time_units import HOUR_MS  # noqa: E402
 from ledgerd.cli.common.formatting import energy_wh, method_name, sum_totals, summarize_totals  # noqa: E402
 from ledgerd.remote import RECORDS_PER_REQUEST, ApiFault, Client, SubmitResult  # noqa: E402
 from ledgerd.runtime.keyfile import read_secret  # noqa: E402
@@ -167,7 +168,7 @@ class Demo:
     def records_of(self, node: LocalNode, seed: int) -> Iterator[dict[str, Any]]:
         """Return calls that ended in the last minutes, as the node's member would record them."""
         secret = read_secret(node.place.home / "secret")
-        start_ms = time.time_ns() // 1_000_000 - 3_600_000
+        start_ms = time.time_ns() // 1_000_000 - HOUR_MS
         traffic = Traffic(seed, start_ms, calls_per_hour=200_000, member_secret=secret)
         return ({"record": to_readable(record)} for record in generate_records(traffic))
 

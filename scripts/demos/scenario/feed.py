@@ -16,6 +16,7 @@ from ledger.codec import encode
 from ledger.errors import LedgerError
 from ledger.genesis import chain_id_of
 from ledger.transaction import make_transaction, tx_id_of
+from ledger.util.time_units import HOUR_MS
 from ledgerd.remote import ApiFault
 from ledgerd.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster
@@ -23,7 +24,7 @@ from ledgerd.setup.local_processes import LocalNode
 
 RECORDS = 5
 EVERY_S = 0.25
-LIFETIME_MS = 3_600_000
+LIFETIME_MS = HOUR_MS
 GIVE_UP_S = 20.0
 """A transaction that no node takes for this long fails the run."""
 LOOK_S = 0.3

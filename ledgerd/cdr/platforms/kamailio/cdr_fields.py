@@ -12,10 +12,11 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from ledger.cdr import OCTETS_MAX, Observer, ReleasedBy
+from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.platforms.base import U32_MAX
 from ledgerd.cdr.platforms.hangup_causes import parse_reason_header, released_by_code
 
-RINGING_MS_MAX: Final = 24 * 3_600_000
+RINGING_MS_MAX: Final = DAY_MS
 """The longest time from INVITE to answer. An earlier setup time belongs to another call."""
 
 MOS_MORE_FIGURES: Final = frozenset(

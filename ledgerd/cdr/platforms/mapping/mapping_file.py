@@ -25,6 +25,7 @@ from ledger.cdr import (
 )
 from ledger.errors import ConfigError
 from ledger.models.quality_rating import method_name
+from ledger.util.time_units import HOUR_MS
 from ledgerd.cdr.platforms.base import COUNTER_MAX, U32_MAX
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.cdr.platforms.mapping.named_row import column_keys
@@ -277,7 +278,7 @@ class _MappingParser(TomlTables):
             table=table_format,
             decimal_comma=self.flag(table, "decimal_comma", default=False),
             thousands=self.choice(table, "thousands", ("", ",", ".", "'", " "), "", "thousands"),
-            time_step_ms=self.number(table, "time_step_ms", 1000, 1, 3_600_000),
+            time_step_ms=self.number(table, "time_step_ms", 1000, 1, HOUR_MS),
             sources=sources,
             clocks={field: self._time_source(field, call[field]) for field in TIMES if field in call},
             durations={field: self._duration_source(field, call[field]) for field in SPANS if field in call},

@@ -18,6 +18,7 @@ from typing import Any, Final
 from ledger.cdr import Levels, Observer
 from ledger.errors import EncodingError, FieldError
 from ledger.models.mos_scales import MOS_MILLI_MAX, R_MILLI_MAX
+from ledger.util.time_units import HOUR_MS
 from ledgerd.cdr.platforms.audio_bands import band_of, is_speech
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind, check_document_count
 from ledgerd.cdr.platforms.fields import UNSET, Values, check_options, check_raw_size, parse_scaled_number
@@ -126,7 +127,7 @@ MEDIA_TYPES: Final = frozenset({"application/vq-rtcpxr", "text/plain"})
 WHOLE: Final = "vqsessionreport"
 """The type of reports on the whole call. Reports of other types are about a part of it, except for the last one."""
 
-BURST_MS_MAX: Final = 3_600_000
+BURST_MS_MAX: Final = HOUR_MS
 """The longest burst or gap in RFC 6035: an hour. Records limit it to 65,535 ms, as RFC 3611 does."""
 
 _HEAD: Final = re.compile(rb"^[ \t]*VQ(?:Session|Interval|Alert)Report\b", re.IGNORECASE | re.MULTILINE)

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from ledger.streaming_session import SHOWN_MAX, AudioCodec, Shown, Stalls, StreamQuality, VideoCodec
+from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.platforms.base import U32_MAX, decode_if_json
 from ledgerd.cdr.platforms.fields import Fields
 from ledgerd.cdr.platforms.streaming.names import audio_codec_of, video_codec_of
@@ -58,7 +59,7 @@ def _merge_video_versions(more: Shown, less: Shown) -> Shown:
     return replace(more, kbps=kbps, played_ms=played_ms)
 
 
-SPAN_MS_MAX: Final = 7 * 86_400_000
+SPAN_MS_MAX: Final = 7 * DAY_MS
 """The longest duration that is accepted: a week. A longer one results from a clock that was changed."""
 KBPS_MAX: Final = 10_000_000
 VIDEO_BPS_MIN: Final = 20_000
