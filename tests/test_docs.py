@@ -196,7 +196,8 @@ def test_modules_that_documents_run_are_there() -> None:
     assert modules == {"ledgerd.audit.reference", "ledgerd.own_number"}
     command = [sys.executable, "-m", "ledgerd.audit.reference", "--help"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
-    assert (done.stdout, done.stderr.partition(" chain")[0]) == ("", "usage: python -m ledgerd.audit.reference")
+    assert (done.returncode, done.stderr) == (0, "")
+    assert done.stdout.startswith("usage: python -m ledgerd.audit.reference chain")
 
 
 def packages_in_order() -> list[str]:

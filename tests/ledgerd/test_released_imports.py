@@ -45,9 +45,8 @@ def test_the_independent_audit_runs_under_its_earlier_name() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "audit.reference", "--help"], capture_output=True, text=True, timeout=60, check=False
     )
-    now, usage = done.stderr.splitlines()[:2]
-    assert now == "audit.reference is now ledgerd.audit.reference"
-    assert usage.startswith("usage: python -m ledgerd.audit.reference")
+    assert done.stderr.splitlines()[0] == "audit.reference is now ledgerd.audit.reference"
+    assert done.stdout.startswith("usage: python -m ledgerd.audit.reference")
 
 
 def test_own_number_has_what_its_page_imports() -> None:

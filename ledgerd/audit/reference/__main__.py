@@ -8,6 +8,8 @@ from pathlib import Path
 from ledgerd.audit.reference.chain import Verdict, verify_export, verify_receipt
 from ledgerd.audit.reference.wire import Unusable
 
+USAGE = "usage: python -m ledgerd.audit.reference chain.export|receipt.json genesis.json\n"
+
 
 def verify_file(path: Path, genesis_json: bytes) -> Verdict:
     """Verify a receipt or an exported chain, and return the verdict. A file that begins with ``{`` is a receipt."""
@@ -19,8 +21,11 @@ def verify_file(path: Path, genesis_json: bytes) -> Verdict:
 
 def main(arguments: list[str]) -> int:
     """Verify a file; return the exit status: 0 valid, 1 not valid, 2 no verdict."""
+    if "-h" in arguments or "--help" in arguments:
+        sys.stdout.write(USAGE)
+        return 0
     if len(arguments) != 2:
-        sys.stderr.write("usage: python -m ledgerd.audit.reference chain.export|receipt.json genesis.json\n")
+        sys.stderr.write(USAGE)
         return 2
     try:
         verdict = verify_file(Path(arguments[0]), Path(arguments[1]).read_bytes())

@@ -96,5 +96,21 @@ def test_a_script_that_downloads_or_compiles_has_valid_syntax(environment, name)
     run(environment, "bash", "-n", SCRIPTS / name)
 
 
+@pytest.mark.parametrize("option", ["-h", "--help"])
+@pytest.mark.parametrize(
+    ("interpreter", "name", "first_words"),
+    [
+        ("sh", "bundle-jssip", "Makes ledgerd/explorer/vendor/jssip.js"),
+        ("bash", "check-javascript", "Check the JavaScript"),
+        ("bash", "lock", "Regenerate requirements.lock"),
+        ("python", "make-packing", "Train a dictionary"),
+        ("python", "make-tables", "Compute the G.107"),
+    ],
+)
+def test_a_script_prints_its_help(environment, interpreter, name, first_words, option):
+    program = sys.executable if interpreter == "python" else interpreter
+    assert run(environment, program, SCRIPTS / name, option).startswith(first_words)
+
+
 def test_the_trial_of_a_releases_libraries_runs(environment):
     run(environment, sys.executable, SCRIPTS / "packaging" / "try_libraries.py")
