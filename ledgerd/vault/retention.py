@@ -67,22 +67,25 @@ class Retention:
         return " and ".join(parts)
 
 
-def parse_retention(text: str) -> Retention | None:
-    """Parse a retention policy written by the operator; None for ``forever``. Raises ConfigError."""
+def parse_retention(text: str, where: str = "--keep") -> Retention | None:
+    """Parse a retention policy written by the operator; None for ``forever``. Raises ConfigError.
+
+    where: the option that the error names.
+    """
     if text.strip() == "forever":
         return None
     parts = [part.strip().lower() for part in text.split(",")]
     times = [part for part in parts if part != _BILL]
     found = _TIME.fullmatch(times[0]) if times else None
     if len(times) > 1 or len(parts) - len(times) > 1 or (times and not found):
-        raise ConfigError("invalid retention policy", where="keep", expected=EXPECTED_FORMAT, actual=text)
+        raise ConfigError("invalid retention policy", where=where, expected=EXPECTED_FORMAT, actual=text)
     if found is None:
         return Retention(until_bill=True)
     count, unit = int(found[1]), found[2]
     if count * _DAYS[unit] > YEARS_MAX * _DAYS["year"]:
         raise ConfigError(
             f"the retention period exceeds {YEARS_MAX} years",
-            where="keep",
+            where=where,
             expected='a shorter period, or "forever"',
             actual=text,
         )

@@ -380,8 +380,10 @@ def retention(
         raise ConfigError("conflicting retention options", where="--days", expected="either --days or --keep")
     lines: list[str] = []
     with vault.open() as opened:
-        if keep or days is not None:
-            opened.erasure.set_retention(parse_retention(keep or (f"{days} days" if days else "forever")))
+        if keep:
+            opened.erasure.set_retention(parse_retention(keep, "--keep"))
+        elif days is not None:
+            opened.erasure.set_retention(parse_retention(f"{days} days", "--days") if days else None)
         if bill:
             opened.erasure.mark_bills_final(parse_months(bill, "--billed"))
         kept, due = opened.erasure.retention, opened.erasure.expired_months(now_ms())

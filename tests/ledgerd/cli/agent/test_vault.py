@@ -229,6 +229,15 @@ def test_holds_and_retention(commands: Commands) -> None:
     assert "forever" in commands.said("retention", "--days", "0", "--apply")
 
 
+@pytest.mark.parametrize(
+    ("option", "value"), [("--keep", "soon"), ("--keep", "101 years"), ("--days", "-1"), ("--days", "40000")]
+)
+def test_an_invalid_retention_names_its_option(commands: Commands, option: str, value: str) -> None:
+    error = commands.refused("retention", option, value)
+    assert isinstance(error, ConfigError)
+    assert error.where == option
+
+
 def test_expired_data_is_shredded(commands: Commands, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.cli.agent.vault.now_ms", lambda: NOVEMBER_MS + 400 * 86_400_000)
     assert "due for deletion: 2026-11" in commands.said("retention", "--days", "365")
