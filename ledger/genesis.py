@@ -232,7 +232,7 @@ def check_genesis(genesis: Genesis) -> None:
     try:
         check_rule_set_pin(genesis.rules, where="rules")
     except FieldError as error:
-        raise ConfigError(error.what, where=error.where) from None
+        raise ConfigError.from_error(error) from None
 
 
 def check_rule_set_pin(pin: RuleSetPin, *, where: str) -> None:

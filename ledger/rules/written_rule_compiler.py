@@ -273,7 +273,7 @@ def check_written_rules(rules: Sequence[WrittenRule]) -> None:
         try:
             parse_rule(rule.text)
         except FieldError as error:
-            raise FieldError(error.what, where=f"decision.written[{index}].text", actual=error.actual) from None
+            raise FieldError.from_error(error, where=f"decision.written[{index}].text") from None
 
 
 def compile_written_rule(rule: WrittenRule) -> Check:

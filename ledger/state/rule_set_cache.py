@@ -122,11 +122,10 @@ class RuleSetCache:
             if not protocol.decisions:
                 # As the chain was founded: a wrong genesis file, or an old program from the start.
                 raise
-            raise ProgramTooOld(
-                f"the chain uses rules that this release does not support: {error.what}",
+            raise ProgramTooOld.from_error(
+                error,
+                what=f"the chain uses rules that this release does not support: {error.what}",
                 where=f"height {protocol.height}: {error.where}",
-                expected=error.expected,
-                actual=error.actual,
                 hint="Install the latest ledgerd release, and start it on the same data directory",
             ) from None
         return rules

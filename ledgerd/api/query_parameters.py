@@ -62,7 +62,7 @@ def reject_unknown_parameters(routes: Iterable[Route]) -> Middleware:
             except FieldError as error:
                 if not resource.canonical.startswith(INGEST_PREFIX):
                     raise
-                raise NotFound(error.what, where=error.where, expected=error.expected) from None
+                raise NotFound.from_error(error) from None
         return await handler(request)
 
     return middleware

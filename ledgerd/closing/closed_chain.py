@@ -150,7 +150,7 @@ def open_closed_chain(files: ChainFiles) -> Iterator[ClosedChain]:
                     break
             except StoreLocked as error:
                 if time.monotonic() >= deadline_s:
-                    raise StoreLocked(error.what, where=error.where, hint="Stop that process, then retry") from None
+                    raise StoreLocked.from_error(error, hint="Stop that process, then retry") from None
                 time.sleep(RETRY_S)
         node, url = stack.enter_context(_serving_node(config, read_genesis(config), store))
         member, partner = _members_of(node, submit_key)

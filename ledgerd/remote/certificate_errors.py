@@ -38,4 +38,4 @@ def explain_certificate_error(error: LedgerError) -> LedgerError:
 def explain_no_answer(url: str, reason: str) -> str:
     """Return the reason why ``url`` did not answer, for the log; ``reason``: the HTTP library's message."""
     error = explain_certificate_error(LedgerError(reason, where=url))
-    return LedgerError(error.what, actual=error.actual, hint=error.hint).sentence()
+    return LedgerError.from_error(error, where="").sentence()

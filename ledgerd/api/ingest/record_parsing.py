@@ -190,9 +190,7 @@ def _check_record(
         check_valid(record, rules=node.rules, parameters=state.parameters, now_ms=now_ms, horizon_ms=horizon_ms)
     except EndsInFuture as error:
         # The platform's clock may be a little ahead. This error tells the sender to submit the record again later.
-        raise CallEndsInFuture(
-            error.what, where=error.where, expected=error.expected, actual=error.actual, hint=error.hint
-        ) from None
+        raise CallEndsInFuture.from_error(error) from None
     except TooLate as error:
         refusal = error
     assert node.member_id is not None

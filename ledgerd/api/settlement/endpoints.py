@@ -437,7 +437,7 @@ def _read_period(period: str) -> tuple[int, int]:
     try:
         return parse_period_days(period)
     except ConfigError as error:
-        raise FieldError(error.what, where="period", expected=error.expected, actual=error.actual) from None
+        raise FieldError.from_error(error, where="period") from None
 
 
 def _check_partner(name: str) -> None:

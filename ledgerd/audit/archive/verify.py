@@ -228,7 +228,7 @@ class _BlockVerifier:
             merkle.verify_inclusion(self._leaves[-1], index, final.height, path, final.history_root)
         except InvalidProof as error:
             what = f"the archived blocks are not part of the finalised chain: {error.what}"
-            raise InvalidProof(what, where="path", expected=error.expected, actual=error.actual) from None
+            raise InvalidProof.from_error(error, what=what, where="path") from None
 
     def _check_header(self, sealed: SealedHeader) -> None:
         header, parent = sealed.header, self._parent

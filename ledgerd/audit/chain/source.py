@@ -123,11 +123,8 @@ class DirectorySource(ChainSource):
             copy_for_audit(self._path, self._copy)
         except StoreLocked as error:
             self.close()
-            raise StoreLocked(
-                error.what,
-                where=error.where,
-                hint="Stop the node, or audit it through its API: ledger-verify chain http://HOST:PORT",
-            ) from None
+            hint = "Stop the node, or audit it through its API: ledger-verify chain http://HOST:PORT"
+            raise StoreLocked.from_error(error, hint=hint) from None
         except BaseException:
             self.close()
             raise

@@ -111,12 +111,7 @@ def prove(
     try:
         proved = verify_state_answer(answer, trusted, key)
     except InvalidProof as error:
-        raise InvalidProof(
-            f"{url} returned an invalid proof: {error.what}",
-            where=error.where,
-            expected=error.expected,
-            actual=error.actual,
-        ) from None
+        raise InvalidProof.from_error(error, what=f"{url} returned an invalid proof: {error.what}") from None
     header, value = proved.header, to_readable(proved.value)
     node.return_or_print_json(
         {"key": key, "value": value, "height": header.height, "state_root": header.state_root.hex()}
