@@ -98,7 +98,7 @@ class UnsupportedBlocks:
 
     def prune(self, final_height: int) -> None:
         """Forget blocks at or below the final one: the chain continued on another branch."""
-        self._blocks = {block_id: block for block_id, block in self._blocks.items() if block.height > final_height}
+        self._blocks = OrderedDict((key, block) for key, block in self._blocks.items() if block.height > final_height)
 
     def _keep(self, block_id: bytes, block: _UnsupportedBlock) -> None:
         self._blocks[block_id] = block

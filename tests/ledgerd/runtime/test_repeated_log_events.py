@@ -87,9 +87,8 @@ def test_peers_without_end_take_no_memory_without_end() -> None:
 @pytest.mark.parametrize("event", sorted(REPEATED_EVENTS))
 def test_there_is_such_an_event(event: str) -> None:
     """Renamed where it is logged, it would fill the log again."""
-    sources = list((ROOT / "ledgerd").rglob("*.py"))
-    places = [path for path in sources if f'"{event}"' in path.read_text() and path.name != "lasting.py"]
-    assert places
+    sources = [path for path in (ROOT / "ledgerd").rglob("*.py") if path.name != "repeated_log_events.py"]
+    assert any(f'"{event}"' in path.read_text() for path in sources)
 
 
 def test_the_programs_logs_are_spared() -> None:
