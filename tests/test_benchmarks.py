@@ -109,14 +109,14 @@ from ledgerd.cdr.platforms.parsed_calls import SourceCall  # noqa: E402
 from ledgerd.cdr.platforms.registry import Adapters  # noqa: E402
 
 
-def test_percentile_is_the_smallest_value_that_so_many_do_not_exceed() -> None:
+def test_percentile_uses_the_nearest_rank() -> None:
     values = [float(value) for value in range(1, 101)]
     assert [percentile(values, percent) for percent in (1, 50, 99, 100)] == [1, 50, 99, 100]
     assert percentile([7.0], 99) == 7
     assert percentile([1.0, 2.0, 3.0], 50) == 2
 
 
-def test_a_target_is_a_floor_or_a_bound() -> None:
+def test_target_is_a_minimum_or_a_maximum() -> None:
     assert Figure("", "", 3, "/s", target=3).is_met
     assert not Figure("", "", 2.9, "/s", target=3).is_met
     assert Figure("", "", 3, "slots", target=3, at_most=True).is_met
@@ -124,7 +124,7 @@ def test_a_target_is_a_floor_or_a_bound() -> None:
     assert Figure("", "", 0, "").is_met
 
 
-def test_the_file_is_one_flat_object_of_the_figures_with_a_key(tmp_path: Path) -> None:
+def test_json_output_is_a_flat_object_of_keyed_figures(tmp_path: Path) -> None:
     figures = [
         Figure("a_records_per_s", "a", 1234.56789, "/s"),
         Figure("energy_wh", "b", 0.00287654, "Wh"),
@@ -155,14 +155,12 @@ def test_the_table_shows_ratios_to_the_ceilings_of_the_run() -> None:
     assert "a battery 14.80 Wh" in lines
 
 
-async def test_a_frame_between_two_transports_takes_some_of_the_core(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_measured_frame_cost_is_in_a_plausible_range(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(frames, "FRAMES", 40)
     assert 1 < await frames.frame_cost_us(1_000) < 100_000
 
 
-def test_a_network_on_virtual_time_finds_how_soon_blocks_are_final(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_simulated_network_measures_time_to_finality(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Four real nodes, forty slots: everything handed in is final, no sooner than two ways and a slot allow."""
     monkeypatch.setattr(traffic, "CHUNK_RECORDS", 4_500)
     path = tmp_path / "records"
@@ -181,7 +179,7 @@ def test_a_network_on_virtual_time_finds_how_soon_blocks_are_final(
     assert all(took >= 1 + 2 * finality.DELAY_MS / 1000 for took in seen.values())
 
 
-def test_another_program_is_called_better_where_it_is(capsys: pytest.CaptureFixture[str]) -> None:
+def test_comparison_marks_metrics_where_another_system_is_better(capsys: pytest.CaptureFixture[str]) -> None:
     """More records a second are, and less time."""
     ours = Measured(key="", system="ours", promise="", setting="", records_per_s=1_000, cpu_us=10, latency_ms=1_000)
     other = msgspec.structs.replace(ours, key="x", system="other", records_per_s=2_000, cpu_us=20, latency_ms=2)
@@ -229,7 +227,7 @@ def test_records_are_distinct_ordered_by_their_ends_and_signed(tmp_path: Path, m
 
 
 @pytest.mark.parametrize("platform", way_documents.PLATFORMS, ids=lambda platform: platform.name)
-def test_the_way_is_measured_with_calls_that_the_adapters_read_whole(platform: way_documents.Platform) -> None:
+def test_adapters_parse_the_benchmark_documents_without_notes(platform: way_documents.Platform) -> None:
     documents = way_documents.make_documents(platform.name, 40)
     adapter = Adapters(tomllib.loads(way_documents.SOURCES)["sources"]).by_name[platform.name]
     split, is_array = split_documents(adapter, platform.join(documents))
@@ -242,7 +240,7 @@ def test_the_way_is_measured_with_calls_that_the_adapters_read_whole(platform: w
     assert [note for call in calls for note in call.notes] == []
 
 
-def test_an_unknown_part_is_named() -> None:
+def test_unknown_part_is_refused_with_a_list_of_valid_parts() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "benchmarks", "one_nod"],
         cwd=ROOT / "scripts",
@@ -254,7 +252,7 @@ def test_an_unknown_part_is_named() -> None:
     assert "no such part: one_nod; there are ceilings, one_node, four_nodes, overload, bad_peers" in done.stderr
 
 
-def test_the_cost_of_the_rules_is_that_of_real_work() -> None:
+def test_rules_benchmark_computes_real_quality_and_energy_values() -> None:
     """Quality is rated to what the record says, and energy is reckoned wherever there is some."""
     records = [next(iter(chunk)) for chunk in [generate_records(Traffic(seed=n, start_ms=10**12)) for n in range(40)]]
     rated = [record for record in records if record.quality and record.quality.method is QualityMethod.G107]
@@ -264,7 +262,7 @@ def test_the_cost_of_the_rules_is_that_of_real_work() -> None:
     assert rules.measure_rules(records=10, rounds=1) > 0
 
 
-def test_memory_of_a_program_is_its_own() -> None:
+def test_measured_memory_excludes_the_benchmark_process() -> None:
     """What the benchmark itself holds counts for no program that it starts."""
     held = b"\1" * (200 << 20)
     assert run_python(["-c", "pass"]).rss_mb < 100 < len(held) >> 20

@@ -45,7 +45,7 @@ def test_every_document_becomes_the_record_that_its_key_names(day: list[Document
         assert found == (document.end_ms, document.is_answered, document.is_measured)
 
 
-def test_the_day_is_a_carriers(day: list[Document]) -> None:
+def test_generated_day_resembles_carrier_traffic(day: list[Document]) -> None:
     assert len({key_of(document, "alpha", SECRET) for document in day}) == COUNT
     ends = [document.end_ms for document in day]
     assert ends == sorted(ends)

@@ -86,7 +86,7 @@ def error_classes(kind: type[errors.LedgerError] = errors.LedgerError) -> list[t
     return [kind, *(found for child in kind.__subclasses__() for found in error_classes(child))]
 
 
-def test_there_are_structs_to_look_for() -> None:
+def test_struct_discovery_finds_the_known_structs() -> None:
     assert {block.Header, cdr.CallRecord, genesis.Genesis, messages.Hello, votes.VoteGuard} <= set(STRUCTS)
 
 
@@ -106,7 +106,7 @@ def test_every_tag_is_in_the_table_of_tags() -> None:
     assert re.findall(r"^\| `(\w+)` \|", table, flags=re.MULTILINE) == list(TAGS)
 
 
-def test_every_error_has_its_line() -> None:
+def test_every_error_code_is_documented() -> None:
     table = PROTOCOL.partition("Errors have a stable name:")[2]
     documented = re.findall(r"^\| `([a-z-]+)` \|", table, flags=re.MULTILINE)
     ours = {kind.code for kind in error_classes() if kind.__module__ == errors.__name__}
@@ -130,14 +130,14 @@ def test_every_call_message_has_its_type_byte_documented() -> None:
     assert listed == {kind.__name__: str(number) for kind, number in CALL_TYPES.items()}
 
 
-def test_parameters_and_their_bounds() -> None:
+def test_documented_parameter_bounds_match_the_code() -> None:
     table = PROTOCOL.partition("\nParameters:\n")[2].partition("\nGenesisMember:\n")[0]
     for field in msgspec.inspect.type_info(genesis.Parameters).fields:  # type: ignore[attr-defined]
         if isinstance(field.type, msgspec.inspect.IntType):
             assert f"| `{field.name}` | {field.type.ge:,} to {field.type.le:,} |" in table
 
 
-def test_bounds_that_are_written_as_numbers() -> None:
+def test_numeric_limits_appear_in_the_protocol_document() -> None:
     for number in (
         cdr.RECORD_BYTES_MAX,
         transaction.TRANSACTION_BYTES_MAX,
@@ -151,7 +151,7 @@ def test_bounds_that_are_written_as_numbers() -> None:
         assert f"{number:,}" in PROTOCOL
 
 
-def test_bounds_of_what_governs() -> None:
+def test_documented_governance_limits_match_the_code() -> None:
     text = " ".join(PROTOCOL.split())
     assert f"at most {state_entries.PAYLOADS_PER_BLOCK_MAX} transactions of these kinds in total" in text
     assert f"and at most {transition.PAYLOADS_PER_MEMBER_MAX} from one member" in text
@@ -165,7 +165,7 @@ def test_every_entry_of_the_state_has_its_line() -> None:
     assert kinds == {str(key[0]) for key in state_changes(EMPTY_STATE, state)} | {"proposal", "struck"}
 
 
-def test_pages_that_files_name_exist() -> None:
+def test_referenced_documentation_pages_exist() -> None:
     """Hints, alerts, comments and configurations name pages by their path."""
     missing = {
         (named(path), page)
@@ -190,7 +190,7 @@ def test_documented_imports_exist() -> None:
     assert [(module, name) for module, name in sorted(imported) if not hasattr(import_module(module), name)] == []
 
 
-def test_modules_that_documents_run_are_there() -> None:
+def test_modules_run_in_documented_commands_exist() -> None:
     documents = "".join(path.read_text() for path in sorted((ROOT / "docs").rglob("*.md")))
     modules = set(re.findall(r"\bpython -m (ledgerd\.[\w.]*\w)", documents))
     assert modules == {"ledgerd.audit.reference", "ledgerd.own_number"}
@@ -215,7 +215,7 @@ def test_the_architecture_lists_every_package() -> None:
     assert all(f"`ledgerd/{name}`" in ARCHITECTURE for name in beside)
 
 
-def test_the_architecture_has_the_order_that_is_checked() -> None:
+def test_documented_package_order_matches_the_import_contracts() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
     layers = {contract["name"]: contract.get("layers") for contract in contracts}
     libraries = [name for name in layers["Dependencies point down"] if name != "ledgerd"]
@@ -246,7 +246,7 @@ def headings_of(path: Path) -> set[str]:
     return {title.replace("`", "") for title in re.findall(r"^#+ (.+)$", path.read_text(), flags=re.MULTILINE)}
 
 
-def test_sections_that_modules_name_as_their_source_exist() -> None:
+def test_documentation_sections_cited_by_modules_exist() -> None:
     headings = {path.relative_to(ROOT).as_posix(): headings_of(path) for path in (ROOT / "docs").rglob("*.md")}
     missing = []
     for package in PACKAGES:

@@ -72,7 +72,7 @@ def commands_of(text: str) -> list[list[str]]:
     return [shlex.split(line, comments=True) for line in lines if line.strip().startswith("ledgerctl ")]
 
 
-def test_commands_in_the_guide_are_spelt_as_the_program_wants_them() -> None:
+def test_commands_in_the_guide_have_valid_options_and_arguments() -> None:
     """Every option and argument of every ledgerctl line is one that the command takes; nothing is run."""
     found = commands_of(TEXT)
     assert len(found) > 25
@@ -86,7 +86,7 @@ def test_commands_in_the_guide_are_spelt_as_the_program_wants_them() -> None:
         command.make_context(name, rest, parent=context)
 
 
-def test_errors_in_the_table_are_words_of_the_program() -> None:
+def test_documented_errors_appear_in_the_source() -> None:
     sources = "".join(path.read_text() for package in ("ledger", "ledgerd") for path in (ROOT / package).rglob("*.py"))
     table = TEXT.split("\n## Errors\n")[1].split("\n## ")[0]
     errors = re.findall(r"^\| (\w[^|]+?) \|", table, flags=re.MULTILINE)[1:]
@@ -95,7 +95,7 @@ def test_errors_in_the_table_are_words_of_the_program() -> None:
     assert [error for error in errors if error not in sources and error not in summaries] == []
 
 
-def test_log_events_in_the_table_are_words_of_the_program() -> None:
+def test_documented_log_events_appear_in_the_source() -> None:
     sources = "".join(path.read_text() for path in (ROOT / "ledgerd").rglob("*.py"))
     table = TEXT.split("\n## Logs\n")[1]
     cells = re.findall(r"^\| `(\w+)` \| (.+?) \|", table, flags=re.MULTILINE)

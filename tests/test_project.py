@@ -85,7 +85,7 @@ def floats(source: str) -> list[tuple[int, str]]:
     return sorted(found)
 
 
-def test_the_rules_catch_what_they_forbid() -> None:
+def test_project_checks_detect_sample_violations() -> None:
     body = "    pass\n" * FUNCTION_LINES_MAX
     assert long_functions(f"def f():\n{body}") == [("f", FUNCTION_LINES_MAX + 1)]
     assert long_functions(f"async def f():\n{body}") == [("f", FUNCTION_LINES_MAX + 1)]
@@ -107,7 +107,7 @@ def test_the_rules_catch_what_they_forbid() -> None:
     ]
 
 
-def test_functions_fit_a_screen() -> None:
+def test_no_function_exceeds_the_line_limit() -> None:
     found = {named(path): long_functions(path.read_text()) for path in package_modules()}
     assert {name: functions for name, functions in found.items() if functions} == {}
 
@@ -133,7 +133,7 @@ def test_rules_models_and_consensus_use_integers_only() -> None:
     assert {name: places for name, places in found.items() if places} == {}
 
 
-def test_the_independent_reading_imports_nothing_of_the_project() -> None:
+def test_reference_auditor_imports_no_other_project_code() -> None:
     """``audit/reference`` is a second implementation: shared code would share its mistakes."""
     imported = set()
     for path in (ROOT / "ledgerd" / "audit" / "reference").glob("*.py"):
@@ -208,7 +208,7 @@ def test_the_locks_hold_every_dependency(source: str) -> None:
     assert {re.split(r"[^\w.-]", name)[0].replace(".", "-") for name in wanted} - locked == set()
 
 
-def test_no_file_names_somebodys_machine() -> None:
+def test_no_file_contains_a_machine_path_or_registry_host() -> None:
     found = []
     for path in tracked_files():
         text = path.read_bytes().decode("utf-8", "replace")
@@ -225,7 +225,7 @@ def anchors_of(path: Path) -> set[str]:
     return {re.sub(r"[^\w -]", "", heading).replace(" ", "-") for heading in plain}
 
 
-def test_links_lead_somewhere() -> None:
+def test_relative_markdown_links_and_anchors_resolve() -> None:
     """To a file that is there and, in documents, to a heading."""
     anchors = {path: anchors_of(path) for path in markdown_files()}
     broken = []
@@ -269,7 +269,7 @@ def test_changelog_keeps_its_form() -> None:
 
 
 @pytest.mark.xdist_group("cluster")
-def test_groups_of_tests_are_seen(request: pytest.FixtureRequest) -> None:
+def test_xdist_group_appears_in_the_node_id_under_loadgroup(request: pytest.FixtureRequest) -> None:
     """Clusters under load do not run side by side: where tests are spread, their group is in the id."""
     is_spread = getattr(request.config.option, "loadgroup", False)
     assert request.node.nodeid.endswith("@cluster") == is_spread

@@ -38,7 +38,7 @@ def headings(page: Path) -> set[str]:
 
 
 @pytest.mark.slow
-def test_pages_load_nothing_from_elsewhere(site: Path) -> None:
+def test_pages_load_no_external_resources(site: Path) -> None:
     pages = {page: page.read_text() for page in site.rglob("*.html")}
     assert len(pages) > 100
     outside = re.compile(r'<(?:script|link|img|iframe)\b[^>]*\b(?:src|href)="(?:\w+:)?//[^"]*')

@@ -28,7 +28,7 @@ def day() -> list[CallRecord]:
     return take(20_000)
 
 
-def test_every_record_holds_and_is_canonical(day: list[CallRecord]) -> None:
+def test_every_record_satisfies_the_rules_and_round_trips(day: list[CallRecord]) -> None:
     assert [violation for record in day if (violation := RULES.check_record(record))] == []
     assert [decode(encode(record), CallRecord) for record in day] == day
 
@@ -48,17 +48,17 @@ def test_every_kind_of_traffic_holds(**options: object) -> None:
     assert [decode(encode(record), CallRecord) for record in records] == records
 
 
-def test_records_come_as_calls_end(day: list[CallRecord]) -> None:
+def test_records_are_ordered_by_end_time(day: list[CallRecord]) -> None:
     assert all(earlier.end_ms <= later.end_ms for earlier, later in pairwise(day))
     assert day[0].end_ms >= START_MS
 
 
-def test_no_two_records_are_of_one_call(day: list[CallRecord]) -> None:
+def test_record_keys_and_party_commitments_are_unique(day: list[CallRecord]) -> None:
     assert len({record_key_of("alpha", record) for record in day}) == len(day)
     assert len({record.party_commitment for record in day}) == len(day)
 
 
-def test_shares_are_those_of_a_carrier(day: list[CallRecord]) -> None:
+def test_traffic_distribution_resembles_a_real_carrier(day: list[CallRecord]) -> None:
     answered = [record for record in day if record.answer_ms]
     assert 40 <= 100 * len(answered) // len(day) < 60
     assert 10 <= 100 * sum(record.quality is None for record in answered) // len(answered) < 40
@@ -74,7 +74,7 @@ def test_shares_are_those_of_a_carrier(day: list[CallRecord]) -> None:
     assert 19 * 60_000 <= day[-1].end_ms - START_MS <= 21 * 60_000
 
 
-def test_one_seed_is_one_stream_and_another_is_another() -> None:
+def test_record_stream_is_determined_by_the_seed() -> None:
     assert take(200) == take(200)
     assert {encode(r) for r in take(200)} & {encode(r) for r in take(200, seed=2)} == set()
 
@@ -85,7 +85,7 @@ def test_the_members_secret_decides_the_commitments() -> None:
     assert [r.end_ms for r in one] == [r.end_ms for r in other]
 
 
-def test_a_day_has_its_busy_hour() -> None:
+def test_daily_traffic_peaks_during_business_hours() -> None:
     by_hour = [0] * 24
     for record in take(24_000, calls_per_hour=1_000, is_daily=True):
         by_hour[record.end_ms // 3_600_000 % 24] += 1

@@ -18,7 +18,9 @@ from tests.browser.kit import BROWSER, DevNode, serve_modules
 pytestmark = BROWSER
 
 
-async def test_a_record_of_ones_own_call(page: Page, node: DevNode, faults: list[str], tmp_path: Path) -> None:
+async def test_browser_call_is_recorded_signed_and_proven(
+    page: Page, node: DevNode, faults: list[str], tmp_path: Path
+) -> None:
     await page.goto(f"{node.url}/#/call")
     await page.get_by_role("button", name="Create a key").press("Enter")
     public_key = await page.locator("[data-public-key]").inner_text()
@@ -86,7 +88,7 @@ async def some_of_it_is_shown_to_somebody(page: Page, node: DevNode, record: Cal
     assert [(field.name, field.value) for field in verdict.revealed] == [("caller", b"sip:me@browser.invalid")]
 
 
-async def test_other_codecs_and_the_microphone(page: Page) -> None:
+async def test_short_calls_give_valid_unrated_records_for_each_codec(page: Page) -> None:
     """Short calls: too short for a MOS, and records of them hold all the same."""
     await serve_modules(page)
     script = """async (codec) => {

@@ -91,7 +91,7 @@ async def answer(page: Page, question: str, button: str) -> None:
     await expect(dialog).to_have_count(0)
 
 
-async def test_each_call_with_what_is_proven_of_it(page: Page, node: DevNode, receipts: list[str]) -> None:
+async def test_history_shows_the_proof_status_of_each_call(page: Page, node: DevNode, receipts: list[str]) -> None:
     calls = await open_history(page, genesis_of(node))
     await expect(page.get_by_text("No calls yet.")).to_be_visible()
     in_call, out_call, unanswered, _ = receipts
@@ -137,7 +137,9 @@ async def test_each_call_with_what_is_proven_of_it(page: Page, node: DevNode, re
     await expect(calls.get_by_role("row", name="Lost")).to_have_text("Lost7710")
 
 
-async def test_a_node_that_shows_another_chain(page: Page, node: DevNode, receipts: list[str]) -> None:
+async def test_calls_on_a_new_chain_are_unproven_until_the_user_trusts_it(
+    page: Page, node: DevNode, receipts: list[str]
+) -> None:
     """The calls of before stay proven, and new ones are not before the owner trusts the new chain."""
     await open_history(page, OTHER_GENESIS.encode())
     calls = await open_history(page, genesis_of(node))
@@ -182,7 +184,9 @@ async def test_history_of_a_thousand_calls_is_paged_searched_and_deleted(
     await expect(page.get_by_text("No calls yet.")).to_be_visible()
 
 
-async def test_the_history_on_another_device(page: Page, browser: Browser, node: DevNode, receipts: list[str]) -> None:
+async def test_history_import_skips_duplicates_and_reports_invalid_lines(
+    page: Page, browser: Browser, node: DevNode, receipts: list[str]
+) -> None:
     """A file with all calls: read right however often, and what is wrong in it is refused with its line and reason."""
     await open_history(page, genesis_of(node))
     mine = [call(1, receipt=receipts[0], outcome="answered"), call(2, outcome="refused")]
@@ -221,7 +225,9 @@ async def test_the_history_on_another_device(page: Page, browser: Browser, node:
         await context.close()
 
 
-async def test_files_of_other_kinds(page: Page, node: DevNode, receipts: list[str]) -> None:
+async def test_import_accepts_receipts_and_genesis_files_and_rejects_others(
+    page: Page, node: DevNode, receipts: list[str]
+) -> None:
     """Single receipts and genesis files are read, and whatever else somebody chooses is refused with the reason."""
     calls = await open_history(page, OTHER_GENESIS.encode())
     await page.get_by_text("Save, import, delete").click()

@@ -79,7 +79,7 @@ async def records_of(page: Page, cases: list[Any]) -> list[CallRecord]:
     return records
 
 
-async def test_a_call_without_loss(modules: Page) -> None:
+async def test_lossless_call_gives_the_expected_counters_and_quality(modules: Page) -> None:
     (record,) = await records_of(modules, [[[report(jitter=0.0015), report()], call()]])
     assert record.codec == 2
     assert CODECS[2].name == "PCMU"
@@ -93,7 +93,7 @@ async def test_a_call_without_loss(modules: Page) -> None:
     assert (quality.r_milli, quality.mean.mos_milli) == (93_206, 4_409)
 
 
-async def test_what_a_browser_may_report(modules: Page) -> None:
+async def test_browser_stats_determine_the_codec_and_whether_a_call_is_rated(modules: Page) -> None:
     """Loss, packets that came twice, padding, A-law, other packet times, and what is rated by nobody."""
     lossy = {"packetsReceived": 480, "bytesReceived": 76_800, "packetsLost": 20, "concealmentEvents": 7}
     cases: dict[str, tuple[Any, Any, tuple[int, bool]]] = {
@@ -123,7 +123,7 @@ async def test_what_a_browser_may_report(modules: Page) -> None:
     assert found == {name: expected for name, (_, _, expected) in cases.items()}
 
 
-async def test_any_counters(modules: Page) -> None:
+async def test_random_counters_give_ratings_that_match_the_e_model(modules: Page) -> None:
     """Whatever the counters are, the record holds, and what is rated is what the model says."""
     rng = random.Random(5)
     cases = []
@@ -163,7 +163,7 @@ async def test_any_counters(modules: Page) -> None:
     assert rated > 100
 
 
-async def test_the_model_is_that_of_the_rules(modules: Page) -> None:
+async def test_javascript_e_model_matches_the_python_one(modules: Page) -> None:
     rng = random.Random(7)
     cases = []
     for _ in range(2_000):
@@ -186,7 +186,7 @@ async def test_the_model_is_that_of_the_rules(modules: Page) -> None:
     ]
 
 
-async def test_rows_of_codecs(modules: Page) -> None:
+async def test_browser_codec_rows_match_the_codec_table(modules: Page) -> None:
     rows = await modules.evaluate("async () => (await import('/protocol/callrecord.js')).CODEC_ROWS")
     found = {(name, int(ms)): row for name, times in rows.items() for ms, row in times.items()}
     names = {"PCMU": "pcmu", "PCMA": "pcma", "G722": "g722", "opus": "opus"}
@@ -199,7 +199,7 @@ async def test_rows_of_codecs(modules: Page) -> None:
     }
 
 
-async def test_a_signed_record_is_what_a_node_takes(modules: Page) -> None:
+async def test_record_signed_in_the_browser_passes_the_transaction_check(modules: Page) -> None:
     """Commitments and the signed transaction, recomputed by the program."""
     script = """async ([stats, call, chainId]) => {
         const m = await import("/protocol/callrecord.js");

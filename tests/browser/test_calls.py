@@ -31,9 +31,7 @@ def found_by(node: DevNode, query: str) -> list[tuple[str, int]]:
     return [(record["tx_id"], record["index"]) for record in node.client.get(f"/v1/records?{query}")["records"]]
 
 
-async def test_a_filter_is_chosen_kept_in_the_address_and_shown_to_a_colleague(
-    page: Page, node: DevNode, tx_ids: list[str]
-) -> None:
+async def test_filter_is_stored_in_the_url_and_restored_from_it(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node, "calls")
     assert await places(page) == found_by(node, "")
     await page.get_by_label("Leg").select_option("originating")
@@ -97,7 +95,9 @@ async def test_every_filter_of_the_node_is_in_the_form(page: Page, node: DevNode
     assert {name.removesuffix("_day").removesuffix("_hour") for name in fields} == names
 
 
-async def test_days_are_whole_and_hours_may_be_given(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_date_filter_includes_the_whole_end_day_unless_a_time_is_given(
+    page: Page, node: DevNode, tx_ids: list[str]
+) -> None:
     """The end of a span is the beginning of the next day for the node; nobody writes it so."""
     await show(page, node, "calls")
     await page.get_by_label("From: day").fill("2026-11-21")
@@ -113,7 +113,7 @@ async def test_days_are_whole_and_hours_may_be_given(page: Page, node: DevNode, 
     await expect(page.locator("main")).to_contain_text("No final records match this filter.")
 
 
-async def test_orders_and_pages(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_call_list_is_sorted_and_paged_like_the_api(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node, "calls")
     for name, order in (("Oldest", "oldest"), ("Worst MOS", "worst"), ("Newest", "newest")):
         await page.get_by_role("link", name=name).click()
@@ -163,7 +163,7 @@ async def test_cells_that_look_like_formulas_stay_text(page: Page) -> None:
     assert {row["number"] for row in rows} == {"-5"}
 
 
-async def test_back_leads_to_where_one_was(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_back_button_restores_scroll_position_and_focus(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     """It led to the top of the list, and whoever went through it began anew after each call."""
     await show(page, node, "calls")
     link = page.locator(".calls-table tbody a").nth(60)
@@ -207,7 +207,9 @@ async def test_quality_by_route_leads_to_its_hours_and_calls(page: Page, node: D
 
 
 @pytest.mark.parametrize("by", ["carrier", "codec", "hour", "day"])
-async def test_quality_by_other_groups(page: Page, node: DevNode, tx_ids: list[str], by: str) -> None:
+async def test_quality_table_is_shown_and_downloadable_for_each_grouping(
+    page: Page, node: DevNode, tx_ids: list[str], by: str
+) -> None:
     await show(page, node, "quality")
     await page.get_by_role("link", name=f"By {by}").click()
     table = page.get_by_role("table", name=f"Quality by {by}")
@@ -224,7 +226,7 @@ def answered(node: DevNode) -> dict[str, Any]:
     return records[0]
 
 
-async def test_two_records_of_one_call_with_what_differs(
+async def test_comparison_shows_differing_fields_and_billed_seconds(
     page: Page, node: DevNode, tx_ids: list[str], tmp_path: Path
 ) -> None:
     """The other carrier's clock is 3 s ahead, and it has the call 7 s longer."""
@@ -297,7 +299,7 @@ async def _changed(route: Route, change: Any) -> None:
     await route.fulfill(response=response, json=change(await response.json()))
 
 
-async def test_seconds_as_carriers_bill_them(page: Page) -> None:
+async def test_billed_seconds_are_rounded_up_to_the_billing_increment(page: Page) -> None:
     await serve_modules(page)
     script = """async (cases) => {
         const { billedIn, readBilling } = await import("./calls/compare.js");
@@ -327,7 +329,7 @@ STANDING: list[tuple[dict[str, Any], str]] = [
 
 
 @pytest.mark.parametrize(("change", "said"), STANDING)
-async def test_a_node_that_does_not_go_on_says_so_on_every_view(
+async def test_unhealthy_node_shows_a_warning_on_every_view(
     page: Page, node: DevNode, tx_ids: list[str], change: dict[str, Any], said: str
 ) -> None:
     def worsen(status: Any) -> Any:
@@ -341,7 +343,7 @@ async def test_a_node_that_does_not_go_on_says_so_on_every_view(
         await expect(page.locator("#live")).to_have_text("fault")
 
 
-async def test_a_node_in_step_says_nothing(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_synced_node_shows_no_warning(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     async with page.expect_response("**/v1/status"):
         await show(page, node, "calls")
     await expect(page.locator("#live")).to_have_text("live")
@@ -376,7 +378,7 @@ DATES = [
 ]
 
 
-async def test_a_date_is_searched_for_among_calls(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_searching_for_a_date_opens_the_calls_of_that_date(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     """It "looked like a telephone number"."""
     await show(page, node)
     for text, query in DATES:
@@ -411,7 +413,7 @@ async def test_offline_carrier_is_not_shown_as_voting(page: Page, node: DevNode,
     await expect(page.locator("[aria-labelledby=turns]")).to_contain_text("Elections do not reset these counts")
 
 
-async def test_members_are_not_said_to_vote_either(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_member_views_show_when_a_producer_stopped_voting(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     def be_silent(found: Any) -> Any:
         found["at"]["height"] += 10
         return found
@@ -422,7 +424,7 @@ async def test_members_are_not_said_to_vote_either(page: Page, node: DevNode, tx
         await expect(page.locator("main")).to_contain_text("no votes since block")
 
 
-async def test_the_overview_is_there_without_the_table_of_records(
+async def test_overview_loads_when_call_statistics_are_unavailable(
     page: Page, node: DevNode, tx_ids: list[str], faults: list[str]
 ) -> None:
     """An operator needs the rest of it all the more."""

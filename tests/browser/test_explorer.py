@@ -81,7 +81,7 @@ def views(tx_ids: list[str]) -> list[str]:
     return [*client_views, *calls, *sides, "search/e", "search/nothing-like-this"]
 
 
-async def test_the_overview_shows_what_the_chain_has(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_overview_figures_match_the_api(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     seen = node.client.get("/v1/explore")
     await expect(page.locator(".tile").nth(3).locator(".value")).to_have_text(f"{seen['periods']['all']['records']:,}")
@@ -105,7 +105,9 @@ async def test_the_overview_shows_what_the_chain_has(page: Page, node: DevNode, 
     assert [row.split()[0] for row in zones] == [zone["grid_zone"] for zone in rows]
 
 
-async def test_an_hour_is_one_of_calls_and_not_of_their_arrival(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_last_hour_counts_calls_by_start_time_not_arrival_time(
+    page: Page, node: DevNode, tx_ids: list[str]
+) -> None:
     """Calls of three hours ago that were handed in a moment ago were counted as calls of the last hour."""
     now_s = time.time()
     await page.clock.set_fixed_time(now_s)
@@ -122,7 +124,7 @@ async def test_an_hour_is_one_of_calls_and_not_of_their_arrival(page: Page, node
     assert int((await records.inner_text()).split()[0].replace(",", "")) >= 120 > recent
 
 
-async def test_new_blocks_come_by_themselves(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_overview_record_count_updates_without_a_reload(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     await expect(page.locator("#live")).to_have_text("live")
     counted = page.locator(".tile").nth(3).locator(".value")
@@ -144,9 +146,7 @@ async def test_expanded_sections_and_focus_survive_updates(page: Page, node: Dev
     assert await page.evaluate("document.activeElement.textContent") == "All blocks"
 
 
-async def test_a_block_that_is_not_final_becomes_so_before_ones_eyes(
-    page: Page, node: DevNode, tx_ids: list[str]
-) -> None:
+async def test_new_block_is_shown_as_final_without_a_reload(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node, "blocks")
     await expect(page.locator("#live")).to_have_text("live")
     before = node.client.get("/v1/head")["head"]["height"]
@@ -155,7 +155,7 @@ async def test_a_block_that_is_not_final_becomes_so_before_ones_eyes(
     await expect(row).to_contain_text("final")
 
 
-async def test_from_a_block_to_a_record_and_its_fields(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_block_links_to_its_transactions_and_their_records(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     height = node.client.get(f"/v1/transactions/{tx_ids[0]}")["promise"]["height"]
     await show(page, node, f"block/{height}")
     await expect(page.get_by_role("heading", level=1)).to_contain_text(f"Block {height}")
@@ -231,7 +231,7 @@ async def test_personal_data_is_recognised(page: Page, node: DevNode) -> None:
 
 
 @pytest.mark.parametrize("text", [PERSONS[0], "sip:alice@example.org", "4930901820", HEIGHTS[-1]])
-async def test_numbers_and_addresses_of_persons_stay_in_the_page(page: Page, node: DevNode, text: str) -> None:
+async def test_phone_numbers_and_sip_addresses_are_not_sent_to_search(page: Page, node: DevNode, text: str) -> None:
     asked: list[str] = []
     await show(page, node)
     page.on("request", lambda request: asked.append(request.url))
@@ -305,7 +305,7 @@ async def test_late_view_does_not_disturb_typing(page: Page, node: DevNode, tx_i
     await expect(page.get_by_role("heading", level=1)).to_be_focused()
 
 
-async def test_the_search_field_says_what_becomes_of_what_is_typed(page: Page, node: DevNode) -> None:
+async def test_focused_search_field_warns_that_searches_go_to_the_node(page: Page, node: DevNode) -> None:
     await show(page, node)
     note = page.get_by_text("Searches are sent to the node.")
     await expect(note).to_be_hidden()
@@ -314,7 +314,9 @@ async def test_the_search_field_says_what_becomes_of_what_is_typed(page: Page, n
     await expect(page.get_by_role("searchbox")).to_have_accessible_description(re.compile("Do not enter phone numbers"))
 
 
-async def test_the_keyboard_reaches_everything(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_overview_controls_are_reachable_by_keyboard_with_visible_focus(
+    page: Page, node: DevNode, tx_ids: list[str]
+) -> None:
     await show(page, node)
     await page.keyboard.press("Tab")
     await expect(page.get_by_role("link", name="Skip to content")).to_be_focused()
@@ -339,7 +341,7 @@ async def test_the_keyboard_reaches_everything(page: Page, node: DevNode, tx_ids
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 @pytest.mark.parametrize("size", ["laptop", "phone"])
-async def test_every_view_is_readable_and_fits(
+async def test_every_view_has_enough_contrast_and_fits_the_viewport(
     browser: Browser, node: DevNode, tx_ids: list[str], scheme: Any, size: str
 ) -> None:
     viewport: Any = PHONE if size == "phone" else {"width": 1280, "height": 800}
@@ -355,7 +357,7 @@ async def test_every_view_is_readable_and_fits(
     await context.close()
 
 
-async def test_the_colours_chosen_stay_chosen(page: Page, node: DevNode) -> None:
+async def test_chosen_theme_persists_after_a_reload(page: Page, node: DevNode) -> None:
     await page.emulate_media(color_scheme="light")
     await show(page, node)
     await page.get_by_role("button", name="Dark theme").click()
@@ -365,7 +367,9 @@ async def test_the_colours_chosen_stay_chosen(page: Page, node: DevNode) -> None
     await expect(page.get_by_role("button", name="Dark theme")).to_have_attribute("aria-pressed", "true")
 
 
-async def test_landmarks_headings_and_names(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_every_view_has_landmarks_one_h1_and_accessible_names(
+    page: Page, node: DevNode, tx_ids: list[str]
+) -> None:
     for path in views(tx_ids):
         await show(page, node, path)
         for role in ("banner", "main", "contentinfo", "search"):
@@ -399,7 +403,7 @@ def poisoned(value: Any) -> Any:
     return ATTACK if isinstance(value, str) else value
 
 
-async def test_a_lying_node_cannot_make_markup(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_markup_in_node_responses_is_shown_as_text(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     async def poison(route: Route) -> None:
         response = await route.fetch()
         document = await response.json()
@@ -476,7 +480,7 @@ async def test_finality_is_announced_to_screen_readers(page: Page, node: DevNode
     await expect(page.locator("[aria-live=polite]")).to_have_text(re.compile(r"^Block [\d,]+ is final\.$"))
 
 
-async def test_a_page_in_the_background_asks_nothing(page: Page, node: DevNode) -> None:
+async def test_hidden_page_sends_no_requests_until_it_is_visible(page: Page, node: DevNode) -> None:
     asked: list[str] = []
     await show(page, node)
     await expect(page.locator("#live")).to_have_text("live")

@@ -61,7 +61,7 @@ async def open_link(page: Page, node: DevNode, number: str) -> None:
     await page.evaluate(OPEN, fragment)
 
 
-async def test_a_link_gives_a_number_and_an_account(page: Page, carrier: DevNode) -> None:
+async def test_phone_link_provides_a_key_and_sip_credentials(page: Page, carrier: DevNode) -> None:
     await open_link(page, carrier, ANNA)
     script = """async () => {
         const until = await me.register();
@@ -101,7 +101,7 @@ TWO_ENDS = """async ([id, times]) => {
 }"""
 
 
-async def test_a_call_between_two_customers_has_a_receipt_that_both_signed(page: Page, carrier: DevNode) -> None:
+async def test_joint_call_receipt_has_both_signatures_unless_one_is_forged(page: Page, carrier: DevNode) -> None:
     """The callee's has one signature: somebody forged the caller's, and the page leaves it out."""
     await open_link(page, carrier, ANNA)
     await page.evaluate("window.other = me")

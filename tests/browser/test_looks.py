@@ -44,7 +44,7 @@ async def change_answers(page: Page, change: Callable[[Any], Any], path: str = "
 
 
 @pytest.mark.parametrize("width", [320, 360, 640])
-async def test_no_column_is_beyond_the_edge(page: Page, node: DevNode, tx_ids: list[str], width: int) -> None:
+async def test_tables_and_tabs_fit_narrow_viewports(page: Page, node: DevNode, tx_ids: list[str], width: int) -> None:
     """Of seven columns a phone showed three, the others by scrolling within the table; 640 is a laptop at 200 %."""
     await page.set_viewport_size({"width": width, "height": 780})
     await change_answers(page, lambda found: json.loads(json.dumps(found).replace('"dev"', f'"{LONG}"')))
@@ -66,7 +66,7 @@ async def test_rows_on_a_phone_label_their_cells(page: Page, node: DevNode, tx_i
     assert await cells.evaluate_all(script) == heads
 
 
-async def test_a_long_word_makes_no_page_wider(page: Page, node: DevNode, faults: list[str]) -> None:
+async def test_long_word_does_not_widen_the_page(page: Page, node: DevNode, faults: list[str]) -> None:
     await page.set_viewport_size({"width": 360, "height": 780})
     await show(page, node, f"member/{'a' * 200}")
     await expect(page.get_by_role("alert")).to_contain_text("a" * 200)
@@ -74,7 +74,7 @@ async def test_a_long_word_makes_no_page_wider(page: Page, node: DevNode, faults
     faults.clear()
 
 
-async def test_the_name_of_a_file_that_was_chosen_can_be_read(page: Page, node: DevNode) -> None:
+async def test_file_inputs_are_wide_enough_to_show_the_file_name(page: Page, node: DevNode) -> None:
     """On a tablet there was room for "N…n"."""
     await show(page, node, "verify")
     for width in (360, 768, 1001):
@@ -83,7 +83,7 @@ async def test_the_name_of_a_file_that_was_chosen_can_be_read(page: Page, node: 
         assert min(widths) > 210
 
 
-async def test_panels_come_with_what_is_in_them(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_panels_appear_only_after_their_data_has_loaded(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     """Empty ones were there first, and pushed one another down the page as they filled."""
     may_come = asyncio.Event()
 
@@ -110,7 +110,7 @@ async def test_selection_causes_no_layout_shift(page: Page, node: DevNode, tx_id
         await show(page, node)
 
 
-async def test_the_shares_of_zones_are_shares_of_the_whole(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_zone_share_bars_add_up_to_100_percent(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     """The first zone's bar was full, whatever its share."""
     await show(page, node)
     await page.get_by_role("button", name="All", exact=True).click()
@@ -174,7 +174,7 @@ async def test_count_of_one_is_singular(page: Page, node: DevNode) -> None:
     await expect(page.locator("dl.facts")).to_contain_text(re.compile(r"1 record(?!s)"))
 
 
-async def test_durations_keep_to_their_units(page: Page) -> None:
+async def test_durations_do_not_round_up_to_the_next_unit(page: Page) -> None:
     """There were 1000 ms and 60.0 s."""
     await serve_modules(page)
     script = (
@@ -185,7 +185,7 @@ async def test_durations_keep_to_their_units(page: Page) -> None:
     assert [text.replace("\N{NO-BREAK SPACE}", " ") for text in told] == expected
 
 
-async def test_moments_in_tables_are_in_the_zone_that_they_say(
+async def test_table_times_are_in_utc_regardless_of_the_browser_time_zone(
     browser: Browser, node: DevNode, tx_ids: list[str]
 ) -> None:
     """They were in the reader's, beside charts in UTC, and a block of last week had the time of day alone."""
@@ -207,7 +207,9 @@ async def test_moments_in_tables_are_in_the_zone_that_they_say(
     await close_page(page)
 
 
-async def test_the_newest_block_leads_to_no_next_one(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_latest_block_has_no_next_link_until_a_new_block_arrives(
+    page: Page, node: DevNode, tx_ids: list[str]
+) -> None:
     head = node.client.get("/v1/head")["head"]["height"]
     await show(page, node, f"block/{head}")
     neighbours = page.get_by_role("navigation", name="Adjacent blocks")
@@ -218,7 +220,7 @@ async def test_the_newest_block_leads_to_no_next_one(page: Page, node: DevNode, 
     await expect(neighbours.get_by_role("link", name=f"{head + 1:,}", exact=True)).to_be_visible()
 
 
-async def test_a_proof_asked_for_by_keyboard_has_the_keyboard(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_proof_requested_by_keyboard_receives_focus(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     """The button went, and the focus with it: nothing was read to whoever does not see the proof."""
     await show(page, node, f"record/{tx_ids[0]}/0")
     await page.get_by_role("button", name="Verify in this browser").focus()
@@ -240,7 +242,7 @@ async def test_focused_element_is_not_hidden_by_the_bar(page: Page, node: DevNod
     assert min(found[:-1]) >= 0
 
 
-async def test_a_dark_page_is_dark_from_the_start(page: Page, node: DevNode, faults: list[str]) -> None:
+async def test_dark_theme_applies_before_the_modules_load(page: Page, node: DevNode, faults: list[str]) -> None:
     """It was light until the modules had come, one after another."""
     await page.emulate_media(color_scheme="dark")
     await page.route("**/explorer/app.js", lambda route: route.abort())
@@ -256,14 +258,14 @@ async def test_dark_page_prints_with_dark_text(page: Page, node: DevNode) -> Non
     assert await page.evaluate("getComputedStyle(document.body).color") == "rgb(23, 32, 43)"
 
 
-async def test_slots_are_there_in_colours_of_ones_own(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_slots_stay_visible_in_forced_colours_mode(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await page.emulate_media(forced_colors="active")
     await show(page, node)
     script = "(all) => new Set(all.map((one) => getComputedStyle(one).backgroundColor)).size"
     assert await page.locator(".slots li:not(.empty), .panel").evaluate_all(script) == 2
 
 
-async def test_a_node_that_is_away_is_told_in_words_of_the_page(page: Page, node: DevNode, faults: list[str]) -> None:
+async def test_unreachable_node_shows_a_readable_error(page: Page, node: DevNode, faults: list[str]) -> None:
     await page.route("**/v1/**", lambda route: route.abort("connectionrefused"))
     await show(page, node, "blocks")
     alert = page.get_by_role("alert")

@@ -48,14 +48,14 @@ async def modules(page: Page) -> Page:
     return page
 
 
-async def test_tagged_hashes(modules: Page) -> None:
+async def test_tagged_hashes_match_the_vectors(modules: Page) -> None:
     known = vectors("crypto.json")["tagged_hashes"]
     script = """(known) => Promise.all(known.map(async (one) =>
         hex(await wire.sha256(wire.taggedBytes(one.tag, bytes(one.data))))))"""
     assert await modules.evaluate(script, known) == [one["hash"] for one in known]
 
 
-async def test_keys_and_their_ids(modules: Page) -> None:
+async def test_key_ids_and_point_compression_match_the_vectors(modules: Page) -> None:
     known = vectors("crypto.json")["keys"]
     script = """(keys) => Promise.all(keys.map(async (key) => [
         hex(await p256.keyIdOf(bytes(key.public_key))),
@@ -64,14 +64,14 @@ async def test_keys_and_their_ids(modules: Page) -> None:
     assert await modules.evaluate(script, known) == [[key["key_id"], key["public_key"]] for key in known]
 
 
-async def test_points_that_are_none(modules: Page) -> None:
+async def test_invalid_curve_points_are_rejected(modules: Page) -> None:
     """x without a y, x not below the field's prime, another form, too short."""
     good = vectors("crypto.json")["keys"][0]["public_key"]
     bad = ["02" + "00" * 31 + "01", "02" + "ff" * 32, "04" + good[2:], good[:-2]]
     assert await modules.evaluate("(keys) => keys.map((key) => p256.decompress(bytes(key)))", bad) == [None] * 4
 
 
-async def test_signatures(modules: Page) -> None:
+async def test_valid_signatures_verify_and_altered_ones_do_not(modules: Page) -> None:
     """WebCrypto verifies messages, so the vectors' digests cannot be used; transactions are signed with them."""
     known = vectors("transactions.json")["transactions"]
     key = vectors("crypto.json")["keys"][0]["public_key"]
@@ -96,7 +96,7 @@ async def test_signatures(modules: Page) -> None:
     assert bad == [False] * len(known) * (3 + len(refused))
 
 
-async def test_a_key_that_never_leaves_the_browser_signs_low(modules: Page) -> None:
+async def test_generated_key_is_not_extractable_and_makes_low_s_signatures(modules: Page) -> None:
     script = """async () => {
         const pair = await p256.generateKey();
         const key = await p256.publicKeyOf(pair);
@@ -110,7 +110,7 @@ async def test_a_key_that_never_leaves_the_browser_signs_low(modules: Page) -> N
     assert await modules.evaluate(script) == [[True] * 32, False, 33]
 
 
-async def test_envelopes_and_transactions(modules: Page) -> None:
+async def test_envelope_and_transaction_encodings_match_the_vectors(modules: Page) -> None:
     known = vectors("transactions.json")["transactions"]
     script = """(known) => Promise.all(known.map(async (one) => {
         const { Envelope, Transaction } = structs;
@@ -128,7 +128,7 @@ async def test_envelopes_and_transactions(modules: Page) -> None:
     assert await modules.evaluate(script, known) == expected
 
 
-async def test_records(modules: Page) -> None:
+async def test_records_encode_as_in_the_vectors_and_invalid_ones_are_rejected(modules: Page) -> None:
     """As text, since the largest integers are beyond what JavaScript's own JSON keeps."""
     known = vectors("records.json")
     script = """([readable, records, refused]) => Promise.all([
@@ -149,7 +149,7 @@ async def test_records(modules: Page) -> None:
     assert None not in found[2 * len(encoded) :]
 
 
-async def test_private_parts(modules: Page) -> None:
+async def test_private_field_leaves_paths_and_root_match_the_vectors(modules: Page) -> None:
     known = vectors("private_part.json")
     script = """async ({ fields, party_commitment }) => {
         const leaves = [];
@@ -170,7 +170,7 @@ async def test_private_parts(modules: Page) -> None:
     ]
 
 
-async def test_calls_that_both_ends_signed(modules: Page) -> None:
+async def test_valid_joint_call_signatures_verify_and_forged_ones_do_not(modules: Page) -> None:
     """Good ones, the forged ones of the vectors, a changed measurement, and a signature that is made here."""
     known, carrier = vectors("joint_calls.json"), vectors("crypto.json")["keys"][0]["public_key"]
     script = """async ([{ chain_id, calls, refused }, carrier]) => {
@@ -206,7 +206,7 @@ async def test_calls_that_both_ends_signed(modules: Page) -> None:
     assert (others, broken) == ([None] * 4, "joint_call.version")
 
 
-async def test_merkle_trees(modules: Page) -> None:
+async def test_merkle_roots_match_the_vectors_and_wrong_paths_are_rejected(modules: Page) -> None:
     known = vectors("merkle.json")
     script = """async ({ leaves, roots, inclusion }) => {
         const data = leaves.map(bytes);
@@ -231,7 +231,7 @@ async def test_merkle_trees(modules: Page) -> None:
     assert None not in wrong
 
 
-async def test_state_trees(modules: Page) -> None:
+async def test_state_proofs_verify_and_altered_ones_are_rejected(modules: Page) -> None:
     steps = vectors("state_tree.json")["steps"]
     proofs = [
         [step["root"], proof["path"], proof["value"], proof["siblings"]]
@@ -249,7 +249,7 @@ async def test_state_trees(modules: Page) -> None:
     assert await modules.evaluate(script, proofs) == [[None, "root", "root"]] * len(proofs)
 
 
-async def test_genesis(modules: Page) -> None:
+async def test_genesis_encoding_chain_id_and_producers_match_the_vectors(modules: Page) -> None:
     known = vectors("genesis.json")
     script = """async (text) => {
         const { genesis: read, chainId } = await genesis.readGenesis(text);
@@ -261,7 +261,7 @@ async def test_genesis(modules: Page) -> None:
     assert elected == [one["member_id"] if isinstance(one, dict) else one for one in known["elected"]]
 
 
-async def test_a_genesis_file_that_was_touched(modules: Page) -> None:
+async def test_altered_genesis_file_is_rejected_with_the_field_name(modules: Page) -> None:
     text = vectors("genesis.json")["json"]
     changes = [
         ('"version": 1', '"version": 4', "genesis: version"),
@@ -279,14 +279,14 @@ async def test_a_genesis_file_that_was_touched(modules: Page) -> None:
     assert await modules.evaluate(script, touched) == [where for _, _, where in changes]
 
 
-async def test_what_is_no_json(modules: Page) -> None:
+async def test_invalid_json_is_rejected(modules: Page) -> None:
     texts = ["", "{", "[1,]", '{"a":1,}', "01", "1.", "+1", "NaN", '"\n"', '"\\x"', '"', "[1] 2", "{1:2}", "'a'", "nul"]
     texts += ["[" * 100_000, '{"a":' * 100_000, '"' + "\\" * 100_001]
     script = "(texts) => Promise.all(texts.map((text) => refusal(() => json.parseJson(text))))"
     assert await modules.evaluate(script, texts) == ["refused"] * len(texts)
 
 
-async def test_json_is_read_as_it_stands(modules: Page) -> None:
+async def test_json_parser_preserves_big_integers_and_proto_keys(modules: Page) -> None:
     text = '{"a": [9007199254740993, -1, 1e3, 0.5], "__proto__": "\\u00e9", "b": {"c": [true, false, null, {}, []]}}'
     script = """(text) => {
         const { a, b, ["__proto__"]: own } = json.parseJson(text);

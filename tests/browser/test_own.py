@@ -30,7 +30,7 @@ def take_in(node: DevNode) -> None:
     wait_until("final", lambda: node.state_of(handed.tx_id) == "final")
 
 
-async def test_a_number_that_the_search_refuses_is_found_in_the_vault(
+async def test_own_calls_are_found_by_number_without_exposing_it_in_urls(
     page: Page, node: DevNode, tmp_path: Path, faults: list[str]
 ) -> None:
     take_in(node)
@@ -64,7 +64,7 @@ async def test_a_number_that_the_search_refuses_is_found_in_the_vault(
     await expect(page.get_by_label("Token with the private role")).to_have_value(node.token)
 
 
-async def test_who_is_not_there_is_said_to_be_none(page: Page, node: DevNode) -> None:
+async def test_unknown_number_shows_that_no_calls_were_found(page: Page, node: DevNode) -> None:
     await show(page, node, "own")
     await page.get_by_label("Calling or called number").fill("+44 20 7183 0000")
     await page.get_by_label("Token with the private role").fill(node.token)

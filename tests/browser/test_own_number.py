@@ -32,7 +32,9 @@ def certify(node, public_key):
     return node.ctl("numbers", "certificate", NUMBER, public_key, "--key", node.home / "submit.pem")
 
 
-async def test_calls_to_ones_own_number(page: Page, node: DevNode, tmp_path: Path) -> None:
+async def test_number_page_declines_blocked_callers_and_offers_receipts(
+    page: Page, node: DevNode, tmp_path: Path
+) -> None:
     node.ctl("numbers", "grant", "dev", "+44", "--key", node.home / "govern.pem")
     await page.goto(f"{node.url}/#/number")
     await page.get_by_label("My number").fill(NUMBER)
@@ -70,7 +72,7 @@ async def test_calls_to_ones_own_number(page: Page, node: DevNode, tmp_path: Pat
     assert shown == {"caller": FRIEND, "callee": NUMBER, "call_id": taken}
 
 
-async def test_a_call_that_rings_is_refused_by_hand(page: Page, node: DevNode) -> None:
+async def test_ringing_call_can_be_declined_manually(page: Page, node: DevNode) -> None:
     node.ctl("numbers", "grant", "dev", "+4420", "--key", node.home / "govern.pem")
     await page.goto(f"{node.url}/#/number")
     await page.get_by_label("My number").fill(NUMBER)
@@ -89,7 +91,7 @@ async def test_a_call_that_rings_is_refused_by_hand(page: Page, node: DevNode) -
     assert verdict(node, FRIEND, ringing) == ("announced", True)
 
 
-async def test_customers_have_a_page_of_their_own(page: Page, tmp_path: Path) -> None:
+async def test_customer_page_works_on_the_public_api_port(page: Page, tmp_path: Path) -> None:
     """At an address that has nothing else: the page asks for nothing that is not there."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]

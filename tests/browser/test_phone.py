@@ -68,7 +68,7 @@ async def talk(anna: Page, ben: Page) -> None:
         await expect(page.get_by_role("button", name="Hang up")).to_be_visible()
 
 
-async def test_a_call_that_both_ends_sign(carrier: StandIn, telephone: Open) -> None:
+async def test_answered_call_is_signed_and_recorded_by_both_ends(carrier: StandIn, telephone: Open) -> None:
     anna, ben = await telephone(ANNA), await telephone(BEN)
     assert anna.url == f"{carrier.url}#/phone"  # the key is not in the address any more
     await anna.get_by_label("Number to call").fill("020 7946 0000")
@@ -107,7 +107,7 @@ async def test_a_call_that_both_ends_sign(carrier: StandIn, telephone: Open) -> 
         ("unknown", "Unconfirmed number", "Accept"),
     ],
 )
-async def test_a_caller_for_whom_nobody_vouches(
+async def test_unconfirmed_caller_is_labelled_with_its_verdict(
     carrier: StandIn, telephone: Open, verdict: str, name: str, button: str
 ) -> None:
     carrier.verdict = verdict
@@ -119,7 +119,7 @@ async def test_a_caller_for_whom_nobody_vouches(
     await expect(anna.locator(".last-call")).to_contain_text("declined the call")
 
 
-async def test_a_call_that_a_rule_refuses_never_rings(telephone: Open) -> None:
+async def test_call_from_a_blocked_prefix_never_rings(telephone: Open) -> None:
     anna, ben = await telephone(ANNA), await telephone(BEN)
     await ben.evaluate("""() => new MutationObserver(() => {
         if (document.body.innerText.includes("Call from")) window.hasRung = true;
@@ -182,7 +182,9 @@ async def test_reopening_the_view_during_a_slow_response_leaves_one_phone(teleph
     await expect(ben.get_by_label("Link from your carrier")).to_be_visible()
 
 
-async def test_a_link_that_is_pasted(browser: Browser, carrier: StandIn) -> None:
+async def test_pasted_link_is_accepted_with_surrounding_text_or_a_line_break(
+    browser: Browser, carrier: StandIn
+) -> None:
     """Out of a message, with text around it and a line break in the middle."""
     context = await browser.new_context()
     page = await context.new_page()
@@ -205,7 +207,7 @@ async def test_a_link_that_is_pasted(browser: Browser, carrier: StandIn) -> None
     await context.close()
 
 
-async def test_without_a_microphone(telephone: Open) -> None:
+async def test_blocked_or_missing_microphone_shows_an_error(telephone: Open) -> None:
     anna, ben = await telephone(ANNA), await telephone(BEN)
     await anna.evaluate(NO_MICROPHONE, "NotAllowedError")
     await dial(anna, f"+{BEN}")
@@ -218,7 +220,7 @@ async def test_without_a_microphone(telephone: Open) -> None:
     await expect(anna.get_by_role("button", name="Hang up")).to_be_visible()
 
 
-async def test_a_caller_who_gives_up_while_the_other_side_answers(telephone: Open) -> None:
+async def test_microphone_error_is_ignored_after_the_caller_hangs_up(telephone: Open) -> None:
     """What the user then says to the browser's question about the microphone concerns no call any more."""
     anna, ben = await telephone(ANNA), await telephone(BEN)
     await ben.evaluate("""() => {
@@ -252,7 +254,7 @@ async def test_closing_the_tab_ends_the_call_and_records_it_later(carrier: Stand
     assert (record["leg"], record["released_by"], record["sip_code"]) == ("terminating", "callee", 200)
 
 
-async def test_an_ordinary_telephone_and_a_server_that_is_away(carrier: StandIn, telephone: Open) -> None:
+async def test_failed_recording_is_reported_and_the_phone_reconnects(carrier: StandIn, telephone: Open) -> None:
     carrier.is_ordinary = True
     carrier.can_record = False
     anna, ben = await telephone(ANNA), await telephone(BEN)

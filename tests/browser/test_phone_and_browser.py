@@ -89,7 +89,9 @@ async def register(page: Page, explorer: str, url: str, number: str) -> None:
     await page.evaluate(REGISTER, who)
 
 
-async def test_both_ways(page: Page, explorer: str, tmp_path: Path) -> None:
+async def test_calls_between_a_browser_and_a_sip_phone_work_in_both_directions(
+    page: Page, explorer: str, tmp_path: Path
+) -> None:
     async with phone_proxy(tmp_path, explorer) as (proxy, url):
         await register(page, explorer, url, ANNA)
         await page.evaluate("(number) => { call(number); }", ANSWERS)
@@ -127,7 +129,7 @@ async def test_both_ways(page: Page, explorer: str, tmp_path: Path) -> None:
             assert {quality.observer for quality in call.qualities} >= {Observer.CALLER, Observer.CALLEE}
 
 
-async def test_two_browsers_that_cannot_reach_each_other(
+async def test_relayed_browser_call_has_a_cdr_without_media_statistics(
     page: Page, browser: Browser, explorer: str, tmp_path: Path
 ) -> None:
     """Their sound passes the relay encrypted, so the CDR has nothing of it, and all else."""

@@ -147,7 +147,7 @@ async def test_blocked_caller_does_not_ring(phones: Phones) -> None:
     assert not await ben.evaluate("hasRung")
 
 
-async def test_a_window_that_is_closed_in_a_call(phones: Phones, tmp_path: Path) -> None:
+async def test_closing_the_window_mid_call_leaves_records_with_one_signature(phones: Phones, tmp_path: Path) -> None:
     """Each end has a record with its own signature alone, and the record says so."""
     anna, ben = phones.anna, phones.ben
     await dial(ben, ANNA)

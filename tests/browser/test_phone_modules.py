@@ -14,7 +14,7 @@ pytestmark = BROWSER
 EXPLORER = ROOT / "ledgerd" / "explorer"
 
 
-async def test_jssip_runs_under_the_policy_of_the_page(page: Page) -> None:
+async def test_bundled_jssip_loads_and_has_the_pinned_version_and_licences(page: Page) -> None:
     """It is the version that the script names, with the licence of each module that it contains."""
     await serve_modules(page)
     script = """async () => {
@@ -66,13 +66,13 @@ READ = """async (typed) => {
 }"""
 
 
-async def test_numbers_as_people_type_them(page: Page) -> None:
+async def test_typed_phone_numbers_are_normalised_or_rejected(page: Page) -> None:
     await serve_modules(page)
     found = await page.evaluate(READ, NUMBERS)
     assert [text for text, (_, _, expected) in zip(found, NUMBERS, strict=True) if expected not in text] == []
 
 
-async def test_numbers_abroad_from_everywhere(page: Page) -> None:
+async def test_international_prefixes_are_parsed_as_libphonenumber_does(page: Page) -> None:
     """Many countries dial a telephone company's digits after 00: these are no country code."""
     await serve_modules(page)
     typed, expected = [], []
@@ -89,7 +89,7 @@ async def test_numbers_abroad_from_everywhere(page: Page) -> None:
     assert len(read) > 100
 
 
-async def test_national_numbers_of_the_world(page: Page) -> None:
+async def test_national_numbers_are_parsed_as_libphonenumber_does(page: Page) -> None:
     """A 0 in front is left out where libphonenumber does so, too. Elsewhere the user has to write the country code."""
     await serve_modules(page)
     typed, expected = [], []

@@ -53,7 +53,7 @@ async def test_a_record_is_proven_against_the_hash_that_a_person_trusts(
     await expect(verdict(page)).to_have_text("Invalid genesis hash.")
 
 
-async def test_receipts_from_files(page: Page, node: DevNode, tmp_path: Path) -> None:
+async def test_chosen_or_dropped_receipt_files_are_verified(page: Page, node: DevNode, tmp_path: Path) -> None:
     """A stranger's receipt with its genesis file: a true one, a forged one, and one that was dropped on the page."""
     known = json.loads((VECTORS / "receipt_forgeries.json").read_text())
     forgery = next(one for one in known["forgeries"] if "file" in one)
@@ -83,7 +83,7 @@ async def test_receipts_from_files(page: Page, node: DevNode, tmp_path: Path) ->
     await expect(verdict(page)).to_have_text("dropped: Proven.")
 
 
-async def test_a_file_is_taken_as_its_bytes(
+async def test_receipt_file_that_is_empty_or_not_utf_8_is_not_proven(
     page: Page, node: DevNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What ledger-verify refuses is not mended: bytes that are no text, another encoding, and nothing at all."""
@@ -123,7 +123,7 @@ async def test_private_fields_are_shown_with_their_proof(page: Page, node: DevNo
     assert await step.locator("dd").all_inner_texts() == expected
 
 
-async def test_a_value_is_seen_as_what_it_is(
+async def test_invisible_characters_in_revealed_values_are_escaped(
     page: Page, node: DevNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A carrier that wants another number to be read has marks of direction committed to with it."""
@@ -148,7 +148,7 @@ async def test_a_value_is_seen_as_what_it_is(
     assert found[0] == r"+44\u202e0010 555"
 
 
-async def test_a_void_record_is_called_one(page: Page, node: DevNode, tmp_path: Path) -> None:
+async def test_void_record_is_labelled_as_void(page: Page, node: DevNode, tmp_path: Path) -> None:
     receipts = json.loads((VECTORS / "receipts.json").read_text())
     one = next(one for one in receipts["receipts"] if one["name"] == "a void record")
     (tmp_path / "receipt").write_text(one["file"])
@@ -160,7 +160,9 @@ async def test_a_void_record_is_called_one(page: Page, node: DevNode, tmp_path: 
     await expect(page.locator(".said")).to_contain_text("it does not count")
 
 
-async def test_a_record_without_a_proof(page: Page, node: DevNode, faults: list[str], tx_ids: list[str]) -> None:
+async def test_node_error_is_shown_when_no_receipt_is_returned(
+    page: Page, node: DevNode, faults: list[str], tx_ids: list[str]
+) -> None:
     """What the node says instead of a receipt is told."""
 
     async def refuse(route: Route) -> None:
@@ -196,7 +198,9 @@ async def test_without_a_secure_context_the_page_says_what_to_do(page: Page) -> 
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-async def test_it_is_readable(page: Page, node: DevNode, tx_ids: list[str], scheme: Any) -> None:
+async def test_proof_and_call_views_have_enough_contrast(
+    page: Page, node: DevNode, tx_ids: list[str], scheme: Any
+) -> None:
     """Contrast of at least 4.5 everywhere, whatever the verdict is."""
     await page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
     await open_proof(page, node, tx_ids[0])
@@ -215,7 +219,7 @@ async def test_it_is_readable(page: Page, node: DevNode, tx_ids: list[str], sche
     assert (await page.evaluate(CONTRAST))["faults"] == []
 
 
-async def test_it_fits_a_phone(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_proof_and_call_views_fit_a_phone_screen(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await page.set_viewport_size(PHONE)  # type: ignore[arg-type]
     await open_proof(page, node, tx_ids[0])
     await expect(page.locator("[data-step]")).to_have_count(10)
@@ -229,7 +233,7 @@ async def test_it_fits_a_phone(page: Page, node: DevNode, tx_ids: list[str]) -> 
 
 
 @pytest.mark.parametrize("lie", ["another record's receipt", "another record shown", "quality left out"])
-async def test_a_true_receipt_of_something_else_proves_nothing(
+async def test_valid_receipt_for_a_different_record_is_reported_as_a_mismatch(
     page: Page, node: DevNode, tx_ids: list[str], lie: str
 ) -> None:
     """A node shows a record and proves another: the person looks at the one, and must not read that it is proven."""

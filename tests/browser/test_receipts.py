@@ -56,7 +56,7 @@ def place_of(receipt: str, genesis: Genesis) -> str:
     return ""
 
 
-async def test_good_receipts_hold(modules: Page) -> None:
+async def test_valid_receipts_verify_with_the_expected_verdicts(modules: Page) -> None:
     cases = [(one["file"], genesis_text(one["genesis"])) for one in RECEIPTS["receipts"]]
     found = await verdicts(modules, cases)
     assert [one["where"] for one in found] == [""] * len(cases)
@@ -83,7 +83,7 @@ async def test_every_forgery_is_refused_at_its_step(modules: Page) -> None:
     }
 
 
-async def test_the_genesis_that_a_person_trusts(modules: Page) -> None:
+async def test_receipt_verifies_only_with_the_matching_genesis_and_hash(modules: Page) -> None:
     one = RECEIPTS["receipts"][0]
     text = genesis_text(one["genesis"])
     chain_id = chain_id_of(genesis_from_json(text.encode())).hex()
@@ -146,7 +146,7 @@ def changed_receipts(document: Any, top: Any, path: list[Any]) -> list[str]:
     return made
 
 
-async def test_whatever_is_changed_fails_at_the_same_place(modules: Page) -> None:
+async def test_altered_values_are_rejected_at_the_same_step_as_in_python(modules: Page) -> None:
     """Every value of a receipt that shows a field and one with set changes: another, of another type, missing."""
     names = ("all shown, one of them no text", "two changes of seven, a third under way")
     chosen = [one for one in RECEIPTS["receipts"] if one["name"] in names]
@@ -158,7 +158,7 @@ async def test_whatever_is_changed_fails_at_the_same_place(modules: Page) -> Non
         await check_same_verdicts(modules, receipts, one["genesis"])
 
 
-async def test_objects_of_any_fields_are_refused_by_name(modules: Page) -> None:
+async def test_fields_named_like_object_builtins_are_rejected_as_in_python(modules: Page) -> None:
     """A field's name may be that of something which every object of JavaScript has."""
     one = next(one for one in RECEIPTS["receipts"] if one["name"] == "all shown, one of them no text")
     places = ((), ("record",), ("record", "quality"), ("key",), ("revealed", 0))
@@ -203,7 +203,7 @@ async def test_names_are_shown_as_ledger_verify_shows_them(modules: Page) -> Non
     await check_same_verdicts(modules, receipts, one["genesis"])
 
 
-async def test_base64_and_bytes_that_were_touched(modules: Page) -> None:
+async def test_corrupted_packed_fields_are_rejected_as_in_python(modules: Page) -> None:
     """A byte flipped, one left out, one more, inside each packed field."""
     one = next(one for one in RECEIPTS["receipts"] if one["name"] == "two changes of seven, a third under way")
     document = json.loads(one["file"])
@@ -220,7 +220,7 @@ async def test_base64_and_bytes_that_were_touched(modules: Page) -> None:
     await check_same_verdicts(modules, receipts, one["genesis"])
 
 
-async def test_receipts_recombined(modules: Page) -> None:
+async def test_receipts_with_swapped_fields_get_the_same_verdicts_as_in_python(modules: Page) -> None:
     """Each field of one true receipt put into another of the same chain: never proven by one and not by the other."""
     by_genesis: dict[str, list[dict[str, Any]]] = {}
     for one in RECEIPTS["receipts"]:

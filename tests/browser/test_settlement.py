@@ -121,7 +121,7 @@ def amount_of(text: str) -> Decimal:
     return Decimal(text.partition("/")[0].replace("\u2212", "-").replace("EUR", "").replace(",", "").strip())
 
 
-async def test_all_sums_are_made_of_what_is_shown(
+async def test_totals_match_the_displayed_rows_and_the_csv_export(
     page: Page, settled: Settled, tmp_path: Path, faults: list[str]
 ) -> None:
     """A spreadsheet adds up the file as the page does; a name that looks like a formula stays a text."""
@@ -162,7 +162,7 @@ async def test_all_sums_are_made_of_what_is_shown(
         assert (len(seconds), seconds) == (len(rows), sorted(seconds))
 
 
-async def test_a_called_number_that_differs_is_among_the_values_and_either_record_leads_to_the_other(
+async def test_call_view_shows_a_differing_number_and_compare_finds_the_other_record(
     page: Page, settled: Settled, faults: list[str]
 ) -> None:
     db = settled.ours.tables.db
@@ -215,7 +215,9 @@ async def test_new_results_appear_without_a_reload(page: Page, settled: Settled,
 
 
 @pytest.mark.parametrize("width", [320, 640, 1011])
-async def test_it_fits(page: Page, settled: Settled, width: int, faults: list[str]) -> None:
+async def test_settlement_view_fits_narrow_viewports(
+    page: Page, settled: Settled, width: int, faults: list[str]
+) -> None:
     await page.set_viewport_size({"width": width, "height": 780})
     with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours, settled.folder)):
         await show(page, settled.node, "settlement?period=latest")

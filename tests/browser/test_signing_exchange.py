@@ -109,7 +109,9 @@ async def test_both_ends_sign_the_same_record(ends: Page, hang_up: list[str]) ->
         ("(side) => side === 'caller' || new Promise(() => {})", 4_900, 15_000),  # received, but never signed
     ],
 )
-async def test_an_end_that_does_not_sign_delays_nothing(ends: Page, network: str, least_ms: int, most_ms: int) -> None:
+async def test_caller_signs_alone_within_the_timeout_if_the_callee_is_silent(
+    ends: Page, network: str, least_ms: int, most_ms: int
+) -> None:
     found = await ends.evaluate(f"() => run(['caller'], {{ network: {network} }})")
     assert least_ms <= found["tookMs"] <= most_ms
     assert signers(found["caller"]) == ["caller"]
@@ -136,7 +138,7 @@ FORGED_OFFERS = {
 }
 
 
-async def test_nobody_signs_what_it_did_not_see(ends: Page) -> None:
+async def test_callee_refuses_to_sign_an_altered_offer(ends: Page) -> None:
     """The caller asks for a signature of another call: wrong people, times, sizes, types."""
     script = """async (forged) => {
         const all = [];
@@ -161,7 +163,7 @@ async def test_nobody_signs_what_it_did_not_see(ends: Page) -> None:
         assert (call["callee"], call["caller_measured"]) == ("4930901820", None), path
 
 
-async def test_an_answer_that_is_forged_counts_for_nothing(ends: Page) -> None:
+async def test_forged_answer_leaves_only_the_callers_signature(ends: Page) -> None:
     """The callee signs something else, sends somebody's signature, or what is no message."""
     changes = [
         "{ ...message, measured: { ...message.measured, packets_sent: 5 } }",

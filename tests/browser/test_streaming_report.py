@@ -39,7 +39,7 @@ async def posted(page: Page, events: str) -> dict:
     return json.loads(found["text"])
 
 
-async def test_a_session_with_everything(page: Page) -> None:
+async def test_report_captures_startup_stalls_switches_and_pauses(page: Page) -> None:
     """The picture after 1.5 s, a stall of 2 s, another quality, a pause and a jump."""
     document = await posted(
         page,
@@ -60,6 +60,6 @@ async def test_a_session_with_everything(page: Page) -> None:
     assert (document["paused"], document["screen"], call.notes) == (61, [1280, 720], ())
 
 
-async def test_a_viewer_who_gave_up(page: Page) -> None:
+async def test_session_abandoned_before_playback_has_no_answer_time_or_video(page: Page) -> None:
     call = make_player({}).parse(json.dumps(await posted(page, "after(9, 'waiting');")).encode())
     assert (call.answer_ms, call.stream.figures.video) == (0, [])

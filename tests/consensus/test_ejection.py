@@ -114,7 +114,7 @@ def test_at_most_f_are_ejected_in_an_epoch() -> None:
     assert bench.observer.head.height - bench.observer.final.height <= 2
 
 
-def test_one_witness_is_enough_and_a_restart_forgets_nothing() -> None:
+def test_single_witness_accuses_an_equivocator_after_a_restart() -> None:
     bench = Bench(4)
     run(bench, range(4))
     vote_twice(bench, 0, 4, witnesses=[3])
@@ -125,7 +125,7 @@ def test_one_witness_is_enough_and_a_restart_forgets_nothing() -> None:
     assert list(bench.observer.head.chain.state.struck) == [member_name(0)]
 
 
-def test_a_witness_without_a_seat_has_its_turn_too() -> None:
+def test_witness_without_a_seat_submits_an_accusation() -> None:
     bench = Bench(6, seats=4)
     run(bench, range(4))
     vote_twice(bench, 0, 4, witnesses=[5])
@@ -149,7 +149,7 @@ def test_expired_accusation_is_recreated() -> None:
     assert list(bench.observer.head.chain.state.struck) == [member_name(1)]
 
 
-def test_an_accusation_that_no_block_may_hold_keeps_nobody_from_accusing() -> None:
+def test_future_dated_accusation_does_not_block_other_accusations() -> None:
     """A friend of the liar's accuses it in a transaction that begins tomorrow."""
     bench = Bench(4)
     run(bench, range(4))
@@ -167,7 +167,7 @@ def test_an_accusation_that_no_block_may_hold_keeps_nobody_from_accusing() -> No
     assert list(bench.observer.head.chain.state.struck) == [member_name(1)]
 
 
-def test_an_accusation_behind_a_heap_of_changes_keeps_nobody_from_accusing() -> None:
+def test_accusation_queued_behind_invalid_changes_does_not_block_others() -> None:
     """A friend of the liar's hands in more that does not fit than a producer tries, and the accusation after that."""
     bench = Bench(4)
     run(bench, range(4))
@@ -195,7 +195,7 @@ def test_nobody_accuses_itself() -> None:
 
 
 @pytest.mark.parametrize("accused", [0, 3, 6])
-def test_every_slot_is_somebodys_turn(accused: int) -> None:
+def test_every_slot_has_a_member_assigned_to_accuse(accused: int) -> None:
     bench = Bench(7, seats=5)
     state = bench.observer.head.chain.state
     for slot in range(60):

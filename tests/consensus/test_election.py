@@ -26,7 +26,7 @@ def names(*pairs: tuple[int, int, int]) -> dict[tuple[str, str], int]:
     return {(f"carrier-{a:02d}", f"carrier-{b:02d}"): weight for a, b, weight in pairs}
 
 
-def test_most_weight_first() -> None:
+def test_candidates_are_ranked_by_weight() -> None:
     assert seats(names((0, 3, 5), (1, 3, 5), (2, 1, 9))) == ["3", "1"]
 
 

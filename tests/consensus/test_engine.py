@@ -30,7 +30,7 @@ def refusal(bench: Bench, block: Block, slot: int = 9) -> tuple[type[LedgerError
 # -- blocks ------------------------------------------------------------------------------------------------------------
 
 
-def test_a_block_is_taken_once(bench: Bench) -> None:
+def test_duplicate_block_is_ignored(bench: Bench) -> None:
     bench.submit([1])
     block = bench.seal(1)
     assert bench.observer.receive_block(block, now_ms=time_of(1)) is Verdict.ACCEPT
@@ -39,7 +39,7 @@ def test_a_block_is_taken_once(bench: Bench) -> None:
     assert bench.observer.block(bench.observer.head.block_id) == block
 
 
-def test_ignores_what_is_not_above_the_final_block(bench: Bench) -> None:
+def test_ignores_a_block_at_or_below_the_final_height(bench: Bench) -> None:
     bench.submit([1])
     first = bench.run_slot(1)
     bench.submit([2])
@@ -56,7 +56,7 @@ def test_rejects_another_chain(bench: Bench) -> None:
     assert refusal(bench, resign(bench.seal(1), chain_id=bytes(32))) == (InvalidBlock, "chain_id")
 
 
-def test_rejects_a_stranger(bench: Bench) -> None:
+def test_rejects_a_block_from_an_unknown_producer(bench: Bench) -> None:
     bench.submit([1])
     block = resign(bench.seal(1), producer_key_id=producer_key(20).key_id)
     assert refusal(bench, block) == (WrongProducer, "producer_key_id")
@@ -78,7 +78,7 @@ def test_rejects_a_certificate_that_is_not_the_headers(bench: Bench) -> None:
     assert refusal(bench, other) == (InvalidBlock, "qc_hash")
 
 
-def test_ignores_a_slot_that_has_not_begun_give_or_take_one(bench: Bench) -> None:
+def test_ignores_a_block_more_than_one_slot_in_the_future(bench: Bench) -> None:
     bench.submit([1])
     block = bench.seal(5)
     assert bench.observer.receive_block(block, now_ms=time_of(3)) is Verdict.IGNORE
@@ -155,7 +155,7 @@ def test_rejects_a_header_that_does_not_follow_from_its_contents(bench: Bench, f
     assert refusal(bench, resign(bench.seal(1), **{field: wrong})) == (InvalidBlock, field)
 
 
-def test_rejects_a_transaction_twice(bench: Bench) -> None:
+def test_rejects_a_block_with_a_duplicate_transaction(bench: Bench) -> None:
     bench.submit([1])
     block = bench.seal(1)
     twice = Block(block.sealed, [*block.body, *block.body])
@@ -177,14 +177,14 @@ def test_rejects_a_final_transaction_that_was_archived_and_dropped(
     assert refusal(bench, again) == (InvalidBlock, "body[0].tx_id")
 
 
-def test_rejects_other_void_records(bench: Bench) -> None:
+def test_rejects_a_block_with_a_wrong_void_bitmap(bench: Bench) -> None:
     bench.submit([1, 2])
     block = bench.seal(1)
     lie = Block(block.sealed, [BodyItem(block.body[0].tx_id, b"\x01")])
     assert refusal(bench, lie) == (InvalidBlock, "body[0].void_bitmap")
 
 
-def test_a_block_without_its_transactions_is_the_drivers_fault(bench: Bench) -> None:
+def test_block_with_a_missing_transaction_raises_ledger_error(bench: Bench) -> None:
     bench.submit([1])
     block = bench.seal(1)
     unknown = Block(block.sealed, [BodyItem(bytes(32), b"")])
@@ -218,7 +218,7 @@ def test_a_certificate_on_the_parent_justifies_it(bench: Bench) -> None:
     assert bench.observer.head.finality.justified.height == 1
 
 
-def test_rejects_a_certificate_on_no_ancestor(bench: Bench) -> None:
+def test_rejects_a_certificate_whose_target_is_not_an_ancestor(bench: Bench) -> None:
     block = block_with_certificate(bench)
     lie = claim(bench, block, Link(Checkpoint(0, bench.chain_id), point(1)), [0, 1, 2])
     assert refusal(bench, lie) == (InvalidBlock, "certificate.t_id")
@@ -307,7 +307,7 @@ def test_votes_from_another_source_do_not_justify(bench: Bench) -> None:
     assert not bench.observer.head.certified
 
 
-def test_ignores_a_strangers_vote(bench: Bench) -> None:
+def test_ignores_a_vote_from_an_unknown_key(bench: Bench) -> None:
     vote = make_vote(bench.chain_id, 20, sealed_link(bench))
     assert bench.observer.receive_vote(vote, now_ms=time_of(1)) is Verdict.IGNORE
 
@@ -318,7 +318,7 @@ def test_ignores_targets_too_low_or_too_far(bench: Bench, height: int) -> None:
     assert bench.observer.receive_vote(make_vote(bench.chain_id, 0, link), now_ms=time_of(1)) is Verdict.IGNORE
 
 
-def test_rejects_a_link_that_leads_downwards(bench: Bench) -> None:
+def test_rejects_a_vote_whose_target_is_not_above_its_source(bench: Bench) -> None:
     with pytest.raises(InvalidVote) as caught:
         bench.observer.receive_vote(make_vote(bench.chain_id, 0, Link(point(5), point(5, 1))), now_ms=time_of(1))
     assert caught.value.where == "t_height"
@@ -394,7 +394,7 @@ def test_an_unanswered_vote_is_sent_again(bench: Bench) -> None:
     assert engine.take_ready().messages[:1] == [vote]
 
 
-def test_final_in_the_slot_after_the_next_block_is_sealed(bench: Bench) -> None:
+def test_block_becomes_final_once_the_next_block_is_certified(bench: Bench) -> None:
     tx_id = bench.submit([1])
     bench.run_slot(1)
     assert [e.unfinal_height(tx_id) for e in bench.engines] == [1] * 5
@@ -419,13 +419,13 @@ def test_events_are_emitted_in_order_of_height(bench: Bench) -> None:
     assert [e.head.height for e in events if isinstance(e, HeadChanged)] == [1, 2, 3, 4]
 
 
-def test_the_chain_rests_when_the_last_record_is_final(bench: Bench) -> None:
+def test_sealing_stops_once_the_last_record_is_final(bench: Bench) -> None:
     bench.submit([1])
     sealed = [bench.run_slot(slot) is not None for slot in range(1, 12)]
     assert sealed == [True, True] + [False] * 9
 
 
-def test_heartbeat(bench: Bench) -> None:
+def test_idle_chain_seals_one_block_per_heartbeat_interval(bench: Bench) -> None:
     sealed = [slot for slot in range(2 * HEARTBEAT_SLOTS + 2) if bench.run_slot(slot)]
     assert sealed == [HEARTBEAT_SLOTS - 1, 2 * HEARTBEAT_SLOTS - 1]
 
@@ -442,7 +442,7 @@ def test_without_finality_empty_blocks_stop_unless_a_quorum_is_heard(bench: Benc
     assert bench.engines[0].head.height == MAX_UNFINAL + 1
 
 
-def test_hearing_a_quorum_ends(bench: Bench) -> None:
+def test_active_quorum_expires_without_new_messages(bench: Bench) -> None:
     engine = bench.engines[0]
     for n in (1, 2):
         engine.note_message_from(producer_key(n).key_id, now_ms=time_of(10))
@@ -450,7 +450,7 @@ def test_hearing_a_quorum_ends(bench: Bench) -> None:
     assert not engine.has_active_quorum(time_of(11 + CONNECTED_SLOTS))
 
 
-def test_old_blocks_say_nothing_of_who_is_heard_now(bench: Bench) -> None:
+def test_old_blocks_do_not_mark_their_producers_as_active(bench: Bench) -> None:
     for slot in (1, 2, 3):
         bench.submit([slot])
         block = bench.run_slot(slot, silent=[4])
@@ -464,7 +464,7 @@ def test_timer_wants_the_start_of_the_next_slot(bench: Bench) -> None:
     assert bench.observer.next_timer_ms() == time_of(6)
 
 
-def test_a_slot_gets_one_block_even_if_more_comes_or_the_node_restarts(bench: Bench) -> None:
+def test_slot_is_sealed_once_despite_new_transactions_or_a_restart(bench: Bench) -> None:
     owner = bench.owner_of(3)
     engine = bench.engines[owner]
     engine.handle_timer(now_ms=time_of(3))
@@ -518,7 +518,7 @@ def test_an_expired_transaction_is_dropped(bench: Bench) -> None:
     assert tx_id not in bench.observer.pool
 
 
-def test_one_that_expired_while_the_node_was_away_waits_for_the_blocks_of_that_time(bench: Bench) -> None:
+def test_expired_transaction_is_kept_until_the_node_has_caught_up(bench: Bench) -> None:
     """Others may have sealed it long ago; and where only the clock is ahead, it has not expired at all."""
     tx_id = bench.submit([1], lifetime_ms=2_500)
     block = bench.seal(1)
@@ -528,7 +528,7 @@ def test_one_that_expired_while_the_node_was_away_waits_for_the_blocks_of_that_t
     assert bench.observer.unfinal_height(tx_id) == 1
 
 
-def test_one_that_expires_inside_an_unfinal_block_stays(bench: Bench) -> None:
+def test_expired_transaction_in_an_unfinal_block_is_kept(bench: Bench) -> None:
     tx_id = bench.submit([1], lifetime_ms=2_500)
     bench.observer.receive_block(bench.seal(1), now_ms=time_of(1))
     bench.observer.handle_timer(now_ms=time_of(9))

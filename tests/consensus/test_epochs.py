@@ -95,7 +95,7 @@ def test_producer_that_missed_more_than_half_ranks_last() -> None:
     assert [seat.member_id for seat in seats] == [member_name(n) for n in (0, 2, 3, 4)]
 
 
-def test_the_rest_of_the_epoch_counts_for_the_election() -> None:
+def test_missed_slots_at_the_end_of_an_epoch_count_in_the_election() -> None:
     at = position(slot=0)
     # Everybody but the one who sealed in slot 0 missed all its slots: nobody ranks before the other for it.
     state = at.chain.state
@@ -194,7 +194,7 @@ def test_seats_are_kept_without_candidates() -> None:
     assert after.voting == at.chain.state.voting
 
 
-def test_a_retiring_key_ends_when_nobody_needs_it() -> None:
+def test_retiring_key_is_revoked_once_it_is_no_longer_in_use() -> None:
     at = pending_on(position(), 5)
     key_id = producer_key(3).key_id
     key = at.chain.state.keys[key_id]
@@ -205,7 +205,7 @@ def test_a_retiring_key_ends_when_nobody_needs_it() -> None:
     assert child(at, EPOCH_SLOTS, final=5).keys[key_id].standing is KeyStatus.REVOKED
 
 
-def test_certificates_of_the_branch_decide_whether_votes_are_owed() -> None:
+def test_justified_block_awaits_no_more_votes() -> None:
     at = position()
     assert at.awaits_votes
     here = Checkpoint(1, at.chain.block_id)

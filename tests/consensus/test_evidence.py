@@ -61,7 +61,7 @@ def faults_of(bench: Bench, number: int = -1) -> list[FaultProven]:
         (vote(0, 9), vote(3, 4), "surrounding-vote"),
     ],
 )
-def test_two_votes_that_no_honest_producer_casts_both(one: Vote, other: Vote, fault: str) -> None:
+def test_double_and_surrounding_votes_produce_evidence(one: Vote, other: Vote, fault: str) -> None:
     for votes in ([one, other], [other, one]):
         (evidence,) = found(FaultFinder(), votes)
         assert evidence == make_vote_evidence(KEY.public_key, one, other)
@@ -70,7 +70,7 @@ def test_two_votes_that_no_honest_producer_casts_both(one: Vote, other: Vote, fa
 
 
 @pytest.mark.parametrize("other", [vote(2, 4), vote(2, 5), vote(4, 5), vote(2, 3), vote(0, 1)])
-def test_votes_that_go_well_together(other: Vote) -> None:
+def test_compatible_votes_produce_no_evidence(other: Vote) -> None:
     assert found(FaultFinder(), [vote(2, 4), other]) == []
     assert found(FaultFinder(), [other, vote(2, 4)]) == []
 
@@ -136,7 +136,7 @@ def far_vote(source: int, target: int, tag: int = 0) -> Vote:
     return make_vote(CHAIN, 0, Link(*ends))
 
 
-def test_votes_far_ahead_push_out_none_that_matter_now() -> None:
+def test_far_future_votes_do_not_evict_current_votes() -> None:
     finder = FaultFinder()
     finder.final_height = 100
     finder.add_vote(far_vote(100, 101), KEY.public_key)
@@ -220,7 +220,7 @@ def test_evidence_found_passes_the_check_of_its_transaction() -> None:
     assert decode(encode(evidence), Evidence) == evidence
 
 
-def test_a_vote_against_one_in_a_certificate_carried_is_found(bench: Bench) -> None:
+def test_vote_that_conflicts_with_a_block_certificate_is_reported(bench: Bench) -> None:
     """A node that has only the blocks knows who voted for them."""
     newcomer = Bench(4)
     engine = newcomer.observer

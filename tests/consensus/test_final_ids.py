@@ -27,7 +27,7 @@ class Watched(Peer):
         return ready.messages
 
 
-def test_blocks_that_come_and_become_final_in_one_turn_are_found_before_they_are_written() -> None:
+def test_blocks_finalised_in_one_batch_are_readable_before_being_written() -> None:
     cluster, newcomers = Cluster(make_genesis()), Cluster(make_genesis())
     fill(cluster)
     source, newcomer = cluster.peers[0], newcomers.peers[0].engine

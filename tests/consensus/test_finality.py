@@ -11,7 +11,7 @@ def test_final_only_where_the_target_is_the_next_height() -> None:
     assert not makes_final(Link(point(3), point(5)))
 
 
-def test_a_branch_advances_with_what_it_carries() -> None:
+def test_certificates_advance_the_justified_and_final_checkpoints() -> None:
     begin = BranchFinality(ZERO, ZERO)
     skipped = begin.with_certificate_on(Link(ZERO, point(2)))
     assert skipped == BranchFinality(point(2), ZERO)

@@ -105,7 +105,7 @@ class Growth:
 
 
 @pytest.mark.slow
-def test_from_4_to_7_to_21_and_back_while_records_flow_and_finality_holds() -> None:
+def test_finality_holds_while_the_voting_set_grows_to_21_and_shrinks() -> None:
     growth = Growth()
     growth.play(3)
     growth.grow(7)

@@ -61,7 +61,7 @@ def records_with_shared(bench: Bench, member: int, slot: int) -> bytes:
     return encode(transaction)
 
 
-def test_a_key_that_branches_know_as_different_members_is_good_on_both_and_after_a_restart() -> None:
+def test_key_with_different_owners_on_two_branches_is_valid_on_both() -> None:
     bench, store = Bench(), MemoryStore()
     observer = observer_on(bench, store)
     raws = [add_shared(bench, 1, 1), add_shared(bench, 2, 2), records_with_shared(bench, 2, 6)]

@@ -34,7 +34,7 @@ def test_a_certificate_is_made_of_votes() -> None:
     assert {n: vote for n, vote in found.items() if vote} == expected
 
 
-def test_votes_of_a_set_that_is_not_known_any_more_are_passed_over() -> None:
+def test_certificate_of_an_unknown_voting_set_is_ignored() -> None:
     sets = Bench().observer.head.voting
     latest = LatestSignaturesByKey()
     certificate = make_certificate(CHAIN_ID, VotingSet(7, sets[0].producers), Link(point(1), point(2)), [0, 1, 2])

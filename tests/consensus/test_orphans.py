@@ -19,7 +19,7 @@ def test_held_until_the_parent_comes() -> None:
     assert (len(orphans), orphans.is_awaited(bench.chain_id), orphans.take_children(bench.chain_id)) == (0, False, [])
 
 
-def test_the_longest_waiting_go_first() -> None:
+def test_oldest_orphan_is_evicted_first() -> None:
     bench = Bench()
     bench.submit([1])
     block = bench.seal(1)
@@ -31,7 +31,7 @@ def test_the_longest_waiting_go_first() -> None:
     assert orphans.is_awaited(bytes([1]) * 32)
 
 
-def test_large_ones_are_bounded_by_their_bytes() -> None:
+def test_total_size_of_orphans_is_bounded() -> None:
     """Sixty-four of the largest would be hundreds of megabytes."""
     bench = Bench()
     bench.submit([1])

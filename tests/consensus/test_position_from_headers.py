@@ -71,7 +71,9 @@ def all_arrive(_message: Block | Vote) -> bool:
 
 
 @pytest.mark.parametrize("lost", [set(), {4, 5, 16, 17, 18, 19, 33, 34, 35, 48, 49}])
-def test_headers_say_what_a_node_knows(monkeypatch: pytest.MonkeyPatch, lost: set[int]) -> None:
+def test_position_derived_from_headers_matches_the_stored_position(
+    monkeypatch: pytest.MonkeyPatch, lost: set[int]
+) -> None:
     cluster = Cluster(make_genesis(members=FIVE, seats=4))
     seen: dict[int, int] = {}
     step = cluster.step

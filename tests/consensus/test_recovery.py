@@ -39,7 +39,7 @@ def portrait(engine: Engine) -> dict[str, object]:
 
 
 @pytest.mark.parametrize("slots", range(9))
-def test_a_restart_changes_nothing(slots: int) -> None:
+def test_restart_restores_the_same_engine_state(slots: int) -> None:
     bench = Bench()
     for slot in range(1, slots + 1):
         bench.submit([slot], member=slot % 4)
@@ -65,7 +65,7 @@ def test_chain_continues_after_all_nodes_restart() -> None:
     ]
 
 
-def test_a_restarted_producer_keeps_its_promises() -> None:
+def test_restarted_producer_does_not_seal_the_same_slot_again() -> None:
     bench = Bench()
     bench.submit([1])
     number = bench.owner_of(1)
@@ -77,7 +77,7 @@ def test_a_restarted_producer_keeps_its_promises() -> None:
     assert read_vote_guard(bench.stores[number]) == VoteGuard(2, 0, 2)
 
 
-def test_a_crash_before_the_write_leaves_nothing() -> None:
+def test_crash_before_the_write_persists_no_block_or_vote_guard() -> None:
     bench = Bench()
     bench.submit([1])
     number = bench.owner_of(1)
@@ -87,7 +87,7 @@ def test_a_crash_before_the_write_leaves_nothing() -> None:
     assert bench.make(number).head.height == 0
 
 
-def test_final_blocks_are_unfinal_no_more() -> None:
+def test_final_blocks_are_removed_from_the_unfinal_and_pending_rows() -> None:
     bench = Bench()
     for slot in range(1, 5):
         bench.submit([slot])

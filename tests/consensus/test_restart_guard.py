@@ -43,7 +43,7 @@ def tell(guard: RestartGuard, *numbers: int, final: int = 48, slot: int = 100) -
         guard.receive_report(producer_key(n).key_id, PeerReport(final, slot))
 
 
-def test_a_record_and_a_quorum_that_knows_of_no_more() -> None:
+def test_key_with_a_record_may_sign_once_a_quorum_has_reported() -> None:
     guard = begin(SigningStatus.AWAITING_REPORTS)
     assert guard.longest_wait(view(100)) == SigningWait(SigningStatus.AWAITING_REPORTS, reports=2)
     tell(guard, 1)
@@ -61,7 +61,7 @@ def test_report_of_a_non_producer_does_not_count() -> None:
     assert guard.update_waits(view(100)) == []
 
 
-def test_a_peer_speaks_for_its_member_whatever_key_that_votes_with() -> None:
+def test_report_counts_for_a_member_whose_key_is_rotating() -> None:
     """A restart while a voter's key rotates: the peer meets us with the old key, the set to come has the new one."""
     rotated = producer_key(9)
     coming = VotingSet(1, (*producers(0, 1).producers, Producer("member-2", rotated.key_id, rotated.public_key)))
@@ -97,7 +97,7 @@ def test_a_whole_cluster_that_restarts_waits_for_words_only() -> None:
     assert [c.update_waits(view(100)) for _, c in cautions] == [[producer_key(own).key_id] for own, _ in cautions]
 
 
-def test_alone_in_the_set_there_is_nobody_to_ask() -> None:
+def test_sole_producer_needs_no_reports() -> None:
     sets = (producers(0),)
     for standing in (SigningStatus.AWAITING_REPORTS, SigningStatus.NEW):
         guard = RestartGuard(EPOCH_SLOTS)
@@ -105,7 +105,7 @@ def test_alone_in_the_set_there_is_nobody_to_ask() -> None:
         assert guard.update_waits(ChainStatus(0, 0, 0, -1, sets)) == [OWN]
 
 
-def test_every_set_that_must_sign_is_asked() -> None:
+def test_reports_are_required_from_every_voting_set() -> None:
     sets = (producers(0, 1, 2, 3), producers(0, 4, 5, 6))
     guard = begin(SigningStatus.AWAITING_REPORTS)
     tell(guard, 1, 2)
@@ -124,7 +124,7 @@ def test_one_without_a_seat_needs_a_quorum_of_others() -> None:
     assert guard.update_waits(view(100, sets=sets)) == [OWN]
 
 
-def test_it_catches_up_first() -> None:
+def test_signing_waits_until_the_node_reaches_the_reported_height() -> None:
     """What the chain has of its own signatures is seen on the way."""
     guard = begin(SigningStatus.AWAITING_REPORTS)
     tell(guard, 1, 2, final=60)
@@ -140,7 +140,7 @@ def test_false_report_cannot_cause_a_wait_for_missing_blocks() -> None:
     assert guard.update_waits(view(100)) == [OWN]
 
 
-def test_a_restored_backup_is_silent_for_an_epoch() -> None:
+def test_key_restored_from_a_backup_does_not_sign_for_an_epoch() -> None:
     guard = begin(SigningStatus.AWAITING_REPORTS)
     assert guard.note_signature(OWN, is_beyond_record=True)
     tell(guard, 1, 2, 3)
@@ -160,7 +160,7 @@ def test_after_the_epoch_it_still_needs_the_words_of_a_quorum() -> None:
     assert guard.update_waits(view(130)) == [OWN]
 
 
-def test_signed_elsewhere_while_running() -> None:
+def test_signature_made_elsewhere_stops_a_running_key_from_sealing() -> None:
     guard = begin(SigningStatus.AWAITING_REPORTS)
     tell(guard, 1, 2)
     assert guard.update_waits(view(100)) == [OWN]
@@ -186,7 +186,7 @@ def test_founding_waits_for_a_quorum_only() -> None:
     assert guard.update_waits(start) == [OWN]
 
 
-def test_one_that_joins_a_young_chain_late_does_not_wait_either() -> None:
+def test_new_key_on_a_young_chain_may_sign_once_it_has_caught_up() -> None:
     guard = RestartGuard(EPOCH_SLOTS)
     guard.add_key(OWN, SigningStatus.NEW)
     tell(guard, 1, 2, final=7, slot=3)
@@ -209,7 +209,7 @@ def test_new_key_waits_an_epoch_without_finality() -> None:
     assert guard.update_waits(view(110)) == [OWN]
 
 
-def test_a_slow_clock_does_not_take_old_blocks_for_new_ones() -> None:
+def test_slow_clock_does_not_end_a_new_keys_wait_early() -> None:
     guard = begin(SigningStatus.NEW, slot=100)
     tell(guard, 1, 2, slot=500)
     assert guard.update_waits(view(102, final_slot=102)) == []
@@ -226,7 +226,7 @@ def test_a_clock_that_jumps_does_not_shorten_the_wait() -> None:
     assert guard.longest_wait(view(50)).until_slot == 50 + EPOCH_SLOTS - 2
 
 
-def test_a_new_key_that_was_seen_to_sign_has_lost_its_record() -> None:
+def test_new_key_with_a_known_signature_is_marked_record_lost() -> None:
     guard = begin(SigningStatus.NEW)
     assert guard.note_signature(OWN, is_beyond_record=False)
     tell(guard, 1, 2)
@@ -234,7 +234,7 @@ def test_a_new_key_that_was_seen_to_sign_has_lost_its_record() -> None:
     assert guard.update_waits(view(104, final_slot=103)) == []
 
 
-def test_keys_stand_for_themselves() -> None:
+def test_each_key_has_its_own_signing_wait() -> None:
     """One that is rotated in waits; the one it replaces goes on."""
     second = producer_key(9).key_id
     guard = begin(SigningStatus.AWAITING_REPORTS)

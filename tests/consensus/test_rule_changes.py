@@ -95,7 +95,7 @@ def switch_of(chain: Chain, slot: int) -> Block:
     return chain.seal(slot)
 
 
-def test_nobody_follows_a_producer_that_is_too_fast() -> None:
+def test_switch_block_is_not_the_head_until_a_quorum_supports_it() -> None:
     chain = Chain()
     chain.decide()
     switch = switch_of(chain, 1)
@@ -111,7 +111,7 @@ def test_nobody_follows_a_producer_that_is_too_fast() -> None:
     assert observer.head.height == 0
 
 
-def test_a_block_with_what_no_branch_can_use_is_refused_as_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_block_with_an_unusable_transaction_is_rejected_as_invalid(monkeypatch: pytest.MonkeyPatch) -> None:
     """As where the key of a transaction was only known on a branch that lost."""
     chain = Chain()
     chain.submit([1])
@@ -179,7 +179,7 @@ def test_an_old_program_stops_once_a_quorum_has_voted(split: tuple[Chain, Block,
     assert newer.head.height == 1
 
 
-def test_an_old_program_carries_out_nothing_that_it_could_not_follow() -> None:
+def test_old_program_does_not_seal_a_decision_it_does_not_support() -> None:
     """It has the transaction from a block that it ignored, and hears that the others could."""
     chain = Chain(OLD)
     chain.decide()

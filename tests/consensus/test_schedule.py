@@ -28,7 +28,7 @@ def test_the_order_depends_on_seed_and_epoch_alone() -> None:
     assert len({compute_schedule(PRODUCERS, n, 70, bytes(32)).order for n in range(20)}) > 15
 
 
-def test_pinned_order() -> None:
+def test_producer_order_matches_the_pinned_value() -> None:
     """Another implementation must come to the same."""
     order = compute_schedule(PRODUCERS, 0, 10, bytes(32)).order
     assert "".join(p.member_id[-1] for p in order) == "0341526"

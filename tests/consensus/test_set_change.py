@@ -52,7 +52,7 @@ def test_a_new_producer_is_elected_proves_itself_and_votes() -> None:
     assert bench.observer.head.next_voting[0].set_id == 1
 
 
-def test_every_engine_sees_the_same_and_restarts_into_it() -> None:
+def test_all_engines_agree_and_restarts_restore_state_during_a_set_change() -> None:
     bench = Bench(5, seats=4)
     bench.govern(3, Kind.DELEGATE, Delegations([DelegationPart(member_name(4), 100)]))
     for slot in range(2 * EPOCH_SLOTS + 6):
@@ -103,7 +103,7 @@ def test_a_withdrawal_shrinks_the_set() -> None:
 
 
 @pytest.mark.parametrize("is_ready", [True, False])
-def test_a_key_rotates(is_ready: bool) -> None:
+def test_key_rotation_completes_only_if_the_node_has_the_new_key(is_ready: bool) -> None:
     """With both keys at hand no slot is lost; with the old one alone the seat is empty, and the old key votes on."""
     bench = Bench(4)
     change = KeyChange(KeyOperation.ROTATE, producer_key(9).public_key, 0, producer_key(3).key_id)
@@ -123,7 +123,7 @@ def test_a_key_rotates(is_ready: bool) -> None:
         assert seen[-1] == [[0, 1, 2, 3]]
 
 
-def test_the_slots_of_a_chain_at_rest_are_nobodys_fault() -> None:
+def test_idle_slots_do_not_count_as_missed() -> None:
     """Three records, each made final and followed by a rest: nobody was away, so nobody missed a turn."""
     bench = Bench(4)
     for slot in range(EPOCH_SLOTS - 1):
@@ -136,7 +136,7 @@ def test_the_slots_of_a_chain_at_rest_are_nobodys_fault() -> None:
     assert [turn.missed for turn in turns] == [0, 0, 0, 0]
 
 
-def test_who_rotates_is_heard_with_the_key_it_meets_others_with() -> None:
+def test_rotating_member_counts_towards_the_quorum_by_its_old_key() -> None:
     """All three must be heard; the third has its new key in the set to come, and its peers know it by the old one."""
     bench = Bench(3)
     bench.next_keys[2] = producer_key(9)

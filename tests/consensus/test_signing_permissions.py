@@ -129,7 +129,7 @@ def test_founding_begins_once_a_quorum_has_reported() -> None:
     assert bench.observer.final.height >= 1
 
 
-def test_a_record_is_there_before_the_first_word() -> None:
+def test_vote_guard_is_stored_before_the_first_peer_report() -> None:
     bench = TellingBench()
     key_id = producer_key(0).key_id
     puts = dict(bench.flush(0).puts)
@@ -142,7 +142,7 @@ def test_a_record_is_there_before_the_first_word() -> None:
     assert bench.standing(0) is SigningStatus.AWAITING_REPORTS
 
 
-def test_a_restart_waits_for_words_and_signs_at_once_then() -> None:
+def test_restarted_node_signs_as_soon_as_peers_have_reported() -> None:
     bench = founded()
     bench.restart(0)
     assert bench.standing(0) is SigningStatus.AWAITING_REPORTS
@@ -184,7 +184,7 @@ def test_lost_disk_is_detected_from_peer_reports() -> None:
     assert contradictions(bench.sent[0]) == []
 
 
-def test_a_lost_disk_is_known_by_the_chain_where_peers_forgot() -> None:
+def test_lost_disk_is_detected_after_all_peers_restart() -> None:
     bench = founded()
     for n in (1, 2, 3):
         bench.restart(n)
@@ -237,7 +237,7 @@ def test_a_new_member_of_an_old_chain_signs_once_a_block_is_final_without_it() -
     assert bench.engines[3].guard.max_source > EPOCH_SLOTS
 
 
-def test_a_second_process_with_the_key_silences_both_or_one() -> None:
+def test_vote_signed_by_another_process_marks_the_record_outdated() -> None:
     bench = founded()
     elsewhere = copy.deepcopy(bench.stores[0])
     bench.run(13, 1)
@@ -252,7 +252,7 @@ def test_a_second_process_with_the_key_silences_both_or_one() -> None:
 
 
 @pytest.mark.parametrize("what", ["vote", "header", "chain"])
-def test_what_was_not_signed_with_our_key_is_a_lie(what: str) -> None:
+def test_report_with_a_forged_or_foreign_chain_signature_is_rejected(what: str) -> None:
     bench = founded()
     engine, key_id = bench.engines[0], producer_key(0).key_id
     header = next(m for m in bench.sent[0] if isinstance(m, Block)).sealed
@@ -291,7 +291,7 @@ def test_a_key_that_is_rotated_in_waits_while_the_old_one_votes() -> None:
     assert guard.status(producer_key(9).key_id) is SigningStatus.ALLOWED
 
 
-def test_signatures_of_others_are_passed_over() -> None:
+def test_reported_signatures_of_other_keys_are_ignored() -> None:
     """They say nothing about the votes of this node's own key, so they change no promise, valid or not."""
     bench = founded()
     guard = bench.engines[0].guard
@@ -301,7 +301,7 @@ def test_signatures_of_others_are_passed_over() -> None:
     assert (bench.standing(0), bench.engines[0].guard) == (SigningStatus.ALLOWED, guard)
 
 
-def test_an_engine_that_is_not_cautious_signs_at_once_and_remembers_nothing() -> None:
+def test_engine_without_restart_guard_signs_at_once_and_tracks_no_signatures() -> None:
     bench = Bench()
     bench.submit([1])
     bench.run_slot(1)
@@ -310,7 +310,7 @@ def test_an_engine_that_is_not_cautious_signs_at_once_and_remembers_nothing() ->
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_whatever_is_lost_or_restored_nobody_contradicts_itself(seed: int) -> None:
+def test_no_node_equivocates_after_random_disk_losses_and_restores(seed: int) -> None:
     """One node at a time loses its store or gets an old one back, any may restart, one may be cut off at a time."""
     random = Random(seed)
     bench = TellingBench()

@@ -75,7 +75,7 @@ class Desk:
         return [(e.tx_id, e.reason) for e in self.output.take().events if isinstance(e, TransactionDropped)]
 
 
-def test_oldest_first() -> None:
+def test_block_is_filled_with_the_oldest_transactions_first() -> None:
     desk = Desk()
     txs = [desk.add([n], member=n % 4) for n in range(6)]
     builder = desk.builder()
@@ -108,7 +108,7 @@ def test_a_reorg_gives_a_void_transaction_another_chance() -> None:
     assert [item.tx_id for item in builder.body] == [second.tx_id]
 
 
-def test_one_in_the_chain_is_passed_over_and_not_called_void() -> None:
+def test_transaction_already_on_the_branch_is_skipped_but_not_dropped() -> None:
     desk = Desk()
     tx = desk.add([1])
     first = desk.builder()
@@ -158,7 +158,7 @@ def test_a_decision_that_was_checked_under_other_rules_is_checked_again() -> Non
     assert [item.tx_id for item in builder.body] == [tx.tx_id]
 
 
-def test_after_a_change_of_rules_a_slot_reads_only_what_it_can_check(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rechecks_per_slot_are_limited_after_a_rule_change(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pending_transactions, "RECHECKED_RECORDS_MAX", 3)
     desk = Desk()
     for call in range(6):
@@ -172,7 +172,7 @@ def test_after_a_change_of_rules_a_slot_reads_only_what_it_can_check(monkeypatch
     assert len(read) == 3
 
 
-def test_expiry_in_order_and_not_while_included() -> None:
+def test_transactions_expire_on_time_unless_included_in_a_block() -> None:
     desk = Desk()
     late, early = desk.add([1], lifetime_ms=5_000), desk.add([2], lifetime_ms=2_000)
     desk.pending.drop_expired(time_of(0) + 1_999, lambda _: False)
@@ -183,7 +183,7 @@ def test_expiry_in_order_and_not_while_included() -> None:
     assert desk.dropped() == [(early.tx_id, "expired")]
 
 
-def test_restore_takes_in_what_is_not_final() -> None:
+def test_restore_loads_only_unfinal_transactions() -> None:
     desk = Desk()
     kept, final = desk.add([1]), desk.add([2])
     held = Overlay()
@@ -207,7 +207,7 @@ def test_a_transaction_expires_while_others_come_and_become_final() -> None:
     assert desk.dropped() == [(waiting.tx_id, "expired")]
 
 
-def test_a_member_whose_changes_do_not_fit_holds_up_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_members_failing_changes_do_not_block_other_transactions(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each try costs a copy of what it would change: after so many that fail, the others' turn."""
     desk = Desk()
     for n in range(PAYLOAD_FAILURES_MAX + 8):
@@ -261,7 +261,7 @@ def test_stolen_submit_key_cannot_block_governance(monkeypatch: pytest.MonkeyPat
     assert [item.tx_id for item in builder.body] == [own.tx_id]
 
 
-def test_emergency_calls_first_whatever_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_emergency_calls_are_sealed_first_up_to_a_limit_per_member(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(transaction_pool, "POOL_MEMBER_URGENT_MAX", 2)
     desk = Desk()
     ordinary = [desk.add([n], member=n % 4) for n in range(6)]

@@ -70,7 +70,7 @@ def test_a_justified_branch_beats_a_longer_one() -> None:
     assert choose_head(tree.tips()) is nodes["e"]
 
 
-def test_a_child_inherits_what_is_justified_below_it() -> None:
+def test_descendants_inherit_the_justified_height() -> None:
     tree, nodes = shape()
     tree.mark_certified(nodes["a"])
     assert [nodes[name].justified_height for name in "abcde"] == [1, 1, 1, 1, 1]
@@ -98,7 +98,7 @@ def test_a_link_below_the_root_stays_known_until_it_is_justified() -> None:
     assert tree.votable_at(nodes["c"], 9) is None
 
 
-def test_empty_epochs_pass_at_once() -> None:
+def test_schedule_of_a_distant_epoch_is_computed_directly() -> None:
     _, nodes = shape()
     far = nodes["a"].schedule_at(10**12)
     assert far.epoch == 10**11

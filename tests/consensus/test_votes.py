@@ -44,7 +44,7 @@ def pool_with(voters: list[int], link: Link = LINK) -> VotePool:
 @pytest.mark.parametrize(
     ("producers", "quorum", "faults"), [(1, 1, 0), (2, 2, 0), (3, 3, 0), (4, 3, 1), (6, 5, 1), (7, 5, 2), (21, 15, 6)]
 )
-def test_quorum(producers: int, quorum: int, faults: int) -> None:
+def test_quorum_and_fault_tolerance_follow_from_the_producer_count(producers: int, quorum: int, faults: int) -> None:
     assert (quorum_of(producers), faults_tolerated(producers)) == (quorum, faults)
 
 
@@ -82,7 +82,7 @@ def test_no_guarded_history_holds_a_double_or_a_surrounding_vote(wishes: list[tu
     assert [(a, b) for a in cast for b in cast if a[0] < b[0] and b[1] < a[1]] == []
 
 
-def test_v3_only_later_slots() -> None:
+def test_v3_sealing_advances_the_guard_to_the_next_slot() -> None:
     assert VoteGuard(5, 3, 2).after_seal(7) == VoteGuard(5, 3, 8)
 
 
@@ -114,7 +114,7 @@ def test_votes_for_other_links_do_not_count() -> None:
     assert pool.certificate(LINK, [voting_set()]) is None
 
 
-def test_a_vote_is_held_once() -> None:
+def test_duplicate_vote_is_not_added_again() -> None:
     pool = pool_with([0])
     assert pool.add(make_vote(CHAIN, 0, LINK), producer_key(0).public_key) is False
     assert pool.signature(LINK, producer_key(0).key_id) is not None
@@ -172,7 +172,7 @@ def test_a_good_certificate_passes(size: int) -> None:
     check_certificate(certificate, [voting_set(size)], CHAIN, is_valid=is_stand_in_signature)
 
 
-def test_rejects_a_link_that_leads_downwards() -> None:
+def test_rejects_a_certificate_whose_target_is_not_above_its_source() -> None:
     down = Link(point(4), point(4, 1))
     assert refused(make_certificate(CHAIN, voting_set(), down, [0, 1, 2])) == "t_height"
 
@@ -192,7 +192,7 @@ def test_rejects_less_or_more_than_a_quorum() -> None:
     assert refused(make_certificate(CHAIN, voting_set(), LINK, [0, 1, 2, 3])) == "parts.signers"
 
 
-def test_rejects_a_signature_too_few() -> None:
+def test_rejects_a_certificate_with_a_missing_signature() -> None:
     good = with_part().parts[0]
     assert refused(with_part(signatures=good.signatures[:2])) == "parts.signers"
 
@@ -208,7 +208,7 @@ def test_a_known_signature_is_not_verified_again() -> None:
     check_certificate(with_part(), [voting_set()], CHAIN, pool.signature, is_valid=lambda *_: False)
 
 
-def test_a_guard_raised_as_far_as_a_stolen_key_can_sign_is_read_back() -> None:
+def test_guard_at_the_maximum_height_and_slot_round_trips() -> None:
     link = Link(Checkpoint(INT_MAX - 1, bytes(32)), Checkpoint(INT_MAX, bytes(32)))
     guard = VoteGuard().after_vote(link).after_seal(INT_MAX)
     assert decode(encode(guard), VoteGuard) == VoteGuard(INT_MAX, INT_MAX - 1, INT_MAX)

@@ -68,7 +68,7 @@ def python(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
 
 
-def test_parsers_bear_damaged_inputs() -> None:
+def test_parsers_survive_fuzzed_inputs() -> None:
     done = python("-m", "tests.fuzzing")
     assert done.returncode == 0, done.stderr
     assert done.stdout.count(" inputs\n") == len(TARGETS)
@@ -76,7 +76,7 @@ def test_parsers_bear_damaged_inputs() -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-def test_so_do_the_modules_in_c_with_checks_of_memory_and_arithmetic() -> None:
+def test_c_modules_survive_fuzzing_under_sanitizers() -> None:
     command = [str(ROOT / "scripts" / "fuzz"), "--sanitize", "--count", "30"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode == 2:

@@ -76,7 +76,7 @@ def test_private_parts_are_encoded_alike(records: list[list[bytes]]) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 255, 256, 65_535, 65_536])
-def test_a_private_part_of_any_length_leads_to_its_commitment(size: int) -> None:
+def test_both_encoders_compute_the_commitment_for_any_field_length(size: int) -> None:
     salts = [bytes([number]) * 32 for number in range(len(PRIVATE_FIELDS))]
     part = make_private_part({"caller": "+442071838750", "raw": "x" * size}, salts)
     values = [field.value for field in part.fields]

@@ -54,7 +54,7 @@ def test_any_bitmap_answers_for_any_index(bitmap: bytes, index: int) -> None:
     assert is_void(bitmap, index) == (index in bitmap_indexes(bitmap))
 
 
-def test_bits_begin_at_the_lowest() -> None:
+def test_void_bitmap_starts_at_the_least_significant_bit() -> None:
     assert void_bitmap({0}, 1) == b"\x01"
     assert void_bitmap({7, 8}, 9) == b"\x80\x01"
     assert void_bitmap(set(), 9) == b""
@@ -116,21 +116,21 @@ def test_bounds_of_a_certificate_part(part: list[object], where: str) -> None:
 
 
 @pytest.mark.parametrize("count", [0, 3])
-def test_a_certificate_is_of_one_set_or_two(count: int) -> None:
+def test_certificate_with_zero_or_three_parts_is_rejected(count: int) -> None:
     part = [0, b"\x01", [bytes(64)]]
     with pytest.raises(FieldError) as caught:
         decode(msgpack.packb([0, bytes(32), 1, bytes(32), [part] * count]), Certificate)
     assert caught.value.where == "parts"
 
 
-def test_a_bitmap_is_of_a_thousand_records_at_most() -> None:
+def test_void_bitmap_is_limited_to_1000_records() -> None:
     assert decode(msgpack.packb([bytes(32), bytes(125)]), BodyItem) == BodyItem(bytes(32), bytes(125))
     with pytest.raises(FieldError) as caught:
         decode(msgpack.packb([bytes(32), bytes(126)]), BodyItem)
     assert caught.value.where == "void_bitmap"
 
 
-def test_totals_hold_each_kind_of_mos() -> None:
+def test_totals_fit_every_mos_method_and_kind_and_no_more() -> None:
     mos = [MosTotal(method, kind, 1, 1000, 1000) for method in QualityMethod for kind in MosKind]
     assert len(mos) == MOS_TOTALS_MAX
     totals = Totals(0, 0, 0, 0, 0, 0, 0, 0, mos)

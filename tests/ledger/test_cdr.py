@@ -125,7 +125,7 @@ def spelt(value: Any, name: str, new: Any) -> bytes:
 
 
 @pytest.mark.parametrize(("value", "name", "low", "high"), BOUNDS, ids=lambda x: x if isinstance(x, str) else "")
-def test_bounds(value: Any, name: str, low: int, high: int) -> None:
+def test_integer_fields_accept_only_values_within_their_bounds(value: Any, name: str, low: int, high: int) -> None:
     kind = type(value)
     for inside in (low, high):
         assert getattr(decode(spelt(value, name, inside), kind), name) == inside
@@ -151,7 +151,9 @@ def test_bounds(value: Any, name: str, low: int, high: int) -> None:
         (make_record(), "quality", [None], [[], 0]),
     ],
 )
-def test_other_bounds(value: Any, name: str, good: list[Any], bad: list[Any]) -> None:
+def test_fields_accept_valid_values_and_reject_malformed_ones(
+    value: Any, name: str, good: list[Any], bad: list[Any]
+) -> None:
     for inside in good:
         assert getattr(decode(spelt(value, name, inside), type(value)), name) == inside
     for outside in bad:
@@ -181,7 +183,7 @@ def test_no_block_can_make_its_totals_overflow() -> None:
     assert totals.server_mj == 8 * cdr.ENERGY_MJ_MAX
 
 
-def test_talk_time() -> None:
+def test_talk_time_runs_from_the_answer_and_is_zero_if_unanswered() -> None:
     assert talk_ms(make_record()) == 60_000
     assert talk_ms(make_record(answer_ms=0)) == 0
 
@@ -206,7 +208,7 @@ def test_the_record_key_is_of_member_call_and_leg(record: CallRecord) -> None:
     assert record_key_of("alba", msgspec.structs.replace(record, leg=other)) != expected
 
 
-def test_call_commitment() -> None:
+def test_call_commitment_is_a_truncated_hmac_of_all_its_inputs() -> None:
     key = bytes(range(32))
     expected = hmac_sha256(key, msgpack.packb(["a@b", "tag", 1]))[:16]
     assert call_commitment(key, "a@b", "tag", 1) == expected

@@ -108,7 +108,7 @@ def test_trailing_bytes_are_refused() -> None:
         (b"\x91", EncodingError),
     ],
 )
-def test_spellings_of_one(raw: bytes, error: type[EncodingError] | None) -> None:
+def test_only_the_canonical_encoding_of_an_integer_is_accepted(raw: bytes, error: type[EncodingError] | None) -> None:
     class One(Wire, frozen=True):
         value: Count
 
@@ -193,7 +193,7 @@ def test_a_batch_refuses_a_second_spelling() -> None:
     assert caught.value.where == "[1].CallRecord"
 
 
-def test_loose_decoding_leaves_the_spelling_to_its_caller() -> None:
+def test_decode_noncanonical_accepts_an_oversized_array_header() -> None:
     good = encode(make_record())
     assert decode_noncanonical(b"\xdd\x00\x00\x00\x13" + good[3:], CallRecord) == make_record()
 
@@ -225,7 +225,7 @@ def test_half_up(numerator: int, denominator: int) -> None:
 
 
 @pytest.mark.parametrize(("a", "b", "expected"), [(0, 3, 0), (1, 2, 1), (1, 3, 0), (2, 3, 1), (5, 2, 3), (7, 2, 4)])
-def test_half_up_by_example(a: int, b: int, expected: int) -> None:
+def test_divide_half_up_rounds_to_nearest_with_ties_up(a: int, b: int, expected: int) -> None:
     assert divide_half_up(a, b) == expected
 
 

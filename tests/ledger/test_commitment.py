@@ -51,7 +51,7 @@ def test_the_commitment_is_a_tree_of_tagged_leaves() -> None:
 
 
 @pytest.mark.parametrize("name", PRIVATE_FIELDS)
-def test_each_field_is_provable_and_no_other_passes_for_it(name: str) -> None:
+def test_each_field_is_provable_and_altered_proofs_are_rejected(name: str) -> None:
     root, path = party_commitment(PART), prove_field(PART, name)
     field = PART.fields[PRIVATE_FIELDS.index(name)]
     check_field(field, path, root)
@@ -82,13 +82,13 @@ def test_names_that_are_no_private_fields() -> None:
 
 
 @pytest.mark.parametrize("salts", [[], SALTS[:6], [*SALTS, SALTS[0]], [*SALTS[:6], b"short"]])
-def test_salts_are_seven_of_32_bytes(salts: list[bytes]) -> None:
+def test_wrong_number_or_length_of_salts_is_rejected(salts: list[bytes]) -> None:
     with pytest.raises(FieldError) as caught:
         make_private_part(VALUES, salts)
     assert (caught.value.where, caught.value.expected) == ("salts", "7 salts of 32 bytes each")
 
 
-def test_text_bounds() -> None:
+def test_private_text_over_the_byte_limit_is_rejected() -> None:
     longest = "é" * (PRIVATE_TEXT_MAX // 2)
     assert make_private_part({"raw": longest}, SALTS).fields[6].value == longest.encode()
     with pytest.raises(FieldError) as caught:
@@ -96,7 +96,7 @@ def test_text_bounds() -> None:
     assert (caught.value.where, caught.value.actual) == ("raw", str(PRIVATE_TEXT_MAX + 1))
 
 
-def test_text_that_was_no_utf8_comes_out_as_it_was() -> None:
+def test_non_utf8_text_keeps_its_original_bytes() -> None:
     text = b"caf\xe9".decode("utf-8", "surrogateescape")
     assert make_private_part({"raw": text}, SALTS).fields[6].value == b"caf\xe9"
 

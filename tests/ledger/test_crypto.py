@@ -53,12 +53,12 @@ def test_no_tag_begins_another() -> None:
     assert [(a, b) for a in prefixes for b in prefixes if a != b and b.startswith(a)] == []
 
 
-def test_an_unknown_tag_is_a_mistake_of_the_caller() -> None:
+def test_unknown_tag_raises_key_error() -> None:
     with pytest.raises(KeyError):
         tagged_hash("unknown", b"")
 
 
-def test_the_order_is_that_of_p256() -> None:
+def test_curve_order_matches_p256() -> None:
     assert ecdsa.NIST256p.order == ORDER
     assert ORDER // 2 == HALF_ORDER
 
@@ -84,7 +84,7 @@ def test_signatures_verify_in_the_other_implementation_and_back(seed: bytes, dig
     assert not is_valid_signature(key.public_key, digest, pair(r, max(s, ORDER - s)))
 
 
-def test_the_nonce_is_that_of_rfc6979() -> None:
+def test_signatures_match_the_rfc6979_vectors() -> None:
     """RFC 6979, A.2.5: P-256 with SHA-256; s is ours where it is low, its negative otherwise."""
     number = 0xC9AFA9D845BA75166B5C215767B1D6934E50C3DB36E89B127B8A622B120F6721
     key = PrivateKey(ec.derive_private_key(number, ec.SECP256R1()))
@@ -110,7 +110,7 @@ def test_signing_is_repeatable_and_depends_on_the_digest() -> None:
     assert KEY.sign(DIGEST) != KEY.sign(sha256(b"other").digest())
 
 
-def test_every_way_to_spoil_a_signature_is_seen() -> None:
+def test_malformed_or_mismatched_signatures_are_invalid() -> None:
     good = KEY.sign(DIGEST)
     r, s = int.from_bytes(good[:32], "big"), int.from_bytes(good[32:], "big")
     assert is_valid_signature(KEY.public_key, DIGEST, good)
@@ -176,7 +176,7 @@ def test_signature_with_an_invalid_key_does_not_verify() -> None:
     assert [name for name, point in bad_points().items() if is_valid_signature(point, DIGEST, good)] == []
 
 
-def test_verify_says_where_and_by_which_key() -> None:
+def test_bad_signature_error_names_the_field_and_the_key() -> None:
     verify(KEY.public_key, DIGEST, KEY.sign(DIGEST), where="signature")
     with pytest.raises(BadSignature) as caught:
         verify(KEY.public_key, DIGEST, bytes(64), where="parts[0]")
@@ -185,7 +185,7 @@ def test_verify_says_where_and_by_which_key() -> None:
     assert caught.value.actual == "00" * 64
 
 
-def test_a_key_survives_its_file() -> None:
+def test_private_key_round_trips_through_pem() -> None:
     again = PrivateKey.from_pem(KEY.to_pem(), where="key.pem")
     assert again.public_key == KEY.public_key
     assert again.sign(DIGEST) == KEY.sign(DIGEST)
@@ -243,7 +243,7 @@ def test_arbitrary_key_files_raise_only_config_errors(data: bytes) -> None:
         PrivateKey.from_pem(data, where="f")
 
 
-def test_hmac_is_that_of_rfc4231() -> None:
+def test_hmac_matches_the_rfc4231_vectors() -> None:
     """RFC 4231, test cases 1 and 2."""
     assert hmac_sha256(b"\x0b" * 20, b"Hi There").hex() == (
         "b0344c61d8db38535ca8afceaf0bf12b881dc200c9833da726e9376c2e32cff7"

@@ -27,7 +27,7 @@ def in_conference(record: CallRecord) -> ConferenceRecord:
 
 
 @pytest.mark.parametrize("of_version", [lambda record: record, linked, in_conference], ids=["1", "2", "4"])
-def test_an_emergency_call_is_known_by_its_encoding(of_version):
+def test_emergency_call_is_recognised_from_its_encoded_bytes(of_version):
     assert is_urgent_record(encode(of_version(HELP)))
     others = [replace(CALL, service=service) for service in Service if service is not Service.EMERGENCY]
     assert not any(is_urgent_record(encode(of_version(record))) for record in others)
@@ -44,11 +44,11 @@ def test_an_emergency_call_is_known_by_its_encoding(of_version):
         ([], False),
     ],
 )
-def test_few_emergency_calls_and_nothing_else(records, is_urgent):
+def test_only_a_small_batch_of_emergency_calls_alone_is_urgent(records, is_urgent):
     assert are_all_emergency(records) is is_urgent
 
 
-def test_a_transaction_is_known_before_and_after_it_is_decoded():
+def test_urgent_transaction_is_recognised_before_and_after_decoding():
     world = SimChain(4)
     for records, is_urgent in (([HELP], True), ([CALL], False), ([HELP] * 33, False)):
         calls = [replace(record, call_commitment=bytes([place]) * 16) for place, record in enumerate(records)]

@@ -41,7 +41,7 @@ def fresh() -> Document:
     return document
 
 
-def test_there_and_back() -> None:
+def test_genesis_round_trips_through_json() -> None:
     text = genesis_to_json(GENESIS)
     assert genesis_from_json(text) == GENESIS
     assert json.loads(text)["chain_id"] == CHAIN_ID.hex()
@@ -50,7 +50,7 @@ def test_there_and_back() -> None:
     check_genesis(GENESIS)
 
 
-def test_ids() -> None:
+def test_chain_and_rule_set_ids_are_tagged_hashes() -> None:
     assert chain_id_of(GENESIS) == hash_of("genesis", GENESIS)
     assert rule_set_id_of(RuleSetPin([], [])) == hash_of("rules", [[], []])
 
@@ -199,7 +199,7 @@ BOUNDS = {
 
 
 @pytest.mark.parametrize("name", [name for name in Parameters.__struct_fields__ if name != "carbon_basis"])
-def test_bounds_of_parameters(name: str) -> None:
+def test_parameters_accept_only_values_within_their_bounds(name: str) -> None:
     low, high = BOUNDS[name]
     for value in (low, high):
         document = fresh()
@@ -214,7 +214,7 @@ def test_bounds_of_parameters(name: str) -> None:
 
 
 @pytest.mark.parametrize("roles", [0, 8])
-def test_roles_are_a_sum_of_three(roles: int) -> None:
+def test_roles_outside_the_three_bit_mask_are_rejected(roles: int) -> None:
     assert [role.value for role in Role] == [1, 2, 4]
     document = fresh()
     document["members"][0]["keys"][0]["roles"] = roles

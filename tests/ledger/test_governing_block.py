@@ -123,7 +123,7 @@ def test_signing_keys_are_checked_against_the_state_before_the_block() -> None:
 
 
 @pytest.mark.parametrize("roles", [Role.NODE, Role.SUBMIT, Role.NODE | Role.SUBMIT])
-def test_another_role_does_not_govern(roles: int) -> None:
+def test_key_without_the_govern_role_cannot_govern(roles: int) -> None:
     signer, builder = Signer(), builder_on()
     builder.add(signer.sign("bora", KeyChanges([KeyChange(KeyOperation.ADD, NEW.public_key, roles, None)])))
     signer.keys = dict(builder.state.keys)
@@ -131,7 +131,7 @@ def test_another_role_does_not_govern(roles: int) -> None:
         builder_on(builder.state).add(signer.sign("bora", Delegations([]), NEW))
 
 
-def test_the_room_of_one_member() -> None:
+def test_block_limits_the_payloads_of_each_member() -> None:
     signer, builder = Signer(), builder_on()
     for _ in range(PAYLOADS_PER_MEMBER_MAX):
         tx = signer.sign("alba", Delegations([]))
@@ -141,7 +141,7 @@ def test_the_room_of_one_member() -> None:
     assert builder.fits(signer.sign("bora", Delegations([])))
 
 
-def test_the_room_of_a_block() -> None:
+def test_block_limits_its_total_number_of_payloads() -> None:
     """Of members enough that no one of them has too many."""
     names = [f"m{n:02d}" for n in range(PAYLOADS_PER_BLOCK_MAX)]
     keys = {name: PrivateKey.from_seed(name.encode()) for name in names}

@@ -76,7 +76,7 @@ def is_signed(public_key: str, digest: str | bytes, signature: str) -> bool:
         return False
 
 
-def test_crypto() -> None:
+def test_crypto_vectors_match_an_independent_implementation() -> None:
     vectors = load("crypto.json")
     for case in vectors["tagged_hashes"]:
         assert tagged(case["tag"], bytes.fromhex(case["data"])).hex() == case["hash"]
@@ -93,7 +93,7 @@ def test_crypto() -> None:
     assert [case["why"] for case in vectors["refused"] if is_signed(first, vectors["digest"], case["signature"])] == []
 
 
-def test_records() -> None:
+def test_record_vectors_match_recomputed_encodings_and_hashes() -> None:
     vectors = load("records.json")
     for case in vectors["records"]:
         encoded = bytes.fromhex(case["encoded"])
@@ -111,12 +111,12 @@ def test_records() -> None:
 
 
 @pytest.mark.parametrize("case", load("records.json")["refused"], ids=lambda case: case["why"])
-def test_refused_records(case: dict[str, str]) -> None:
+def test_invalid_record_vectors_are_rejected(case: dict[str, str]) -> None:
     with pytest.raises(EncodingError):
         read_record(bytes.fromhex(case["encoded"]))
 
 
-def test_private_part() -> None:
+def test_private_part_vector_matches_its_recomputed_commitment() -> None:
     vectors = load("private_part.json")
     leaves, fields = [], []
     for case in vectors["fields"]:
@@ -132,7 +132,7 @@ def test_private_part() -> None:
     assert left.hex() == vectors["party_commitment"]
 
 
-def test_genesis() -> None:
+def test_genesis_vector_matches_recomputed_ids_state_and_election() -> None:
     vectors = load("genesis.json")
     encoded = bytes.fromhex(vectors["encoded"])
     assert msgpack.packb(msgpack.unpackb(encoded)) == encoded
@@ -151,7 +151,7 @@ def test_genesis() -> None:
     assert chain_id_of(genesis_from_json(vectors["json"].encode())).hex() == vectors["chain_id"]
 
 
-def test_schedule() -> None:
+def test_schedule_vectors_match_recomputed_orders_and_quorums() -> None:
     vectors = load("schedule.json")
     for case in vectors["cases"]:
         order = list(vectors["producers"])
@@ -165,7 +165,7 @@ def test_schedule() -> None:
     }
 
 
-def test_transactions() -> None:
+def test_transaction_vectors_have_valid_ids_and_signatures() -> None:
     chain_id = load("genesis.json")["chain_id"]
     public_key = load("crypto.json")["keys"][0]["public_key"]
     for case in load("transactions.json")["transactions"]:
@@ -180,7 +180,7 @@ def test_transactions() -> None:
         assert decode(encoded, Transaction).items == items
 
 
-def test_blocks() -> None:
+def test_block_vectors_have_valid_roots_signatures_and_certificate() -> None:
     vectors, genesis = load("blocks.json"), load("genesis.json")
     ids = [bytes.fromhex(genesis["chain_id"])]
     state = {bytes.fromhex(entry["key"]): entry["value"] for entry in genesis["state"]}
@@ -234,7 +234,7 @@ GOVERNING = (
 
 
 @pytest.mark.parametrize("name", GOVERNING)
-def test_governance(name: str) -> None:
+def test_governance_vector_steps_produce_their_state_roots(name: str) -> None:
     """The changes of each step, applied to the entries of genesis with nothing of ours, give its state root."""
     genesis, vectors = load("genesis.json"), load(name)
     entries = {bytes.fromhex(case["path"]): bytes.fromhex(case["value"]) for case in genesis["state"]}
@@ -265,7 +265,7 @@ def test_governance(name: str) -> None:
         assert sparse(entries).hex() == root
 
 
-def test_counted_days() -> None:
+def test_counted_day_vectors_match_recomputed_digests_and_state_roots() -> None:
     """The changes of each block give its state root, and their digests are of the keys that it counted."""
     genesis = load("genesis.json")
     for chain in load("counted_days.json")["chains"]:
@@ -292,7 +292,7 @@ def test_counted_days() -> None:
             assert sparse(entries).hex() == block["state_root"]
 
 
-def test_allowances() -> None:
+def test_allowance_vectors_match_the_specified_limits_and_state_roots() -> None:
     """What fits is within the limits of docs/spec/protocol.md, and what counts is in the state."""
     genesis = load("genesis.json")
     submitted = {"letter", "warning", "statement", "erasure"}
@@ -334,7 +334,7 @@ def test_steps_of_governance_use_every_kind_and_action() -> None:
     [case for name in GOVERNING for case in load(name)["refused"]],
     ids=lambda case: case["why"],
 )
-def test_refused_payloads(case: dict[str, str]) -> None:
+def test_invalid_payload_vectors_are_rejected_at_the_expected_field(case: dict[str, str]) -> None:
     chain_id = bytes.fromhex(load("genesis.json")["chain_id"])
     with pytest.raises(LedgerError) as caught:
         read_payload(Kind[case["kind"].upper()], [bytes.fromhex(case["item"])], chain_id)
@@ -347,7 +347,7 @@ def test_every_file_is_described() -> None:
     assert [name for name in sorted(names) if f"`{name}`" not in readme] == []
 
 
-def test_links_and_a_letter() -> None:
+def test_link_and_letter_vectors_match_an_independent_computation() -> None:
     """Computed again with the primitives alone, from docs/spec/protocol.md."""
     vectors = load("links.json")
     chain_id = bytes.fromhex(vectors["chain_id"])

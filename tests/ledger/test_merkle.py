@@ -195,7 +195,7 @@ def test_arbitrary_proofs_are_refused_without_fault(a: int, b: int, path: list[b
         merkle.verify_consistency(a, b, bytes(32), merkle.leaf_hash(b"other"), path)
 
 
-def test_a_frontier_grows_like_the_tree() -> None:
+def test_frontier_root_matches_the_tree_root_after_each_append() -> None:
     frontier = merkle.Frontier()
     hashes = leaf_hashes_of(130)
     for size, leaf in enumerate(hashes):
@@ -214,6 +214,6 @@ def test_deserialised_frontier_continues() -> None:
 
 
 @pytest.mark.parametrize("wrong", [(3, [bytes(32)]), (0, [bytes(32)]), (1, []), (1, [b"short"]), (-1, [])])
-def test_a_frontier_that_cannot_be_is_refused(wrong: tuple[int, list[bytes]]) -> None:
+def test_inconsistent_frontier_is_rejected(wrong: tuple[int, list[bytes]]) -> None:
     with pytest.raises(msgspec.ValidationError):
         msgspec.convert(wrong, type=merkle.Frontier)

@@ -52,7 +52,7 @@ def records_of(calls: list[ReferencedCall], side: int) -> list[tuple[bytes, int]
     return [(bytes([side]) * 14 + number.to_bytes(2), call.setup_ms) for number, call in enumerate(calls)]
 
 
-def test_both_sides_come_to_one_secret_and_nobody_else_does() -> None:
+def test_shared_secret_is_symmetric_and_unique_to_its_inputs() -> None:
     assert first_secret(BORA.exchange(ALBA.public_key), CHAIN_ID, PAIR, 1) == SECRET
     others = {
         first_secret(CIMA.exchange(ALBA.public_key), CHAIN_ID, PAIR, 1),
@@ -62,7 +62,7 @@ def test_both_sides_come_to_one_secret_and_nobody_else_does() -> None:
     assert len(others | {SECRET}) == 4
 
 
-def test_days_follow_from_one_another_in_one_direction() -> None:
+def test_daily_secrets_form_a_chain_and_give_distinct_keys() -> None:
     assert later_secret(later_secret(SECRET, 3), 4) == later_secret(SECRET, 7)
     assert len({day_key(later_secret(SECRET, day)) for day in range(50)} | {SECRET}) == 51
 
@@ -86,7 +86,7 @@ def test_the_same_in_python_and_in_c(monkeypatch) -> None:  # type: ignore[no-un
     assert make_references(KEY, records_of(calls, 1), compute_reference_tokens(KEY, calls)) == expected
 
 
-def test_a_curious_third_finds_nothing_in_common() -> None:
+def test_third_party_cannot_correlate_or_read_references() -> None:
     """He has every link, of both sides, of calls that could not be more alike, and a key of his own with either."""
     calls = [ReferencedCall(NOW_MS, "one-call@10.0.0.5", "+442071838750")] * 2_000
     seen = [
@@ -129,11 +129,11 @@ def test_a_number_is_found_by_its_minute(first_ms: int, second_ms: int) -> None:
         ("+4420718387501234", NO_CALLER_NUMBER),
     ],
 )
-def test_where_a_caller_is(number: str, origin: int) -> None:
+def test_caller_prefix_is_extracted_only_from_international_numbers(number: str, origin: int) -> None:
     assert caller_prefix(number) == origin
 
 
-def test_one_call_has_one_number_whatever_the_origins() -> None:
+def test_call_matching_ignores_the_caller_origin() -> None:
     """One side's software may be older than origins, and another origin is no other call."""
     plain = ReferencedCall(NOW_MS, "", "+442071838750")
     before, here, there = compute_reference_tokens(

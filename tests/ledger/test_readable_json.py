@@ -32,7 +32,7 @@ def test_there_and_back_through_json(kind: type[Wire], data: st.DataObject) -> N
     assert from_readable(msgspec.json.decode(text.encode()), kind) == value
 
 
-def test_the_form() -> None:
+def test_record_converts_to_the_expected_readable_json() -> None:
     assert to_readable(make_record(leg=Leg.TRANSIT)) == {
         "version": 1,
         "service": "voice",
@@ -112,7 +112,7 @@ def test_every_field_must_be_there(name: str) -> None:
     assert (caught.value.what, caught.value.where) == ("missing field", name)
 
 
-def test_paths_lead_into_lists_alike_in_both_decoders() -> None:
+def test_error_paths_include_list_indexes() -> None:
     value = to_readable(GENESIS)
     value["members"][1]["keys"][0]["roles"] = 99
     with pytest.raises(FieldError) as caught:

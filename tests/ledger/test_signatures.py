@@ -40,7 +40,7 @@ def with_tables(*public_keys: bytes) -> SignatureVerifier:
     return found
 
 
-def test_without_tables_every_claim_is_judged_alone() -> None:
+def test_each_signature_is_verified_separately_without_tables() -> None:
     digest = sha256(b"one").digest()
     claims = [(key.public_key, digest, KEYS[0].sign(digest)) for key in KEYS]
     assert SignatureVerifier().are_valid(claims) == [True, False, False]
@@ -77,7 +77,7 @@ def test_bad_signature_is_found_in_a_batch() -> None:
 
 
 @needs_native
-def test_the_rare_cases_of_the_sum_are_right() -> None:
+def test_table_verification_handles_point_addition_edge_cases() -> None:
     rng = random.Random(6)
     claims: list[SignatureToVerify] = []
     for private in (1, 2, ORDER - 1, ORDER - 2, rng.randrange(3, ORDER)):
@@ -132,7 +132,7 @@ def test_invalid_key_gets_no_table(key: bytes) -> None:
 
 
 @needs_native
-def test_keys_that_sign_often_are_worth_a_table_while_they_do(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_frequently_used_keys_get_and_keep_a_table(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(signatures, "SIGNATURES_BEFORE_TABLE", 4)
     monkeypatch.setattr(signatures, "SIGNATURES_PER_REVIEW", 12)
     monkeypatch.setattr(signatures, "TABLE_USES_MIN", 2)

@@ -52,7 +52,7 @@ def test_signature_covers_the_id_and_the_id_covers_the_envelope() -> None:
         (8, bytes(33), "items_root"),
     ],
 )
-def test_bounds_of_an_envelope(index: int, value: object, where: str) -> None:
+def test_out_of_bounds_envelope_field_is_rejected(index: int, value: object, where: str) -> None:
     fields = plain(sign_records([make_record()]).envelope)
     fields[index] = value
     with pytest.raises(FieldError) as caught:
@@ -61,7 +61,7 @@ def test_bounds_of_an_envelope(index: int, value: object, where: str) -> None:
 
 
 @pytest.mark.parametrize("kind", Kind)
-def test_every_kind_can_be_spelt(kind: Kind) -> None:
+def test_every_transaction_kind_round_trips(kind: Kind) -> None:
     tx = make_transaction(
         [b"x"], key=SUBMIT_KEY, member_id="alba", chain_id=CHAIN_ID, created_ms=1, expires_ms=2, kind=kind
     )
@@ -71,7 +71,7 @@ def test_every_kind_can_be_spelt(kind: Kind) -> None:
 @pytest.mark.parametrize(
     ("items", "where"), [([], "items"), ([b""], "items[0]"), ([b"x"] * 1_001, "items"), (None, "items")]
 )
-def test_bounds_of_items(items: object, where: str) -> None:
+def test_empty_item_or_invalid_item_count_is_rejected(items: object, where: str) -> None:
     fields = plain(sign_records([make_record()]))
     fields[2] = items
     with pytest.raises(FieldError) as caught:
@@ -79,7 +79,7 @@ def test_bounds_of_items(items: object, where: str) -> None:
     assert caught.value.where == where
 
 
-def test_an_envelope_and_its_signature_take_less_than_what_packing_leaves() -> None:
+def test_envelope_and_signature_overhead_fits_in_one_record_size() -> None:
     longest = Envelope(1, bytes(32), Kind.AMEND, "a" * 32, bytes(20), 2**42, 2**42, 1_000, bytes(32))
     overhead = len(encode(Transaction(longest, bytes(64), [])))
     assert overhead + 2 + 3 <= RECORD_BYTES_MAX

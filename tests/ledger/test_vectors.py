@@ -20,13 +20,13 @@ def load(name: str) -> dict[str, Any]:
 
 
 @pytest.mark.slow
-def test_every_file_is_what_make_vectors_writes() -> None:
+def test_vector_files_match_the_generator_output() -> None:
     command = [sys.executable, "-m", "tests.vector_makers", "--check"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=120, check=False)
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_merkle() -> None:
+def test_merkle_proof_vectors_verify() -> None:
     vectors = load("merkle.json")
     hashes = [bytes.fromhex(text) for text in vectors["leaf_hashes"]]
     assert [merkle.leaf_hash(bytes.fromhex(text)) for text in vectors["leaves"]] == hashes
@@ -42,7 +42,7 @@ def test_merkle() -> None:
         merkle.verify_consistency(old, new, roots[old], roots[new], path)
 
 
-def test_state_tree() -> None:
+def test_state_tree_proof_vectors_verify() -> None:
     steps = load("state_tree.json")["steps"]
     for step in steps:
         for proof in step["proofs"]:

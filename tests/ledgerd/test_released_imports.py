@@ -20,7 +20,7 @@ import ledgerd.remote
         ("audit.light", ledgerd.audit.light.__all__, ledgerd.audit.light),
     ],
 )
-def test_earlier_modules_have_what_was_documented(
+def test_deprecated_modules_warn_and_export_their_documented_names(
     module: str, names: list[str], now: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delitem(sys.modules, module, raising=False)
@@ -49,5 +49,5 @@ def test_the_independent_audit_runs_under_its_earlier_name() -> None:
     assert done.stdout.startswith("usage: python -m ledgerd.audit.reference")
 
 
-def test_own_number_has_what_its_page_imports() -> None:
+def test_own_number_exports_its_documented_names() -> None:
     assert {"Call", "OwnNumber", "Screen"} <= set(ledgerd.own_number.__all__)

@@ -84,7 +84,7 @@ def test_bad_initial_state_is_reported() -> None:
     assert (found.states, found.depth, found.violation.actions) == (1, 0, ())
 
 
-def test_states_that_differ_by_names_count_once_and_names_stay_on_the_way() -> None:
+def test_symmetric_states_count_once_and_traces_keep_real_names() -> None:
     assert explore(Lamps(3)).states == 4
     found = explore(Lamps(4))
     assert found.violation is not None
@@ -97,6 +97,6 @@ def test_invalid_symmetry_is_refused() -> None:
         explore(Lamps(4, is_symmetry=False))
 
 
-def test_too_many_states_are_a_failure() -> None:
+def test_exceeding_the_state_limit_raises_an_error() -> None:
     with pytest.raises(TooLarge):
         explore(Jugs(9), states_max=10)

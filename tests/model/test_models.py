@@ -27,14 +27,14 @@ def marked(right: Right) -> object:
 
 
 @pytest.mark.parametrize("right", [marked(right) for right in RIGHT])
-def test_nothing_is_found_and_everything_is_visited(right: Right) -> None:
+def test_correct_models_have_no_violation_and_the_expected_state_count(right: Right) -> None:
     found = explore(right.model())
     assert found.violation is None or found.violation.told() == ""
     assert found.states == right.states
 
 
 @pytest.mark.parametrize("broken", BROKEN, ids=lambda broken: broken.name)
-def test_a_broken_rule_is_found_out(broken: Broken) -> None:
+def test_each_broken_rule_yields_a_replayable_counterexample(broken: Broken) -> None:
     """The counterexample is replayed with the code that nodes run."""
     found = explore(broken.make(broken.instance)).violation
     assert found is not None
@@ -50,7 +50,7 @@ def judged(broken: Broken, violation: Violation) -> Judge:  # type: ignore[type-
 
 
 @pytest.mark.parametrize("byzantine", [0, 1])
-def test_naive_finality_is_found_out(byzantine: int) -> None:
+def test_naive_finality_yields_a_counterexample(byzantine: int) -> None:
     """Even where all are honest. Six blocks are enough, each of which the producer had reason to seal."""
     model = NaiveModel(4, byzantine, 4)
     found = explore(model).violation
@@ -68,7 +68,7 @@ def test_naive_finality_is_found_out(byzantine: int) -> None:
     assert [final_height(chain, 3) for chain in chains.values()] == [1, 1]
 
 
-def test_finality_that_stops_is_found_out() -> None:
+def test_stalled_finality_is_reported_as_a_violation() -> None:
     """A V2 that asks for a higher source each time leaves nobody to vote after one vote that came to nothing."""
 
     def stricter(guard: VoteGuard, link: Link) -> bool:
@@ -82,7 +82,7 @@ def test_finality_that_stops_is_found_out() -> None:
     ]
 
 
-def test_a_counterexample_can_be_read() -> None:
+def test_documented_counterexample_matches_the_checker_output() -> None:
     broken = next(broken for broken in BROKEN if broken.name == "complete when justified")
     found = explore(broken.make(broken.instance)).violation
     assert found is not None
@@ -90,12 +90,12 @@ def test_a_counterexample_can_be_read() -> None:
 
 
 @pytest.mark.parametrize("right", RIGHT, ids=lambda right: right.name)
-def test_the_document_has_the_number_of_states(right: Right) -> None:
+def test_documented_state_counts_match_the_models(right: Right) -> None:
     assert re.search(rf"^\| {re.escape(right.name)} \|.*\| {right.states:,} \|", DOCUMENT, flags=re.MULTILINE)
 
 
 @pytest.mark.parametrize("broken", BROKEN, ids=lambda broken: broken.name)
-def test_the_document_has_the_length_of_a_counterexample(broken: Broken) -> None:
+def test_documented_counterexample_lengths_match_the_models(broken: Broken) -> None:
     assert re.search(rf"^\| {re.escape(broken.name)} \|.*\| {broken.steps} ", DOCUMENT, flags=re.MULTILINE)
 
 

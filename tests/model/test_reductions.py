@@ -56,7 +56,7 @@ class Changes(SetChangeModel):
         (SINGLES, set(), 3, Rules(second=Second.AT_COMPLETION)),
     ],
 )
-def test_votes_one_by_one_come_to_the_same_as_height_by_height(
+def test_per_vote_and_per_height_models_reach_the_same_outcomes(
     sets: Sets, byzantine: set[int], height_max: int, rules: Rules
 ) -> None:
     """Any order and surplus votes against ascending targets and smallest quorums."""
@@ -84,7 +84,7 @@ def test_votes_one_by_one_come_to_the_same_as_height_by_height(
         (SINGLES, set(), 4, Rules(second=Second.SHIFTS)),
     ],
 )
-def test_what_cannot_become_worse_is_left_out_rightly(
+def test_pruning_states_does_not_change_the_safety_verdict(
     sets: Sets, byzantine: set[int], height_max: int, rules: Rules
 ) -> None:
     """The last height at which a broken rule does no harm, and the first at which it does."""
@@ -97,7 +97,7 @@ def is_safe(of: Instance) -> bool:
     return explore(SetChangeModel(of)).violation is None
 
 
-def test_surplus_votes_do_no_harm() -> None:
+def test_surplus_votes_do_not_change_the_outcomes() -> None:
     of = instance(FOUR, {0}, 3)
     all_votes, needed_votes = Votes(of), Votes(of, surplus=False)
     all_votes.outcomes, needed_votes.outcomes = set(), set()

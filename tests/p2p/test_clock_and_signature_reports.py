@@ -57,7 +57,7 @@ def test_the_first_word_of_a_peer_is_answered_with_how_its_clock_looks() -> None
     assert bench.heard[0] == (A, told)
 
 
-def test_a_peer_that_is_gone_is_not_heard() -> None:
+def test_report_from_a_disconnected_peer_is_ignored() -> None:
     bench = Bench()
     bench.exchange.peer_up(A, now_ms=0)
     bench.exchange.peer_down(A)
@@ -65,7 +65,7 @@ def test_a_peer_that_is_gone_is_not_heard() -> None:
     assert (bench.heard, bench.exchange.skews_ms, bench.exchange.next_timer_ms()) == ([], [], None)
 
 
-def test_a_lie_is_raised() -> None:
+def test_error_for_an_invalid_report_propagates_to_the_caller() -> None:
     def refuse(_peer: bytes, _message: Seen) -> None:
         raise InvalidVote("not ours")
 
@@ -75,7 +75,7 @@ def test_a_lie_is_raised() -> None:
         exchange.receive(seen(NOON_MS), A, wall_ms=NOON_MS)
 
 
-def test_clocks_are_in_order_and_those_that_did_not_tell_are_not_there() -> None:
+def test_skews_are_sorted_and_omit_peers_without_a_report() -> None:
     bench = Bench()
     for peer in (A, B, C):
         bench.exchange.peer_up(peer, now_ms=0)
@@ -84,7 +84,7 @@ def test_clocks_are_in_order_and_those_that_did_not_tell_are_not_there() -> None
     assert bench.exchange.skews_ms == [-500, 70]
 
 
-def test_the_message_least_under_way_counts() -> None:
+def test_skew_is_taken_from_the_least_delayed_message() -> None:
     bench = Bench()
     bench.exchange.peer_up(A, now_ms=0)
     for delay_ms in (900, 20, 400, 3_000):

@@ -36,7 +36,7 @@ class Bench:
         return bool(fresh)
 
 
-def test_news_reaches_everybody_and_comes_to_rest() -> None:
+def test_new_decisions_are_relayed_to_capable_peers_then_periodically() -> None:
     bench = Bench()
     for peer, version in ((A, 1), (B, 2), (C, 2)):
         bench.exchange.peer_up(peer, version, now_ms=100)
@@ -57,7 +57,7 @@ def test_news_reaches_everybody_and_comes_to_rest() -> None:
     assert bench.exchange.take_sends() == [(B, both), (C, both)]
 
 
-def test_a_new_peer_is_told_and_one_that_is_gone_is_not_heard() -> None:
+def test_new_peer_gets_decisions_and_a_disconnected_peer_is_ignored() -> None:
     bench = Bench()
     bench.known = [wanted(1)]
     bench.exchange.peer_up(B, 2, now_ms=0)

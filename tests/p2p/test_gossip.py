@@ -62,14 +62,14 @@ class Bench:
         self.gossip.transactions_stored([tx_id for tx_id, _ in pairs], own=own, now_ms=now_ms)
 
 
-def test_id_of_raw_is_the_id():
+def test_raw_transaction_id_equals_the_transaction_id():
     """The id is taken without decoding the items."""
     tx_id, raw = transaction(1)
     assert raw_transaction_id(raw) == tx_id
 
 
 @pytest.mark.parametrize("raw", [b"", b"\x90", b"\x92\x01\x02", b"\x94\x01\x02\x03\x04", b"\xc1", b"\x93\x01\x02"])
-def test_id_of_no_transaction(raw):
+def test_raw_transaction_id_rejects_malformed_input(raw):
     """What is no array of three has no id."""
     with pytest.raises(EncodingError):
         raw_transaction_id(raw)
@@ -85,7 +85,7 @@ def test_id_of_arbitrary_bytes(raw):
     assert len(tx_id) == 32
 
 
-def test_ids_of_many_are_those_of_each():
+def test_batch_id_computation_matches_single_id_computation():
     """Found together or one by one, in C or in Python, ids are the same; and so is what has none."""
     raws = [transaction(number)[1] for number in range(1, 4)]
     longer = raws[0].rpartition(b"\x91\xc4\x30")[0] + b"\x92\xc4\x01\x07\xc5\x01\x00" + bytes(256)
@@ -159,7 +159,7 @@ def test_an_announced_body_is_asked_of_one_peer():
     assert bench.sends() == [(B, GetTransactions([b"\x01" * 32]))]
 
 
-def test_not_found_asks_elsewhere():
+def test_not_found_sends_the_request_to_another_peer():
     """A peer that says it does not have it is not asked again."""
     bench = Bench(A, B)
     for peer in (A, B):
@@ -221,7 +221,7 @@ def test_new_peer_is_sent_the_votes_found_on_disk():
     assert bench.sends() == [(A, Votes([vote_of(7), vote_of(8)]))]
 
 
-def test_a_lost_peer_is_replaced():
+def test_request_to_a_disconnected_peer_is_sent_to_another():
     """What was asked of a peer that went down is asked of another."""
     bench = Bench(A, B)
     for peer in (A, B):
@@ -233,7 +233,7 @@ def test_a_lost_peer_is_replaced():
     assert bench.receive(Announce([b"\x02" * 32]), A) is Verdict.IGNORE
 
 
-def test_a_peer_that_never_gives_is_given_up():
+def test_unanswered_request_is_abandoned_after_eight_attempts():
     """An id is asked for a bounded number of times."""
     bench = Bench(A)
     bench.receive(Announce([b"\x01" * 32]), A)
@@ -244,7 +244,7 @@ def test_a_peer_that_never_gives_is_given_up():
     assert requests == 8
 
 
-def test_stored_announces_after_a_while():
+def test_unknown_id_in_a_stored_message_is_pulled_after_a_delay():
     """A stored for an unknown id waits for the push that is under way."""
     bench = Bench(A)
     bench.receive(Stored([b"\x01" * 32]), A)
@@ -319,7 +319,7 @@ def test_damaged_data_is_not_served_to_peers():
     ]
 
 
-def test_a_bad_body_is_asked_elsewhere():
+def test_invalid_body_is_requested_from_another_peer():
     """A body with a good id and a bad signature costs its sender only."""
     bench = Bench(A, B)
     tx_id, raw = transaction(1)
@@ -343,7 +343,7 @@ def test_an_unusable_transaction_is_not_pulled_again():
     assert bench.receive(Transactions([raw]), B, limits.UNUSABLE_MS) is Verdict.ACCEPT
 
 
-def test_other_keys_make_usable_what_was_not():
+def test_unusable_transaction_is_retried_after_keys_change():
     """It is taken when it comes, and asked for at once where a block waits for it."""
     bench = Bench(A, B)
     (first, first_raw), (second, second_raw) = transaction(1), transaction(2)
@@ -367,7 +367,7 @@ def test_offers_of_one_peer_are_bounded(monkeypatch):
     assert bench.receive(Announce([b"\x09" * 32]), B) is Verdict.ACCEPT
 
 
-def test_a_peer_that_names_what_is_final_has_only_so_much_looked_up(monkeypatch):
+def test_lookups_of_final_transactions_are_limited_per_peer(monkeypatch):
     """Each look-up is a read from disk: messages full of them would leave no time for blocks and votes."""
     monkeypatch.setattr(limits, "STALE_IDS_MAX", 3)
     bench = Bench(A, B)
@@ -466,7 +466,7 @@ def test_a_block_waits_for_its_transactions():
     assert bench.gossip.take_ready().blocks == [(block, A)]
 
 
-def test_a_block_asks_everybody_less_often_the_longer_it_waits():
+def test_requests_for_an_incomplete_block_back_off_exponentially():
     bench = Bench(A)
     bench.receive(block_of([b"\x01" * 32]), A)
     wanted, passed_ms = [], 0
@@ -513,14 +513,14 @@ def test_missing_transactions_of_waiting_blocks_are_bounded(monkeypatch):
     assert bench.receive(blocks[2], A) is Verdict.ACCEPT
 
 
-def test_a_block_with_another_length_of_body():
+def test_block_with_a_wrong_transaction_count_is_rejected():
     """[REJECT] tx_count differs."""
     block = block_of([b"\x01" * 32])
     with pytest.raises(PeerError, match="length"):
         Bench(A).receive(type(block)(block.sealed, []), A)
 
 
-def test_a_block_with_another_body():
+def test_block_with_a_wrong_transaction_root_is_rejected():
     """[REJECT] tx_root differs; the good copy is taken."""
     block = block_of([b"\x01" * 32])
     bench = Bench(A, B)
@@ -541,7 +541,7 @@ def test_an_incomplete_block_needs_a_producers_signature():
     assert bench.gossip.next_timer_ms() is None
 
 
-def test_a_refused_block_may_come_again():
+def test_refused_block_is_accepted_when_received_again():
     """The id does not cover the signature, so another copy may be good."""
     bench = Bench(A, B)
     block = block_of([])
@@ -573,7 +573,7 @@ def test_votes_are_delivered_once_and_relayed_in_bundles():
     assert bench.sends() == [(B, Votes([one])), (C, Votes([one, two]))]
 
 
-def test_own_votes_go_at_once():
+def test_own_votes_are_sent_immediately():
     """A vote cast here is not bundled, and a new peer gets the newest."""
     bench = Bench(A)
     bench.gossip.send_own_vote(vote_of(1))
@@ -582,7 +582,7 @@ def test_own_votes_go_at_once():
     assert bench.sends() == [(B, Votes([vote_of(1)]))]
 
 
-def test_an_own_vote_sent_again_goes_to_all_again():
+def test_resent_own_vote_is_not_deduplicated():
     """The engine knows why."""
     bench = Bench(A)
     bench.gossip.send_own_vote(vote_of(1))
@@ -590,7 +590,7 @@ def test_an_own_vote_sent_again_goes_to_all_again():
     assert bench.sends() == 2 * [(A, Votes([vote_of(1)]))]
 
 
-def test_a_vote_of_no_use_yet_may_come_again():
+def test_forgotten_vote_is_accepted_when_received_again():
     """The engine sees it anew."""
     bench = Bench(A)
     bench.receive(Votes([vote_of(1)]), A)
@@ -604,7 +604,7 @@ def test_others_messages_are_ignored():
     assert Bench(A).receive(status, A) is Verdict.IGNORE
 
 
-def test_four_rejects_ban():
+def test_repeated_penalties_ban_a_peer_temporarily():
     """Points add up, are forgiven with time, and the ban ends."""
     scores = PenaltyScores()
     for _ in range(3):
@@ -630,7 +630,7 @@ def test_a_mesh_gets_each_body_once():
     assert (network.sent["GetTransactions"], network.sent["Announce"]) == (0, 0)
 
 
-def test_a_busy_mesh_announces_nothing():
+def test_busy_mesh_sends_no_announcements():
     """One transaction each 6 ms: whoever got the push has said so before it would be told."""
     network = Network(4)
     for n in range(100):
@@ -641,7 +641,7 @@ def test_a_busy_mesh_announces_nothing():
     assert network.sent["Stored"] < 900
 
 
-def test_a_line_passes_bodies_on():
+def test_bodies_reach_every_node_of_a_line_topology_once():
     """A chain of eight nodes: each body crosses each link once, by announce and pull."""
     network = Network(8, links=[(n, n + 1) for n in range(7)])
     ids = network[0].submit(*range(30))

@@ -57,7 +57,7 @@ def refusal(handshake, *frames):
     return raised.value
 
 
-def test_two_members():
+def test_two_members_authenticate_each_other():
     """Each knows the other's key, member, endpoint and version."""
     a, b = pair(endpoint="ws://127.0.0.1:9090")
     run(a, b)
@@ -65,7 +65,7 @@ def test_two_members():
     assert b.peer == AuthenticatedPeer(KEYS["carrier-a"].key_id, "carrier-a", "", 3)
 
 
-def test_one_side_after_the_other():
+def test_handshake_succeeds_in_any_frame_order():
     """The order in which the frames cross does not matter."""
     a, b = pair()
     proof_b = b.receive(a.start())
@@ -75,7 +75,7 @@ def test_one_side_after_the_other():
     assert (a.peer.member_id, b.peer.member_id) == ("carrier-b", "carrier-a")
 
 
-def test_another_chain_names_both():
+def test_chain_mismatch_is_refused_with_both_chain_ids():
     """The reason holds both chain ids, so that both operators can see whose genesis differs."""
     a, b = pair(chain_id=b"\x02" * 32)
     error = refusal(a, b.start())
@@ -89,7 +89,7 @@ def test_unknown_key_is_refused():
     assert (error.where, error.actual) == ("handshake.hello.public_key", f"key id {STRANGER.key_id.hex()}")
 
 
-def test_no_common_version():
+def test_peer_without_a_common_version_is_refused():
     """Versions are listed by both."""
     hello = encode_message(Hello(CHAIN, [7, 9], KEYS["carrier-b"].public_key, bytes(32), ""))
     error = refusal(side(Side.DIALLER), hello)
@@ -109,7 +109,7 @@ def test_the_highest_common_version_is_spoken(offered: list[int], spoken: int) -
     assert asked.peer.version == spoken
 
 
-def test_self_dial():
+def test_connection_to_self_is_refused():
     """Our own key at the other end."""
     a, b = pair(key=KEYS["carrier-a"])
     assert refusal(a, b.start()).what == "both sides use the same node key"
@@ -144,7 +144,7 @@ def test_a_proof_by_another_key():
     assert refusal(a, b.start(), proof).where == "handshake.proof.signature"
 
 
-def test_a_proof_of_the_other_side_is_not_ours():
+def test_reflected_proof_is_refused():
     """A proof reflected to its maker does not hold, though made over the same hellos."""
     a, b = pair()
     ours = a.receive(b.start())
@@ -178,7 +178,7 @@ def test_mismatched_tls_certificate_is_refused():
         ([encode_message(close_message(CloseCode.BUSY, "full"))], "the other side closed the connection: full"),
     ],
 )
-def test_out_of_order(frames, what):
+def test_first_frame_must_be_a_hello_within_the_size_limit(frames, what):
     """Anything but a hello first ends it, before it is decoded."""
     assert refusal(side(Side.DIALLER), *frames).what == what
 
@@ -190,7 +190,7 @@ def test_second_hello_is_refused():
     assert refusal(a, b.start(), other.start()).expected == "Proof"
 
 
-def test_after_the_end():
+def test_frame_after_a_completed_handshake_is_refused():
     """A finished handshake takes no more."""
     a, b = pair()
     run(a, b)
@@ -215,7 +215,7 @@ def test_arbitrary_frames(frames):
     assert handshake.peer is None
 
 
-def test_a_stranger_at_an_address_that_the_operator_named():
+def test_unknown_key_is_accepted_only_if_explicitly_allowed():
     """Its key is proven all the same; whose it is nobody can say yet. A key that is known and ended is refused."""
     known = {}
     a = Handshake(
@@ -232,7 +232,7 @@ def test_a_stranger_at_an_address_that_the_operator_named():
     assert "no member has this node key" in refusal(a, side(Side.ACCEPTOR).start()).what
 
 
-def test_a_stranger_has_to_prove_its_key_as_well():
+def test_allowed_unknown_key_still_needs_a_valid_proof():
     a = Handshake(
         Side.DIALLER, key=KEYS["carrier-a"], chain_id=CHAIN, nonce=b"\x01" * 32, node_key=ENTRIES.get,
         nonces=NonceMemory(), accepts_unknown_key=lambda key_id: key_id == STRANGER.key_id,

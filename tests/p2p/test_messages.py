@@ -34,7 +34,7 @@ FRAMES = [encode_message(message) for message in EXAMPLES]
 
 
 @pytest.mark.parametrize("message", EXAMPLES, ids=lambda m: type(m).__name__)
-def test_round_trip(message):
+def test_every_message_round_trips(message):
     """What is sent is what is read."""
     assert decode_message(encode_message(message)) == message
 
@@ -45,20 +45,20 @@ def test_every_message_has_an_example():
     assert len(set(TYPE_BYTES.values())) == len(TYPE_BYTES)
 
 
-def test_vectors_on_disk_are_those_made():
+def test_published_vectors_match_the_generated_ones():
     """The published vectors are what the code does."""
     assert json.loads(VECTORS.read_text()) == message_vectors()
 
 
 @pytest.mark.parametrize("vector", message_vectors()["frames"], ids=lambda v: v["message"])
-def test_frame_vectors(vector):
+def test_frame_vectors_decode_to_their_message_type(vector):
     """Each frame decodes to its message, and has its type byte first."""
     message = decode_message(bytes.fromhex(vector["frame"]))
     assert (type(message).__name__, bytes.fromhex(vector["frame"])[0]) == (vector["message"], vector["type"])
 
 
 @pytest.mark.parametrize("vector", message_vectors()["proofs"])
-def test_proof_vectors(vector):
+def test_proof_vectors_have_the_specified_digest_and_a_valid_signature(vector):
     """The digest follows from the specification alone, and the proof is by the key in the side's own hello."""
     hellos = [bytes.fromhex(vector[name]) for name in ("dialler_hello", "acceptor_hello")]
     signed = [vector["side"], *hellos, [bytes.fromhex(text) for text in vector["fingerprints"]]]
@@ -69,20 +69,20 @@ def test_proof_vectors(vector):
 
 
 @pytest.mark.parametrize("vector", message_vectors()["invalid"], ids=lambda v: v["why"])
-def test_invalid_vectors(vector):
+def test_invalid_frame_vectors_are_refused(vector):
     """Each invalid frame is refused as an encoding error."""
     with pytest.raises(EncodingError):
         decode_message(bytes.fromhex(vector["frame"]))
 
 
-def test_the_field_is_named():
+def test_decoding_error_names_the_field_and_element():
     """A wrong bound names the field and the element."""
     with pytest.raises(FieldError) as raised:
         decode_message(bytes([TYPE_BYTES[Announce]]) + bytes.fromhex("9191c41f") + bytes(31))
     assert raised.value.where == "tx_ids[0]"
 
 
-def test_a_second_spelling_is_refused():
+def test_non_canonical_encoding_is_refused():
     """A longer spelling of a length that has a shorter one."""
     with pytest.raises(NonCanonicalEncoding):
         decode_message(bytes.fromhex("2191dd00000001c420" + "01" * 32))
@@ -110,7 +110,7 @@ def test_the_largest_messages_fit_a_frame():
     assert max(len(encode_message(ids)), len(encode_message(bodies))) <= limits.FRAME_BYTES_MAX
 
 
-def test_a_close_takes_any_reason():
+def test_close_reason_is_truncated_and_made_printable():
     """A reason from elsewhere is cut and made printable, never an error."""
     message = close_message(CloseCode.FAULT, "na\u00efve\n" + "x" * 1_000)
     assert decode_message(encode_message(message)) == message

@@ -75,7 +75,7 @@ def test_a_snapshot_is_shared_for_a_while(store: CountingStore, giver: SnapshotS
     assert store.opened == 2
 
 
-def test_only_so_many_are_served_at_a_time(giver: SnapshotServer) -> None:
+def test_number_of_peers_served_concurrently_is_limited(giver: SnapshotServer) -> None:
     *served, late = PEERS
     for peer in served:
         assert isinstance(ask(giver, GetSnapshot(0), peer, 0), Snapshot)
@@ -85,7 +85,7 @@ def test_only_so_many_are_served_at_a_time(giver: SnapshotServer) -> None:
     assert isinstance(ask(giver, GetSnapshot(0), late, limits.SNAPSHOT_IDLE_MS), Snapshot)
 
 
-def test_it_gives_no_faster_than_it_may(monkeypatch: pytest.MonkeyPatch, giver: SnapshotServer) -> None:
+def test_snapshot_parts_are_rate_limited(monkeypatch: pytest.MonkeyPatch, giver: SnapshotServer) -> None:
     monkeypatch.setattr(limits, "SNAPSHOT_BYTES_PER_S", 10_000)
     found = ask(giver, GetSnapshot(0), PEERS[0], 0)
     assert isinstance(found, Snapshot)
@@ -99,7 +99,7 @@ def test_it_gives_no_faster_than_it_may(monkeypatch: pytest.MonkeyPatch, giver: 
     assert isinstance(ask(giver, question, PEERS[0], rest_ms), SnapshotPart)
 
 
-def test_it_rests_as_long_as_it_works(giver: SnapshotServer) -> None:
+def test_server_pauses_for_as_long_as_the_last_task_took(giver: SnapshotServer) -> None:
     """Who asks for what no snapshot has yet has the whole state read each time, and gets next to nothing."""
     assert giver.receive(GetSnapshot(10**6), PEERS[0], now_ms=0) is None
     work = giver.take_task(now_ms=0)
@@ -121,7 +121,7 @@ def test_unread_snapshot_is_closed(store: CountingStore, giver: SnapshotServer) 
     assert ask(giver, question, PEERS[0], limits.SNAPSHOT_IDLE_MS) is GONE
 
 
-def test_a_reader_without_end_is_ended(store: CountingStore, giver: SnapshotServer) -> None:
+def test_snapshot_expires_at_its_maximum_age_even_while_read(store: CountingStore, giver: SnapshotServer) -> None:
     found = ask(giver, GetSnapshot(0), PEERS[0], 0)
     assert isinstance(found, Snapshot)
     question = GetPart(block_id_of(found.sealed.header), Section.BLOCKS, b"", 0)
@@ -141,7 +141,7 @@ def test_a_large_snapshot_stays_open_longer(monkeypatch: pytest.MonkeyPatch, giv
     assert ask(giver, question, PEERS[0], 1000 * records) is GONE
 
 
-def test_it_says_why_it_gives_none() -> None:
+def test_snapshot_refusal_states_the_reason() -> None:
     old = Cluster(make_genesis())
     for slot in range(6):
         old.submit(make_raw(old.genesis, [slot], now_ms=old.now_ms))
@@ -155,7 +155,7 @@ def test_it_says_why_it_gives_none() -> None:
     assert answer == NoSnapshot(SnapshotRefusal.LATER, "the chain has no final block yet")
 
 
-def test_it_does_not_compute_the_history_of_years_for_one_question(
+def test_snapshot_is_deferred_until_history_roots_are_computed(
     monkeypatch: pytest.MonkeyPatch, store: CountingStore, giver: SnapshotServer
 ) -> None:
     monkeypatch.setattr(snapshot_reader, "HISTORY_LEAVES", 8)

@@ -59,7 +59,7 @@ def is_joined(net: Net) -> bool:
     return dict(net.store.scan(*space_range(KeySpace.RECORD_PAGE))) == expected_pages(net.store)
 
 
-def test_a_newcomer_has_what_its_peer_has() -> None:
+def test_new_node_joins_from_a_peers_snapshot() -> None:
     net = Net({ALFA: store_of(governed_rows())})
     net.connect()
     assert net.run()
@@ -199,7 +199,7 @@ def test_a_state_without_end_is_refused(monkeypatch: pytest.MonkeyPatch) -> None
     assert "too large" in net.banned[BRAVO]
 
 
-def test_a_peer_that_never_comes_to_an_end_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_peer_that_sends_endless_parts_is_abandoned(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SNAPSHOT_AGE_MS", 1_000)
     numbers = iter(range(10**6))
 
@@ -218,7 +218,7 @@ def test_a_peer_that_never_comes_to_an_end_is_left(monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.parametrize("section", [None, Section.STATE, Section.RECORDS])
-def test_a_silent_peer_is_left(section: Section | None) -> None:
+def test_silent_peer_is_replaced_without_a_ban(section: Section | None) -> None:
     net = with_a_liar()
     net.lies[BRAVO] = lambda question, answer: (
         None if section is None or (isinstance(question, GetPart) and question.section is section) else answer
@@ -282,9 +282,7 @@ def states_of(store: Store) -> tuple[bool, bool]:
 
 
 @pytest.mark.parametrize("fate", list(WriteOutcome))
-def test_a_crash_at_any_write_leaves_nothing_that_looks_whole(
-    monkeypatch: pytest.MonkeyPatch, fate: WriteOutcome
-) -> None:
+def test_join_recovers_from_a_crash_at_any_write(monkeypatch: pytest.MonkeyPatch, fate: WriteOutcome) -> None:
     monkeypatch.setattr(limits, "SNAPSHOT_PART_BYTES", 2_000)
     crashes = 0
     for at in range(1, 100):
@@ -341,7 +339,7 @@ def test_another_peer_takes_over_when_one_leaves(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("section", [Section.HISTORY, Section.BEGINNING, Section.BLOCKS])
-def test_nothing_stays_of_a_history_that_did_not_come_whole(section: Section) -> None:
+def test_partially_downloaded_history_is_not_stored(section: Section) -> None:
     """A liar may leave before its lie shows; ids and roots of it would lie below all that the next one gives."""
 
     def tell(question: Message, answer: Message) -> Message | None:
@@ -372,7 +370,7 @@ def test_expired_snapshot_download_is_restarted() -> None:
     assert len([question for question in net.sent[ALFA] if isinstance(question, GetSnapshot)]) == 2
 
 
-def test_what_is_behind_the_horizon_is_left_out_and_makes_no_difference() -> None:
+def test_snapshot_omits_expired_records_without_affecting_consensus() -> None:
     window = msgspec.structs.replace(GENESIS.parameters, record_window_ms=60_000)
     cluster = Cluster(msgspec.structs.replace(GENESIS, parameters=window))
 

@@ -122,7 +122,7 @@ def bodies_of(blocks):
     return Bodies([BlockBody(id_of(block), block.body) for block in blocks])
 
 
-def test_alone_and_in_step():
+def test_status_is_alone_until_a_peer_reports_and_then_in_step():
     """A node that hears nobody says so; one that is no block behind is in step."""
     blocks = chain_of(3)
     bench = Bench(Chain(blocks))
@@ -166,7 +166,7 @@ def test_headers_then_bodies_then_transactions():
     assert bench.sync.status() == SyncStatus("in step", 0, 5, 1)
 
 
-def test_blocks_that_are_here_are_skipped():
+def test_blocks_already_stored_are_not_fetched():
     """A restart begins above the final block and fetches only what is lacking."""
     blocks = chain_of(9)
     bench = Bench(Chain(blocks[:5], unfinal=3), A)
@@ -249,7 +249,7 @@ def lie(name, blocks):
 
 
 @pytest.mark.parametrize("name", ["another height", "no link within", "nothing below its final height", "too many"])
-def test_lies_about_headers(name):
+def test_invalid_headers_are_rejected_and_requested_elsewhere(name):
     """[REJECT] Each is raised, and the headers are asked of another peer."""
     blocks = chain_of(4, transactions=1)
     bench = Bench(Chain(), A, B)
@@ -261,7 +261,7 @@ def test_lies_about_headers(name):
 
 
 @pytest.mark.parametrize("name", ["another body", "a longer body", "a body not asked for"])
-def test_lies_about_bodies(name):
+def test_invalid_bodies_are_rejected_and_requested_elsewhere(name):
     """[REJECT] Each is raised, and the bodies are asked of another peer."""
     blocks = chain_of(4, transactions=1)
     bench = Bench(Chain(), A, B)
@@ -286,7 +286,7 @@ def test_a_header_without_a_producers_signature():
     assert bench.sync.status() == SyncStatus("syncing", 4, 4, 1)
 
 
-def test_a_final_block_that_is_not_ours():
+def test_conflicting_final_block_is_rejected():
     """[REJECT] Two final blocks at one height: the node does not follow."""
     ours, theirs = chain_of(3), chain_of(9, salt=1)
     bench = Bench(Chain(ours, unfinal=0), A)
@@ -296,7 +296,7 @@ def test_a_final_block_that_is_not_ours():
         bench.receive(headers_of(theirs[3:]), A)
 
 
-def test_a_branch_that_is_not_final_is_no_fault():
+def test_conflicting_non_final_branch_is_not_penalised():
     """[IGNORE] A peer that lacks the certificate may be elsewhere for a while."""
     ours, theirs = chain_of(3), chain_of(9, salt=1)
     bench = Bench(Chain(ours, unfinal=0), A)
@@ -306,7 +306,7 @@ def test_a_branch_that_is_not_final_is_no_fault():
     assert bench.sync.take_ready() == type(bench.sync.take_ready())([], [])
 
 
-def test_a_leader_that_changes_its_mind(monkeypatch):
+def test_download_restarts_when_the_leader_switches_branch(monkeypatch):
     """[IGNORE] The unfinal part is asked again from our final block, a bounded number of times."""
     monkeypatch.setattr(limits, "SYNC_WINDOW_BLOCKS", 4)
     monkeypatch.setattr(limits, "HEADERS_MAX", 2)
@@ -322,7 +322,7 @@ def test_a_leader_that_changes_its_mind(monkeypatch):
     assert bench.sends()[1] == (A, GetBodies([id_of(block) for block in other[:2]]))
 
 
-def test_an_answer_nobody_asked_for():
+def test_unsolicited_response_is_ignored():
     """[IGNORE] It may have come too late."""
     blocks = chain_of(4)
     bench = Bench(Chain(), A)
@@ -332,7 +332,7 @@ def test_an_answer_nobody_asked_for():
     assert bench.receive(Announce([bytes(32)]), A) is Verdict.IGNORE
 
 
-def test_not_found_asks_elsewhere():
+def test_not_found_sends_the_request_to_another_peer():
     """A peer that lacks a body is not asked for it again."""
     blocks = chain_of(4)
     bench = Bench(Chain(), A, B)
@@ -374,7 +374,7 @@ def test_a_lower_branch_is_not_followed():
     assert bench.sync.next_timer_ms() == limits.STATUS_INTERVAL_MS
 
 
-def test_an_unknown_parent_begins_at_once():
+def test_block_with_an_unknown_parent_starts_sync_immediately():
     """A block that does not connect says that its sender has more."""
     blocks = chain_of(9)
     bench = Bench(Chain(blocks[:3], unfinal=0), A)
@@ -385,7 +385,7 @@ def test_an_unknown_parent_begins_at_once():
     bench.sync.note_unknown_parent(blocks[8], B, now_ms=5)
 
 
-def test_an_unknown_parent_on_another_branch():
+def test_unknown_parent_on_a_fork_starts_sync_only_at_our_height():
     """A block no higher than what its sender had before, which is here: the sender has moved to another branch.
 
     One that is as high as ours is fetched: branches that grow in step would never meet otherwise.
@@ -399,7 +399,7 @@ def test_an_unknown_parent_on_another_branch():
     assert bench.sends() == [(A, GetHeaders(1, limits.HEADERS_MAX))]
 
 
-def test_branches_of_one_height_meet():
+def test_competing_branch_of_equal_height_is_fetched_after_a_delay():
     """A head that is not known and no higher is fetched after a while: all choose from the same branches."""
     blocks, other = chain_of(5), chain_of(5, salt=1)
     bench = Bench(Chain(blocks, unfinal=5), A)
@@ -428,7 +428,7 @@ def test_a_refused_block_is_not_fetched_again():
         bench.receive(headers_of(blocks), other, later)
 
 
-def test_transactions_that_do_not_come_are_asked_of_everybody():
+def test_stalled_transactions_are_requested_from_all_peers():
     """After a while, again and again."""
     blocks = chain_of(4, transactions=1)
     bench = Bench(Chain(), A, B)
@@ -508,7 +508,7 @@ def test_bodies_held_ahead_are_bounded(monkeypatch):
     assert bench.sends() == []
 
 
-def test_requests_are_answered_bounded(monkeypatch):
+def test_responses_are_limited_by_chain_height_and_size(monkeypatch):
     """As far as the chain and the room go; what is not here is said."""
     blocks = chain_of(5, transactions=1)
     bench = Bench(Chain(blocks), A)
@@ -528,7 +528,7 @@ def test_requests_are_answered_bounded(monkeypatch):
     assert bench.sends() == [(A, headers_of(blocks[:1])), (A, bodies_of(blocks[:1]))]
 
 
-def test_which_messages_are_for_sync():
+def test_is_for_sync_distinguishes_sync_from_gossip_messages():
     """NotFound goes by what was asked."""
     block = chain_of(1)[0]
     messages = [
@@ -706,7 +706,7 @@ def test_a_thousand_blocks_sync_from_three_peers(thousand):
 
 @pytest.mark.parametrize("peers", [1, 3])
 @pytest.mark.parametrize("kind", ["TRANSACTIONS_BYTES_MAX", "BODIES_BYTES_MAX"])
-def test_answers_that_are_cut_for_room_take_their_way_and_no_more(monkeypatch, kind, peers):
+def test_truncated_responses_are_continued_without_waiting_for_a_timer(monkeypatch, kind, peers):
     """Large transactions, or blocks of many: each answer holds a few, and nothing waits for a timer."""
     blocks = chain_of(40, transactions=24)
     store = dict(transaction(1_000 * height + n) for height in range(1, 41) for n in range(24))
@@ -762,7 +762,7 @@ def test_slow_peer_does_not_hold_back_sync(thousand, place, kind, twist):
 
 
 @pytest.mark.parametrize("gives_bodies", [False, True])
-def test_a_chain_that_a_peer_made_up_is_not_waited_for(thousand, gives_bodies):
+def test_fabricated_chain_does_not_hold_back_sync(thousand, gives_bodies):
     """Producers that are not known here yet may have sealed it: all that tells is that nobody has what it holds."""
     made_up = []
     for height in range(1, 1_101):
@@ -825,7 +825,7 @@ def test_peer_with_a_damaged_store_does_not_hold_back_sync(thousand, damaged, ki
 
 
 @DAMAGES
-def test_of_a_damaged_peer_alone_little_is_asked_in_vain(thousand, damaged, kind):
+def test_requests_to_a_sole_damaged_peer_are_throttled(thousand, damaged, kind):
     """What it gives is taken, up to the damage; then it is asked now and then, not as fast as it answers."""
     network, late = cluster(thousand, None)
     peer = network.nodes[bytes(20)]
@@ -841,7 +841,7 @@ LIARS = [bad_link, bad_body, boaster, silent]
 
 
 @pytest.mark.parametrize("liar", LIARS)
-def test_a_lying_peer_does_not_stop_it(thousand, liar):
+def test_sync_completes_despite_a_dishonest_peer(thousand, liar):
     """It leads at first; the range is asked elsewhere; who lies is charged, who is silent is not."""
     network, late = cluster(thousand, liar)
     assert network.run(lambda: late.sync.peer_status(bytes(20)) is not None)

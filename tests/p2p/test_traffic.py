@@ -33,5 +33,5 @@ def test_messages_and_bytes_are_counted_apart() -> None:
         ("?", True),
     ],
 )
-def test_which_addresses_leave_this_machine(address: str, leaves: bool) -> None:
+def test_only_loopback_addresses_count_as_local(address: str, leaves: bool) -> None:
     assert is_remote(address) is leaves

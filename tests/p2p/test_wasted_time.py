@@ -10,14 +10,14 @@ MS = 1_000
 AT_ONCE = limits.WASTED_BURST_MS * MS
 
 
-def test_a_little_for_nothing_is_forgiven() -> None:
+def test_wasted_time_within_the_burst_allowance_causes_no_pause() -> None:
     wasted = WastedTime()
     wasted.add(PEER, AT_ONCE, now_ms=0)
     assert wasted.pause_ms(PEER, now_ms=0) == 0
     assert wasted.pause_ms(OTHER, now_ms=0) == 0
 
 
-def test_a_peer_costs_its_share_for_nothing_and_no_more() -> None:
+def test_wasted_time_of_a_peer_is_limited_to_its_share() -> None:
     """It sends again as soon as it is read again, for an hour; each time it costs half a second."""
     wasted, now_ms, cost_us = WastedTime(), 0, 0
     while now_ms < 3_600_000:
@@ -37,7 +37,7 @@ def test_premature_charge_is_refunded() -> None:
     assert wasted.pause_ms(PEER, now_ms=0) == 0
 
 
-def test_accounts_are_bounded() -> None:
+def test_number_of_tracked_peers_is_bounded() -> None:
     wasted = WastedTime()
     for number in range(limits.SCORED_PEERS_MAX + 1):
         wasted.add(number.to_bytes(20), 2 * AT_ONCE, now_ms=0)

@@ -78,7 +78,7 @@ def patch_vote_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Engine, "_vote", vote_once)
 
 
-def test_a_decision_sealed_whatever_the_allowance(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sealing_a_decision_beyond_the_allowance_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     add_decision = PendingTransactions._add_decision
 
     def without_allowance(self, builder, may_put_into_force):
@@ -90,23 +90,23 @@ def test_a_decision_sealed_whatever_the_allowance(monkeypatch: pytest.MonkeyPatc
     assert re.search("rejects a block of honest .* allowance", first_violation(frozenset(), allowances=True))
 
 
-def test_v1_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_removing_rule_v1_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     patch_vote_once(monkeypatch)
     monkeypatch.setattr(VoteGuard, "may_vote", lambda self, link: link.source.height >= self.max_source)
     assert first_violation(ALL_FAULTS)[:3] == "V1:"
 
 
-def test_v2_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_removing_rule_v2_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(VoteGuard, "may_vote", lambda self, link: link.target.height >= self.next_target)
     assert first_violation(ALL_FAULTS)[:3] == "V2:"
 
 
-def test_v3_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_removing_rule_v3_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(VoteGuard, "after_seal", lambda self, _slot: self)
     assert first_violation(CRASHES)[:3] == "V3:"
 
 
-def test_vote_sent_before_it_is_stored(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sending_a_vote_before_storing_it_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     def speak_first(self: SimNode, engine: Engine) -> None:
         ready = engine.take_ready()
         for message in ready.messages:
@@ -122,12 +122,12 @@ def test_vote_sent_before_it_is_stored(monkeypatch: pytest.MonkeyPatch) -> None:
     assert first_violation(CRASHES)[:3] in {"V1:", "V2:", "V3:"}
 
 
-def test_guard_not_stored(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unpersisted_vote_guard_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Engine, "_set_guard", lambda self, guard: setattr(self, "guard", guard))
     assert first_violation(CRASHES)[:3] in {"V1:", "V2:", "V3:"}
 
 
-def test_store_that_takes_a_torn_batch_for_a_whole_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replaying_a_torn_batch_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """What LevelDB's checksums and the tail of the segments are for."""
 
     def replay_what_is_there(self: SimStore) -> None:
@@ -138,7 +138,7 @@ def test_store_that_takes_a_torn_batch_for_a_whole_one(monkeypatch: pytest.Monke
     assert first_violation(CRASHES) != "nothing found"
 
 
-def test_naive_finality(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_naive_finality_produces_conflicting_final_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Final once a quorum of producers has built on it, which is what plain delegated proof of stake does."""
     update: Callable[[Engine], None] = Engine._update_head
 
@@ -172,7 +172,7 @@ def test_single_quorum_at_a_set_change(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "carries a certificate of 1 sets, not 2" in first_violation(ALL_FAULTS, extra_members=1)
 
 
-def test_set_change_completes_when_justified(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_completing_a_set_change_before_finality_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     begin = tree.state_before_block
 
     def state_before_child(self: BlockNode, slot: int, finality: BranchFinality) -> State:
@@ -182,7 +182,7 @@ def test_set_change_completes_when_justified(monkeypatch: pytest.MonkeyPatch) ->
     assert "completes a change that is not final yet" in first_violation(ALL_FAULTS, extra_members=1)
 
 
-def test_evidence_against_whoever_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ejecting_an_honest_producer_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """A strike that hits another than who signed."""
     strike = governance._eject
 
@@ -195,22 +195,22 @@ def test_evidence_against_whoever_is_named(monkeypatch: pytest.MonkeyPatch) -> N
     assert "which is honest" in first_violation(ALL_FAULTS, extra_members=1)
 
 
-def test_other_rules_before_a_quorum_can_follow(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rule_change_without_quorum_support_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RuleChangeSupport, "has_quorum_for", lambda _self, _decision: True)
     assert "voters support" in first_violation(ALL_FAULTS, rule_change=True)
 
 
-def test_other_rules_by_a_program_that_lacks_them(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_switching_to_unsupported_rules_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RuleChangeSupport, "may_put_into_force", RuleChangeSupport.has_quorum_for)
     assert "switches to rules that it does not support" in first_violation(ALL_FAULTS, rule_change=True)
 
 
-def test_other_rules_that_too_few_decided(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rule_change_with_too_few_approvals_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(decision, "has_two_thirds", lambda _state, _signers: True)
     assert "applies a decision without enough approvals" in first_violation(ALL_FAULTS, rule_change=True)
 
 
-def test_records_counted_under_the_rules_of_before(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_records_checked_under_outdated_rules_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(CheckedTransaction, "is_checked_for", lambda _self, _state: True)
     assert "contains a record that violates the rules" in first_violation(ALL_FAULTS, rule_change=True)
 
@@ -218,7 +218,7 @@ def test_records_counted_under_the_rules_of_before(monkeypatch: pytest.MonkeyPat
 LOST = "which was final"
 
 
-def test_blocks_dropped_that_were_not_archived(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dropping_unarchived_blocks_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(BlockArchiver, "_archive", lambda _self, _span: None)
     assert LOST in first_violation(ALL_FAULTS, archiving=True)
 
@@ -228,13 +228,13 @@ def test_blocks_dropped_before_their_archive_is_read_back(monkeypatch: pytest.Mo
     assert LOST in first_violation(ALL_FAULTS, archiving=True)
 
 
-def test_any_file_in_the_archive_taken_for_a_good_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_trusting_an_invalid_archive_file_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """What an attempt left that was cut short, or another node."""
     monkeypatch.setattr(BlockArchiver, "_has_valid_archive", lambda _self, _span: True)
     assert LOST in first_violation(ALL_FAULTS, archiving=True)
 
 
-def test_transactions_taken_from_peers_unseen(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_storing_unverified_transactions_from_peers_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Where a disk rots, what a liar gives instead of what was lost."""
 
     def id_alone(_self: PeerFetcher, raw: bytes, wanted: Collection[bytes]) -> bytes:
@@ -245,7 +245,7 @@ def test_transactions_taken_from_peers_unseen(monkeypatch: pytest.MonkeyPatch) -
     assert "stores a transaction that no member signed" in first_violation(ALL_FAULTS, archiving=True)
 
 
-def test_damaged_transactions_served_as_they_are(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_serving_damaged_transactions_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SegmentedStore, "body", SegmentedStore.read_unchecked)
     monkeypatch.setattr(SegmentedStore, "is_undamaged", lambda _self: True)
     assert re.search("serves a transaction|returns the wrong data", first_violation(ALL_FAULTS, archiving=True))
@@ -259,18 +259,18 @@ def test_unrepaired_damage_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "damage has not been repaired" in first_violation(ALL_FAULTS, archiving=True)
 
 
-def test_records_of_a_snapshot_taken_unseen(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_accepting_unverified_snapshot_records_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot_records, "verify_day", lambda *_: None)
     violation = first_violation(frozenset({Fault.BYZANTINE}), archiving=True)
     assert re.search("has a different record index|rejects a block of honest .* already in the chain", violation)
 
 
-def test_a_node_that_joined_by_a_snapshot_votes_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_voting_immediately_after_a_snapshot_join_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """It does not know what it signed before it lost its disk."""
     monkeypatch.setattr(ArchivingNode, "is_cautious", False)
     assert first_violation(ALL_FAULTS, archiving=True)[:3] in {"V1:", "V2:", "V3:"}
 
 
-def test_files_deleted_in_which_young_blocks_have_transactions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_deleting_transactions_of_recent_blocks_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(BlockArchiver, "_is_unneeded", lambda _self, _tx_id: True)
     assert LOST in first_violation(ALL_FAULTS, archiving=True)

@@ -14,7 +14,7 @@ from ledgerd.simulator.run import main
 from ledgerd.simulator.schedules import ScheduleSelection, run_many, run_seeds
 
 
-def test_one_seed_is_told(capsys: pytest.CaptureFixture[str]) -> None:
+def test_single_seed_prints_a_reproducible_transcript(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seed", "3"]) == 0
     first = capsys.readouterr().out
     assert main(["--seed", "3"]) == 0
@@ -26,7 +26,9 @@ def test_one_seed_is_told(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.parametrize("jobs", ["1", "2"])
-def test_many_are_counted(jobs: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_multiple_schedules_are_summarised_and_written_as_json(
+    jobs: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     file = tmp_path / "figures.json"
     assert main(["--schedules", "24", "--seed", "7", "--jobs", jobs, "--json", str(file)]) == 0
     figures = json.loads(file.read_text())
@@ -40,7 +42,7 @@ def test_many_are_counted(jobs: str, tmp_path: Path, capsys: pytest.CaptureFixtu
     assert "of 4 nodes, simple peers" in told.err
 
 
-def test_failing_seeds_are_named_and_cut_down(
+def test_failing_seeds_are_listed_and_minimised(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(VoteGuard, "after_seal", lambda self, _slot: self)
@@ -60,7 +62,9 @@ def test_failing_seeds_are_named_and_cut_down(
     assert capsys.readouterr().out.splitlines()[:-3] == told.out.splitlines()[:-3]
 
 
-def test_an_interrupt_leaves_what_was_done(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_interrupt_reports_the_completed_schedules(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     real = schedules.run_seeds
 
     def interrupted(choice: ScheduleSelection, seeds: range) -> schedules.RunResult:
@@ -75,7 +79,7 @@ def test_an_interrupt_leaves_what_was_done(monkeypatch: pytest.MonkeyPatch, caps
     assert told.err.endswith("interrupted\n")
 
 
-def test_workers_end_with_whoever_asked() -> None:
+def test_parallel_run_can_be_closed_after_its_first_result() -> None:
     outcomes = run_many(ScheduleSelection(), range(1_000), 2)
     first = next(outcomes)
     assert first.coverage.total == schedules.TASK_SEEDS
@@ -94,7 +98,9 @@ def test_workers_end_with_whoever_asked() -> None:
         (["--ages", "--peers", "simple"], "--ages: requires real peers"),
     ],
 )
-def test_bad_arguments(arguments: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_exit_with_a_usage_error(
+    arguments: list[str], said: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     with pytest.raises(SystemExit) as error:
         main(arguments)
     assert error.value.code == 2
@@ -102,7 +108,9 @@ def test_bad_arguments(arguments: list[str], said: str, capsys: pytest.CaptureFi
 
 
 @pytest.mark.parametrize("content", [None, "{}", "no plan"])
-def test_a_plan_that_cannot_be_read(content: str | None, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_unreadable_plan_exits_with_an_error_naming_the_file(
+    content: str | None, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     file = tmp_path / "plan.json"
     if content is not None:
         file.write_text(content)

@@ -48,13 +48,13 @@ def finality_ms(producers: int, way_ms: int) -> list[int]:
 
 
 @pytest.mark.parametrize(("producers", "way_ms"), [(4, 10), (4, 200), (4, 490), (7, 50), (7, 300), (21, 150)])
-def test_a_block_is_final_a_slot_and_two_ways_after_it_began(producers: int, way_ms: int) -> None:
+def test_finality_takes_one_slot_plus_a_round_trip(producers: int, way_ms: int) -> None:
     times_ms = finality_ms(producers, way_ms)
     assert len(times_ms) >= SLOTS - 2
     assert (times_ms[0], times_ms[-1]) == (SLOT_MS + 2 * way_ms,) * 2
 
 
-def test_two_ways_that_do_not_fit_into_a_slot_make_nothing_final() -> None:
+def test_nothing_is_final_if_a_round_trip_does_not_fit_in_a_slot() -> None:
     """Every slot has a block, and none carries the certificate of the one before."""
     assert finality_ms(4, SLOT_MS // 2) == []
 
@@ -72,9 +72,7 @@ def test_two_ways_that_do_not_fit_into_a_slot_make_nothing_final() -> None:
         (200, 450, 1_950),
     ],
 )
-def test_a_record_that_comes_alone_is_final_once_the_next_slot_has_begun(
-    way_ms: int, after_ms: int, took_ms: int
-) -> None:
+def test_record_on_an_idle_chain_is_final_after_the_next_slot_begins(way_ms: int, after_ms: int, took_ms: int) -> None:
     slot = 1
     came_ms = slot * SLOT_MS + after_ms
 
@@ -85,7 +83,7 @@ def test_a_record_that_comes_alone_is_final_once_the_next_slot_has_begun(
     assert blocks[0][1] - came_ms == took_ms
 
 
-def test_the_documents_table_is_reckoned_so() -> None:
+def test_documented_finality_table_matches_the_formula() -> None:
     rows = re.findall(r"^\| (\d+) ms \| (.+) \|$", DOCUMENT.read_text(), flags=re.MULTILINE)
     assert len(rows) == 6
     for way, cells in rows:

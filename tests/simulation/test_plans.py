@@ -47,14 +47,14 @@ def test_only_requested_faults_are_injected(seed: int, fault: Fault) -> None:
     assert any(plan.skews_ms) <= (fault is Fault.SKEW)
 
 
-def test_every_event_can_be_read() -> None:
+def test_every_event_has_a_readable_description() -> None:
     plan = draw_plan(3, 4, ALL_FAULTS, slots=200, extra_members=2)
     texts = {type(event).__name__: str(event) for event in plan.events}
     assert len(texts) >= 12
     assert all(text and "object at" not in text for text in texts.values())
 
 
-def test_the_mix_is_as_documented() -> None:
+def test_schedule_shares_match_the_configured_mix() -> None:
     assert sum(ScheduleSelection().shares().values()) == SHARES
     assert ScheduleSelection().shares() == {shape.name: shape.share for shape in MIX}
     assert ScheduleSelection(producers=7, extra_members=0, peering=False).shares() == {
@@ -90,7 +90,7 @@ def test_a_wrong_clock_says_when_it_will_show_a_time(changes: list[tuple[int, in
     assert clock.now_ms >= shown
 
 
-def test_a_fast_clock() -> None:
+def test_fast_clock_accumulates_drift() -> None:
     true = SimClock(0)
     clock = NodeClock(true)
     clock.adjust(100, 20)
@@ -98,7 +98,7 @@ def test_a_fast_clock() -> None:
     assert (clock.offset_ms, clock.now_ms) == (300, 10_300)
 
 
-def test_plans_are_carried_out_in_order() -> None:
+def test_scheduled_callbacks_run_in_time_order() -> None:
     clock = SimClock(0)
     told: list[object] = []
     clock.call_at(20, told.append, "second")
@@ -115,7 +115,7 @@ def test_plans_are_carried_out_in_order() -> None:
     ("fate", "kept"),
     [(WriteOutcome.LOST, (None, None)), (WriteOutcome.TORN, (None, None)), (WriteOutcome.KEPT, (b"1", b"2"))],
 )
-def test_a_batch_is_there_whole_or_not_at_all(fate: WriteOutcome, kept: tuple[bytes | None, bytes | None]) -> None:
+def test_batch_write_is_atomic_across_a_crash(fate: WriteOutcome, kept: tuple[bytes | None, bytes | None]) -> None:
     store = SimStore()
     store.crash_outcome = fate
     with pytest.raises(Crashed, match=fate.value):
@@ -158,7 +158,7 @@ def test_failing_plan_is_minimised(monkeypatch: pytest.MonkeyPatch) -> None:
         ),
     ],
 )
-def test_kinds_of_violations(violation: str, kind: str) -> None:
+def test_violation_kind_omits_run_specific_details(violation: str, kind: str) -> None:
     assert violation_kind(violation) == kind
 
 
@@ -172,7 +172,7 @@ def test_engine_exception_is_a_violation(monkeypatch: pytest.MonkeyPatch) -> Non
     assert any("in fail" in line for line in report.lines)
 
 
-def test_a_run_without_end_is_a_violation() -> None:
+def test_endless_run_is_stopped_at_the_step_limit() -> None:
     clock = SimClock(0, steps_max=50)
 
     def again() -> None:
@@ -183,7 +183,7 @@ def test_a_run_without_end_is_a_violation() -> None:
         clock.run_until(1)
 
 
-def test_too_hard_plan_is_reported() -> None:
+def test_plan_beyond_the_fault_tolerance_is_refused() -> None:
     plan = draw_plan(1, 4, frozenset(), slots=2)
     with pytest.raises(
         AssertionError, match="the plan exceeds the fault tolerance: 2 dishonest producers in a set of 4"

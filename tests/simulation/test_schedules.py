@@ -74,7 +74,7 @@ def test_elections_and_set_changes_under_all_faults_at_once(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_whole_sets_that_give_way_to_others(seed: int) -> None:
+def test_replacing_the_whole_producer_set_tolerates_all_faults(seed: int) -> None:
     assert outcome(seed, 4, ALL_FAULTS, extra_members=4) == (seed, None)
 
 
@@ -107,7 +107,7 @@ def test_old_blocks_archived_and_dropped_under_all_faults_at_once(seed: int) -> 
 
 
 @pytest.mark.parametrize("number", range(10))
-def test_fresh_seeds(number: int) -> None:
+def test_fresh_seeds_violate_no_invariant(number: int) -> None:
     """A failure names the seed; it then becomes a test of its own."""
     seed = FRESH + number
     assert (seed, ScheduleSelection().run(seed).violation) == (seed, None)
@@ -119,7 +119,7 @@ def test_void_records_of_a_branch_that_lost_are_not_forgotten() -> None:
 
 
 @pytest.mark.parametrize("file", sorted(PLANS.glob("*.json")), ids=lambda file: file.stem)
-def test_plans_that_once_failed(file: Path) -> None:
+def test_saved_regression_plans_violate_no_invariant(file: Path) -> None:
     """What ``--save`` kept of a violation, cut down; the name says what it was."""
     assert run_plan(msgspec.json.decode(file.read_bytes(), type=Plan)).violation is None
 
@@ -156,7 +156,7 @@ def test_finality_within_a_quarter_slot_after_the_next_block(producers: int) -> 
     assert simulation.has_recovered()
 
 
-def test_idle_chain_comes_to_rest_and_beats() -> None:
+def test_idle_chain_produces_only_heartbeat_blocks() -> None:
     simulation = quiet_cluster(4)
     simulation.schedule_transactions(0, 2)
     simulation.run_until(8)
@@ -197,7 +197,7 @@ def test_majority_side_of_a_partition_continues() -> None:
 
 
 @pytest.mark.parametrize("points", range(0, 30, 2))
-def test_kill_at_any_moment(points: int) -> None:
+def test_cluster_recovers_from_a_crash_at_any_point(points: int) -> None:
     """Each node in turn is struck at this point of its steps, and comes back without help."""
     simulation = quiet_cluster(4)
     simulation.schedule_transactions(0, 28)

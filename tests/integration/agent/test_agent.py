@@ -209,7 +209,7 @@ async def test_call_submitted_by_a_proxy_becomes_final(tmp_path: Path) -> None:
         ) == (450, 450, 450, 0)
 
 
-async def test_a_bad_cdr_is_named_and_kept_and_the_others_go_on(tmp_path: Path) -> None:
+async def test_invalid_cdr_becomes_a_dead_letter_and_the_rest_are_delivered(tmp_path: Path) -> None:
     node = FakeNode(World(tmp_path))
     bad = cdr(2, end_time="yesterday")
     async with serving(node) as url, agent_on(config := configure(tmp_path, url)) as (agent, proxy):
@@ -227,7 +227,7 @@ async def test_a_bad_cdr_is_named_and_kept_and_the_others_go_on(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("body", [b"[]", b'{"cdr": []}', b"[ ]\n"])
-async def test_a_day_without_calls_is_no_fault(tmp_path: Path, body: bytes) -> None:
+async def test_empty_batch_is_accepted(tmp_path: Path, body: bytes) -> None:
     async with agent_on(configure(tmp_path)) as (_, proxy):
         assert (await proxy.post(body))[0] == 202
 
@@ -249,7 +249,9 @@ async def test_a_day_without_calls_is_no_fault(tmp_path: Path, body: bytes) -> N
         (b"{}", {"Content-Encoding": "gzip"}, 415, "unsupported-media-type"),
     ],
 )
-async def test_refusals_say_why(tmp_path: Path, body: bytes, headers: dict[str, str], status: int, code: str) -> None:
+async def test_refused_post_gets_the_matching_status_and_problem_type(
+    tmp_path: Path, body: bytes, headers: dict[str, str], status: int, code: str
+) -> None:
     async with agent_on(configure(tmp_path)) as (agent, proxy):
         found, problem = await proxy.post(body, **headers)
         assert (found, problem["status"], problem["type"]) == (status, status, f"urn:ledgerd:problem:{code}")
@@ -257,7 +259,7 @@ async def test_refusals_say_why(tmp_path: Path, body: bytes, headers: dict[str, 
         assert agent.dead_letter_count == (status == 400)
 
 
-async def test_tokens_that_change_hold_without_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_changed_tokens_take_effect_without_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Those that proxies bring, and the one that is brought to the nodes."""
     monkeypatch.setattr("ledgerd.config.reloading.CHECK_INTERVAL_S", 0.02)
     node = FakeNode(World(tmp_path))
@@ -304,7 +306,7 @@ async def test_empty_backlog_means_everything_is_final(tmp_path: Path, monkeypat
         assert agent.delivery_counters.final == 10
 
 
-async def test_it_ends_although_something_comes_in_at_that_moment(tmp_path: Path) -> None:
+async def test_agent_stops_even_if_work_arrives_during_shutdown(tmp_path: Path) -> None:
     """Who waits for work, and for so long at most, must not take it for an answer to being ended."""
     async with serving(FakeNode(World(tmp_path))) as url:
         spool, vault = tmp_path / "spool", tmp_path / "vault"
@@ -320,7 +322,7 @@ async def test_it_ends_although_something_comes_in_at_that_moment(tmp_path: Path
         assert ending.done()
 
 
-async def test_a_node_that_fails_in_all_ways_gets_everything_in_the_end(tmp_path: Path) -> None:
+async def test_all_records_are_delivered_despite_transient_node_failures(tmp_path: Path) -> None:
     """Each way for each of the first requests; then it is well. Nothing is lost, nothing good is a dead letter."""
     node = FakeNode(World(tmp_path))
     node.ways = [
@@ -374,7 +376,7 @@ async def test_a_wrong_token_makes_no_dead_letters(tmp_path: Path) -> None:
         assert len(node.taken) == 10
 
 
-async def test_another_node_takes_over_and_a_dead_ledger_is_waited_for(tmp_path: Path) -> None:
+async def test_agent_fails_over_and_spools_while_all_nodes_are_down(tmp_path: Path) -> None:
     world = World(tmp_path)
     first, second = FakeNode(world), FakeNode(world, NODES[1])
     async with serving(second) as second_url:
@@ -399,7 +401,7 @@ async def test_another_node_takes_over_and_a_dead_ledger_is_waited_for(tmp_path:
     assert second.taken == {record_key(f"call-{number}") for number in (1, 2, 3, 4)}
 
 
-async def test_calls_that_come_one_by_one_while_no_node_answers_are_few_transactions(
+async def test_calls_received_during_an_outage_are_batched_in_few_transactions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A backlog of small ones would be as many signatures for the nodes to check when they are back."""
@@ -447,9 +449,7 @@ async def test_intake_takes_priority_over_building(
     assert len(world.counted) == 1
 
 
-async def test_a_post_that_nobody_took_leaves_no_body_in_memory(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_failed_post_does_not_keep_its_body_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The agent runs almost without collector: an error that kept its frames would keep megabytes with each try."""
     async with agent_on(configure(tmp_path)) as (agent, _):
         body = b"transactions" * 1000
@@ -464,7 +464,7 @@ async def test_a_post_that_nobody_took_leaves_no_body_in_memory(
     assert (answer.status, after) == (0, before)
 
 
-async def test_metrics_and_health_tell_how_it_is(tmp_path: Path) -> None:
+async def test_metrics_and_health_report_backlog_and_dead_letters(tmp_path: Path) -> None:
     async with agent_on(configure(tmp_path)) as (_, proxy):
         await proxy.post([cdr(1), cdr(2), {"bad": "x"}])
         status, health = await proxy.get("/healthz")
@@ -483,7 +483,7 @@ async def test_metrics_and_health_tell_how_it_is(tmp_path: Path) -> None:
         assert "+442071838750" not in metrics + health
 
 
-async def test_damage_in_the_spool_costs_one_record_and_is_a_dead_letter(tmp_path: Path) -> None:
+async def test_damaged_spool_entry_becomes_a_dead_letter_and_the_rest_arrive(tmp_path: Path) -> None:
     config = configure(tmp_path)
     async with agent_on(config) as (_, proxy):
         await proxy.post([cdr(number) for number in range(5)])
@@ -499,7 +499,7 @@ async def test_damage_in_the_spool_costs_one_record_and_is_a_dead_letter(tmp_pat
     assert letter["reason"].startswith(str(segment))
 
 
-async def test_refused_at_the_start(tmp_path: Path) -> None:
+async def test_start_fails_on_a_locked_spool_used_port_or_invalid_config(tmp_path: Path) -> None:
     config = configure(tmp_path)
     async with running_agent(config) as (_, listen):
         with pytest.raises(StoreLocked, match="has this spool open"):
@@ -520,7 +520,7 @@ async def test_refused_at_the_start(tmp_path: Path) -> None:
             await running_agent(wrong).__aenter__()
 
 
-async def test_a_real_node_has_each_record_once_whatever_came_twice(tmp_path: Path) -> None:
+async def test_real_node_counts_resubmitted_records_once(tmp_path: Path) -> None:
     """From a proxy through the agent to final; the vault is lost on the way, so all of it is built twice."""
     made = make_development_chain(
         NodeConfig(dev=True, data=tmp_path / "node", api=Address("127.0.0.1", 0), listen=Address("127.0.0.1", 0)),
@@ -633,7 +633,7 @@ async def test_killed_under_load_it_loses_nothing_that_it_acknowledged(tmp_path:
     assert acknowledged <= node.taken
 
 
-async def test_a_node_behind_tls_is_trusted_by_the_authorities_that_are_named(tmp_path: Path) -> None:
+async def test_agent_trusts_a_tls_node_signed_by_the_configured_ca(tmp_path: Path) -> None:
     authority = write_certificate(tmp_path, "Our authority", file="ca")
     pair = write_certificate(tmp_path, "node", hosts=["127.0.0.1"], signer=authority)
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
@@ -679,7 +679,7 @@ async def test_dead_letters_are_listed_shown_repaired_and_dropped(tmp_path: Path
     assert "(queued for retry)" in command("dead", "list", *spool).stdout
 
 
-def test_the_command_line_explains_itself(tmp_path: Path) -> None:
+def test_invalid_arguments_give_an_error_message_without_a_traceback(tmp_path: Path) -> None:
     for arguments, said in (
         (("run",), "at least one node is required"),
         (("run", "--nodes", "ftp://x"), "invalid node URL"),

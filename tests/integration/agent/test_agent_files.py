@@ -49,7 +49,7 @@ async def feed(data: bytes, *arguments: str, folder: Path | None = None) -> tupl
     return process.returncode or 0, output.decode(), errors.decode()
 
 
-async def test_files_end_on_the_ledger_once(tmp_path: Path) -> None:
+async def test_records_from_folder_log_and_feed_reach_the_ledger_once(tmp_path: Path) -> None:
     """A folder, a log that is rotated, and a person: the same call from two of them counts once."""
     folder, log = tmp_path / "cdrs", tmp_path / "events.jsonl"
     folder.mkdir()
@@ -84,7 +84,7 @@ async def test_files_end_on_the_ledger_once(tmp_path: Path) -> None:
     assert 'ledger_agent_watch_failing{watch="log"} 0.0' in metrics
 
 
-async def test_a_spool_is_fed_while_no_agent_runs(tmp_path: Path) -> None:
+async def test_feed_writes_to_a_spool_only_while_no_agent_has_it_open(tmp_path: Path) -> None:
     data = (FIXTURES / "asterisk" / "Master.csv").read_bytes()
     spool = str(tmp_path / "spool")
     status, _, errors = await feed(data, "asterisk", folder=tmp_path)

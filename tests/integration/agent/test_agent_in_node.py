@@ -100,7 +100,7 @@ def test_accepted_records_are_final_exactly_once_despite_kills(tmp_path: Path) -
         ledgerd.process.wait()
 
 
-def test_the_agent_follows_when_members_change_the_rules(tmp_path: Path) -> None:
+def test_agent_applies_a_newly_adopted_rule(tmp_path: Path) -> None:
     ledgerd = Ledgerd(tmp_path)
     try:
         assert ledgerd.post([{**cdr(1), "sip_code": "486"}]) == 202
@@ -122,7 +122,7 @@ def test_the_agent_follows_when_members_change_the_rules(tmp_path: Path) -> None
         ledgerd.process.wait()
 
 
-async def test_a_node_that_cannot_sign_has_no_agent(tmp_path: Path) -> None:
+async def test_embedded_agent_requires_a_submit_key_secret_and_tokens(tmp_path: Path) -> None:
     here = Address("127.0.0.1", 0)
     config = NodeConfig(
         dev=True, data=tmp_path / "data", api=here, listen=here, agent_spool=tmp_path / "spool", agent_listen=here

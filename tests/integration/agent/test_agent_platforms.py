@@ -287,7 +287,9 @@ def watch_of(document: str, name: str, **changes: Any) -> dict[str, Any]:
     return {**found["watch"][name], **changes}
 
 
-async def test_freeswitchs_failed_posts_are_taken_in(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failed_freeswitch_posts_are_read_from_their_folder(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """One whose answer was lost is there although it was taken: it is known. A file that is no CDR is put aside."""
     monkeypatch.setattr("ledgerd.agent.intake.watches.POLL_INTERVAL_S", 0.02)
     (folder := tmp_path / "json_cdr").mkdir()
@@ -315,7 +317,9 @@ async def test_freeswitchs_failed_posts_are_taken_in(tmp_path: Path, monkeypatch
     assert final_records(world) == [A_LEG, B_LEG, BUSY]
 
 
-async def test_asterisks_file_is_followed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_asterisk_csv_is_followed_across_restarts_and_partial_rows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Rows come while the agent runs and while it does not; a row half written waits for its end."""
     monkeypatch.setattr("ledgerd.agent.intake.watches.POLL_INTERVAL_S", 0.02)
     rows = (FIXTURES / "asterisk" / "Master.csv").read_bytes()
@@ -350,7 +354,7 @@ BY_HAND = {
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="needs curl")
 @pytest.mark.parametrize("document", BY_HAND)
-async def test_the_commands_for_handing_in_by_hand(tmp_path: Path, document: str) -> None:
+async def test_documented_manual_submission_commands_deliver_the_records(tmp_path: Path, document: str) -> None:
     """They are run as they stand, but for address, token and folder; a loop leaves no file where it was."""
     files, records = BY_HAND[document]
     (folder := tmp_path / "files").mkdir()

@@ -19,7 +19,7 @@ PER_POST = 1_000
 
 @pytest.mark.slow
 @pytest.mark.timeout(400)
-async def test_killed_with_its_workers_at_work_it_loses_and_doubles_nothing(tmp_path: Path) -> None:
+async def test_no_record_is_lost_when_the_agent_and_its_workers_are_killed(tmp_path: Path) -> None:
     node = FakeNode(World(tmp_path))
     async with serving(node) as node_url, aiohttp.ClientSession() as session:
         # Without a node it makes no records, so that all of them wait, however slow this machine is.

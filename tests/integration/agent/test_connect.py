@@ -37,7 +37,9 @@ def row(number: int) -> str:
     return f'"","02079460101","+12125550142","out","","PJSIP/1","PJSIP/2","Dial","",{times},"ANSWERED",{identity}\n'
 
 
-async def test_an_asterisk_is_connected_by_its_configuration(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_connect_sets_up_asterisk_from_its_configuration_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """From /etc/asterisk to records on a ledger; a second source keeps what the first wrote."""
     monkeypatch.setattr("ledgerd.agent.intake.watches.POLL_INTERVAL_S", 0.05)
     etc, log = tmp_path / "asterisk", tmp_path / "log" / "cdr-csv"
@@ -90,7 +92,7 @@ def mariadb() -> Iterator[MariaDB]:
 
 @pytest.mark.xdist_group("databases")
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-def test_a_kamailio_is_connected_by_the_database_in_its_configuration(tmp_path: Path, mariadb: MariaDB) -> None:
+def test_connect_reads_the_database_url_from_kamailio_cfg(tmp_path: Path, mariadb: MariaDB) -> None:
     """The password comes from kamailio.cfg, and ends in a file that only its owner can read.
 
     Warnings: PyMySQL leaves the socket of a refused connection to Python, while the server starts.
@@ -113,7 +115,7 @@ def test_a_kamailio_is_connected_by_the_database_in_its_configuration(tmp_path: 
 
 @pytest.mark.system
 @pytest.mark.skipif(shutil.which("radclient") is None, reason="not installed: freeradius-utils")
-async def test_calls_that_arrive_are_shown_and_not_answered(tmp_path: Path) -> None:
+async def test_connect_previews_radius_calls_without_acknowledging_them(tmp_path: Path) -> None:
     """A device that gets no answer sends its calls again to the agent, which then has them."""
     (tmp_path / "clients").write_text(f"127.0.0.1 {SECRET}\n")
     (port,) = free_ports(1)

@@ -162,7 +162,7 @@ def call(name: str, seconds: int | None = 60) -> str:
 
 
 @KINDS
-async def test_late_transactions_and_late_columns(
+async def test_late_commits_and_late_column_updates_are_read(
     kind: type[Server], servers: dict[str, Server], tmp_path: Path
 ) -> None:
     """A row with a lower number is committed after others were read; another gets its length when the call is over."""
@@ -188,7 +188,7 @@ async def test_late_transactions_and_late_columns(
 
 
 @KINDS
-async def test_a_restored_database_and_an_emptied_table(
+async def test_reused_row_ids_are_read_after_a_restore_or_truncate(
     kind: type[Server], servers: dict[str, Server], tmp_path: Path
 ) -> None:
     """Numbers are used again for other calls, while the agent runs and while it does not."""
@@ -214,7 +214,7 @@ async def test_a_restored_database_and_an_emptied_table(
     await reader.watch.close()
 
 
-async def test_long_calls_are_written_late(
+async def test_long_calls_inserted_late_are_found_in_a_table_without_ids(
     servers: dict[str, Server], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """FreePBX' table has no numbers, and finds a call by when it began."""
@@ -312,7 +312,7 @@ async def test_attempts_that_failed_count_once(
 
 
 @KINDS
-async def test_a_full_disk_and_a_database_that_is_killed(
+async def test_reading_resumes_after_a_full_disk_and_a_database_crash(
     kind: type[Server], servers: dict[str, Server], tmp_path: Path
 ) -> None:
     server = server_of(kind, servers)
@@ -336,7 +336,9 @@ async def test_a_full_disk_and_a_database_that_is_killed(
 
 
 @KINDS
-def test_the_server_is_verified(kind: type[Server], servers: dict[str, Server]) -> None:
+def test_connection_fails_on_an_untrusted_certificate_or_wrong_password(
+    kind: type[Server], servers: dict[str, Server]
+) -> None:
     server = server_of(kind, servers)
     server.make_database("secure", numbered(kind))
 
@@ -432,7 +434,9 @@ async def test_each_call_counts_once_despite_kills(
 
 
 @pytest.mark.parametrize("name", ["kamailio", "fusionpbx_pg", "cgrates_pg"])
-def test_a_month_is_compared_with_a_partners_file(name: str, servers: dict[str, Server], tmp_path: Path) -> None:
+def test_month_from_a_database_gives_the_same_totals_as_from_csv(
+    name: str, servers: dict[str, Server], tmp_path: Path
+) -> None:
     """Seconds and amounts are those of the same calls in a CSV file."""
     (table,) = (table for table in TABLES if table.name == name)
     server = server_of(PostgreSQL if table.is_postgresql else MariaDB, servers)

@@ -216,7 +216,7 @@ async def test_two_agents_in_one_group_feed_one_settlement(tmp_path: Path, broke
         stop_all(running)
 
 
-async def test_the_runbook_helps_where_final_records_have_no_topic(tmp_path: Path, broker: Broker) -> None:
+async def test_runbook_commands_diagnose_a_missing_publish_topic(tmp_path: Path, broker: Broker) -> None:
     cluster = make_cluster(tmp_path / "cluster", ["alpha"], genesis_time_ms=wall_ms())
     node = Machine(cluster.nodes[0], (f"--publish-to=kafka://{broker.address}/missing",))
     operator = Operator(cluster, [], node, WarmAgent(add_agent(cluster, cluster.nodes[0])))
@@ -234,7 +234,7 @@ async def test_the_runbook_helps_where_final_records_have_no_topic(tmp_path: Pat
     assert len((await broker.read("missing"))[0]) == 1
 
 
-async def test_the_cluster_lets_in_by_tls_and_password_and_says_what_is_wrong(broker: Broker) -> None:
+async def test_tls_and_password_login_works_and_refusals_are_explained(broker: Broker) -> None:
     """The file of Kafka's own commands is enough; each refusal is told in words."""
     await broker.make_topic("guarded")
     call = cdr(1)
@@ -280,7 +280,7 @@ async def test_the_cluster_lets_in_by_tls_and_password_and_says_what_is_wrong(br
     assert await look(None) == "cannot connect to any broker", "it speaks no TLS"
 
 
-async def test_a_topic_is_connected_by_its_newest_messages(broker: Broker, tmp_path: Path) -> None:
+async def test_connect_detects_the_platform_from_a_topics_messages(broker: Broker, tmp_path: Path) -> None:
     """``ledger-agent connect`` recognises the platform, and joins no group of agents."""
     await broker.make_topic("connected", 2)
     await broker.put("connected", [cdr(number) for number in range(20)])

@@ -130,9 +130,7 @@ async def test_each_call_of_a_gateway_is_a_record_once(tmp_path: Path) -> None:
 
 @pytest.mark.system
 @needs_radclient
-async def test_strangers_and_senders_to_a_full_disk_get_no_answer(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_unknown_client_or_full_disk_gets_no_response(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with receiving(tmp_path, "192.0.2.0/24 secret\n") as (agent, _, port, url):
         stranger, _ = await radclient(port, stop("a@cisco"))
         counted = await metrics(url)
@@ -173,7 +171,7 @@ asyncio.run(main())
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::"])
-def test_replies_leave_from_the_address_that_was_asked(host: str) -> None:
+def test_reply_is_sent_from_the_address_that_received_the_request(host: str) -> None:
     """By its routes, the kernel would answer 127.0.0.1 from 127.0.0.1."""
     isolated = ["unshare", "-rn", "sh", "-c", 'ip link set lo up && exec "$@"', "-"]
     if not shutil.which("unshare") or subprocess.run([*isolated, "true"], check=False, capture_output=True).returncode:
@@ -193,7 +191,7 @@ async def decide(invite: Message) -> tuple[int, str, int]:
 
 @pytest.mark.system
 @pytest.mark.skipif(ACC_RADIUS is None or bool(missing_packages()), reason="not installed: kamailio-radius-modules")
-async def test_kamailio_sends_its_accounting(tmp_path: Path) -> None:
+async def test_documented_kamailio_radius_config_produces_one_record_per_call(tmp_path: Path) -> None:
     """By the lines of docs/connect/radius.md, an answered call and a busy one are a record each."""
     files = re.findall(
         r"^ *```(\S+)\n(.*?)^ *```$", (ROOT / "docs" / "connect" / "radius.md").read_text(), re.MULTILINE | re.DOTALL

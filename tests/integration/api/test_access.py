@@ -91,13 +91,13 @@ def test_the_table_the_document_and_the_server_have_the_same_routes() -> None:
     assert set(TABLE) == documented
 
 
-async def test_the_server_has_no_other_routes(apps: tuple[web.Application, web.Application]) -> None:
+async def test_server_routes_match_the_access_table(apps: tuple[web.Application, web.Application]) -> None:
     for app, expected in zip(apps, (set(TABLE), {r for r in TABLE if "public_api" in TABLE[r]}), strict=True):
         served = {(one.method, one.resource.canonical) for one in app.router.routes() if one.resource is not None}
         assert {route for route in served if route[0] != "HEAD"} == expected
 
 
-def test_the_document_names_the_role_that_the_table_names() -> None:
+def test_openapi_roles_match_the_access_table() -> None:
     document = msgspec.json.decode(openapi_document())["paths"]
     for (method, path), needs in TABLE.items():
         security = document[path][method.lower()].get("security", [{}])
@@ -105,7 +105,9 @@ def test_the_document_names_the_role_that_the_table_names() -> None:
 
 
 @pytest.mark.parametrize("who", CREDENTIALS)
-async def test_each_route_answers_whom_the_table_names(apps: tuple[web.Application, web.Application], who: str) -> None:
+async def test_each_route_enforces_the_roles_in_the_access_table(
+    apps: tuple[web.Application, web.Application], who: str
+) -> None:
     async with TestClient(TestServer(apps[0])) as client:
         for route, needs in TABLE.items():
             roles = set(roles_in(needs))
@@ -125,9 +127,7 @@ async def test_each_route_answers_whom_the_table_names(apps: tuple[web.Applicati
 
 
 @pytest.mark.parametrize("who", CREDENTIALS)
-async def test_customers_get_what_the_table_names_and_404_for_all_else(
-    apps: tuple[web.Application, web.Application], who: str
-) -> None:
+async def test_public_api_serves_only_public_routes(apps: tuple[web.Application, web.Application], who: str) -> None:
     async with TestClient(TestServer(apps[0])), TestClient(TestServer(apps[1])) as client:
         for route, needs in TABLE.items():
             async with await ask(client, route, CREDENTIALS[who]) as response:
@@ -136,7 +136,9 @@ async def test_customers_get_what_the_table_names_and_404_for_all_else(
                 assert response.status not in {401, 403}, route
 
 
-async def test_no_token_shows_private_fields_to_customers(apps: tuple[web.Application, web.Application]) -> None:
+async def test_public_api_refuses_to_reveal_private_fields_even_with_a_token(
+    apps: tuple[web.Application, web.Application],
+) -> None:
     async with TestClient(TestServer(apps[0])), TestClient(TestServer(apps[1])) as client:
         path = f"/v1/records/{'ab' * 32}/0/receipt?reveal=all"
         async with client.get(path, headers={"Authorization": f"Bearer {CREDENTIALS['private']}"}) as response:
@@ -144,7 +146,7 @@ async def test_no_token_shows_private_fields_to_customers(apps: tuple[web.Applic
 
 
 @pytest.mark.parametrize("role", ROLES)
-def test_the_addresses_for_proxies_want_a_role_of_their_own(role: str) -> None:
+def test_proxy_endpoints_require_the_calls_or_cdr_role(role: str) -> None:
     text, kept = TOKENS[role]
     head = Head("POST", b"/v1/calls", {b"authorization": f"Bearer {text}".encode()})
     calls, agent = CallEndpoints(ApiNode().verification, [kept]), TokenCheck([kept])

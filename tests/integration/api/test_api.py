@@ -189,7 +189,7 @@ async def test_a_distance_flags_what_is_faster_than_light(api):
         assert (status, problem["field"]) == (400, "distance_km")
 
 
-async def test_the_same_again_is_already_stored(api):
+async def test_resubmitted_record_is_reported_as_already_stored(api):
     _, first = await api.post("/v1/records", document(1))
     status, again = await api.post("/v1/records", document(1))
     assert (status, again["outcome"]) == (200, "already stored")
@@ -197,7 +197,7 @@ async def test_the_same_again_is_already_stored(api):
     assert api.node.submissions == 1
 
 
-async def test_the_same_again_is_already_stored_however_late_it_comes(api):
+async def test_resubmitted_record_is_already_stored_even_after_40_days(api):
     _, first = await api.post("/v1/records", document(1))
     api.node.now_ms += 40 * 86_400_000
     status, again = await api.post("/v1/records", document(1))
@@ -216,7 +216,7 @@ async def test_the_same_call_with_other_content_is_a_conflict(api):
     assert first["url"] in problem["hint"]
 
 
-async def test_each_of_an_array_has_its_own_result_and_the_good_are_kept(api):
+async def test_batch_gives_a_result_per_record_and_keeps_the_valid_ones(api):
     body = [document(1), {"record": {"version": 1}}, document(2), document(1), document(2, q850_cause=31), 7]
     status, problem = await api.post("/v1/records", body)
     assert status == 422
@@ -231,14 +231,14 @@ async def test_each_of_an_array_has_its_own_result_and_the_good_are_kept(api):
     assert (status, [result["status"] for result in again["results"]]) == (200, [200, 200])
 
 
-async def test_a_thousand_records_in_one_array(api):
+async def test_batch_of_a_thousand_records_is_stored(api):
     status, answer = await api.post("/v1/records", [document(number) for number in range(1000)])
     assert status == 201
     assert {result["index"] for result in answer["results"]} == set(range(1000))
 
 
 @pytest.mark.parametrize("plain_bytes_max", [0, 1 << 22])
-async def test_of_more_than_a_thousand_the_refused_ones_are_listed(api, monkeypatch, plain_bytes_max):
+async def test_batch_over_a_thousand_records_lists_only_the_refused_ones(api, monkeypatch, plain_bytes_max):
     """By their place and line; however the body is read."""
     monkeypatch.setattr("ledgerd.api.ingest.batch.WHOLE_BODY_BYTES_MAX", plain_bytes_max)
     documents = [document(number) for number in range(1001)]
@@ -253,7 +253,7 @@ async def test_of_more_than_a_thousand_the_refused_ones_are_listed(api, monkeypa
     assert refused == [(1001, 1001, 409), (1002, 1002, 400)]
 
 
-async def test_the_rest_of_a_long_request_waits_for_room(api, monkeypatch):
+async def test_rest_of_a_large_batch_is_retried_while_the_node_is_overloaded(api, monkeypatch):
     """Its begin is on disk: refused half-way it would all come again."""
     monkeypatch.setattr("ledgerd.api.ingest.batch.OVERLOAD_RETRY_S", 0.01)
     real_store, calls = RecordIntake.store, []
@@ -269,7 +269,7 @@ async def test_the_rest_of_a_long_request_waits_for_room(api, monkeypatch):
     assert (status, answer["kept"], calls) == (201, 1500, [1000, 500, 500, 500])
 
 
-async def test_requests_at_one_time_keep_a_record_once(api):
+async def test_concurrent_requests_store_a_record_once(api):
     api.node.gate = asyncio.Event()
     posts = [asyncio.create_task(api.post("/v1/records", [document(1), document(2 + i)])) for i in range(8)]
     await asyncio.sleep(0.2)
@@ -323,7 +323,7 @@ async def test_a_wrong_field_is_named(api, body, field):
     assert problem["type"] in {"urn:ledgerd:problem:field", "urn:ledgerd:problem:encoding"}
 
 
-async def test_a_call_from_a_clock_ahead_is_taken_when_its_time_has_come(api):
+async def test_future_dated_record_gets_503_until_its_time_has_passed(api):
     """5xx, so that nobody makes a dead letter of it; in a batch it is the only one to wait."""
     early = document(1, end_ms=NOW_MS + 60_000)
     async with api.client.post("/v1/records", json=early, headers=AUTH) as response:
@@ -335,7 +335,7 @@ async def test_a_call_from_a_clock_ahead_is_taken_when_its_time_has_come(api):
     assert (await api.post("/v1/records", early))[0] == 201
 
 
-async def test_a_refused_submit_key_is_the_nodes_fault_and_not_the_records(api):
+async def test_refused_submit_key_gives_503_rather_than_a_client_error(api):
     api.node.failure = UnusableTransaction(
         "the key is not authorised to submit for this member", where="envelope.key_id"
     )
@@ -354,7 +354,7 @@ async def test_expired_record_is_signed_again(api):
     assert (status, second["tx_id"] == first["tx_id"]) == (201, False)
 
 
-async def test_a_record_that_did_not_count_is_shown_void(api):
+async def test_duplicate_record_is_shown_as_void(api):
     """The same call by two ways: the second stands in a block and is not counted."""
     raw = encode(sign([encode(call_record(1)), encode(call_record(2))], created_ms=NOW_MS))
     await api.client.post("/v1/transactions", data=raw, headers=MSGPACK)
@@ -412,7 +412,7 @@ async def test_batch_with_a_bad_cdr_does_not_report_success(api):
     assert (status, alone["field"], alone["actual"]) == (400, "start_time", "xxxxxxxxx")
 
 
-async def test_after_a_crash_before_the_ledger_the_cdr_is_taken(api):
+async def test_cdr_is_stored_on_retry_after_a_failed_ledger_write(api):
     """The vault had it, nobody was told so: the next delivery stores it, with salts that fit the vault's."""
     api.node.failure = StoreError("power is failing")
     assert (await api.post("/v1/ingest/kamailio", CDRS[0]))[0] == 503
@@ -424,7 +424,7 @@ async def test_after_a_crash_before_the_ledger_the_cdr_is_taken(api):
     assert party_commitment(api.vault.private_part(record_key)) == record.party_commitment
 
 
-async def test_after_a_crash_between_ledger_and_note_the_record_is_found(tmp_path):
+async def test_record_with_a_lost_vault_position_is_not_stored_twice(tmp_path):
     """The ledger had it and the note was lost: the next start finds it, and it is not stored twice."""
     node = ApiNode()
     async with serving(tmp_path, node) as api:
@@ -523,7 +523,7 @@ async def test_another_members_record_shows_no_private_fields(api):
 # -- signed transactions ---------------------------------------------------------------------------------------------
 
 
-async def test_signed_transactions_one_or_many(api):
+async def test_signed_transactions_are_accepted_singly_or_in_batches(api):
     first, second = (sign([encode(call_record(i))]) for i in (1, 2))
     raw = encode(second)
     broken = raw[:-1] + bytes([raw[-1] ^ 1])
@@ -543,7 +543,7 @@ async def test_signed_transactions_one_or_many(api):
         assert await response.read() == encode(first)
 
 
-async def test_a_transaction_by_a_stranger_says_so(api):
+async def test_transaction_with_an_unauthorised_key_is_refused(api):
     raw = encode(sign([encode(call_record(1))], key=STRANGER))
     async with api.client.post("/v1/transactions", data=raw, headers=MSGPACK) as response:
         problem = await response.json(content_type=None)
@@ -584,7 +584,7 @@ async def test_a_record_outside_its_transaction_is_404(api):
         assert (await api.get(f"/v1/records/{stored['tx_id']}/{index}"))[0] == 404
 
 
-async def test_status_members_and_genesis(api):
+async def test_status_producers_peers_and_genesis_describe_the_node(api):
     assert (await api.get("/v1/status"))[1]["sync"] == {"state": "in-step", "behind_blocks": 0, "target_height": 0}
     _, producers = await api.get("/v1/producers")
     assert [(p["member_id"], p["key_id"]) for p in producers["producers"]] == [(MEMBER, KEY.key_id.hex())]
@@ -594,7 +594,7 @@ async def test_status_members_and_genesis(api):
     assert (await api.get("/openapi.json"))[1]["openapi"].startswith("3.1")
 
 
-async def test_health_is_honest(api, monkeypatch):
+async def test_health_is_503_with_the_cause_when_the_node_is_unhealthy(api, monkeypatch):
     assert await api.get("/healthz") == (200, {"status": "ok", "head_height": 0, "final_height": 0})
     monkeypatch.setattr(api.node, "_sync_state", lambda _now_ms: SyncState("syncing", 40, 52))
     status, health = await api.get("/healthz")
@@ -628,7 +628,7 @@ async def test_a_receipt_is_there_once_the_record_is_final(api):
     assert (await api.get(url.replace("/1/", "/2/")))[0] == 404
 
 
-async def test_events_come_as_they_happen_and_end(api):
+async def test_event_stream_delivers_block_events_and_closes(api):
     async with api.client.get("/v1/events") as response:
         assert response.content_type == "text/event-stream"
         assert await response.content.readline() == b": ledgerd\n"
@@ -732,7 +732,7 @@ async def test_writing_needs_a_token_with_the_role(api, path):
      ("evil.test", 421), ("node.test.evil.test", 421), ("", 421), ("a@node.test", 421), ("node.test:x", 421),
      ("[", 421)],
 )  # fmt: skip
-async def test_only_known_hosts_are_answered_to(api, host, expected):
+async def test_unknown_host_header_is_refused(api, host, expected):
     status, answer = await api.get("/v1/head", Host=host)
     assert status == expected
     if expected == 421:
@@ -749,7 +749,7 @@ async def test_only_known_hosts_are_answered_to(api, host, expected):
         ("[2001:db8::1]:8080", "[2001:db8::1]:8080"),
     ],
 )
-async def test_a_host_is_named_as_a_refusal_shows_it(tmp_path, option, header):
+async def test_allowed_host_matches_regardless_of_case_and_port(tmp_path, option, header):
     async with serving(tmp_path, hosts=[option]) as api:
         assert (await api.get("/healthz", Host=header))[0] == 200
         assert (await api.get("/healthz", Host="elsewhere.example"))[0] == 421
@@ -762,7 +762,7 @@ def test_invalid_host_is_refused_at_start(option):
         make_app(ApiNode(), ApiParts(hosts=[option]))
 
 
-async def test_other_types_of_bodies_are_refused(api):
+async def test_unsupported_content_types_are_refused(api):
     body = json.dumps(document(1)).encode()
     for headers in (
         {"Content-Type": "text/plain"},
@@ -806,7 +806,7 @@ async def test_wrong_method_response_lists_the_allowed_ones(api):
 # -- when things go wrong --------------------------------------------------------------------------------------------
 
 
-async def test_a_full_disk_is_507_and_to_be_tried_again(api):
+async def test_full_disk_gives_507_with_retry_after(api):
     api.node.failure = StoreFull("no room", where="data")
     async with api.client.post("/v1/records", json=document(1), headers=AUTH) as response:
         problem = await response.json(content_type=None)
@@ -833,7 +833,7 @@ async def test_a_full_vault_is_507_and_keeps_nothing_half(api):
     assert (await api.post("/v1/records", [with_private(number) for number in range(200)]))[0] == 201
 
 
-async def test_an_overloaded_node_says_so(api, monkeypatch):
+async def test_overloaded_node_gives_503_with_retry_after(api, monkeypatch):
     monkeypatch.setattr("ledgerd.api.record_intake.RECORDS_WAITING_MAX", 2)
     async with api.client.post("/v1/records", json=[document(i) for i in range(3)], headers=AUTH) as response:
         problem = await response.json(content_type=None)
@@ -842,7 +842,7 @@ async def test_an_overloaded_node_says_so(api, monkeypatch):
     assert (await api.post("/v1/records", [document(1), document(2)]))[0] == 201
 
 
-async def test_a_busy_node_reads_nothing_but_what_may_be_an_emergency_call(api, monkeypatch):
+async def test_busy_node_refuses_large_requests_but_accepts_small_ones(api, monkeypatch):
     monkeypatch.setattr("ledgerd.api.ingest.endpoints.BUSY_PAUSE_S", 0.01)
     monkeypatch.setattr(type(api.node), "is_busy", True)
     status, problem = await api.post("/v1/records", [document(number) for number in range(100)])
@@ -873,7 +873,7 @@ async def test_submitting_too_many_transactions_gets_a_retry_response(api, monke
     assert (response.status, [result["status"] for result in problem["results"]]) == (422, [503, 200, 400])
 
 
-async def test_too_many_listeners_are_no_fault_of_the_program(api, monkeypatch):
+async def test_too_many_event_streams_give_503(api, monkeypatch):
     def subscribe():
         raise Overloaded("too many event streams", hint="Close other event streams")
 
@@ -883,7 +883,7 @@ async def test_too_many_listeners_are_no_fault_of_the_program(api, monkeypatch):
     assert (problem["status"], problem["title"]) == (503, "Overloaded")
 
 
-async def test_a_node_without_keys_says_what_it_lacks(tmp_path):
+async def test_node_without_keys_reports_the_missing_setting(tmp_path):
     async with serving(tmp_path, vault=None, profile=None) as api:
         for path in ("/v1/records", "/v1/ingest/kamailio"):
             status, problem = await api.post(path, document(1))
@@ -891,7 +891,7 @@ async def test_a_node_without_keys_says_what_it_lacks(tmp_path):
             assert problem["field"]
 
 
-async def test_a_fault_of_ours_is_an_id_and_no_traceback(api, capsys):
+async def test_internal_error_returns_a_fault_id_without_details(api, capsys):
     for failure in (RuntimeError("secret detail"), InvalidProof("secret detail")):
         api.node.failure = failure
         status, problem = await api.post("/v1/records", document(1))

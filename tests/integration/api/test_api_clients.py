@@ -107,7 +107,7 @@ async def test_stalled_event_reader_is_disconnected(api: Api, monkeypatch: pytes
     await until(lambda: api.node.events._subscriptions < heard)
 
 
-async def test_bodies_are_bounded_together(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_total_size_of_concurrent_request_bodies_is_bounded(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """Sixty uploads that stood still took a gigabyte."""
     monkeypatch.setattr(access, "BODIES_BYTES_MAX", 1_000, raising=False)
     head = "Content-Type: application/msgpack\r\nContent-Length: 900\r\n\r\n"

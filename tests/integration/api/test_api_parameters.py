@@ -92,14 +92,14 @@ async def test_a_parameter_that_a_route_does_not_know_is_refused_with_the_neares
 
 
 @pytest.mark.asyncio(loop_scope="module")
-async def test_the_explorers_address_may_have_anything_behind_it(client):
+async def test_explorer_urls_accept_unknown_query_parameters(client):
     for path in ("/?utm_source=mail", "/explorer/app.js?v=2"):
         async with client.get(path) as response:
             assert response.status == 200
 
 
 @pytest.mark.asyncio(loop_scope="module")
-async def test_one_value_where_one_is_asked_for(client):
+async def test_only_repeatable_parameters_may_be_given_twice(client):
     status, problem = await ask(client, "/v1/keys?member_id=carrier-a&member_id=carrier-b")
     assert (status, problem["detail"]) == (400, "member_id: duplicate parameter (expected one value)")
     assert (await ask(client, "/v1/energy/pops?server_mw=45&pop=a=GB&pop=b=FR"))[0] == 200
@@ -124,7 +124,7 @@ def fits(text: str, schema: dict[str, Any]) -> bool:
 
 @pytest.mark.asyncio(loop_scope="module")
 @pytest.mark.parametrize(("path", "parameter"), PARAMETERS, ids=lambda value: str(value)[:50])
-async def test_nothing_is_taken_that_the_document_does_not_promise(client, path, parameter):
+async def test_values_outside_the_openapi_schema_are_refused(client, path, parameter):
     schema, parameters = resolve(parameter["schema"]), DOCUMENT["paths"][path]["get"]["parameters"]
     beyond = [str(schema[end] + step) for end, step in (("minimum", -1), ("maximum", 1)) if end in schema]
     for text in [text for text in (*OFTEN_WRONG, *beyond) if not fits(text, schema)]:
@@ -170,7 +170,7 @@ async def test_all_is_taken_that_the_document_promises(client, data):
 
 
 @pytest.mark.asyncio(loop_scope="module")
-async def test_what_the_chain_decides_is_taken_where_the_chain_has_it(client):
+async def test_chain_dependent_parameters_accept_values_on_the_chain(client):
     for path, one in PARAMETERS:
         value = BY_THE_CHAIN.get(one["name"])
         if value is not None:

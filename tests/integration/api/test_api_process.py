@@ -64,7 +64,7 @@ def hand_in(node: LocalNode, cdrs: list[dict[str, str]]) -> dict[str, str]:
     return {one["call_id"]: result["url"] for one, result in zip(cdrs, answer["results"], strict=True)}
 
 
-def test_a_chain_that_has_not_begun_says_when_it_will(tmp_path: Path) -> None:
+def test_node_logs_the_start_time_of_a_chain_that_has_not_started(tmp_path: Path) -> None:
     """Its nodes are in step and may vote: nothing else would tell why no block comes."""
     cluster = make_cluster(
         tmp_path / "net", ("solo",), genesis_time_ms=4_102_444_800_000, parameters=DEFAULT_PARAMETERS

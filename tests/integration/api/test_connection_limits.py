@@ -85,7 +85,7 @@ async def test_idle_connection_is_closed(connect: Connect, monkeypatch: pytest.M
     await ask(asks)
 
 
-async def test_a_port_takes_its_part_of_the_files_and_no_more(connect: Connect) -> None:
+async def test_connections_over_the_limit_are_closed_until_a_slot_is_free(connect: Connect) -> None:
     """Beyond them the store could open none, and the node would end."""
     asks, silent, leaves = await connect(), await connect(), await connect()
     await ask(asks)
@@ -102,7 +102,7 @@ async def test_a_port_takes_its_part_of_the_files_and_no_more(connect: Connect) 
 
 
 @pytest.mark.parametrize("connect", [PortLimits(silent_max=1)], indirect=True)
-async def test_the_oldest_that_asks_nothing_makes_room(connect: Connect) -> None:
+async def test_oldest_silent_connection_is_closed_to_make_room(connect: Connect) -> None:
     """At the port for peers: strangers keep nobody out."""
     silent = await connect()
     await ask(await connect())
@@ -110,7 +110,7 @@ async def test_the_oldest_that_asks_nothing_makes_room(connect: Connect) -> None
 
 
 @pytest.mark.parametrize("connect", [FOR_PEERS], indirect=True)
-async def test_a_connection_for_peers_ends_with_its_first_answer(connect: Connect) -> None:
+async def test_peer_port_closes_a_connection_after_its_first_response(connect: Connect) -> None:
     """Unless it becomes a WebSocket: nobody stays there who has proven nothing."""
     asks = await connect()
     await ask(asks)
@@ -152,7 +152,7 @@ async def test_malformed_request_gets_a_problem_response(connect, caplog, reques
     assert caplog.records == []
 
 
-async def test_an_address_of_a_thousand_places_is_read(connect):
+async def test_url_with_a_thousand_pop_parameters_is_accepted(connect):
     reader, writer = await connect()
     places = "&".join(f"pop=site-{number}%3DGB%2C1.3" for number in range(1_000))
     writer.write(f"GET /?{places} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())

@@ -53,7 +53,7 @@ def scraped(scrape: str) -> dict[str, Family]:
     return families_of(scrape)
 
 
-def test_the_table_and_the_scrape_name_the_same_metrics(scraped: dict[str, Family]) -> None:
+def test_documented_metrics_match_the_exported_ones(scraped: dict[str, Family]) -> None:
     rows = re.findall(r"^\| `(\w+)` \| (gauge|counter|histogram) \|", OF_NODES, re.MULTILINE)
     assert sorted(rows) == sorted((family.name, family.kind) for family in scraped.values())
 
@@ -67,18 +67,18 @@ def test_every_label_is_named_beside_its_metric(scraped: dict[str, Family]) -> N
     assert missing == []
 
 
-def test_the_text_beside_the_table_names_metrics_that_are(scraped: dict[str, Family]) -> None:
+def test_metrics_mentioned_in_the_manual_exist(scraped: dict[str, Family]) -> None:
     named = set(re.findall(r"\b(?:ledgerd|process|python)_\w+", OF_NODES))
     # The alerts also name metrics that only ledgerd serve has; test_monitoring.py checks these.
     assert {name for name in named if not name.startswith("ledgerd_service_")} <= set(scraped)
 
 
-def test_names_are_as_the_conventions_have_it(scrape: str) -> None:
+def test_metric_names_follow_the_conventions(scrape: str) -> None:
     assert faults_of(scrape) == []
 
 
 @pytest.mark.skipif(PROMTOOL is None, reason="promtool is not installed: Debian package prometheus")
-def test_promtool_finds_nothing_to_say(scrape: str) -> None:
+def test_promtool_reports_no_problems(scrape: str) -> None:
     assert check_with_promtool(scrape) == ""
 
 
@@ -94,12 +94,12 @@ def test_promtool_finds_nothing_to_say(scrape: str) -> None:
         ('# HELP a x\n# TYPE a gauge\na{someLabel="b"} 1\n', "not in small letters"),
     ],
 )
-def test_the_conventions_catch_what_they_forbid(line: str, fault: str) -> None:
+def test_convention_check_detects_violations(line: str, fault: str) -> None:
     (found,) = faults_of(line)
     assert fault in found
 
 
-def test_values_are_the_nodes(scraped: dict[str, Family]) -> None:
+def test_metric_values_reflect_the_nodes_state(scraped: dict[str, Family]) -> None:
     assert scraped["ledgerd_slot"].samples == [({}, 13.0)]
     assert scraped["ledgerd_clock_skew_seconds"].samples == [({}, -0.005)]
     assert [labels["state"] for labels, value in scraped["ledgerd_signing"].samples if value] == ["clear"]
@@ -140,7 +140,7 @@ def test_requests_and_latency_are_reported_by_route(scrape: str, scraped: dict[s
         assert line in scrape.splitlines()
 
 
-def test_labels_are_bounded_by_the_program(scraped: dict[str, Family]) -> None:
+def test_label_values_come_from_fixed_sets(scraped: dict[str, Family]) -> None:
     def values(name: str, label: str) -> list[str]:
         return sorted({labels[label] for labels, _ in scraped[name].samples})
 

@@ -71,7 +71,7 @@ async def test_one_client_cannot_take_all_connections(url: str, monkeypatch: pyt
         writer.close()
 
 
-async def test_bodies_are_short(url: str) -> None:
+async def test_oversized_bodies_are_refused(url: str) -> None:
     async with ClientSession() as session:
         for path in ("", "/calls", "/answer", "/record"):
             headers = {"Content-Type": "application/json"}

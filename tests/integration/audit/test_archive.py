@@ -62,7 +62,7 @@ def verified(*arguments: object) -> Result:
     return CliRunner().invoke(verify.app, ["archive", *map(str, arguments)])
 
 
-async def test_files_are_made_once_and_prove_themselves(served, tmp_path):
+async def test_archive_files_are_created_once_and_verify_on_their_own(served, tmp_path):
     done = await served.archive("calls")
     assert (done.exit_code, done.stdout) == (0, "")
     assert "each file holds 1,024 blocks" in done.stderr

@@ -113,7 +113,7 @@ def twins(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Twins]:
         stop_all(nodes)
 
 
-def test_two_histories_are_found_and_blamed(twins: Twins) -> None:
+def test_compare_finds_the_fork_and_names_the_faulty_producer(twins: Twins) -> None:
     status, lines, report = twins.verify("compare", *(node.url for node in twins.nodes))
     assert (
         status,
@@ -139,7 +139,7 @@ def test_two_histories_are_found_and_blamed(twins: Twins) -> None:
     assert is_vote_fault(*votes)
 
 
-def test_both_extend_what_was_seen_before_and_not_each_other(twins: Twins) -> None:
+def test_forks_are_consistent_with_a_shared_checkpoint_but_not_each_other(twins: Twins) -> None:
     far = twins.folder / "far.json"
     first, second = (node.url for node in twins.nodes)
     for number, url in enumerate((first, second), 1):
@@ -156,7 +156,7 @@ def test_both_extend_what_was_seen_before_and_not_each_other(twins: Twins) -> No
     assert (status, lines[0].startswith("OK: ")) == (0, True)
 
 
-def test_the_same_node_twice_has_one_history(twins: Twins) -> None:
+def test_comparing_a_node_with_itself_reports_one_history(twins: Twins) -> None:
     status, lines, _ = twins.verify("compare", twins.nodes[0].url, twins.nodes[0].url)
     assert (status, lines[0].startswith("OK: one history (")) == (0, True)
 

@@ -20,7 +20,7 @@ NAME = "witness.example/w1"
 pytestmark = pytest.mark.xdist_group("cluster")
 
 
-def test_a_killed_node_shows_the_cosignature_again(tmp_path: Path) -> None:
+def test_cosignature_survives_a_node_kill(tmp_path: Path) -> None:
     parameters = msgspec.structs.replace(DEFAULT_PARAMETERS, slot_ms=200)
     cluster = make_cluster(tmp_path / "net", ["solo"], genesis_time_ms=wall_ms(), parameters=parameters)
     log, witness = LogKey.generate(), LogKey.generate()

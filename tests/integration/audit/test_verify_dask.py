@@ -27,7 +27,7 @@ def dask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DaskCluster]:
 
 
 @pytest.mark.parametrize("change", [None, "record_contradicts_itself", "signature_flipped"])
-def test_a_cluster_says_what_one_process_says(
+def test_dask_cluster_gives_the_same_verdict_as_one_process(
     change: str | None, parts: Parts, genesis_file: Path, tmp_path: Path, dask: DaskCluster
 ) -> None:
     if change is not None:
@@ -41,7 +41,7 @@ def test_a_cluster_says_what_one_process_says(
     )
 
 
-def test_it_is_said_who_checks_and_what_does_not_go_together(
+def test_dask_option_reports_its_threads_and_conflicting_options(
     parts: Parts, genesis_file: Path, tmp_path: Path, dask: DaskCluster
 ) -> None:
     export = tmp_path / "chain.export"
@@ -58,7 +58,7 @@ def test_it_is_said_who_checks_and_what_does_not_go_together(
     assert "--dask" in said("--reference", is_released_form=True)
 
 
-def test_without_a_scheduler_or_workers_a_sentence_says_so(parts: Parts, genesis_file: Path, tmp_path: Path) -> None:
+def test_missing_scheduler_or_workers_gives_a_clear_error(parts: Parts, genesis_file: Path, tmp_path: Path) -> None:
     export = tmp_path / "chain.export"
     export.write_bytes(parts.to_export())
     with ExitStack() as stack:

@@ -52,7 +52,7 @@ def verdict(target: Path, genesis_file: Path, *options: object) -> tuple[int, st
 
 
 @pytest.mark.parametrize("change", [None, "record_contradicts_itself", "signature_flipped"])
-def test_two_jobs_say_what_one_says(
+def test_two_jobs_give_the_same_verdict_as_one(
     change: str | None, parts: Parts, data_dir: Path, genesis_file: Path, tmp_path: Path
 ) -> None:
     if change is not None:
@@ -122,7 +122,7 @@ def stalled(original: Parts, genesis_file: Path, tmp_path: Path) -> Iterator[Sta
     wait_until(lambda: all(map(is_gone, workers)))
 
 
-def test_a_worker_that_is_killed(stalled: Stalled) -> None:
+def test_killed_worker_ends_the_audit_with_an_error(stalled: Stalled) -> None:
     for worker in stalled.workers:
         os.kill(worker, signal.SIGKILL)
     wait_until(lambda: all(map(is_gone, stalled.workers)))
@@ -133,7 +133,7 @@ def test_a_worker_that_is_killed(stalled: Stalled) -> None:
     assert "If memory is low, use --jobs 1" in err
 
 
-def test_an_audit_that_is_interrupted(stalled: Stalled) -> None:
+def test_interrupted_audit_suggests_resume_and_stops_its_workers(stalled: Stalled) -> None:
     stalled.process.send_signal(signal.SIGINT)
     status, out, err = stalled.end()
     assert (status, out) == (2, "")
@@ -149,7 +149,9 @@ def test_an_audit_that_is_killed_leaves_no_worker(stalled: Stalled) -> None:
     wait_until(lambda: all(map(is_gone, stalled.workers)))
 
 
-def test_an_audit_that_goes_on(original: Parts, genesis_file: Path, tmp_path: Path) -> None:
+def test_resumed_audit_skips_checked_blocks_and_gives_the_same_verdict(
+    original: Parts, genesis_file: Path, tmp_path: Path
+) -> None:
     export, state = tmp_path / "chain.export", tmp_path / "audit.state"
     export.write_bytes(original.to_export())
     first = verdict(export, genesis_file, "--resume", state)

@@ -101,7 +101,7 @@ def node(data_dir: Path, genesis: Genesis) -> Iterator[Node]:
     running.close()
 
 
-def test_a_running_node(node: Node, genesis: Genesis, original: Parts) -> None:
+def test_chain_of_a_running_node_is_verified_with_one_request(node: Node, genesis: Genesis, original: Parts) -> None:
     source = NodeSource(node.url + "/")
     report = verify_chain(source, genesis, rules=rules_of(genesis))
     source.close()
@@ -145,14 +145,14 @@ def test_a_node_that_sends_too_slowly_is_refused() -> None:
         list(yield_unless_slow(iter(slow), "", lambda: next(times)))
 
 
-def test_a_node_that_refuses(node: Node) -> None:
+def test_http_error_from_the_node_raises_store_error(node: Node) -> None:
     node.status = 503
     with pytest.raises(StoreError, match="503") as refused:
         NodeSource(node.url)
     assert refused.value.hint == ""
 
 
-async def test_a_node_that_joined_by_a_snapshot_names_ways_out() -> None:
+async def test_node_joined_from_a_snapshot_is_refused_with_a_hint() -> None:
     node = ApiNode()
     await node.submit_transactions(
         [encode(sign([encode(next(generate_records(Traffic(seed=8, start_ms=NOW_MS - 3_600_000))))]))]
@@ -196,7 +196,9 @@ def test_a_bar_on_a_terminal(original: Parts, tmp_path: Path) -> None:
     assert b"auditing" in seen
 
 
-def test_the_second_implementation_reads_a_node(node: Node, genesis: Genesis, tmp_path: Path) -> None:
+def test_reference_verifier_reads_a_node_despite_a_lost_connection(
+    node: Node, genesis: Genesis, tmp_path: Path
+) -> None:
     """By what the first asks of it, lost connection and all."""
     path = tmp_path / "genesis.json"
     path.write_bytes(genesis_to_json(genesis))

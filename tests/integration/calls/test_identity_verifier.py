@@ -152,7 +152,7 @@ async def test_revoked_certificate_is_no_longer_accepted(tmp_path, monkeypatch):
         assert await ask({"gone": carriers["gone"]}) == set()
 
 
-async def test_certificates_like_those_in_the_united_states(tmp_path):
+async def test_us_style_shaken_certificates_and_crls_are_handled(tmp_path):
     """The STI-PA's signer and one authority mark their policies as critical; another writes NULL parameters."""
     administrator, strict, old = make_root("STI-PA"), make_root("Strict", [SHAKEN_POLICY]), make_root("Old")
     lister = administrator.issue("CRL", uses=["crl_sign"], critical=[x509.BasicConstraints(True, 0), SHAKEN_POLICY])
@@ -198,7 +198,7 @@ async def test_verifier_does_not_fetch_from_private_addresses(tmp_path):
         await site.web.close()
 
 
-def test_which_addresses_are_public():
+def test_private_and_special_use_addresses_are_not_public():
     private = (
         "127.0.0.1",
         "10.1.2.3",
@@ -214,14 +214,14 @@ def test_which_addresses_are_public():
     assert is_public("93.184.215.14")
 
 
-def test_a_node_does_not_start_with_authorities_that_cannot_be_read(tmp_path):
+def test_unreadable_root_certificates_are_a_config_error(tmp_path):
     (tmp_path / "roots.pem").write_text("nothing")
     for name in ("roots.pem", "missing.pem"):
         with pytest.raises(ConfigError):
             IdentityVerifier(tmp_path / name)
 
 
-def test_a_node_does_not_start_with_a_key_that_signs_no_calls(tmp_path):
+def test_invalid_signing_key_or_missing_url_is_a_config_error(tmp_path):
     pair = write_certificate(tmp_path, hosts=["localhost"])
     for key, url in ((pair.certificate, "https://cert.example/a.pem"), (pair.key, "")):
         with pytest.raises(ConfigError):

@@ -47,7 +47,7 @@ async def test_a_file_is_read_again_when_it_changes(responder, tmp_path: Path, m
 
 
 @pytest.mark.parametrize("is_number", [True, False])
-async def test_a_database_is_asked_for_each_number(responder, tmp_path: Path, is_number: bool):
+async def test_database_is_queried_on_each_lookup(responder, tmp_path: Path, is_number: bool):
     path = tmp_path / "numbers.db"
     with closing(sqlite3.connect(path)) as database:
         database.execute(
@@ -76,7 +76,7 @@ async def test_a_database_with_numbers_that_would_never_be_found_is_refused(resp
             use_number_status_source(stack, str(path), responder)
 
 
-async def test_a_service_is_asked_and_nobody_refused_without_its_answer(responder):
+async def test_http_source_is_cached_and_its_failures_give_no_status(responder):
     asked: list[str] = []
     answers: dict[str, Any] = {
         f"+{ANNA}": {"status": "exclusive"},
@@ -108,7 +108,7 @@ async def test_a_service_is_asked_and_nobody_refused_without_its_answer(responde
 
 
 @pytest.mark.parametrize("content", [None, b"\xff\xfe", b"SQLite format 3\0", b"number\n"])
-async def test_a_node_does_not_start_with_a_source_that_cannot_be_read(responder, tmp_path: Path, content):
+async def test_unreadable_source_is_a_config_error(responder, tmp_path: Path, content):
     path = tmp_path / "numbers"
     if content is not None:
         path.write_bytes(content)

@@ -93,7 +93,7 @@ def documented(beginning: str) -> list[str]:
     return shlex.split(found.partition(" > ")[0].replace("\\\n", ""))
 
 
-def test_the_manual_works_as_it_stands(node: DevNode, tmp_path: Path) -> None:
+def test_documented_commands_screen_calls_and_save_receipts(node: DevNode, tmp_path: Path) -> None:
     """A program screens calls and keeps receipts; so does one with a rule of its own."""
     _, *key = documented("python -m ledgerd.own_number key")
     public_key = run(tmp_path, *key).communicate(timeout=60)[0].strip()
@@ -128,7 +128,7 @@ def test_the_manual_works_as_it_stands(node: DevNode, tmp_path: Path) -> None:
         assert f"{call(node, FRIEND)} call from {FRIEND} by dev: taken\n" == next(lines)
 
 
-def test_a_link_for_a_customer(node: DevNode) -> None:
+def test_customer_link_has_the_key_in_its_fragment_and_requires_https(node: DevNode) -> None:
     """The private key is behind the #, and only there; other addresses than those of HTTPS are refused."""
     _, *command = documented("ledgerctl numbers certificate .* --link")
     known = {"submit.pem": str(node.home / "submit.pem")}
@@ -188,7 +188,7 @@ def test_one_link_is_revoked_while_the_node_runs(node: DevNode, tmp_path: Path, 
             node.ctl("numbers", "revoke-certificate", wrong, "--file", file)
 
 
-def test_programs_that_say_card_keep_working(node: DevNode, tmp_path: Path) -> None:
+def test_card_command_and_argument_still_work(node: DevNode, tmp_path: Path) -> None:
     key = UserKey.make(tmp_path / "me.pem")
     card = node.ctl("numbers", "card", NUMBER, key.public_key.hex(), "--key", node.home / "submit.pem").encode()
     assert OwnNumber(node.url, NUMBER, ADDRESS, key=tmp_path / "me.pem", card=card).register() > 0
@@ -201,7 +201,7 @@ def told(one: OwnNumber, path: str, document: dict[str, object]) -> str:
     return refused.value.what
 
 
-def test_nobody_else_hears_of_calls_or_answers_them(node: DevNode, tmp_path: Path) -> None:
+def test_only_the_registered_user_can_see_or_answer_its_calls(node: DevNode, tmp_path: Path) -> None:
     anna, bert = user(node, tmp_path, NUMBER), user(node, tmp_path, "+442071838751")
     with pytest.raises(TokenRefused, match="does not match the key registered for this number"):
         next(aside(anna))
@@ -228,7 +228,7 @@ def test_nobody_else_hears_of_calls_or_answers_them(node: DevNode, tmp_path: Pat
         anna.answer("00" * 16, is_refused=True)
 
 
-def test_a_user_records_the_calls_that_it_made_as_they_were(node: DevNode, tmp_path: Path) -> None:
+def test_user_record_is_accepted_only_if_it_matches_the_call(node: DevNode, tmp_path: Path) -> None:
     """A call between two customers of one carrier: both hear of it, and neither can make more of it than it was."""
     anna, bert = user(node, tmp_path, NUMBER), user(node, tmp_path, "+442071838751")
     anna.register()
@@ -303,7 +303,7 @@ def aside(one: OwnNumber) -> Iterator[bytes]:
         yield from lines
 
 
-def test_a_stolen_certificate_and_a_clock_that_is_off(node: DevNode, tmp_path: Path) -> None:
+def test_stolen_or_expired_certificates_and_wrong_times_are_refused(node: DevNode, tmp_path: Path) -> None:
     anna = user(node, tmp_path, NUMBER)
     thief = UserKey.make(tmp_path / "thief.pem")
     number, now_ms = hash_number(anna.chain_id, anna.digits), anna.get("/v1/registrations/own/challenge")["now_ms"]

@@ -80,7 +80,7 @@ async def network(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncItera
         yield Network(tmp_path, site, stack)
 
 
-async def test_a_signature_arrives_although_a_network_on_the_way_drops_it(network):
+async def test_signature_dropped_in_transit_is_found_at_the_placement_service(network):
     """At the node that is the CPS, and at another one of its carrier."""
     for name, code in (("alfa", "1111"), ("bravo", "2222")):
         network.carrier(name, code)
@@ -135,7 +135,7 @@ def curl(network: Network, name: str, path: str, *more: str) -> tuple[int, str]:
     return int(status), body
 
 
-async def test_other_programs_use_the_service_as_the_standard_says(network, monkeypatch):
+async def test_placement_api_follows_rfc_8816_and_enforces_access(network, monkeypatch):
     """RFC 8816, 9. Only the carrier itself gets what others have left, and only carriers leave something."""
     for name, code in (("alfa", "1111"), ("bravo", "2222"), ("customer", "")):
         network.carrier(name, code)
@@ -178,7 +178,7 @@ async def test_other_programs_use_the_service_as_the_standard_says(network, monk
     assert [(await ask("bravo", path, *kind, "-d", token))[0] for _ in range(2)] == [201, 429]
 
 
-async def test_options_that_need_others_say_so(network):
+async def test_stir_options_without_their_prerequisites_are_rejected(network):
     network.carrier("alfa", "1111")
     key = (network.folder / "alfa.key").read_bytes().partition(b"-----BEGIN CERTIFICATE")[0]
     (network.folder / "bare.key").write_bytes(key)

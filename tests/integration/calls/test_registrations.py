@@ -80,7 +80,7 @@ async def members() -> AsyncIterator[list[Member]]:
         yield found
 
 
-async def test_a_customer_is_found_and_nobody_else_speaks_for_the_number(members: list[Member]) -> None:
+async def test_customer_is_found_and_uncertified_registrations_are_rejected(members: list[Member]) -> None:
     carrier, caller, between = members
     heard: list[bytes] = []
     traffic: Any = between.end.node.traffic

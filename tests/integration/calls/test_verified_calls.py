@@ -177,7 +177,7 @@ async def test_the_proxy_forwards_a_call_with_its_signatures(tmp_path: Path, has
         assert (invite.all("Identity"), invite.all("X-Call-Announcement")) == ([first, second], [ID])
 
 
-async def test_the_node_is_told_what_becomes_of_calls_that_no_carrier_was_told_of(tmp_path: Path) -> None:
+async def test_node_receives_the_events_of_unannounced_calls(tmp_path: Path) -> None:
     async with arranged(tmp_path) as calls:
         calls.node.answer = {"id": None, "call": ID, "told": None, "why": "no member serves the callee's number"}
         status, invite, cdr = await calls.call(calls.own)
@@ -197,7 +197,7 @@ VERDICTS = {
 }
 
 
-async def test_each_verdict_has_its_deed(tmp_path: Path) -> None:
+async def test_each_verdict_triggers_its_action_and_produces_a_cdr(tmp_path: Path) -> None:
     """Mark, label, pass, refuse; and a refused call has a CDR."""
     async with arranged(tmp_path) as calls:
         for verdict, expected in VERDICTS.items():
@@ -215,7 +215,7 @@ async def test_each_verdict_has_its_deed(tmp_path: Path) -> None:
         assert (await calls.call(calls.other))[0] == 403
 
 
-async def test_deeds_and_ways_are_settings(tmp_path: Path) -> None:
+async def test_verdict_actions_and_customer_route_are_configurable(tmp_path: Path) -> None:
     """DOWNSTREAM is where the phone is: calls from outside go elsewhere, and time out there."""
     async with arranged(tmp_path, {"CUSTOMERS": f'"sip:{OTHER_CARRIER}:9"'}) as calls:
         calls.node.answer = {"verdict": "unknown", "id": None}
@@ -242,7 +242,7 @@ NONSENSE = (
 )
 
 
-async def test_nonsense_lets_calls_through(tmp_path: Path) -> None:
+async def test_calls_proceed_when_the_node_response_is_invalid(tmp_path: Path) -> None:
     async with arranged(tmp_path) as calls:
         for answer in NONSENSE:
             calls.node.answer = answer
@@ -313,7 +313,7 @@ class ShortForms(Caller):
         super().send(Message(message.start, headers, message.body), addr)
 
 
-async def test_a_call_is_stopped_and_refused_as_regulators_ask(tmp_path: Path) -> None:
+async def test_forged_call_is_refused_with_603_and_a_reason_header(tmp_path: Path) -> None:
     """Whatever its Call-ID is called, and whether it rings already."""
     settings = {"REFUSAL": '"603+"', "REFUSAL_CONTACT": '"url=https://carrier.example/refused"'}
     async with arranged(tmp_path, settings) as calls:

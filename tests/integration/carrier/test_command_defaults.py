@@ -88,7 +88,7 @@ def test_with_several_chains_the_partner_or_the_option_chooses(alpha, server, tm
     assert [path.split("/")[2] for path, _ in server.requests] == ["beta", "gamma"]
 
 
-def test_commands_that_need_the_governance_key_say_so(alpha, server, tmp_path):
+def test_commands_report_a_missing_governance_key(alpha, server, tmp_path):
     offline = alpha.govern_key.rename(tmp_path / "offline.pem")
     for app, command in [(ledgerctl, "propose seats 4"), (ledger_settle, "agreement mailbox")]:
         assert "requires the governance key" in str(run(app, command).exception)
@@ -120,7 +120,7 @@ def test_without_a_directory_the_same_options_are_required_as_before(app, comman
     assert (result.exit_code, f"'{missing}'" in result.output) == (2, True)
 
 
-def test_a_partner_whose_chain_is_closed_is_not_looked_for_on_another(alpha, server, tmp_path):
+def test_partner_with_a_closed_chain_is_reported_without_a_request(alpha, server, tmp_path):
     make_chain(alpha, make_carrier(tmp_path, "gamma"))
     data = alpha.chain("beta").data
     data.mkdir(exist_ok=True)

@@ -57,7 +57,7 @@ def count_of(client: Client) -> int:
     return sum(1 for _ in client.records())
 
 
-def test_from_a_record_to_its_receipt(node: LocalNode, tmp_path: Path) -> None:
+def test_submitted_records_become_final_and_have_verifiable_receipts(node: LocalNode, tmp_path: Path) -> None:
     genesis = node.place.home.parent / "genesis.json"
     with Client(node.place.url, node.place.token, genesis=genesis) as ledger:
         handed = ledger.submit(make_records(2_300))
@@ -77,7 +77,7 @@ def test_from_a_record_to_its_receipt(node: LocalNode, tmp_path: Path) -> None:
         ledger.receipt(handed[7].tx_id, 7)
 
 
-def test_a_node_that_is_killed_in_the_middle_of_a_batch(node: LocalNode) -> None:
+def test_each_record_counts_once_when_the_node_is_killed_mid_batch(node: LocalNode) -> None:
     records = make_records(12_000)
     with Client(node.place.url, node.place.token) as ledger:
         before = count_of(ledger)
@@ -93,7 +93,7 @@ def test_a_node_that_is_killed_in_the_middle_of_a_batch(node: LocalNode) -> None
         assert count_of(ledger) == before + len(records)
 
 
-def test_events_go_on_after_a_restart(node: LocalNode) -> None:
+def test_events_resume_without_gaps_after_a_node_restart(node: LocalNode) -> None:
     heights: list[int] = []
 
     def listen() -> None:
@@ -118,7 +118,7 @@ def test_events_go_on_after_a_restart(node: LocalNode) -> None:
     assert heights == list(range(heights[0], heights[0] + len(heights)))
 
 
-def test_an_answer_that_is_lost_and_a_node_without_room(node: LocalNode) -> None:
+def test_client_retries_lost_responses_and_overload_without_duplicates(node: LocalNode) -> None:
     records = make_records(3_000)
     with relay_to(node.place.url, 429, "lost", "cut", 503, "slow") as relay:
         with Client(node.place.url) as ledger:
@@ -134,7 +134,7 @@ def test_an_answer_that_is_lost_and_a_node_without_room(node: LocalNode) -> None
     assert len({(one.tx_id, one.index) for one in handed}) == len(records)
 
 
-def test_the_next_node_when_one_is_down(node: LocalNode) -> None:
+def test_client_fails_over_to_the_next_node(node: LocalNode) -> None:
     with (
         relay_to(node.place.url) as first,
         relay_to(node.place.url) as second,
@@ -149,7 +149,7 @@ def test_the_next_node_when_one_is_down(node: LocalNode) -> None:
         assert (first.seen, second.seen) == (1, 1)
 
 
-def test_nonsense(node: LocalNode) -> None:
+def test_malformed_response_raises_node_error(node: LocalNode) -> None:
     for body in (b"", b"<html>", b"[]", b'{"results": [{}]}', b"\xff" * 100):
         with (
             relay_to(node.place.url, body) as relay,
@@ -159,7 +159,7 @@ def test_nonsense(node: LocalNode) -> None:
             ledger.submit(make_records(2))
 
 
-def test_what_a_user_forgets(node: LocalNode) -> None:
+def test_common_usage_mistakes_raise_explanatory_errors(node: LocalNode) -> None:
     with Client(node.place.url) as ledger, pytest.raises(TokenRefused, match="ledgerctl token new"):
         ledger.submit(make_records(1))
     with Client(f"http://{node.place.listen}") as ledger, pytest.raises(NodeError, match="not its peer address"):
@@ -182,7 +182,7 @@ def tls_relay(node: LocalNode, pair: Pair) -> Iterator[str]:
         yield relay.url
 
 
-async def test_tls(node: LocalNode, tmp_path: Path) -> None:
+async def test_clients_accept_only_valid_trusted_tls_certificates(node: LocalNode, tmp_path: Path) -> None:
     authority = write_certificate(tmp_path, "Authority", file="authority")
     good = write_certificate(tmp_path, hosts=["127.0.0.1"], signer=authority, file="good")
     over = write_certificate(tmp_path, hosts=["127.0.0.1"], signer=authority, file="over", days=(-9, -1))

@@ -33,7 +33,7 @@ PRINTED = {
 """By the place of the program in the page; those that hand records in come first."""
 
 
-def test_programs_do_what_they_say(tmp_path: Path) -> None:
+def test_documented_programs_print_the_expected_output(tmp_path: Path) -> None:
     cluster = make_cluster(tmp_path / "net", ["alpha"], genesis_time_ms=wall_ms())
     (tmp_path / "genesis.json").write_bytes(cluster.genesis_file.read_bytes())
     node = WarmNode(cluster.nodes[0])

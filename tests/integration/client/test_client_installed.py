@@ -85,7 +85,7 @@ def run(tmp_path: Path, request: pytest.FixtureRequest) -> Callable[..., subproc
     return run_command
 
 
-def test_a_program_beside_such_modules(
+def test_client_import_is_not_shadowed_by_user_modules(
     installed: Path, run: Callable[..., subprocess.CompletedProcess[str]], tmp_path: Path
 ) -> None:
     (tmp_path / "program.py").write_text(PROGRAM)
@@ -95,14 +95,14 @@ def test_a_program_beside_such_modules(
 
 
 @pytest.mark.parametrize("program", ["ledgerd", "ledgerctl", "ledger-agent", "ledger-verify", "ledger-settle"])
-def test_the_commands_beside_such_modules(
+def test_commands_start_beside_user_modules_with_clashing_names(
     installed: Path, run: Callable[..., subprocess.CompletedProcess[str]], program: str
 ) -> None:
     done = run(installed / program, "--help")
     assert (done.returncode, done.stderr, "Usage:" in done.stdout) == (0, "", True)
 
 
-def test_commands_that_do_their_work(
+def test_installed_commands_verify_a_receipt_and_a_chain(
     installed: Path,
     run: Callable[..., subprocess.CompletedProcess[str]],
     tmp_path: Path,

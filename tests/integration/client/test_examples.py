@@ -69,13 +69,13 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Folder]:
         yield found
 
 
-def test_a_csv_file_is_submitted(folder: Folder) -> None:
+def test_csv_example_submits_rows_and_reports_each_outcome(folder: Folder) -> None:
     assert re.fullmatch(r"line 2: stored\nline 3: stored\nline 4: refused: end_time: .*\n", folder.submitted)
     again = folder.printed("submit_csv.py", "calls.csv")
     assert again.startswith("line 2: already stored\nline 3: already stored\nline 4: refused: ")
 
 
-def test_the_chain_is_followed(folder: Folder) -> None:
+def test_follow_example_prints_the_first_block(folder: Folder) -> None:
     command = [sys.executable, str(EXAMPLES / "follow.py")]
     with subprocess.Popen(command, env=folder.environment, stdout=subprocess.PIPE, text=True) as following:
         assert following.stdout is not None

@@ -86,7 +86,7 @@ def make_past(cluster: Cluster) -> dict[bytes, int]:
 
 
 @pytest.mark.slow
-def test_a_node_that_was_off_for_a_thousand_blocks_catches_up_and_says_so(tmp_path: Path) -> None:
+def test_node_1000_blocks_behind_reports_syncing_and_catches_up(tmp_path: Path) -> None:
     """It answers 'syncing' with how far behind it is, then holds all of them."""
     sent: dict[bytes, int] = {}
     with running_cluster(
@@ -118,7 +118,7 @@ def test_a_node_that_was_off_for_a_thousand_blocks_catches_up_and_says_so(tmp_pa
             wait_until(f"{tx_id.hex()} final at the sleeper", lambda tx_id=tx_id: is_final(sleeper, tx_id))
 
 
-def test_two_of_four_make_nothing_final_and_go_on_when_the_others_return(tmp_path: Path) -> None:
+def test_finality_stops_without_a_quorum_and_resumes_with_one(tmp_path: Path) -> None:
     """Without a quorum records wait, stored but not final; when it is there again they become final unaided."""
     with running_cluster(tmp_path / "net") as (cluster, nodes):
         feeder = Feeder(cluster)

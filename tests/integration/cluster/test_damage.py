@@ -131,7 +131,7 @@ def test_syncing_from_the_only_voter_does_not_stall_it(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_without_renewal_a_damaged_table_is_told_and_a_start_that_needs_it_names_it(tmp_path: Path) -> None:
+def test_damaged_table_is_reported_and_blocks_startup_if_rebuild_is_off(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "net", arguments=("--rebuild", "no")) as (cluster, nodes):
         damaged = nodes[2]
         feeder = Feeder(cluster)

@@ -102,7 +102,7 @@ def test_equivocating_producer_is_ejected(
         assert events(node, "peer message rejected") == []
 
 
-def test_a_chain_that_is_not_of_this_machine_is_refused(tmp_path: Path) -> None:
+def test_equivocator_refuses_to_run_with_non_local_addresses(tmp_path: Path) -> None:
     cluster = make_cluster(tmp_path / "net", MEMBERS, genesis_time_ms=wall_ms())
     place = cluster.nodes[0]
     for name, value in (("endpoint", "ws://chain.example:9090"), ("peers", ["ws://192.0.2.1:9090"])):

@@ -161,7 +161,7 @@ def test_a_full_disk_refuses_records_and_recovers_by_itself(tmp_path: Path) -> N
 # --- SIGTERM --------------------------------------------------------------------------------------------------
 
 
-def test_a_stop_under_load_keeps_every_answer(net: Net) -> None:
+def test_shutdown_under_load_loses_no_acknowledged_record(net: Net) -> None:
     """SIGTERM amid submissions: status 0 within seconds, and what was answered 2xx is final after the restart."""
     cluster, nodes = net
     node = nodes[1]
@@ -238,7 +238,7 @@ def test_a_stranger_is_refused_with_the_reason_on_both_sides(net: Net, loop: Loo
     _assert_unaffected(net)
 
 
-def test_nonsense_on_the_peer_port_does_no_harm(net: Net) -> None:
+def test_garbage_on_the_peer_port_does_not_affect_the_cluster(net: Net) -> None:
     """Random bytes, HTTP, frames too large, cut short or of the wrong kind, and connections that say nothing."""
     _, nodes = net
     address = nodes[0].place.listen
@@ -315,7 +315,7 @@ def _assert_unaffected(net: Net) -> None:
 
 
 @pytest.mark.slow
-def test_two_halves_make_nothing_final_and_heal_to_one_chain(tmp_path: Path, loop: Loop) -> None:
+def test_even_partition_stops_finality_and_heals_to_one_chain(tmp_path: Path, loop: Loop) -> None:
     relays = Relays()
     with running_cluster(tmp_path / "net", prepare=lambda c: lead_through(relays, loop, c)) as (cluster, nodes):
         left, right = nodes[:2], nodes[2:]

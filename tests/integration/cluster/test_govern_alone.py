@@ -92,7 +92,7 @@ def walked(chain: Chain) -> list[str]:
     return said
 
 
-def test_what_the_guide_says_to_try(walked: list[str]) -> None:
+def test_governance_guide_commands_print_the_expected_output(walked: list[str]) -> None:
     members, _, added, revoked, shown, proposed, delegated, proved, producers = walked
     assert "Total weight is 1; a proposal needs 1 to pass." in members
     assert "and may sign from height" in added
@@ -179,11 +179,11 @@ def test_the_wrong_key_is_named_before_anything_is_signed(chain: Chain, walked: 
     assert "cannot read the" in chain.refused("delegate", "dev=1", "--key", tmp_path / "none.pem")
 
 
-def test_keys_of_nobody(chain: Chain) -> None:
+def test_listing_keys_of_an_unknown_member_fails(chain: Chain) -> None:
     assert "no such member" in chain.refused("key", "list", "nobody")
 
 
-def test_what_is_proved_and_what_is_proved_absent(chain: Chain, walked: list[str]) -> None:
+def test_prove_shows_presence_and_absence_and_rejects_invalid_proofs(chain: Chain, walked: list[str]) -> None:
     assert walked
     genesis = ["--genesis", chain.data / "dev" / "genesis.json"]
     assert chain.run("prove", "struck", "dev", *genesis).stdout.startswith("struck/dev does not exist.")
@@ -194,7 +194,7 @@ def test_what_is_proved_and_what_is_proved_absent(chain: Chain, walked: list[str
     assert "invalid chain state key" in chain.refused("prove", "crown", *genesis)
 
 
-def test_answers_are_as_the_document_says(chain: Chain, walked: list[str]) -> None:
+def test_governance_responses_match_the_api_document(chain: Chain, walked: list[str]) -> None:
     assert walked
     client = Client(chain.url)
     key_id = client.get("/v1/keys")["keys"][0]["key_id"]
@@ -215,7 +215,7 @@ def test_answers_are_as_the_document_says(chain: Chain, walked: list[str]) -> No
         check_answer("GET", path, 200, "application/json", client.get(path))
 
 
-def test_a_transaction_that_governs_holds_no_records(chain: Chain, walked: list[str]) -> None:
+def test_governance_transaction_has_no_records_or_receipts(chain: Chain, walked: list[str]) -> None:
     assert walked
     blocks = [Client(chain.url).get(f"/v1/blocks/{height}") for height in range(1, 4)]
     tx_id = next(tx["tx_id"] for block in blocks for tx in block["transactions"])

@@ -80,7 +80,7 @@ def assert_waits_and_votes_again(feeder: Feeder, nodes: list[LocalNode], waiting
     assert_nobody_contradicted_itself(nodes)
 
 
-def test_a_lost_disk_and_a_restored_backup(tmp_path: Path) -> None:
+def test_node_suspends_signing_after_disk_loss_or_a_restored_backup(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "net", slot_ms=SLOT_MS, epoch_slots=EPOCH_SLOTS) as (cluster, nodes):
         feeder = Feeder(cluster)
         make_final(feeder, nodes[0], 3)
@@ -98,7 +98,7 @@ def test_a_lost_disk_and_a_restored_backup(tmp_path: Path) -> None:
         assert_waits_and_votes_again(feeder, nodes, last, "old")
 
 
-def test_a_whole_cluster_that_restarts_is_at_work_again_at_once(tmp_path: Path) -> None:
+def test_restarted_cluster_resumes_signing_immediately(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "net", slot_ms=SLOT_MS) as (cluster, nodes):
         feeder = Feeder(cluster)
         make_final(feeder, nodes[0])
@@ -158,6 +158,8 @@ def clocks(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[int, Futur
 
 @pytest.mark.xdist_group("clocks")
 @pytest.mark.parametrize("skew_ms", SKEWS_MS)
-def test_a_clock_that_is_off_by_more_than_half_a_slot(clocks: dict[int, Future[None]], skew_ms: int) -> None:
+def test_node_with_clock_skew_stops_sealing_until_it_is_corrected(
+    clocks: dict[int, Future[None]], skew_ms: int
+) -> None:
     """It votes, seals nothing, says so, and seals again once its clock is right."""
     clocks[skew_ms].result()

@@ -26,7 +26,7 @@ def audit(node: LocalNode, genesis: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_node_with_damaged_rows_comes_back_whole(tmp_path: Path) -> None:
+def test_node_repairs_damaged_rows_while_running_and_at_startup(tmp_path: Path) -> None:
     """Once while it runs, in its turn and with its votes; then as one that cannot even start."""
     with running_cluster(tmp_path / "net", heartbeat_slots=2) as (cluster, nodes):
         damaged = nodes[2]

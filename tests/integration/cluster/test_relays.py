@@ -91,7 +91,7 @@ async def test_a_relay_that_alters_messages_only_interrupts_the_tunnel(make, cha
     assert right.faults == left.faults == []
 
 
-async def test_a_relay_cannot_stand_between_two_tunnels(make):
+async def test_man_in_the_middle_relay_fails_the_handshake(make):
     """It opens a tunnel to each side and copies the frames, as a proxy that ends TLS would."""
     relay = await make(MIDDLE)
     left, right = [await make(key, peers=[relay.url], candidates=()) for key in (LOW, HIGH)]

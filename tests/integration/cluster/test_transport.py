@@ -181,7 +181,7 @@ async def test_two_members_exchange_messages(make):
     assert b.messages == [(a.key_id, sent[0])]
 
 
-async def test_sending_to_nobody(make):
+async def test_send_to_an_unconnected_peer_returns_false(make):
     """A peer that is not connected."""
     a = await make(LOW)
     assert a.transport.send(b"\x01" * 20, Announce([bytes(32)])) is False
@@ -199,7 +199,7 @@ async def test_another_genesis_is_refused_with_both_ids(make):
     assert (a.events, b.events) == ([], [])
 
 
-async def test_a_stranger_is_refused(make):
+async def test_unknown_key_is_refused_and_named_at_both_ends(make):
     """Its key is named at both ends."""
     a = await make(LOW)
     b = await make(STRANGER, peers=[a.url])
@@ -209,7 +209,7 @@ async def test_a_stranger_is_refused(make):
     assert f"key id {STRANGER.key_id.hex()}" in b.refused[0]
 
 
-async def test_dialling_oneself_ends(make):
+async def test_node_stops_dialling_its_own_address(make):
     """The address is not dialled again."""
     a = await make(LOW)
     a.transport._dial(a.url)
@@ -217,7 +217,7 @@ async def test_dialling_oneself_ends(make):
     assert all("the same node key" in reason for reason in a.refused)
 
 
-async def test_an_address_where_nobody_listens_is_dialled_again_after_waits_that_double(make, monkeypatch):
+async def test_unreachable_address_is_redialled_with_capped_backoff(make, monkeypatch):
     """Up to a bound: who was dialled before it listened is met soon after."""
     pause, waits_ms = asyncio.sleep, []
 
@@ -235,7 +235,7 @@ async def test_an_address_where_nobody_listens_is_dialled_again_after_waits_that
     assert "cannot connect" in a.refused[0]
 
 
-async def test_silence_is_not_waited_for(make, monkeypatch):
+async def test_silent_connection_is_closed_after_the_handshake_timeout(make, monkeypatch):
     """A connection that does not shake hands."""
     monkeypatch.setattr(limits, "HANDSHAKE_TIMEOUT_MS", 50)
     a = await make(LOW)
@@ -244,7 +244,7 @@ async def test_silence_is_not_waited_for(make, monkeypatch):
     assert (close.code, "timed out" in close.reason) == (CloseCode.HANDSHAKE, True)
 
 
-async def test_silent_strangers_keep_no_member_out(make, monkeypatch):
+async def test_idle_unauthenticated_connections_do_not_block_a_member(make, monkeypatch):
     """They could take every place, and take it again whenever their time was up."""
     monkeypatch.setattr(limits, "HANDSHAKE_TIMEOUT_MS", 60_000)
     monkeypatch.setattr(limits, "HANDSHAKES_MAX", 2)
@@ -256,7 +256,7 @@ async def test_silent_strangers_keep_no_member_out(make, monkeypatch):
         assert not second.closed
 
 
-async def test_strangers_end_no_handshake_that_this_node_began(monkeypatch):
+async def test_inbound_handshakes_do_not_evict_an_outbound_handshake(monkeypatch):
     """Otherwise they could keep it from reaching others as well."""
     monkeypatch.setattr(limits, "HANDSHAKES_MAX", 1)
     handshakes = HandshakeLimiter()
@@ -273,7 +273,7 @@ async def test_strangers_end_no_handshake_that_this_node_began(monkeypatch):
         task.cancel()
 
 
-async def test_a_large_frame_before_the_proof(make):
+async def test_oversized_frame_during_the_handshake_closes_the_connection(make):
     """Strangers may send no more than a hello."""
     a = await make(LOW)
     async with raw_peer(a, shake=False) as ws:
@@ -288,7 +288,7 @@ async def test_a_large_frame_before_the_proof(make):
     # What a server sends right behind its answer has been read with that.
     [(Side.ACCEPTOR, limits.HANDSHAKE_BYTES_MAX), (Side.DIALLER, limits.HANDSHAKE_BYTES_MAX + 256 * 1024)],
 )
-async def test_only_a_few_kilobytes_are_read_of_strangers(make, monkeypatch, side, bytes_max):
+async def test_reads_from_unauthenticated_peers_are_limited(make, monkeypatch, side, bytes_max):
     """Whoever dialled: 32 of them with the largest frames would take 128 MiB."""
     monkeypatch.setattr(limits, "HANDSHAKE_TIMEOUT_MS", 1_000)
     read, feed = [], WebSocketReader.feed_data
@@ -458,7 +458,7 @@ async def test_a_banned_peer_is_refused(make):
     await until(lambda: any("banned" in str(event) for event in b.events))
 
 
-async def test_a_candidate_finds_room_however_many_others_there_are(make, monkeypatch):
+async def test_candidate_displaces_another_peer_at_the_peer_limit(make, monkeypatch):
     """Members may be a thousand, and each may have as many node keys as there is room: none may keep voters apart."""
     monkeypatch.setattr(limits, "PEERS_MAX", 3)
     small, *greedy, voter = keys = [PrivateKey.from_seed(name) for name in (b"small", b"1", b"2", b"3", b"voter")]
@@ -486,7 +486,7 @@ async def test_a_slow_peer_is_dropped(make, monkeypatch):
         assert "is too slow" in a.events[-1][2]
 
 
-async def test_pings_are_answered_one_after_the_other(make):
+async def test_pings_are_rate_limited(make):
     """A buffer full of them would keep the node from everybody else for a second."""
     a = await make(LOW)
     pings = 100
@@ -500,7 +500,7 @@ async def test_pings_are_answered_one_after_the_other(make):
         assert (await ws.receive()).type is aiohttp.WSMsgType.PONG
 
 
-async def test_a_busy_driver_holds_back_the_peer(make):
+async def test_busy_driver_pauses_reading_only_from_that_peer(make):
     """While the driver does not return, the peer's next message is not read; others are."""
     a = await make(LOW)
     a.gate = asyncio.Event()
@@ -535,7 +535,7 @@ async def test_addresses_of_candidates_are_learned(make):
     await c.close()
 
 
-async def test_a_learned_address_is_given_up(make):
+async def test_invalid_or_unreachable_learned_address_is_dropped(make):
     """One where nobody listens, or that is no candidate's, or may not be dialled."""
     a = await make(LOW)
     dead, sender = "ws://127.0.0.1:9", AuthenticatedPeer(MIDDLE.key_id, "carrier-b", "", 2)
@@ -556,7 +556,7 @@ async def test_a_learned_address_is_given_up(make):
     assert "cannot connect" in a.refused[0]
 
 
-async def test_a_candidate_that_was_met_at_a_learned_address_is_met_there_again(make):
+async def test_candidate_is_redialled_at_its_learned_address_after_an_outage(make):
     """The way between two of three is cut for a while: the third has no news to tell, and may be the next to go."""
     a = await make(LOW)
     b = await make(MIDDLE, peers=[a.url])
@@ -572,7 +572,7 @@ async def test_a_candidate_that_was_met_at_a_learned_address_is_met_there_again(
     await c.close()
 
 
-async def test_plaintext_is_for_loopback(make):
+async def test_plaintext_is_allowed_only_on_loopback(make):
     """A far address needs TLS, given or coming in."""
     with pytest.raises(ConfigError, match="only on loopback"):
         End(LOW, peers=["ws://192.0.2.1:9090"])
@@ -622,7 +622,7 @@ def test_invalid_address_is_refused(url):
         check_url(url, allow_plaintext=True)
 
 
-def test_loopback():
+def test_is_loopback_recognises_local_names_and_addresses():
     """By name or address."""
     hosts = ["localhost", "127.0.0.1", "127.9.9.9", "::1", "192.0.2.1", "node.example", ""]
     assert [is_loopback(host) for host in hosts] == [True, True, True, True, False, False, False]
@@ -658,7 +658,7 @@ async def test_node_switches_to_its_next_key(make):
     assert ("down", HIGH.key_id, "this node is switching to its next key") in b.events
 
 
-async def test_whoever_is_far_behind_takes_the_peers_that_its_operator_named(make):
+async def test_lagging_node_accepts_unknown_peers_only_if_configured(make):
     """One that it does not know yet by the address, and by name once the chain tells; nobody else."""
     entries = {LOW.key_id: ENTRIES[LOW.key_id]}
     a = await make(LOW, endpoint="ws://127.0.0.1:1")

@@ -121,7 +121,7 @@ def lost_slots(headers: Sequence[Header], ended: Mapping[bytes, int], epoch_slot
     return lost
 
 
-def test_upgraded_node_by_node_and_switched(
+def test_rolling_upgrade_and_protocol_switch_lose_no_record(
     founded: tuple[Feeder, list[LocalNode], list[LocalNode]], tmp_path: Path
 ) -> None:
     feeder, old, nodes = founded

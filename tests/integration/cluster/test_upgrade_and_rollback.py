@@ -102,7 +102,7 @@ def private_calls(node: Machine, program: Path) -> int:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("commit", RELEASES)
-def test_a_network_is_upgraded_under_load_and_set_back(commit: str, tmp_path: Path) -> None:
+def test_upgrade_and_rollback_under_load_lose_no_record(commit: str, tmp_path: Path) -> None:
     program = install_release(commit, tmp_path / "program")
     earlier = Release(program)
     cluster = earlier.found(tmp_path / "network", MEMBERS, slot_ms=500, epoch_slots=8)

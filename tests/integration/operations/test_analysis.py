@@ -64,7 +64,7 @@ def by_leg(records: list[CallRecord]) -> dict[str, list[CallRecord]]:
     return found
 
 
-def test_there_are_five_questions():
+def test_analysis_page_has_five_queries():
     assert len(QUESTIONS) == 5
 
 
@@ -76,7 +76,7 @@ async def test_a_csv_file_without_any_quality_or_energy_answers_too(ask):
     assert sum(row["attempts"] for row in ask("How many calls are answered", reading)) > 0
 
 
-async def test_how_routes_sound(ask):
+async def test_voice_quality_query_returns_call_counts_and_mean_mos(ask):
     rows = ask("What is the voice quality")
     measured = [record for record in [*RECORDS, OTHER_CALL_ID] if record.quality]
     assert sum(row["calls"] for row in rows) == len(measured)
@@ -86,7 +86,7 @@ async def test_how_routes_sound(ask):
     assert all(row["hour"].minute == 0 for row in rows)
 
 
-async def test_how_many_are_answered_and_delivered(ask):
+async def test_answer_rate_query_matches_the_records_of_each_leg(ask):
     rows = {row["leg"]: row for row in ask("How many calls are answered")}
     for leg, records in by_leg([*RECORDS, OTHER_CALL_ID]).items():
         talks = [talk_ms(record) / 1000 for record in records if talk_ms(record)]
@@ -101,7 +101,7 @@ async def test_how_many_are_answered_and_delivered(ask):
         }
 
 
-async def test_what_calls_cost_by_zone(ask):
+async def test_carbon_query_sums_co2_by_grid_zone(ask):
     rows = ask("What do calls cost")
     energies = [record.energy for record in [*RECORDS, OTHER_CALL_ID] if record.energy]
     grams = defaultdict(float)
@@ -113,7 +113,7 @@ async def test_what_calls_cost_by_zone(ask):
     assert [row["co2_g"] for row in rows] == sorted((row["co2_g"] for row in rows), reverse=True)
 
 
-async def test_which_calls_have_no_quality(ask):
+async def test_missing_quality_query_counts_unmeasured_answered_calls(ask):
     rows = ask("Which answered calls have no quality")
     missing = [record for record in [*RECORDS, OTHER_CALL_ID] if talk_ms(record) and record.quality is None]
     assert sum(row["without_quality"] for row in rows) == len(missing) > 0

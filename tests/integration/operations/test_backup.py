@@ -43,7 +43,7 @@ def node(tmp_path):
         each.close()
 
 
-def test_all_of_it_is_copied_while_it_is_written_to(node, tmp_path):
+def test_backup_taken_during_writes_restores_store_vault_and_spool(node, tmp_path):
     is_over = threading.Event()
 
     def write():
@@ -77,7 +77,7 @@ def test_all_of_it_is_copied_while_it_is_written_to(node, tmp_path):
     vault.close()
 
 
-def test_a_process_that_stops_meanwhile_leaves_no_backup(node, tmp_path, monkeypatch):
+def test_backup_fails_if_the_vault_closes_while_it_is_written(node, tmp_path, monkeypatch):
     class Stopping(io.BytesIO):
         """A slow disk: the vault is closed before all is written."""
 

@@ -135,7 +135,7 @@ def alone(place: ClusterNode, home: Path) -> list[str | Path]:
 # --- Usage and options ----------------------------------------------------------------------------------------
 
 
-def test_a_wrong_command_line_is_status_2() -> None:
+def test_unknown_option_exits_with_status_2() -> None:
     command = [sys.executable, "-m", "ledgerd.cli.ledgerd", "--nonsense"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=SECONDS_MAX, check=False)
     assert done.returncode == 2
@@ -155,7 +155,9 @@ def test_a_wrong_command_line_is_status_2() -> None:
         ("dev = 1.5", ("node.toml: dev: invalid boolean", "found 1.5")),
     ],
 )
-def test_the_configuration_file(start: Start, tmp_path: Path, text: str, parts: tuple[str, ...]) -> None:
+def test_invalid_configuration_file_is_rejected(
+    start: Start, tmp_path: Path, text: str, parts: tuple[str, ...]
+) -> None:
     config = tmp_path / "node.toml"
     config.write_text(text)
     assert_refused(start("--config", config), *parts)
@@ -175,18 +177,18 @@ def test_no_configuration_file(start: Start, tmp_path: Path) -> None:
         ("LEDGERD_ENDPOINT", "here:1", ("LEDGERD_ENDPOINT: invalid peer address", "wss://HOST:PORT", "found here:1")),
     ],
 )
-def test_the_environment(start: Start, name: str, value: str, parts: tuple[str, ...]) -> None:
+def test_invalid_environment_variable_is_rejected(start: Start, name: str, value: str, parts: tuple[str, ...]) -> None:
     assert_refused(start(**{name: value}), *parts)
 
 
 # --- Genesis --------------------------------------------------------------------------------------------------
 
 
-def test_no_genesis(start: Start) -> None:
+def test_genesis_option_is_required(start: Start) -> None:
     assert_refused(start(), "--genesis: a genesis file is required", "Specify the chain's genesis.json, or use --dev")
 
 
-def test_a_genesis_that_is_not_there(start: Start, tmp_path: Path) -> None:
+def test_missing_genesis_file_is_reported(start: Start, tmp_path: Path) -> None:
     missing = tmp_path / "none.json"
     assert_refused(start("--genesis", missing), f"{missing}: cannot read the genesis file: No such file or directory")
 
@@ -224,7 +226,7 @@ def _as_text(change: Callable[[dict], None]) -> Callable[[dict], str]:
     ],
     ids=["no JSON", "nested", "float", "unknown field", "missing field", "edited", "disordered"],
 )
-def test_a_bad_genesis(
+def test_invalid_genesis_is_rejected_before_data_is_created(
     start: Start,
     network: Cluster,
     place: ClusterNode,
@@ -238,7 +240,7 @@ def test_a_bad_genesis(
     assert not (tmp_path / "data").exists()
 
 
-def test_a_genesis_without_end(start: Start, place: ClusterNode, tmp_path: Path) -> None:
+def test_oversized_genesis_file_is_rejected(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     assert_refused(
         start(*alone(place, tmp_path), "--genesis", "/dev/zero"),
         "/dev/zero: the genesis file is too large",
@@ -249,18 +251,18 @@ def test_a_genesis_without_end(start: Start, place: ClusterNode, tmp_path: Path)
 # --- Keys, secret, tokens -------------------------------------------------------------------------------------
 
 
-def test_no_key(start: Start, network: Cluster, tmp_path: Path) -> None:
+def test_node_key_option_is_required(start: Start, network: Cluster, tmp_path: Path) -> None:
     done = start("--genesis", network.genesis_file)
     assert_refused(done, "--key: a node key is required", "ledgerctl keygen")
 
 
-def test_a_key_that_is_not_there(start: Start, place: ClusterNode, tmp_path: Path) -> None:
+def test_missing_key_file_is_reported(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     missing = tmp_path / "none.pem"
     done = start(*alone(place, tmp_path), "--key", missing)
     assert_refused(done, f"{missing}: cannot read the private key: No such file", f"ledgerctl keygen {missing}")
 
 
-def test_a_key_of_another_kind(start: Start, place: ClusterNode, tmp_path: Path) -> None:
+def test_key_on_an_unsupported_curve_is_rejected(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     key = tmp_path / "p384.pem"
     key.write_bytes(
         ec.generate_private_key(ec.SECP384R1()).private_bytes(
@@ -271,13 +273,13 @@ def test_a_key_of_another_kind(start: Start, place: ClusterNode, tmp_path: Path)
     assert_refused(done, f"{key}: unsupported private key", "P-256", "ledgerctl keygen")
 
 
-def test_the_worlds_development_key(start: Start, tmp_path: Path) -> None:
+def test_development_key_is_rejected_without_dev_mode(start: Start, tmp_path: Path) -> None:
     key = ROOT / "scripts" / "devnet" / "alpha-node.pem"
     done = start("--genesis", ROOT / "genesis.json", "--key", key, "--data", tmp_path / "data")
     assert_refused(done, f"{key}: development keys are public and can be used only with --dev", "ledgerctl keygen")
 
 
-def test_a_strangers_key(start: Start, place: ClusterNode, tmp_path: Path) -> None:
+def test_node_key_of_a_non_member_is_rejected(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     stranger = PrivateKey.generate()
     write_key(tmp_path / "stranger.pem", stranger)
     done = start(*alone(place, tmp_path), "--key", tmp_path / "stranger.pem")
@@ -291,7 +293,7 @@ def test_a_strangers_key(start: Start, place: ClusterNode, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("name", ["another member's", "without the role"])
-def test_a_submit_key_that_may_not(
+def test_submit_key_of_another_member_or_role_is_rejected(
     start: Start, network: Cluster, place: ClusterNode, tmp_path: Path, name: str
 ) -> None:
     keys = {"another member's": network.nodes[1].home / "submit.pem", "without the role": place.home / "node.pem"}
@@ -304,7 +306,7 @@ def test_a_submit_key_that_may_not(
     )
 
 
-def test_a_log_key_that_is_none(start: Start, place: ClusterNode, tmp_path: Path) -> None:
+def test_invalid_or_missing_log_key_is_rejected(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     done = start(*alone(place, tmp_path), "--checkpoint-key", place.home / "node.pem")
     assert_refused(
         done, "node.pem: invalid log key", "an unencrypted Ed25519 private key in PEM format", "ledgerctl keygen --log"
@@ -313,13 +315,13 @@ def test_a_log_key_that_is_none(start: Start, place: ClusterNode, tmp_path: Path
     assert_refused(done, "cannot read the log key", "ledgerctl keygen --log")
 
 
-def test_a_witness_that_is_none(start: Start, place: ClusterNode, tmp_path: Path) -> None:
+def test_invalid_witness_key_is_rejected(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     done = start(*alone(place, tmp_path), "--witnesses", "witness.example+1+x")
     assert_refused(done, "--witnesses: invalid witness verifier key", "Ed25519 key of type 4")
 
 
 @pytest.mark.parametrize("text", ["", "00" * 31, "zz" * 32, "\u00e9" * 32])
-def test_a_malformed_secret(start: Start, place: ClusterNode, tmp_path: Path, text: str) -> None:
+def test_malformed_member_secret_is_rejected(start: Start, place: ClusterNode, tmp_path: Path, text: str) -> None:
     secret = tmp_path / "secret"
     secret.write_text(text)
     done = start(*alone(place, tmp_path), "--member-secret", secret)
@@ -350,7 +352,7 @@ def test_a_malformed_tokens_file(
 
 
 @pytest.mark.parametrize("option", ["--api", "--listen"])
-def test_a_port_in_use(start: Start, place: ClusterNode, tmp_path: Path, option: str) -> None:
+def test_port_in_use_is_reported(start: Start, place: ClusterNode, tmp_path: Path, option: str) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
@@ -360,7 +362,7 @@ def test_a_port_in_use(start: Start, place: ClusterNode, tmp_path: Path, option:
 
 
 @pytest.mark.parametrize("option", ["--api", "--listen"])
-def test_an_address_that_is_not_ours(start: Start, place: ClusterNode, tmp_path: Path, option: str) -> None:
+def test_non_local_listen_address_is_reported(start: Start, place: ClusterNode, tmp_path: Path, option: str) -> None:
     done = start(*alone(place, tmp_path), option, "192.0.2.1:1234")
     assert_refused(done, f"{option} 192.0.2.1:1234: cannot listen", "one of this machine's addresses")
 
@@ -373,7 +375,7 @@ def test_a_bad_peer_address(start: Start, place: ClusterNode, tmp_path: Path, ur
     assert_refused(done, "--peers: invalid peer address", "expected ws://HOST:PORT or wss://HOST:PORT", f"found {url}")
 
 
-def test_plaintext_beyond_loopback(start: Start, place: ClusterNode, tmp_path: Path) -> None:
+def test_plaintext_peer_outside_loopback_is_rejected(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     done = start(*alone(place, tmp_path), "--peers", "ws://192.0.2.1:9090")
     assert_refused(done, "peers: peering without TLS is allowed only on loopback", "ws://192.0.2.1:9090", "Use wss://")
 
@@ -388,13 +390,15 @@ def test_a_data_directory_that_cannot_be_written(start: Start, place: ClusterNod
         assert_refused(done, f"{data}: cannot create the directory", "Choose a directory that this user can write to")
 
 
-def test_a_read_only_disk(start: Start, place: ClusterNode, tmp_path: Path) -> None:
+def test_read_only_data_directory_is_reported(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     with small_disk(tmp_path / "data", mib=1, read_only=True) as data:
         done = start(*alone(place, tmp_path))
     assert_refused(done, f"{data}: the directory is not writable", "Choose a directory that this user can write to")
 
 
-def test_a_directory_of_other_things(start: Start, place: ClusterNode, tmp_path: Path) -> None:
+def test_directory_with_unrelated_files_is_rejected_and_unchanged(
+    start: Start, place: ClusterNode, tmp_path: Path
+) -> None:
     """An empty store begun in the wrong place would vote again with a key whose votes are remembered elsewhere."""
     data = tmp_path / "data"
     data.mkdir()
@@ -404,13 +408,13 @@ def test_a_directory_of_other_things(start: Start, place: ClusterNode, tmp_path:
     assert sorted(path.name for path in data.iterdir()) == ["node.pem"]
 
 
-def test_a_disk_without_room(start: Start, place: ClusterNode, tmp_path: Path) -> None:
+def test_insufficient_disk_space_is_reported(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     with small_disk(tmp_path / "data", mib=1) as data:
         done = start(*alone(place, tmp_path))
     assert_refused(done, data, "not enough disk space", "bytes free", "Free some disk space")
 
 
-def test_a_development_chain_that_cannot_be_written(start: Start, tmp_path: Path) -> None:
+def test_dev_mode_reports_a_data_directory_it_cannot_create(start: Start, tmp_path: Path) -> None:
     done = start("--dev", "--data", "/proc/ledgerd", "--api", "127.0.0.1:0", "--listen", "127.0.0.1:0")
     assert_refused(done, "/proc/ledgerd: cannot create the directory", "Choose a directory that this user can write to")
 
@@ -471,7 +475,7 @@ def test_a_second_process_on_one_directory(start: Start, network: Cluster, place
         stop_all([node])
 
 
-def test_a_store_of_another_version(start: Start, used: Cluster, tmp_path: Path) -> None:
+def test_newer_store_format_is_rejected(start: Start, used: Cluster, tmp_path: Path) -> None:
     place, data = copied(used, tmp_path)
     format_file = data / "FORMAT"
     format_file.write_text(format_file.read_text().replace(str(FORMAT_VERSION), str(FORMAT_VERSION + 1)))
@@ -484,7 +488,7 @@ def test_a_store_of_another_version(start: Start, used: Cluster, tmp_path: Path)
     )
 
 
-def test_a_format_line_that_is_none(start: Start, used: Cluster, tmp_path: Path) -> None:
+def test_invalid_format_file_is_rejected(start: Start, used: Cluster, tmp_path: Path) -> None:
     place, data = copied(used, tmp_path)
     (data / "FORMAT").write_bytes(b"\xff\x00 hello")
     assert_refused(start(*alone(place, tmp_path)), data / "FORMAT", "invalid FORMAT file", "Restore the data")
@@ -499,7 +503,9 @@ FOOTER = 48
     [(slice(None, -FOOTER, 64), "orruption"), (slice(-8, None), "orruption"), (slice(-FOOTER, -8), "")],
     ids=["rows", "magic", "index"],
 )
-def test_flipped_bytes_in_a_table(start: Start, used: Cluster, tmp_path: Path, damaged: slice, cause: str) -> None:
+def test_corrupt_leveldb_table_is_reported(
+    start: Start, used: Cluster, tmp_path: Path, damaged: slice, cause: str
+) -> None:
     """Where the index is said to lie far behind the end, the disk's own words ("Invalid argument") are the cause."""
     place, data = copied(used, tmp_path)
     tables = sorted((data / "db").glob("*.ldb"))
@@ -518,7 +524,7 @@ def test_flipped_bytes_in_a_table(start: Start, used: Cluster, tmp_path: Path, d
     )
 
 
-def test_a_flipped_byte_in_the_log(start: Start, used: Cluster, tmp_path: Path) -> None:
+def test_corrupt_leveldb_log_is_reported(start: Start, used: Cluster, tmp_path: Path) -> None:
     place, data = copied(used, tmp_path)
     (log,) = (data / "db").glob("*.log")
     content = bytearray(log.read_bytes())
@@ -532,7 +538,7 @@ def test_a_flipped_byte_in_the_log(start: Start, used: Cluster, tmp_path: Path) 
     )
 
 
-def test_a_segment_cut_short(start: Start, used: Cluster, tmp_path: Path) -> None:
+def test_truncated_segment_is_reported(start: Start, used: Cluster, tmp_path: Path) -> None:
     place, data = copied(used, tmp_path)
     (segment,) = (data / "segments").glob("*.seg")
     size = segment.stat().st_size
@@ -541,7 +547,7 @@ def test_a_segment_cut_short(start: Start, used: Cluster, tmp_path: Path) -> Non
     assert_refused(done, segment, "a segment file is truncated", f"expected {size} bytes, found {size - 1} bytes")
 
 
-def test_a_segment_gone(start: Start, used: Cluster, tmp_path: Path) -> None:
+def test_missing_segment_is_reported(start: Start, used: Cluster, tmp_path: Path) -> None:
     place, data = copied(used, tmp_path)
     (segment,) = (data / "segments").glob("*.seg")
     segment.unlink()
@@ -550,7 +556,7 @@ def test_a_segment_gone(start: Start, used: Cluster, tmp_path: Path) -> None:
     )
 
 
-def test_a_vault_of_another_secret(start: Start, used: Cluster, tmp_path: Path) -> None:
+def test_wrong_member_secret_for_the_vault_is_rejected(start: Start, used: Cluster, tmp_path: Path) -> None:
     place, data = copied(used, tmp_path)
     secret = tmp_path / "secret"
     secret.write_text("ab" * 32)
@@ -558,7 +564,7 @@ def test_a_vault_of_another_secret(start: Start, used: Cluster, tmp_path: Path) 
     assert_refused(done, data / "vault", "secret")
 
 
-def test_a_good_start_after_all(used: Cluster, tmp_path: Path) -> None:
+def test_undamaged_data_directory_starts_and_stops_cleanly(used: Cluster, tmp_path: Path) -> None:
     """What the damaged copies were made from starts, so the sentences above are about the damage."""
     place, _ = copied(used, tmp_path)
     command = [sys.executable, "-m", "ledgerd.cli.ledgerd", *map(str, alone(place, tmp_path)), "--log-format", "json"]

@@ -97,7 +97,7 @@ def test_other_program_on_the_port_is_named(name: str) -> None:
     assert findings[0]["todo"]
 
 
-def test_an_address_where_nobody_listens_and_one_that_never_answers() -> None:
+def test_refused_and_silent_addresses_are_reported_as_no_response() -> None:
     (port,) = free_ports(1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         urls = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{silent.getsockname()[1]}"
@@ -110,7 +110,7 @@ def test_an_address_where_nobody_listens_and_one_that_never_answers() -> None:
     assert findings[1]["what"].startswith("no response from the node: ")
 
 
-def test_one_that_answers_a_byte_at_a_time_is_given_up() -> None:
+def test_doctor_times_out_on_a_trickling_response() -> None:
     """No single wait is too long, all together are."""
     stop = threading.Event()
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -137,7 +137,7 @@ def test_invalid_address_is_refused() -> None:
     assert "invalid API URL" in str(done.exception)
 
 
-def test_an_agent_that_is_full_is_one(tmp_path: Path) -> None:
+def test_agent_with_a_full_disk_is_recognised_and_its_problems_listed(tmp_path: Path) -> None:
     def answer_to(path: str) -> Answer:
         if path == "/healthz":
             return 503, "application/json", json.dumps(FULL).encode()
@@ -161,7 +161,7 @@ def test_an_agent_that_is_full_is_one(tmp_path: Path) -> None:
     ("answer", "why"),
     [((404, "text/plain", b""), "HTTP 404"), ((200, "text/plain", b"<html> 1 2 3"), "not in Prometheus format")],
 )
-def test_an_agent_without_readable_metrics_is_not_called_well(answer: Answer, why: str) -> None:
+def test_unreadable_agent_metrics_produce_a_warning(answer: Answer, why: str) -> None:
     health = {**FULL, "status": "ok", "backlog": 0, "oldest_age_ms": 0, "dead_letters": 0}
 
     def answer_to(path: str) -> Answer:
@@ -188,7 +188,7 @@ def has_metrics_as_documented(url: str) -> None:
     assert [name for name in families_of(scrape) if f"| `{name}` |" not in documented] == []
 
 
-def test_a_network_that_is_well_and_one_node_that_stops(tmp_path: Path) -> None:
+def test_doctor_passes_a_healthy_network_and_reports_a_stopped_node(tmp_path: Path) -> None:
     agents: list[LocalAgent] = []
 
     def prepare(cluster: Cluster) -> None:

@@ -70,7 +70,7 @@ def read(path: Path | str) -> list[dict[str, Any]]:
     return [dict(zip(found.columns, row, strict=True)) for row in found.fetchall()]
 
 
-async def test_a_file_has_every_record_in_units_of_people(served, tmp_path):
+async def test_export_contains_every_record_in_human_readable_units(served, tmp_path):
     done = await served.export("calls.parquet")
     assert (done.exit_code, done.stderr.split(" up to")[0]) == (0, "calls.parquet: 120 records,")
     rows = read(tmp_path / "calls.parquet")
@@ -103,7 +103,7 @@ async def test_calls_that_the_node_has_not_seen_are_reported(monkeypatch, tmp_pa
     assert f"The node has no records up to block {joined}, because it started from a snapshot" in result.stderr
 
 
-async def test_csv_and_json_lines_say_the_same(served, tmp_path):
+async def test_csv_jsonl_and_parquet_exports_have_the_same_records(served, tmp_path):
     for name in ("calls.parquet", "calls.csv", "calls.jsonl"):
         assert (await served.export(name, "--sip", "200")).exit_code == 0
     rows = read(tmp_path / "calls.parquet")
@@ -179,19 +179,19 @@ async def test_a_refused_filter_does_not_stand_in_the_way_of_the_next(served, tm
     assert [path.name for path in tmp_path.iterdir()] == ["calls.parquet"]
 
 
-async def test_a_pipe_is_shown_another_way(served, tmp_path):
+async def test_export_to_stdout_is_refused_and_suggests_the_csv_route(served, tmp_path):
     assert "/v1/records/calls.csv" in await served.refusal("-")
     assert list(tmp_path.iterdir()) == []
 
 
-async def test_an_address_of_this_machine_is_a_file(served, tmp_path, monkeypatch):
+async def test_file_url_is_written_locally_without_fsspec(served, tmp_path, monkeypatch):
     """It may lie in the folder in which the command runs, and needs no package for stores."""
     monkeypatch.setitem(sys.modules, "fsspec", None)
     assert (await served.export(f"file://{tmp_path}/calls.parquet")).exit_code == 0
     assert [path.name for path in tmp_path.iterdir()] == ["calls.parquet"]
 
 
-async def test_a_store_elsewhere_gets_whole_files(served, tmp_path):
+async def test_export_to_an_object_store_uploads_complete_files(served, tmp_path):
     store = fsspec.filesystem("memory")
     assert (await served.export("memory://exports/calls.parquet", "--leg", "originating")).exit_code == 0
     assert (await served.export("memory://exports/days/")).exit_code == 0
@@ -253,7 +253,7 @@ async def test_recipient_can_verify_an_export(served, tmp_path):
             assert (status, verdict.startswith("NOT OK: "), expected in verdict) == (1, True, True), verdict
 
 
-async def test_files_of_some_calls_and_for_spreadsheets_can_be_checked(served, tmp_path):
+async def test_filtered_daily_csv_and_jsonl_exports_can_be_verified(served, tmp_path):
     for target, *filters in (
         ("some.parquet", "--sip", "4xx", "--from", str(RECORDS[60].setup_ms)),
         ("days",),

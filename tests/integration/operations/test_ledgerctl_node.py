@@ -85,7 +85,7 @@ def test_submit_tells_of_each_record(handed: list[dict[str, Any]]) -> None:
     assert len({(result["tx_id"], result["index"]) for result in handed}) == 30
 
 
-def test_submitting_again_does_no_harm(
+def test_resubmitted_records_are_reported_as_already_stored(
     node: LocalNode, records: list[dict[str, Any]], handed: list[dict[str, Any]], tmp_path: Path
 ) -> None:
     path = tmp_path / "again.json"
@@ -96,7 +96,7 @@ def test_submitting_again_does_no_harm(
     assert (done.returncode, done.stderr) == (0, "2 already stored\n")
 
 
-def test_a_call_handed_in_with_other_content_is_told_its_place(
+def test_conflicting_record_is_refused_with_the_existing_location(
     node: LocalNode, records: list[dict[str, Any]], handed: list[dict[str, Any]], tmp_path: Path
 ) -> None:
     path = tmp_path / "other.json"
@@ -147,7 +147,7 @@ def test_submit_takes_kamailios_cdrs(node: LocalNode) -> None:
     assert "private" not in json.loads(run(node, "show", "record", place, "--json", LEDGERCTL_TOKEN="").stdout)
 
 
-def test_status_of_several_nodes_side_by_side(node: LocalNode) -> None:
+def test_status_reports_reachable_and_unreachable_nodes(node: LocalNode) -> None:
     status = ctl(node, "status")
     assert status["chain_name"] == "local"
     other = "http://127.0.0.1:1"
@@ -158,7 +158,9 @@ def test_status_of_several_nodes_side_by_side(node: LocalNode) -> None:
     assert "chain_name" in ctl(node, "status", is_json=False)
 
 
-def test_show(node: LocalNode, handed: list[dict[str, Any]], records: list[dict[str, Any]]) -> None:
+def test_show_returns_each_kind_of_item_as_json(
+    node: LocalNode, handed: list[dict[str, Any]], records: list[dict[str, Any]]
+) -> None:
     place = handed[3]
     head = ctl(node, "show", "head")
     assert head["final"]["height"] >= 1
@@ -183,12 +185,14 @@ def test_show(node: LocalNode, handed: list[dict[str, Any]], records: list[dict[
         (("genesis",), "faults tolerated"),
     ],
 )
-def test_show_for_people(node: LocalNode, handed: list[dict[str, Any]], arguments: tuple[str, ...], words: str) -> None:
+def test_show_prints_readable_text_without_the_json_option(
+    node: LocalNode, handed: list[dict[str, Any]], arguments: tuple[str, ...], words: str
+) -> None:
     assert handed
     assert words in ctl(node, "show", *arguments, is_json=False)
 
 
-def test_show_a_record_for_people(node: LocalNode, handed: list[dict[str, Any]]) -> None:
+def test_show_prints_records_and_transactions_as_text(node: LocalNode, handed: list[dict[str, Any]]) -> None:
     tx_id = handed[0]["tx_id"]
     assert "promise.state" in ctl(node, "show", "record", f"{tx_id}/0", is_json=False)
     lines = ctl(node, "show", "tx", tx_id, is_json=False).splitlines()
@@ -231,7 +235,7 @@ def private_place(node: LocalNode, records: list[dict[str, Any]]) -> str:
     return f"{handed['tx_id']}/{handed['index']}"
 
 
-def test_a_receipt_shows_what_the_carrier_chooses(node: LocalNode, private_place: str, tmp_path: Path) -> None:
+def test_receipt_reveals_only_the_requested_fields(node: LocalNode, private_place: str, tmp_path: Path) -> None:
     out = tmp_path / "receipt.json"
     assert run(node, "receipt", private_place, "--reveal", "number", "--out", out).returncode == 1
     assert run(node, "receipt", private_place, "--reveal", "caller", "--out", out, LEDGERCTL_TOKEN="").returncode == 1
@@ -241,7 +245,7 @@ def test_a_receipt_shows_what_the_carrier_chooses(node: LocalNode, private_place
     assert ("ben@" in out.read_text(), out.stat().st_mode & 0o777) == (False, 0o600)
 
 
-def test_the_commands_of_the_document(node: LocalNode, private_place: str, tmp_path: Path) -> None:
+def test_documented_receipt_commands_succeed(node: LocalNode, private_place: str, tmp_path: Path) -> None:
     """As docs/audit/audit.md has them, but for the one at a stopped agent: tests/ledgerd/cli/agent/test_vault.py."""
     section = re.search(
         r"^## Receipts$(.*?)^## ", (ROOT / "docs" / "audit" / "audit.md").read_text(), re.MULTILINE | re.DOTALL
@@ -270,7 +274,7 @@ def verify(node: LocalNode, receipt: Path) -> tuple[int, list[str]]:
     return done.returncode, done.stdout.splitlines()
 
 
-def test_tail_shows_what_happens(node: LocalNode, records: list[dict[str, Any]]) -> None:
+def test_tail_prints_block_and_finality_events(node: LocalNode, records: list[dict[str, Any]]) -> None:
     command = [sys.executable, "-m", "ledgerd.cli.ledgerctl", "tail", "--url", node.place.url, "--json"]
     path = os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH", "")]))
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env={**os.environ, "PYTHONPATH": path}) as tail:
@@ -284,7 +288,7 @@ def test_tail_shows_what_happens(node: LocalNode, records: list[dict[str, Any]])
     assert {"block", "final"} >= {event["event"] for event in events}
 
 
-def test_tail_says_that_it_waits(node: LocalNode) -> None:
+def test_tail_prints_a_waiting_message_at_startup(node: LocalNode) -> None:
     """A chain at rest seals a block a minute."""
     command = [sys.executable, "-m", "ledgerd.cli.ledgerctl", "tail", "--node", node.place.url]
     path = os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH", "")]))
@@ -308,7 +312,7 @@ def test_follow_verifies_what_is_final(node: LocalNode, handed: list[dict[str, A
     assert (again.returncode, again.stderr.count("from the checkpoint")) == (0, 1), again.stderr
 
 
-def test_records_are_found_by_what_is_known_of_their_calls(node, records, tmp_path):  # type: ignore[no-untyped-def]
+def test_records_command_filters_and_lists_records(node, records, tmp_path):  # type: ignore[no-untyped-def]
     file = tmp_path / "records.jsonl"
     file.write_text("".join(json.dumps(record) + "\n" for record in records))
     run(node, "submit", file, "--wait", "final")

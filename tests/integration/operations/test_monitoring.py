@@ -149,7 +149,7 @@ def test_the_dashboard_can_be_imported_and_read() -> None:
         ("histogram_quantile(0.5, sum by (le) (rate(ledgerd_finality_seconds_bucket[5m])))", []),
     ],
 )
-def test_what_nobody_tells_is_found(expr: str, faults: list[str]) -> None:
+def test_query_check_finds_unknown_metrics_and_labels(expr: str, faults: list[str]) -> None:
     assert faults_of(expr) == faults
 
 
@@ -187,7 +187,7 @@ def test_one_command_sets_the_address_of_the_runbook(tmp_path: Path) -> None:
     assert addresses == ["https://wiki.alpha.example/runbook"] * len(rules())
 
 
-def test_every_alert_is_tried_both_ways() -> None:
+def test_every_alert_has_a_firing_and_a_non_firing_test() -> None:
     tests = (FOLDER / "alerts-test.yml").read_text()
     tried = re.findall(
         r"eval_time: \w+\n        exp_samples: \[\]\n.+\n        eval_time: \w+\n        exp_samples:\n"
@@ -197,14 +197,14 @@ def test_every_alert_is_tried_both_ways() -> None:
     assert sorted(tried) == sorted(rule.name for rule in rules())
 
 
-def test_the_files_that_the_guide_names_are_there() -> None:
+def test_guide_lists_exactly_the_monitoring_files() -> None:
     text = (FOLDER / "README.md").read_text()
     named = set(re.findall(r"^\| `([\w.-]+)` \|", text, re.MULTILINE))
     assert named == {path.name for path in FOLDER.iterdir()} - {"README.md"}
     assert f"{len(rules())} rules" in text
 
 
-def test_the_doctor_of_the_guide_is_spelt_as_the_program_wants_it() -> None:
+def test_doctor_command_in_the_guide_has_valid_arguments() -> None:
     (words,) = commands_of((FOLDER / "README.md").read_text())
     command: Any = typer.main.get_command(ledgerctl)
     assert words[1] == "doctor"
@@ -221,7 +221,7 @@ class TestWithPromtool:
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
-    def test_the_configuration_is_one(self) -> None:
+    def test_prometheus_configuration_is_valid(self) -> None:
         assert "SUCCESS" in self.run("check", "config", "prometheus.yml")
 
     @pytest.mark.slow
@@ -279,7 +279,7 @@ def prometheus(folder: Path, targets: dict[str, list[str]]) -> Iterator[str]:
 
 @pytest.mark.slow
 @pytest.mark.skipif(PROMETHEUS is None, reason="prometheus is not installed: Debian package prometheus")
-def test_every_panel_draws_something_of_a_real_network(tmp_path: Path) -> None:
+def test_panels_return_data_from_a_running_network(tmp_path: Path) -> None:
     agents: list[LocalAgent] = []
 
     def prepare(cluster: Cluster) -> None:

@@ -82,7 +82,7 @@ def hang_up(node: LocalNode) -> dict[str, Any]:
     return events(node)[before]
 
 
-def test_tokens_come_and_go(node: LocalNode) -> None:
+def test_added_and_removed_tokens_apply_without_a_restart(node: LocalNode) -> None:
     file = node.place.home / "tokens.json"
     text, token = new_token("later", ["submit"])
     assert status_with(node, text) == 401
@@ -95,7 +95,7 @@ def test_tokens_come_and_go(node: LocalNode) -> None:
     assert text not in (node.place.home / "ledgerd.log").read_text()
 
 
-def test_a_hangup_renews_the_certificate_and_names_what_waits(node: LocalNode) -> None:
+def test_sighup_reloads_the_certificate_and_lists_restart_only_options(node: LocalNode) -> None:
     assert certificate_of(node) == "CN=first"
     write_certificate(node.place.home, "second")
     assert hang_up(node)["event"] == "configuration reloaded"
@@ -124,7 +124,7 @@ def test_failed_reload_changes_nothing(node: LocalNode) -> None:
     assert certificate_of(node) == shown
 
 
-def test_a_node_whose_terminal_is_closed_ends(tmp_path: Path) -> None:
+def test_node_exits_on_sighup_when_its_terminal_is_closed(tmp_path: Path) -> None:
     """As it would if it did not heed the signal."""
     ours, theirs = os.openpty()
     command = [sys.executable, "-m", "ledgerd.cli.ledgerd", "--dev", "--data", str(tmp_path / "data")]

@@ -212,7 +212,7 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Operator
 Network = tuple[Operator, list[LocalNode], Feeder]
 
 
-def test_nodes_that_are_down_come_back_and_finality_with_them(network: Network) -> None:
+def test_runbook_restores_finality_after_nodes_go_down(network: Network) -> None:
     operator, nodes, feeder = network
     section = "Nothing becomes final"
     nodes[2].kill()
@@ -228,7 +228,7 @@ def test_nodes_that_are_down_come_back_and_finality_with_them(network: Network) 
     operator.sees(section, "in-step")
 
 
-def test_a_node_that_is_cut_off_and_has_the_wrong_directory_finds_its_way(network: Network) -> None:
+def test_runbook_recovers_an_isolated_node_with_the_wrong_directory(network: Network) -> None:
     operator, _, _ = network
     place = operator.here.place
     right = place.config.read_text()
@@ -249,7 +249,7 @@ def test_a_node_that_is_cut_off_and_has_the_wrong_directory_finds_its_way(networ
     operator.sees_it_sign()
 
 
-def test_a_wrong_clock_is_set(network: Network) -> None:
+def test_runbook_restores_signing_after_clock_skew(network: Network) -> None:
     operator, _, _ = network
     section = "The clock is wrong"
     operator.skew_ms = 800
@@ -259,7 +259,7 @@ def test_a_wrong_clock_is_set(network: Network) -> None:
     operator.sees_it_sign()
 
 
-def test_a_full_disk_is_emptied(network: Network) -> None:
+def test_runbook_recovers_a_node_with_a_full_disk(network: Network) -> None:
     operator, _, feeder = network
     if os.geteuid() != 0:
         pytest.skip("only root may mount a small file system")
@@ -343,7 +343,7 @@ def post_cdr(agent: WarmAgent, cdr: dict[str, str]) -> None:
         pass
 
 
-def test_what_is_looked_up_is_told(network: Network) -> None:
+def test_runbook_diagnostic_commands_print_the_expected_status(network: Network) -> None:
     operator, _, _ = network
     assert "no member has been ejected" in operator.follow("A producer is proven faulty")[0].lower()
     health, status = operator.follow("A node refuses or delays records")

@@ -37,7 +37,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevNode]:
         yield running
 
 
-def test_sessions_from_the_client_to_both_verifiers(node: DevNode, tmp_path: Path) -> None:
+def test_stream_records_are_queried_exported_and_pass_both_verifiers(node: DevNode, tmp_path: Path) -> None:
     records = sessions(30)
     rated = sorted(r.stream.quality.mos_milli for r in records if r.stream.quality)
     with ledgerd.Client(node.url, token=node.token, genesis=node.home / "genesis.json") as ledger:

@@ -48,13 +48,13 @@ def test_each_service_has_one() -> None:
 
 
 @each_unit
-def test_systemd_finds_nothing_wrong(unit: Path, tmp_path: Path) -> None:
+def test_unit_passes_systemd_analyze_verify(unit: Path, tmp_path: Path) -> None:
     done = systemd_analyze(unit, tmp_path, "verify")
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
 
 
 @each_unit
-def test_it_is_hardened(unit: Path, tmp_path: Path) -> None:
+def test_unit_exposure_level_is_within_the_limit(unit: Path, tmp_path: Path) -> None:
     done = systemd_analyze(unit, tmp_path, "security", "--offline=true", "--no-pager")
     found = re.search(r"exposure level for \S+: (\d+)\.(\d)", done.stdout)
     if found is None:
@@ -68,7 +68,7 @@ def test_the_metrics_of_the_process_can_be_read(unit: Path) -> None:
     assert "\nProcSubset=" not in unit.read_text()
 
 
-def test_the_node_may_lower_the_priority_of_a_process_beside_it() -> None:
+def test_node_unit_allows_the_setpriority_system_call() -> None:
     """``os.nice`` is one of ``@resources``; of two lines about the same system call, the later one holds."""
     text = next(path for path in UNITS if path.stem == "ledgerd").read_text()
     filters = re.findall(r"^SystemCallFilter=(.+)$", text, flags=re.MULTILINE)

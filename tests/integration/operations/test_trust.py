@@ -122,7 +122,7 @@ def test_certificate_fault_is_explained(
         assert hint in error
 
 
-def test_the_doctor_says_it_too(capsys, monkeypatch, serve: Serve, authority: Pair, tmp_path) -> None:
+def test_doctor_reports_an_untrusted_certificate(capsys, monkeypatch, serve: Serve, authority: Pair, tmp_path) -> None:
     url = serve(write_certificate(tmp_path, "node", hosts=["127.0.0.1"], signer=authority))
     out, _ = run(capsys, monkeypatch, ledgerctl.main, "doctor", url)
     finding, todo = out.splitlines()[:2]
@@ -131,7 +131,7 @@ def test_the_doctor_says_it_too(capsys, monkeypatch, serve: Serve, authority: Pa
     assert "--ca-file FILE" in todo
 
 
-async def test_programs_are_told_too(serve: Serve, authority: Pair, tmp_path: Path) -> None:
+async def test_python_clients_report_an_untrusted_certificate(serve: Serve, authority: Pair, tmp_path: Path) -> None:
     url = serve(write_certificate(tmp_path, "node", hosts=["127.0.0.1"], signer=authority))
     told = r"not trusted: unable to get local issuer certificate \(found CN=node for 127\.0\.0\.1, signed by CN=Our"
     with Client(url) as client, pytest.raises(NoAnswer, match=told):
@@ -141,7 +141,7 @@ async def test_programs_are_told_too(serve: Serve, authority: Pair, tmp_path: Pa
             await waiting.get("/v1/status")
 
 
-def test_who_feeds_an_agent_is_told_and_keeps_the_records(serve: Serve, tmp_path: Path) -> None:
+def test_feed_reports_an_untrusted_certificate_and_unsent_records(serve: Serve, tmp_path: Path) -> None:
     url = serve(write_certificate(tmp_path, "agent", hosts=["127.0.0.1"]))
     command = [sys.executable, "-m", "ledgerd.cli.agent.agent", "feed", "kamailio", "--url", url]
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}

@@ -406,7 +406,7 @@ def forget_and_verify(folder: Path, cluster: Cluster, vault: Vault, record: tupl
 
 @pytest.mark.slow
 @pytest.mark.timeout(150)
-def test_planted_numbers_are_in_the_vault_alone_and_can_be_forgotten(tmp_path: Path) -> None:
+def test_phone_numbers_are_stored_only_in_the_vault_and_can_be_erased(tmp_path: Path) -> None:
     """Then: forgotten, the chain verifies, and what is left is proven."""
     with Loop() as loop:
         relays = Relays(keeps=True)

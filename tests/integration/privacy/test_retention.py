@@ -51,7 +51,7 @@ def parts_in(directory: Path, secret: bytes = SECRET) -> dict[bytes, bool]:
     return kept
 
 
-async def test_months_whose_time_is_over_are_forgotten(tmp_path: Path) -> None:
+async def test_agent_erases_expired_months_and_dead_letters(tmp_path: Path) -> None:
     """Among the dead letters too."""
     fill(tmp_path / "spool" / "vault")
     times_ms = [now_ms() - days * DAY_MS for days in (400, 1)]
@@ -72,7 +72,7 @@ async def test_months_whose_time_is_over_are_forgotten(tmp_path: Path) -> None:
     assert parts_in(tmp_path / "spool" / "vault") == {OLD: False, HELD: True, NEW: True}
 
 
-async def test_a_node_that_takes_records_in_itself_keeps_to_its_policy(
+async def test_node_erases_expired_months_and_reports_it_on_the_chain(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """And tells its chain, once that is at version 2."""
@@ -103,7 +103,7 @@ async def test_a_node_that_takes_records_in_itself_keeps_to_its_policy(
     assert parts_in(chain.data / "vault", secret) == {OLD: False, HELD: True, NEW: True}
 
 
-def test_neither_the_clock_nor_the_chain_decides_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expiry_requires_both_local_time_and_chain_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     fill(tmp_path)
     vault = Vault(tmp_path, SECRET)
     long_ago = now_ms() - 380 * DAY_MS
@@ -118,7 +118,9 @@ def test_neither_the_clock_nor_the_chain_decides_alone(tmp_path: Path, monkeypat
 
 
 @pytest.mark.parametrize("who", ["no node", "its own", "the node's"])
-async def test_no_clock_decides_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: str) -> None:
+async def test_agent_expiry_requires_both_local_time_and_node_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: str
+) -> None:
     """Without a node's time nothing is forgotten, nor where one of the two says that it is not over."""
     fill(tmp_path / "spool" / "vault")
     async with agent_on(configure(tmp_path)) as (agent, _):

@@ -70,11 +70,11 @@ def test_every_call_is_on_the_chain_exactly_once(environment: dict[str, str], re
     assert 10 <= unmeasured <= 40
 
 
-def test_an_interrupted_day_leaves_nothing(environment: dict[str, str]) -> None:
+def test_interrupted_day_exits_with_130_and_cleans_up(environment: dict[str, str]) -> None:
     said = interrupt(DAY, environment=environment, after="accepted by the agent", running=5)
     assert said == ("\ninterrupted\n", 130)
 
 
 @pytest.mark.parametrize("arguments", [["--records", "999"], ["--kills", "21"], ["--nonsense"]])
-def test_wrong_usage_is_status_two_and_starts_nothing(arguments: list[str]) -> None:
+def test_wrong_usage_exits_with_status_2(arguments: list[str]) -> None:
     assert run_program(DAY, *arguments).returncode == 2

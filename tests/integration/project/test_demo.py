@@ -79,7 +79,7 @@ def open_files(process: Path) -> Iterator[Path]:
             yield file.readlink()
 
 
-def test_every_step_holds(environment: dict[str, str]) -> None:
+def test_demo_completes_and_passes_all_checks(environment: dict[str, str]) -> None:
     """Begun as anybody begins it; where the tests below need no more, they run copies."""
     done = subprocess.run(
         [sys.executable, *DEMO], env=environment, capture_output=True, text=True, timeout=120, check=False
@@ -112,7 +112,7 @@ def test_two_carriers_settle_their_calls(environment: dict[str, str]) -> None:
 
 @pytest.mark.system
 @pytest.mark.skipif(bool(MISSING), reason=f"Debian packages missing: {' '.join(MISSING)}")
-def test_two_carriers_arrange_their_calls(environment: dict[str, str]) -> None:
+def test_calls_demo_shows_each_verdict_and_passes_all_checks(environment: dict[str, str]) -> None:
     # Its programs run in networks of their own, where copies of a process cannot be put.
     command = [sys.executable, PROGRAM, "--calls"]
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300, check=False)
@@ -138,7 +138,7 @@ def test_two_carriers_arrange_their_calls(environment: dict[str, str]) -> None:
 
 @pytest.mark.system
 @pytest.mark.skipif(bool(MISSING or missing_packages(PHONE_MODULES)), reason="Debian packages missing")
-def test_two_carriers_wait_for_browsers(environment: dict[str, str]) -> None:
+def test_phone_demo_prints_two_browser_links(environment: dict[str, str]) -> None:
     """tests/browser has two people call each other with these links."""
     done = run_program(PROGRAM, "--phone", "1", environment=environment, timeout=180)
     assert (done.stderr, done.returncode) == ("", 0)
@@ -146,7 +146,7 @@ def test_two_carriers_wait_for_browsers(environment: dict[str, str]) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_an_interrupted_run_leaves_nothing(environment: dict[str, str], number: signal.Signals) -> None:
+def test_interrupted_demo_exits_with_130_and_cleans_up(environment: dict[str, str], number: signal.Signals) -> None:
     said = interrupt(*DEMO, environment=environment, after="records over the HTTP API", running=4, number=number)
     assert said == ("\ninterrupted\n", 130)
 
@@ -154,5 +154,5 @@ def test_an_interrupted_run_leaves_nothing(environment: dict[str, str], number: 
 @pytest.mark.parametrize(
     "arguments", [["--records", "1"], ["--nonsense"], ["--settle"], ["--calls", "100"], ["--calls"], ["--phone"]]
 )
-def test_wrong_usage_is_status_two_and_starts_nothing(environment: dict[str, str], arguments: list[str]) -> None:
+def test_wrong_usage_exits_with_status_2(environment: dict[str, str], arguments: list[str]) -> None:
     assert run_program(*DEMO, *arguments, environment=environment).returncode == 2

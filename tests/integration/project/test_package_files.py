@@ -41,7 +41,7 @@ def test_the_first_configuration_of_an_agent_is_one_with_its_examples_and_withou
     assert (config.region, config.nodes, config.listen.is_loopback) == ("GB", ("http://127.0.0.1:8080",), True)
 
 
-def test_all_that_is_written_in_c_is_built_with_the_project() -> None:
+def test_every_c_source_and_header_is_declared_in_pyproject() -> None:
     modules = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["ext-modules"]
     written = {str(path.relative_to(ROOT)) for name in ("ledger", "ledgerd") for path in (ROOT / name).rglob("*.c")}
     assert {source for module in modules for source in module["sources"]} == written
@@ -60,7 +60,7 @@ def headers_of(file: Path) -> set[Path]:
 
 
 @pytest.mark.parametrize("name", ["postinst", "prerm", "postrm"])
-def test_dpkgs_shell_can_read_what_it_runs(name: str) -> None:
+def test_maintainer_scripts_have_valid_sh_syntax(name: str) -> None:
     """Debian's ``sh`` is dash; where it is another, that one judges."""
     done = subprocess.run(["sh", "-n", PACKAGING / name], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")

@@ -38,7 +38,7 @@ def environment(tmp_path: Path) -> Iterator[dict[str, str]]:
 
 
 @pytest.mark.timeout(SECONDS + 60)
-def test_every_step_holds(environment: dict[str, str]) -> None:
+def test_scenario_completes_and_passes_all_checks(environment: dict[str, str]) -> None:
     done = run_program(SCENARIO, "--quick", environment=environment, timeout=SECONDS)
     assert (done.stderr, done.returncode) == ("", 0)
     for words in (
@@ -64,7 +64,7 @@ def test_every_step_holds(environment: dict[str, str]) -> None:
     )
 
 
-def test_voters_are_named_in_one_order_whatever_their_ranks(capsys: pytest.CaptureFixture[str]) -> None:
+def test_voters_are_listed_alphabetically_regardless_of_rank(capsys: pytest.CaptureFixture[str]) -> None:
     """The scenario looked for its absentee between the others; where it missed too many turns, it ranked last."""
     offices = [office(3, "alpha", "beta", "gamma"), office(4, "alpha", "beta", "gamma", "delta")]
 
@@ -90,11 +90,11 @@ def office(set_id: int, *names: str) -> dict[str, Any]:
     return {"epoch": set_id, "producers": producers, "voting": voting, "pending": None, "struck": [], **counts}
 
 
-def test_an_interrupted_run_leaves_nothing(environment: dict[str, str]) -> None:
+def test_interrupted_scenario_exits_with_130_and_cleans_up(environment: dict[str, str]) -> None:
     said = interrupt(SCENARIO, "--quick", environment=environment, after="Three more carriers", running=4)
     assert said == ("\ninterrupted\n", 130)
 
 
 @pytest.mark.parametrize("arguments", [["--epoch-slots", "5"], ["--nonsense"]])
-def test_wrong_usage_is_status_two_and_starts_nothing(environment: dict[str, str], arguments: list[str]) -> None:
+def test_wrong_usage_exits_with_status_2(environment: dict[str, str], arguments: list[str]) -> None:
     assert run_program(SCENARIO, *arguments, environment=environment).returncode == 2

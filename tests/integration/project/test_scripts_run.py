@@ -57,7 +57,7 @@ def test_a_benchmark_runs(environment, module):
     assert msgspec.json.decode(output, type=list[Figure])
 
 
-def test_the_ledgers_side_of_the_comparison_with_other_programs_runs(environment):
+def test_ledger_measurements_of_the_comparison_benchmark_run(environment):
     code = """if True:
         from benchmarks import own_systems, traffic
         paths = traffic.prepare_records(2_000)
@@ -81,7 +81,7 @@ def test_a_simulation_runs(environment):
     assert "every invariant held" in run(environment, SCRIPTS / "simulate", "--seed", "1", "--slots", "2")
 
 
-def test_a_dictionary_is_made(tmp_path, monkeypatch):
+def test_make_packing_writes_a_dictionary(tmp_path, monkeypatch):
     main = runpy.run_path(str(SCRIPTS / "make-packing"))["main"]
     (tmp_path / "ledgerd" / "vault").mkdir(parents=True)
     (tmp_path / "tests").symlink_to(ROOT / "tests")
@@ -112,5 +112,5 @@ def test_a_script_prints_its_help(environment, interpreter, name, first_words, o
     assert run(environment, program, SCRIPTS / name, option).startswith(first_words)
 
 
-def test_the_trial_of_a_releases_libraries_runs(environment):
+def test_release_library_check_script_runs(environment):
     run(environment, sys.executable, SCRIPTS / "packaging" / "try_libraries.py")

@@ -134,7 +134,7 @@ def desk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Desk]:
     ("page", "section"),
     [pytest.param(*one, marks=[pytest.mark.system("jq")] if one in NEED_JQ else []) for one in sections()],
 )
-def test_a_section_does_what_it_says(desk: Desk, page: str, section: str) -> None:
+def test_documented_commands_print_the_documented_output(desk: Desk, page: str, section: str) -> None:
     with desk.section() as terminal:
         if (page, section) in PREPARE:
             PREPARE[page, section](desk)
@@ -174,7 +174,7 @@ def test_sections_that_other_tests_type_have_no_new_commands() -> None:
     assert found == {section: count for section, (count, _) in ELSEWHERE.items()}
 
 
-def test_listed_items_exist() -> None:
+def test_exception_lists_have_no_stale_entries() -> None:
     commands = [line for page in pages() for block in blocks_of(page) for line in logical_lines(block.commands)]
     assert [path for _, path in ELSEWHERE.values() if not (ROOT / path).exists()] == []
     assert [one for one in NOT_TYPED if not any(re.match(one, command) for command in commands)] == []

@@ -60,7 +60,7 @@ def run(installed: Path, tmp_path: Path) -> Run:
     return run_command
 
 
-def test_everything_of_the_packages_is_in_it_and_nothing_else(installed: Path) -> None:
+def test_wheel_contains_exactly_the_package_files_and_programs(installed: Path) -> None:
     shipped = {
         # Imports that earlier releases documented are installed under their own names.
         named(path).removeprefix("ledgerd/released_imports/")
@@ -75,17 +75,17 @@ def test_everything_of_the_packages_is_in_it_and_nothing_else(installed: Path) -
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-def test_its_programs_start(run: Run, installed: Path, program: str) -> None:
+def test_installed_programs_print_their_help(run: Run, installed: Path, program: str) -> None:
     done = run(installed / "bin" / program, "--help")
     assert (done.returncode, done.stderr, "Usage:" in done.stdout) == (0, "", True)
 
 
-def test_its_modules_are_those_that_run(run: Run, installed: Path) -> None:
+def test_modules_are_imported_from_the_installed_wheel(run: Run, installed: Path) -> None:
     done = run(sys.executable, "-c", "import ledgerd.audit.reference, ledgerd.remote as client; print(client.__file__)")
     assert done.stdout.strip() == str(installed / "ledgerd" / "remote" / "__init__.py")
 
 
-def test_it_prints_every_unit_and_configuration_of_the_manual(run: Run, installed: Path) -> None:
+def test_wheel_ships_every_documented_template(run: Run, installed: Path) -> None:
     folders = ("asterisk", "kamailio", "monitoring", "opensips", "systemd")
     files = {f"{folder}/{file.name}": file for folder in folders for file in (ROOT / "docs" / folder).iterdir()}
     del files["monitoring/README.md"], files["monitoring/alerts-test.yml"]
@@ -104,7 +104,7 @@ def test_it_has_the_page_of_the_invoice_check(installed: Path) -> None:
     assert names[0] == names[1]
 
 
-def test_a_node_of_it_answers_and_has_its_explorer(installed: Path, tmp_path: Path) -> None:
+def test_installed_node_serves_the_api_and_the_explorer(installed: Path, tmp_path: Path) -> None:
     command = [installed / "bin" / "ledgerd", "--dev", "--data", tmp_path / "data"]
     command += ["--api", "127.0.0.1:0", "--listen", "127.0.0.1:0"]
     with (

@@ -114,7 +114,7 @@ def test_calls_from_before_the_agreement_are_settled_in_the_right_direction(carr
     beta.until(lambda: seconds(beta, "alpha") == {"incoming": (60, 60), "outgoing": (120, 120)})
 
 
-def test_nothing_that_gamma_holds_depends_on_the_calls_with_beta(carriers):
+def test_partner_data_reveals_nothing_about_calls_with_another_partner(carriers):
     """Gamma's calls are posted twice: alone, and amid beta's, with beta in place of the customer at their other end."""
     alpha, _, gamma = carriers
     rng, end_ms = random.Random(44), now_ms() - 3_600_000

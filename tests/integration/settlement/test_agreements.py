@@ -82,7 +82,7 @@ def carriers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Carrier]
         yield [Carrier(node, agent) for node, agent in zip(nodes, agents, strict=True)]
 
 
-def test_from_the_first_offer_to_the_end(carriers: list[Carrier], tmp_path: Path) -> None:
+def test_agreement_is_proposed_accepted_and_ended(carriers: list[Carrier], tmp_path: Path) -> None:
     ours, theirs, third = carriers[:3]
     deck = tmp_path / "deck.csv"
     rows = "".join(f"{prefix},0.0042,Destination,30/6\n" for prefix in range(1_000, 4_000))

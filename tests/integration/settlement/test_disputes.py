@@ -75,7 +75,7 @@ def _day_before(call: Call) -> Call:
 
 
 @pytest.mark.usefixtures("day")
-def test_a_claim_an_offer_and_its_acceptance(carriers: list[Carrier]) -> None:
+def test_dispute_is_opened_countered_and_accepted(carriers: list[Carrier]) -> None:
     ours, theirs = carriers
     said(theirs, "balance", "send", ours.name, DATE)
     assert "calls in this period differ" in ours.settle("balance", "agree", theirs.name, DATE).stderr
@@ -218,7 +218,7 @@ def _alter_record(receipt: dict[str, Any]) -> None:
 
 
 @pytest.mark.usefixtures("day")
-def test_both_come_to_one_balance_once_all_is_settled(carriers: list[Carrier], tmp_path: Path) -> None:
+def test_both_sides_reach_the_same_balance_after_disputes_close(carriers: list[Carrier], tmp_path: Path) -> None:
     """Whoever of them sends it."""
     ours, theirs = carriers
     said(theirs, "balance", "send", ours.name, DATE)

@@ -148,7 +148,7 @@ def test_each_side_finds_every_difference(carriers: list[Carrier], tmp_path: Pat
         _check_kill(sides[0], [ours, theirs], day.ours[-1])
 
 
-def test_a_caller_from_elsewhere_for_one_side_only(tmp_path: Path) -> None:
+def test_caller_origin_mismatch_is_reported_as_a_price_difference(tmp_path: Path) -> None:
     """The partner took a call for one without a caller's number, which costs more."""
     deck = tmp_path / "deck.csv"
     deck.write_text("prefix,destination,rate EEA,rate non-EEA,currency\n4477,UK Mobile,0.02,0.25,EUR\n")

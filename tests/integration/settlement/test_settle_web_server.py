@@ -56,7 +56,7 @@ async def test_every_route_of_the_api_requires_the_token():
         assert (await client.get("/api/form", headers=headers)).status == 200
 
 
-async def test_limits_are_stated_and_lose_nothing(tmp_path, monkeypatch):
+async def test_check_and_upload_limits_are_enforced_and_keep_earlier_files(tmp_path, monkeypatch):
     monkeypatch.setattr(open_checks, "CHECKS_MAX", 1)
     async with serving() as client:
         check = await open_check(client)

@@ -65,7 +65,7 @@ def parties_of(call: SourceCall) -> tuple[str, str]:
     return private["caller"], private["callee"]
 
 
-async def test_parties_are_who_was_called_and_whom_the_network_vouches_for(tmp_path: Path) -> None:
+async def test_cdr_parties_are_the_asserted_caller_and_the_request_uri(tmp_path: Path) -> None:
     async with proxy_with(tmp_path) as proxy:
         dialog = dialog_to("+12025550486")  # busy
         dialog.local = "<sip:anonymous@anonymous.invalid>;tag=1"
@@ -86,7 +86,7 @@ async def test_parties_are_who_was_called_and_whom_the_network_vouches_for(tmp_p
     assert cdr["to"] == f"sip:{LONDON}@lab.test"
 
 
-async def test_proxy_without_dialogs_says_so_too(tmp_path: Path) -> None:
+async def test_acc_config_uses_asserted_identity_only_from_trusted_senders(tmp_path: Path) -> None:
     """kamailio-acc.cfg has a field for each header. P-Asserted-Identity counts only if a trusted telephone sends it."""
     config = CONFIG.with_name("kamailio-acc.cfg")
     async with proxy_with(tmp_path, {"TRUSTED": '"127.0.0.2"'}, config) as proxy:
@@ -101,7 +101,7 @@ async def test_proxy_without_dialogs_says_so_too(tmp_path: Path) -> None:
     assert [(cdr["shown"], cdr["privacy"]) for cdr in proxy.sink.cdrs] == [("sip:205@lab.test", "id")] * 2
 
 
-async def test_call_that_the_proxy_forwards_was_to_the_other_number(tmp_path: Path) -> None:
+async def test_forwarded_call_records_the_new_number_as_callee(tmp_path: Path) -> None:
     """The called telephone is busy, so the proxy forwards the call to a satellite telephone."""
     own = tmp_path / "own.cfg"
     text = CONFIG.read_text()
@@ -136,7 +136,7 @@ async def test_call_without_a_bye_ends_with_its_media(tmp_path: Path) -> None:
     assert (call.sip_code, call.q850_cause, call.released_by.name) == (200, 102, "NETWORK")
 
 
-async def test_records_of_a_transfer_name_each_other(tmp_path: Path) -> None:
+async def test_transfer_cdrs_contain_refer_to_and_referred_by(tmp_path: Path) -> None:
     """The callee has the caller call somebody else (RFC 3515), and the caller's telephone says who asked for it."""
     async with proxy_with(tmp_path) as proxy:
         first = await begin(proxy)
@@ -155,7 +155,7 @@ async def test_records_of_a_transfer_name_each_other(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("has_called", [True, False], ids=["it called", "it was called"])
-async def test_call_that_takes_over_another_one_is_to_its_number(tmp_path: Path, has_called: bool) -> None:
+async def test_attended_transfer_records_the_number_from_the_replaced_call(tmp_path: Path, has_called: bool) -> None:
     """An attended transfer (RFC 3891): the INVITE goes to the address of a telephone that is in another call."""
     async with proxy_with(tmp_path) as proxy:
         other = await begin(proxy)
@@ -178,7 +178,7 @@ async def refuse(_invite: Message) -> tuple[int, str, int]:
     return 486, "Busy Here", 0
 
 
-async def test_second_telephone_that_answers_takes_nothing_from_the_first(tmp_path: Path) -> None:
+async def test_second_forked_answer_does_not_disturb_the_first_call(tmp_path: Path) -> None:
     async with proxy_with(tmp_path) as proxy:
         dialog = await begin(proxy)
         invite = proxy.far.invites[dialog.call_id]
@@ -230,7 +230,7 @@ async def test_encrypted_offer_gets_an_answer(tmp_path: Path) -> None:
         assert answer.body.count("a=crypto:") == 1
 
 
-async def test_browser_and_telephone_understand_each_other(tmp_path: Path) -> None:
+async def test_media_is_negotiated_between_a_browser_and_a_telephone(tmp_path: Path) -> None:
     async with proxy_with(tmp_path) as proxy:
         dialog, branch = dialog_to(ANSWERS), new_branch()
         answer = await proxy.near.final(proxy.near.request("INVITE", dialog, branch, browser_offer()), branch)
@@ -246,7 +246,7 @@ async def test_browser_and_telephone_understand_each_other(tmp_path: Path) -> No
     assert {"a=rtcp-mux", "a=ice-ufrag"} <= again
 
 
-async def test_call_that_the_proxy_answers_has_its_code(tmp_path: Path) -> None:
+async def test_call_refused_by_the_proxy_records_its_sip_code(tmp_path: Path) -> None:
     own = tmp_path / "own.cfg"
     refuse = 'route[TO_DOWNSTREAM] {\n    $var(code) = 404;\n    $var(words) = "Not Found";\n    route(REFUSE);'
     own.write_text(CONFIG.read_text().replace("route[TO_DOWNSTREAM] {", refuse))
@@ -257,7 +257,7 @@ async def test_call_that_the_proxy_answers_has_its_code(tmp_path: Path) -> None:
     assert (answer.status, call.sip_code, call.released_by.name) == (404, 404, "NETWORK")
 
 
-async def test_call_that_the_proxy_gives_up_was_not_ended_by_the_caller(tmp_path: Path) -> None:
+async def test_call_cancelled_by_the_proxy_is_released_by_the_network(tmp_path: Path) -> None:
     """The proxy ends a forged call like this. The callee answers 487 then, as it does if the caller hangs up."""
     own = tmp_path / "own.cfg"
     give_up = 'if (!is_method("INVITE")) {\n        t_cancel_callid("$hdr(X-Call)", "1", "5");\n'

@@ -57,7 +57,7 @@ def test_kamailio_takes_the_configuration(tmp_path, name):
 @pytest.mark.system
 @needs_kamailio
 @pytest.mark.skipif(bool(missing_packages(PHONE_MODULES)), reason="no modules for browsers")
-def test_kamailio_takes_the_configuration_for_browsers(tmp_path):
+def test_browser_configuration_is_valid_only_with_a_phone_secret(tmp_path):
     """With all that it may have; and it names what must be set."""
     for name in ("kamailio.cfg", "calls.cfg", "phone.cfg"):
         shutil.copy(CONFIGS / name, tmp_path)
@@ -106,7 +106,7 @@ def test_kamailio_takes_the_lines_for_rtpengines_answers(tmp_path):
 
 @pytest.mark.system
 @needs_kamailio
-def test_kamailio_refuses_a_parameter_there_is_not(tmp_path):
+def test_kamailio_rejects_an_unknown_parameter(tmp_path):
     """What the check is worth: one misspelt name, and it fails."""
     text = (CONFIGS / "kamailio-acc.cfg").read_text()
     (tmp_path / "bad.cfg").write_text(text.replace('"acc_time_mode"', '"acc_time_mod"'))

@@ -43,13 +43,13 @@ async def test_cdr_says_which_side_of_the_call_was_ours(tmp_path: Path) -> None:
     assert [parse_cdr(cdr).leg for cdr in cdrs] == [Leg.ORIGINATING, Leg.TERMINATING]
 
 
-async def test_a_proxy_without_dialogs_says_so_too(tmp_path: Path) -> None:
+async def test_acc_config_records_the_call_leg(tmp_path: Path) -> None:
     lines, _ = await sides(tmp_path, CONFIG.with_name("kamailio-acc.cfg"), 2)
     parts = [make_kamailio_acc({}).parse(json.dumps(line).encode()) for line in lines]
     assert [part.call.leg for part in parts] == [Leg.ORIGINATING, Leg.TERMINATING]
 
 
-async def test_a_proxy_may_route_without_the_variable_of_ours(tmp_path: Path) -> None:
+async def test_leg_is_recorded_when_custom_routing_omits_the_way_avp(tmp_path: Path) -> None:
     """As one does that had its routing before."""
     own = tmp_path / "own.cfg"
     text = CONFIG.read_text().replace("    $avp(way) = DOWNSTREAM;", "    return;")

@@ -33,7 +33,7 @@ def cdrs_in(file: Path) -> int:
     return sum(len(json.loads(line)) for line in lines if line)
 
 
-async def test_a_cdr_that_no_file_takes_is_posted_when_somebody_answers(tmp_path: Path) -> None:
+async def test_cdr_is_posted_later_if_the_fallback_file_is_unwritable(tmp_path: Path) -> None:
     """Also where the file took others just before: whoever is away is asked again all the same."""
     file = tmp_path / "unsent.jsonl"
     async with proxy_with(tmp_path, {"UNSENT_FILE": f'"{file}"', "UNSENT_S": "2"}) as proxy:
@@ -49,7 +49,7 @@ async def test_a_cdr_that_no_file_takes_is_posted_when_somebody_answers(tmp_path
         assert [cdr["call_id"] for cdr in proxy.sink.cdrs] == [call.call_id for call in made]
 
 
-async def test_an_agent_that_is_away_costs_no_cdr(tmp_path: Path) -> None:
+async def test_no_cdr_is_lost_while_the_agent_is_unavailable(tmp_path: Path) -> None:
     """Not even where Kamailio restarts meanwhile. When somebody answers again, CDRs are posted again."""
     file = tmp_path / "unsent.jsonl"
     agent = FollowingAgent("kamailio", tmp_path, file)

@@ -25,7 +25,7 @@ async def status_of(proxy: Proxy, callee: str) -> int:
 
 
 @pytest.mark.parametrize("hangs", [True, False])
-async def test_calls_for_help_do_without_a_relay(tmp_path: Path, hangs: bool) -> None:
+async def test_only_emergency_calls_connect_while_the_relay_is_down(tmp_path: Path, hangs: bool) -> None:
     """A relay that hangs takes what it is sent and never answers."""
     settings = {"EMERGENCY_NUMBERS": '"^(112|999)$"', "RELAY_WAIT_MS": "250"}
     async with proxy_with(tmp_path, settings) as proxy:

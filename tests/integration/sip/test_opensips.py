@@ -64,7 +64,7 @@ async def test_every_call_has_its_cdr(tmp_path: Path) -> None:
             assert (call.callee_packets, call.callee_octets) == (made.callee_packets, 160 * made.callee_packets)
 
 
-async def test_parties_are_whom_the_call_was_sent_to_and_who_is_vouched_for(tmp_path: Path) -> None:
+async def test_cdr_parties_are_the_asserted_caller_and_the_request_uri(tmp_path: Path) -> None:
     async with opensips_in(tmp_path) as proxy:
         phone = proxy.exchange.caller
         dialog = Dialog(
@@ -82,7 +82,7 @@ async def test_parties_are_whom_the_call_was_sent_to_and_who_is_vouched_for(tmp_
     assert [json.loads(line)[name] for name in ("shown", "privacy")] == ["sip:205@pbx.test", "id"]
 
 
-async def test_second_telephone_that_answers_takes_nothing_from_the_first(tmp_path: Path) -> None:
+async def test_second_forked_answer_does_not_disturb_the_first_call(tmp_path: Path) -> None:
     async with opensips_in(tmp_path) as proxy:
         caller, callee = proxy.exchange.caller, proxy.exchange.callee
         dialog, _ = await caller.invite("+442071838750", "+12025550123", 9)
@@ -196,7 +196,9 @@ async def told(node: StubNode, count: int) -> list[str]:
 
 
 @pytest.mark.parametrize(("carrier", "question"), [("127.0.0.1", "verdict"), ("127.0.0.9", "announce")])
-async def test_a_node_is_asked_about_calls(tmp_path: Path, carrier: str, question: str) -> None:
+async def test_proxy_queries_the_node_and_proceeds_if_it_does_not_respond(
+    tmp_path: Path, carrier: str, question: str
+) -> None:
     with StubNode() as node:
         node.answer = {"id": "ab" * 16} | ({"verdict": "announced"} if question == "verdict" else {})
         async with opensips_in(tmp_path, change=asking(node, carrier, tmp_path)) as proxy:

@@ -198,7 +198,7 @@ async def test_browser_calls_are_routed_as_documented(tmp_path: Path) -> None:
             assert len(proxy.far.invites) == 1
 
 
-async def test_flooding_strangers_are_no_longer_answered(tmp_path: Path) -> None:
+async def test_untrusted_sender_that_floods_the_proxy_is_ignored(tmp_path: Path) -> None:
     async with phone_proxy(tmp_path) as (proxy, _):
         stranger, own = (phone_at(address, proxy) for address in (STRANGER, "127.0.0.2"))
         await stranger.open()
@@ -216,7 +216,7 @@ async def test_flooding_strangers_are_no_longer_answered(tmp_path: Path) -> None
             own.close()
 
 
-async def test_strangers_reach_browsers_and_nobody_else(tmp_path: Path) -> None:
+async def test_untrusted_senders_can_call_only_registered_browsers(tmp_path: Path) -> None:
     async with phone_proxy(tmp_path) as (proxy, url), aiohttp.ClientSession() as session:
         browser = Browser(await session.ws_connect(url, protocols=["sip"], origin=ORIGIN))
         assert await browser.register(ANNA, *credentials(ANNA)) == 200

@@ -121,12 +121,14 @@ PLAYS = (
 
 
 @pytest.mark.parametrize("play", PLAYS)
-async def test_call_has_one_true_cdr(tmp_path: Path, play: Callable[[Proxy], Awaitable[None]]) -> None:
+async def test_each_call_scenario_produces_one_accurate_cdr(
+    tmp_path: Path, play: Callable[[Proxy], Awaitable[None]]
+) -> None:
     async with proxy_with(tmp_path) as proxy:
         await play(proxy)
 
 
-async def test_bye_sent_twice_leaves_what_the_first_one_found(tmp_path: Path) -> None:
+async def test_retransmitted_bye_keeps_the_quality_measurements(tmp_path: Path) -> None:
     async with proxy_with(tmp_path) as proxy:
         dialog = await begin(proxy)
         await proxy.talk(dialog)

@@ -161,7 +161,7 @@ def test_every_call_has_one_cdr(lab):
 
 @pytest.mark.system
 @needs_programs
-def test_mos_is_rtpengines_own(lab):
+def test_cdr_quality_matches_rtpengine_measurements(lab):
     """For both observers, every figure of the CDR equals rtpengine's answer just before BYE."""
     answered = calls_of(lab, "answered")
     assert len(answered) == 2
@@ -186,7 +186,7 @@ def test_baresips_own_rtcp_gives_a_mos(lab):
 
 @pytest.mark.system
 @needs_programs
-def test_loss_is_heard_where_it_happened(lab):
+def test_packet_loss_lowers_the_mos_of_the_affected_side(lab):
     """Label A is what A heard: the caller that lost packets has the lower MOS."""
     (_, clean), (_, lossy) = calls_of(lab, "answered")
     assert clean.qualities[1].average.loss_ppm == 0
@@ -196,7 +196,7 @@ def test_loss_is_heard_where_it_happened(lab):
 
 @pytest.mark.system
 @needs_programs
-def test_counters_and_release(lab):
+def test_cdr_has_packet_counts_and_the_releasing_party(lab):
     """Packets and payload octets are those the user agents sent; who hung up is known."""
     for call, parsed in calls_of(lab, "answered") + calls_of(lab, "without-rtcp"):
         assert (parsed.caller_packets, parsed.caller_octets) == (call["caller_packets"], 160 * call["caller_packets"])
@@ -219,7 +219,7 @@ def test_no_rtcp_no_mos(lab):
 @pytest.mark.parametrize(
     ("kind", "code", "by"), [("busy", 486, ReleasedBy.CALLEE), ("cancelled", 487, ReleasedBy.CALLER)]
 )
-def test_failed_calls(lab, kind, code, by):
+def test_failed_call_has_its_sip_code_and_no_answer_time(lab, kind, code, by):
     """Busy and cancelled calls have a CDR with the code, and no answer."""
     ((_, parsed),) = calls_of(lab, kind)
     assert (parsed.sip_code, parsed.released_by, parsed.answer_ms, parsed.qualities) == (code, by, 0, ())
@@ -246,7 +246,7 @@ def test_every_cdr_becomes_a_record(lab):
 
 @pytest.mark.system
 @needs_programs
-def test_a_queue_comes_in_batches(batches):
+def test_queued_cdrs_are_delivered_in_batches_of_up_to_50(batches):
     """CDRs queue up while the answer is 503; then they come, each once, 50 to a post, past the 100th loop turn."""
     lab = batches.full.result()
     assert sorted(cdr["call_id"] for cdr in lab["cdrs"]) == sorted(call["call_id"] for call in lab["calls"])
@@ -255,7 +255,7 @@ def test_a_queue_comes_in_batches(batches):
 
 @pytest.mark.system
 @needs_programs
-def test_too_little_memory_for_full_batches_costs_no_cdr(batches):
+def test_low_memory_shrinks_batches_and_loses_no_cdr(batches):
     """Where Kamailio cannot make a batch of 50, smaller ones go, each CDR once, and the log says what to mend."""
     lab = batches.small.result()
     assert "ledger: no memory for a batch" in (batches.logs / "kamailio.log").read_text("utf-8", "replace")
@@ -320,7 +320,7 @@ def processes_under(folder: Path) -> list[str]:
 @pytest.mark.system
 @needs_programs
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_interrupted_it_leaves_nothing(tmp_path, number):
+def test_interrupted_lab_stops_all_its_processes(tmp_path, number):
     """Stopped in the middle of its calls, it ends all that it started."""
     logs = tmp_path / "logs"
     lab = subprocess.Popen(
@@ -361,7 +361,7 @@ def test_missing_programs_are_named(monkeypatch, capsys):
         (["--ingest-url", 'http://"', "--token", "t"], "--ingest-url must not contain quotes"),
     ],
 )
-def test_bad_options(options, complaint, capsys):
+def test_invalid_options_exit_with_status_2(options, complaint, capsys):
     """An option that cannot work is refused before anything starts."""
     with pytest.raises(SystemExit) as caught:
         main(options)
@@ -401,13 +401,13 @@ def answering(status: int) -> Iterator[str]:
         (405, "Its path should be"),
     ],
 )
-def test_a_place_that_will_take_no_cdrs_is_named_before_any_call(status: int, complaint: str) -> None:
+def test_ingest_check_reports_a_wrong_token_or_path(status: int, complaint: str) -> None:
     """A wrong token or path is said in a sentence."""
     with answering(status) as url, pytest.raises(LabError, match=complaint):
         check_ingest(url, "t")
 
 
-def test_a_place_that_takes_cdrs_passes() -> None:
+def test_ingest_check_accepts_status_415() -> None:
     """Who looks at the content type is past token and path."""
     with answering(415) as url:
         check_ingest(url, "t")
@@ -417,13 +417,13 @@ def test_a_place_that_takes_cdrs_passes() -> None:
     ("url", "complaint"),
     [("http://127.0.0.1:1/v1/ingest/kamailio", "no response"), ("http://[", "It should be http://")],
 )
-def test_an_address_where_nobody_is(url: str, complaint: str) -> None:
+def test_ingest_check_reports_an_unreachable_or_invalid_url(url: str, complaint: str) -> None:
     """A wrong port, or no address at all."""
     with pytest.raises(LabError, match=complaint):
         check_ingest(url, "t")
 
 
-def test_a_configuration_that_is_not_there_is_named(tmp_path: Path) -> None:
+def test_missing_configuration_file_is_reported(tmp_path: Path) -> None:
     """A mistyped file is a sentence, not a trace."""
     with pytest.raises(LabError, match=r"no\.cfg cannot be read: No such file"):
         asyncio.run(start_kamailio(tmp_path, tmp_path / "no.cfg", {}))

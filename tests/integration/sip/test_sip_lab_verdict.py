@@ -33,7 +33,7 @@ def without(*fields: str) -> list[dict[str, str]]:
 
 
 @pytest.mark.parametrize("cdrs", [RUN["cdrs"], None])
-def test_a_run_as_planned(cdrs: list[dict[str, str]] | None) -> None:
+def test_successful_run_exits_with_0_and_no_message(cdrs: list[dict[str, str]] | None) -> None:
     assert said(OUTCOMES, cdrs) == (0, "")
 
 
@@ -52,7 +52,7 @@ def test_a_run_as_planned(cdrs: list[dict[str, str]] | None) -> None:
         (without("mos_avg_b"), "voice quality of the callee is missing from the CDR, although rtpengine measured it"),
     ],
 )
-def test_a_cdr_that_lacks_something(cdrs: list[dict[str, str]], fault: str) -> None:
+def test_missing_cdr_or_voice_quality_fails_the_run(cdrs: list[dict[str, str]], fault: str) -> None:
     assert said(OUTCOMES, cdrs) == (1, f"sip-lab: 1 of {len(OUTCOMES)} calls: {fault}\n")
 
 
@@ -63,7 +63,7 @@ def test_a_cdr_that_lacks_something(cdrs: list[dict[str, str]], fault: str) -> N
         ({"rtpengine": {"SSRC": {}, "tags": {}}}, "rtpengine did not measure voice quality on both sides"),
     ],
 )
-def test_a_call_that_went_wrong(change: dict[str, Any], fault: str) -> None:
+def test_unexpected_status_or_unmeasured_call_fails_the_run(change: dict[str, Any], fault: str) -> None:
     """It is told also where the CDRs go elsewhere."""
     outcomes = [Outcome(**{**RUN["calls"][0], **change}), *OUTCOMES[1:]]
     assert said(outcomes, None) == (1, f"sip-lab: 1 of {len(OUTCOMES)} calls: {fault}\n")

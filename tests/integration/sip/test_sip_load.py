@@ -118,7 +118,7 @@ def misses(proxy: Proxy) -> int:
     return proxy.kamailio.output().count("ledger: not delivered")
 
 
-async def test_a_ledger_outage_of_a_thousand_calls_is_caught_up(tmp_path: Path, sip: Path) -> None:
+async def test_calls_made_during_a_ledger_outage_become_final_afterwards(tmp_path: Path, sip: Path) -> None:
     """All nodes are killed, a thousand calls are made, the nodes come back: all calls are final, each once."""
     before, during = Load(20, 50, "before", with_sdp=False), Load(1_000, 100, "during", with_sdp=False)
     async with (

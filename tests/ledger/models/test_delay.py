@@ -8,7 +8,7 @@ from ledger.models.delay import DelayPart
 from ledger.models.tables import CODECS
 
 
-def test_parts_add_up():
+def test_total_delay_is_the_sum_of_its_parts():
     parts = [*delay.codec_delays("G729A", 20_000), delay.jitter_buffer_delay(40_000)]
     assert parts == [
         DelayPart("packetisation", 20_000),
@@ -19,14 +19,14 @@ def test_parts_add_up():
     assert delay.total_us(parts) == 75_000
 
 
-def test_algorithmic_delay_is_g_114s():
+def test_codec_delays_match_g114():
     # (N + 1) frames and the look-ahead: G.729 with two frames 35 ms, G.723.1 with one 67.5 ms.
     assert delay.total_us(delay.codec_delays("G729", 20_000)) == 35_000
     assert delay.total_us(delay.codec_delays("G723-6.3", 30_000)) == 67_500
     assert delay.total_us(delay.codec_delays("PCMU", 20_000)) == 20_125
 
 
-def test_a_codec_without_a_figure_has_its_packets_alone():
+def test_codec_without_delay_data_has_only_packetisation_delay():
     assert delay.codec_delays("opus", 20_000) == [DelayPart("packetisation", 20_000)]
 
 

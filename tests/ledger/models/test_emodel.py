@@ -46,7 +46,7 @@ def test_vectors_are_close_to_the_floating_point_model():
         assert abs(emodel.mos_micro(r) / 1e6 - mos) <= 0.00009, row
 
 
-def test_oracle_has_the_default_r_and_mos():
+def test_float_reference_model_gives_the_default_r_and_mos():
     assert round(float_emodel.narrowband_r(0, 4.3, 0, 1, 0), 6) == 93.206208
     assert round(float_emodel.mos(float_emodel.narrowband_r(0, 4.3, 0, 1, 0)), 6) == 4.409406
 
@@ -105,7 +105,7 @@ def test_mos_is_clamped_at_both_ends():
     assert emodel.mos_milli(emodel.R0_MILLI) == 4_409
 
 
-def test_rate_of_a_clean_call():
+def test_clean_call_gets_the_default_r_and_mos():
     assert emodel.rate(0, 4_300, lost=0, expected=15_000, loss_events=0, one_way_us=20_000) == (93_206, 4_409)
 
 
@@ -152,7 +152,7 @@ def test_rate_is_the_parts_put_together(codec, received, lost, events, one_way_u
     assert (max(0, r), emodel.mos_milli(r)) == rated
 
 
-def test_looking_mos_up_is_the_cubic():
+def test_mos_lookup_steps_match_the_cubic_formula():
     steps = emodel._MOS_STEPS_R_MILLI
     assert emodel.mos_milli(emodel.R0_MILLI) == emodel.MOS_MILLI_MIN + len(steps)
     for mos_milli, r_milli in enumerate(steps, emodel.MOS_MILLI_MIN + 1):
@@ -178,12 +178,12 @@ def test_r_of_mos_is_the_closed_form(mos):
     assert abs(emodel.r_milli_of(mos) / 1000 - closed_r(mos / 1e6)) <= 0.0012
 
 
-def test_every_mos_of_a_record_comes_back_from_its_r():
+def test_every_mos_round_trips_through_r():
     back = [emodel.mos_milli(emodel.r_milli_of(1000 * mos_milli)) for mos_milli in range(1_000, 4_501)]
     assert back == list(range(1_000, 4_501))
 
 
 @pytest.mark.parametrize("mos", [0, emodel.MOS_MICRO_MIN - 1, emodel.MOS_MICRO_MAX + 1])
-def test_no_r_outside_the_scale_of_mos(mos):
+def test_mos_outside_the_emodel_range_is_rejected(mos):
     with pytest.raises(FieldError, match="the MOS is outside the range of the E-model"):
         emodel.r_milli_of(mos)

@@ -36,13 +36,13 @@ def test_a_call_without_impairment_is_at_the_top_of_its_scale(scale, r0_milli):
     assert emodel_wide.rate(scale, 0, 4_300, **NOTHING_LOST, one_way_us=100_000) == (r0_milli, 4_500)
 
 
-def test_one_codec_on_both_scales():
+def test_codec_impairment_is_rated_on_the_wideband_and_fullband_scales():
     # Ie 13 of 129 is R 116, 89.922 narrowband; of 148 it is 135, 91.216.
     assert emodel_wide.rate(WIDEBAND, 13_000, 4_300, **NOTHING_LOST, one_way_us=50_000) == (116_000, 4_337)
     assert emodel_wide.rate(FULLBAND, 13_000, 4_300, **NOTHING_LOST, one_way_us=50_000) == (135_000, 4_368)
 
 
-def test_delay_costs_fullband_more():
+def test_delay_impairment_is_higher_for_fullband_than_wideband():
     assert emodel_wide.idd_milli(WIDEBAND, 2_000_000) == 48_076
     assert emodel_wide.idd_milli(FULLBAND, 2_000_000) == 71_152
 
@@ -82,5 +82,5 @@ def test_r_of_mos_is_inverted_on_both_scales(scale, mos):
     assert abs(emodel_wide.mos_micro(scale, emodel_wide.r_milli_of(scale, mos)) - mos) <= 53
 
 
-def test_no_codec_of_a_wider_band_is_ratable_as_long_as_its_values_are_not_confirmed():
+def test_codecs_wider_than_narrowband_have_no_impairment_value():
     assert [codec.name for codec in CODECS.values() if codec.band not in {"N", ""} and codec.ie_milli is not None] == []

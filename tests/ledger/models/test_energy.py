@@ -42,7 +42,7 @@ def test_rounding_is_never_more_than_a_half_off(numerator, denominator):
     ],
     ids=["laptop", "desktop", "server", "seven-server site", "100 MW site"],
 )
-def test_energy_of_a_day(power_mw, duration_ms, expected):
+def test_device_energy_for_a_day_matches_reference_values(power_mw, duration_ms, expected):
     assert energy.device_energy_mj(power_mw, duration_ms) == kwh(expected)
 
 
@@ -50,11 +50,11 @@ def test_energy_of_a_day(power_mw, duration_ms, expected):
     ("energy_kwh", "co2_ug"),
     [("20.4", 4_753_200_000), ("142.8", 33_272_400_000), ("2400000", 559_200_000_000_000)],
 )
-def test_carbon_of_a_day_in_the_uk(energy_kwh, co2_ug):
+def test_daily_co2_in_the_uk_matches_reference_values(energy_kwh, co2_ug):
     assert carbon.co2_ug(kwh(energy_kwh), UK_MG_PER_KWH) == co2_ug
 
 
-def test_carbon_of_the_documented_call():
+def test_co2_matches_the_documented_example_call():
     assert carbon.co2_ug(1_080_000, 384_400) == 115_320
 
 
@@ -64,7 +64,7 @@ def test_pue_applies_to_the_server_alone_and_rounds_half_up():
     assert energy.total_mj(0, 0, 1_000, 1_400) == 1_400
 
 
-def test_network_methods_answer_different_questions():
+def test_each_network_method_gives_its_expected_energy():
     # One minute of G.711 both ways: 2 x 480,000 octets.
     minute = (960_000, 60_000)
     core_access_cpe = {

@@ -148,7 +148,7 @@ def test_the_table_has_ten_networks_and_a_column_for_each_formula():
 
 
 @pytest.mark.parametrize("formula", FORMULAS, ids=lambda formula: formula.__name__)
-def test_the_table_is_what_the_formula_gives(formula):
+def test_table_values_match_each_formula(formula):
     computed = [formula(*(int(row[name]) for name in INPUTS)) for row in ROWS]
     assert [float(row[formula.__name__]) for row in ROWS] == computed
 

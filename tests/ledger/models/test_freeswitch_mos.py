@@ -22,11 +22,11 @@ from ledger.models import freeswitch_mos
         (100, 97, (3_000, 1_000)),
     ],
 )
-def test_r_and_mos(received, flaws, rated):
+def test_rate_returns_the_expected_r_and_mos(received, flaws, rated):
     assert freeswitch_mos.rate(received, flaws) == rated
 
 
-def test_no_packets_are_no_measurement_whatever_is_displayed():
+def test_call_without_packets_is_not_rated():
     assert not freeswitch_mos.is_measured(0)
     assert freeswitch_mos.rate(0, 0) is None
     assert freeswitch_mos.r_percent(0, 5) is None

@@ -28,7 +28,7 @@ def test_every_band_has_its_scales():
         (QualityMethod.MEASURED, 4_500, 5_000),
     ],
 )
-def test_ceilings(method, narrowband, fullband):
+def test_mos_ceiling_depends_on_method_and_band(method, narrowband, fullband):
     assert mos_scales.mos_milli_max(method, N) == narrowband
     assert mos_scales.mos_milli_max(method, F) == fullband
 
@@ -55,7 +55,7 @@ def test_every_method_has_a_ceiling():
         (1_000, "very bad"),
     ],
 )
-def test_mos_classes(mos_milli, name):
+def test_mos_maps_to_the_expected_class(mos_milli, name):
     assert mos_scales.mos_class(mos_milli) == name
 
 
@@ -68,18 +68,18 @@ def test_mos_classes(mos_milli, name):
     ],
     ids=["jitter", "loss", "round trip"],
 )
-def test_classes_of_what_the_network_does(classify, good, fair, poor):
+def test_jitter_loss_and_rtt_are_classed_as_good_fair_or_poor(classify, good, fair, poor):
     assert [classify(value) for value in (good, fair, poor)] == ["good", "fair", "poor"]
 
 
-def test_mos_that_belongs_to_an_r():
+def test_mos_of_r_uses_the_scale_of_the_band():
     """80 of a hundred is fair in every band, on its own scale."""
     assert mos_scales.mos_of_r(80_000, N) == 4024
     assert mos_scales.mos_of_r(80_000 * 129 // 100, W) == 4024
     assert mos_scales.mos_of_r(0, F) == 1000
 
 
-def test_fair_reaches_up_to_its_bound():
+def test_fair_class_extends_to_its_upper_bound():
     assert mos_scales.jitter_class(30_000) == mos_scales.loss_class(8_999) == "fair"
     assert mos_scales.rtt_class(299_999) == "fair"
 

@@ -27,7 +27,7 @@ networks = st.builds(
 )
 
 
-def test_the_call_of_the_guide():
+def test_rating_matches_the_example_in_the_guide():
     rating = quality_rating.rate_call_quality(PCMU, QualityMethod.G107, Network(120_000, 12_000, 8_000))
     assert rating.budget == [
         delay.DelayPart("network, half the round trip", 60_000),
@@ -88,20 +88,20 @@ def test_deployed_formulas_show_what_they_report(network, codec):
     assert newer.r_milli == max(0, parts)
 
 
-def test_freeswitch_knows_flaws_alone():
+def test_freeswitch_rating_ignores_delay_and_codec():
     rating = quality_rating.rate_call_quality(G729A, QualityMethod.FREESWITCH, Network(1_000_000, 100_000, 20_000))
     assert (rating.r_milli, rating.mos_milli) == freeswitch_mos.rate(98, 2)
     assert (rating.delay_milli, rating.codec_milli, rating.loss_milli, rating.budget) == (0, 0, 3_000, [])
 
 
-def test_what_is_no_rating_says_so():
+def test_rating_at_extreme_loss_is_marked_meaningless():
     lossy = Network(0, 0, 300_000)
     assert "meaningless" in quality_rating.rate_call_quality(PCMU, QualityMethod.RTPENGINE_13, lossy).remarks[-1]
     lossier = Network(0, 0, 600_000)
     assert "meaningless" in quality_rating.rate_call_quality(PCMU, QualityMethod.FREESWITCH, lossier).remarks[-1]
 
 
-def test_a_buffer_of_ones_own_replaces_twice_the_jitter():
+def test_explicit_jitter_buffer_overrides_the_default():
     budget = quality_rating.delay_budget(PCMU, Network(0, 12_000, 0, buffer_us=60_000))
     assert delay.DelayPart("jitter buffer", 60_000) in budget
 
@@ -115,7 +115,7 @@ def test_each_band_has_its_model():
     ]
 
 
-def test_names_of_methods():
+def test_each_quality_method_has_the_expected_name():
     assert [quality_rating.method_name(method) for method in QualityMethod] == [
         "g107",
         "g107.1",
@@ -144,7 +144,7 @@ def test_names_of_methods():
         (PCMU, QualityMethod.FREESWITCH, Network(0, 0, 1_000_000), "loss"),
     ],
 )
-def test_what_cannot_be_rated_is_said(codec, method, network, where):
+def test_unratable_input_raises_an_error_naming_the_field(codec, method, network, where):
     with pytest.raises(FieldError) as error:
         quality_rating.rate_call_quality(codec, method, network)
     assert error.value.where == where

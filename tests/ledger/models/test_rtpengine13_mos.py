@@ -71,7 +71,7 @@ def test_stays_on_its_scale(rtt_us, jitter_us, loss_ppm, fullband):
     assert rtpengine13_mos.MOS_MILLI_MIN <= mos <= (rtpengine13_mos.FULLBAND_MOS_MILLI_MAX if fullband else 4_500)
 
 
-def test_fullband_is_best_where_the_truncations_fall_well():
+def test_fullband_mos_peaks_at_a_nonzero_delay():
     """Some delay is a tenth better than none, and nothing is better than that."""
     found = [rtpengine13_mos.mos_milli(2_000 * ms, 0, 0, fullband=True) for ms in range(2_001)]
     assert found[0] == 4_300
@@ -86,7 +86,7 @@ def test_nothing_is_above_the_ceiling_while_more_loss_is_worse(rtt_us, jitter_us
     assert mos >= rtpengine13_mos.mos_milli(rtt_us, jitter_us, rtpengine13_mos.FALLING_LOSS_PPM_MAX)
 
 
-def test_beyond_it_more_loss_reads_as_better():
+def test_mos_rises_again_above_16_percent_loss():
     by_loss = [rtpengine13_mos.mos_x10(0, 0, 10_000 * percent) for percent in (0, 10, 15, 16, 20, 30, 40, 94, 100)]
     assert by_loss == [43, 26, 23, 23, 25, 41, 45, 45, 45]
 

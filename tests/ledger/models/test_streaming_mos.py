@@ -51,12 +51,12 @@ BAD = Shown(VideoCodec.H264, 300, 426, 240, 25_000, 60_000)
 @pytest.mark.parametrize(
     ("kbps", "coded_px", "mos"), [(2_801, FULL_HD, 4.311), (629, 852 * 480, 2.664), (225, 426 * 240, 1.085)]
 )
-def test_published_answers_for_the_picture(kbps, coded_px, mos):
+def test_video_mos_matches_published_values(kbps, coded_px, mos):
     found = streaming_mos.video_mos_micro(VideoCodec.H264, kbps, coded_px, 30_000, FULL_HD, is_handheld=False)
     assert found / 1e6 == pytest.approx(mos, abs=0.001)
 
 
-def test_published_answer_for_sound_and_picture():
+def test_audiovisual_score_matches_the_published_example():
     """Its example ``mode0.json`` has O.34 = 5 in every second, and O.35 = 5."""
     segments = [(692, 5_480), (4_158, 5_000), (7_173, 5_000), (6_594, 4_598)]
     video = [Shown(VideoCodec.H264, kbps, 1920, 1080, 25_000, ms) for kbps, ms in segments]
@@ -125,12 +125,12 @@ def test_more_bits_are_never_worse(shown, more):
     assert streaming_mos.rate(stream(better), 0).mos_milli >= streaming_mos.rate(stream(shown), 0).mos_milli
 
 
-def test_a_bad_half_costs_more_than_half():
+def test_mixed_quality_scores_below_the_mean_of_its_halves():
     good, bad, mixed = (streaming_mos.rate(stream(*video), 0).mos_milli for video in ([GOOD], [BAD], [GOOD, BAD]))
     assert bad < mixed < (good + bad) // 2
 
 
-def test_stalls_count_by_what_five_minutes_had():
+def test_stall_penalty_depends_on_stall_frequency():
     """Eight in two hours are one in a quarter of an hour; all at once in a clip they ruin it."""
     clip, film = replace(GOOD, played_ms=300_000), replace(GOOD, played_ms=7_200_000)
     one, many, rare = (
@@ -140,12 +140,12 @@ def test_stalls_count_by_what_five_minutes_had():
     assert many < one < rare
 
 
-def test_a_long_wait_leaves_nothing():
+def test_very_long_stall_gives_the_minimum_mos():
     found = [streaming_mos.rate(stream(GOOD, stalls=(1, ms)), 0).mos_milli for ms in (30_000, 61_000, 63_000)]
     assert [mos_milli > 1_000 for mos_milli in found] == [True, True, False]
 
 
-def test_a_small_screen_forgives():
+def test_poor_video_scores_higher_on_a_handheld_screen():
     large, handheld = (
         streaming_mos.rate(stream(BAD, screen=screen), 0).mos_milli for screen in (1, ScreenClass.HANDHELD)
     )
@@ -176,13 +176,13 @@ def test_unknown_input_is_not_rated(changed):
     assert streaming_mos.rate(changed, 0) is None
 
 
-def test_sound_that_is_not_known_counts_as_good():
+def test_unknown_audio_codec_does_not_lower_the_mos():
     silent = streaming_mos.rate(stream(BAD, audio=(AudioCodec.OPUS, 96)), 0)
     heard = streaming_mos.rate(stream(BAD, audio=(AudioCodec.AAC_LC, 320)), 0)
     assert silent.audio_milli is None
     assert silent.mos_milli >= heard.mos_milli
 
 
-def test_a_frame_rate_and_a_window_that_are_not_known_are_the_usual_ones():
+def test_unknown_frame_rate_and_screen_size_use_defaults():
     bare = replace(stream(replace(BAD, fps_milli=0)), screen_width_px=0, screen_height_px=0)
     assert streaming_mos.rate(bare, 0) == streaming_mos.rate(stream(BAD), 0)

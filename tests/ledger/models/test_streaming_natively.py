@@ -64,7 +64,7 @@ def session(random: Random, versions: int) -> Stream:
     )
 
 
-def test_all_three_give_the_same_figures():
+def test_c_python_and_reference_implementations_agree():
     random, rated = Random(20_261_223), 0
     for index in range(900):
         stream = session(random, index % 9)
@@ -77,7 +77,7 @@ def test_all_three_give_the_same_figures():
     assert rated > 100
 
 
-def test_numbers_that_no_record_has_are_rated_as_well():
+def test_c_and_python_agree_on_values_beyond_record_limits():
     good = Shown(VideoCodec.H264, 5_000, 1_920, 1_080, 25_000, 60_000)
     stalls = Stalls(0, 0, 0)
     large = ScreenClass.LARGE

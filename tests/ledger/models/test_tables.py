@@ -12,7 +12,7 @@ from ledger.models.tables import CODECS, INTENSITY_MG_PER_KWH, PINNED_HASHES, TA
 MODELS = Path(tables.__file__).parent
 
 
-def test_tables_are_those_this_release_pins():
+def test_table_hashes_match_the_pinned_hashes():
     tables.verify_tables()
     assert {name: table.table_hash.hex() for name, table in TABLES.items()} == dict(PINNED_HASHES)
 
@@ -63,7 +63,7 @@ def test_constant_rate_frames_fit_their_packet_time():
 
 
 @pytest.mark.parametrize("text", ["", "-1", "1.5", "x", "\u0661"])
-def test_a_table_holds_counts_only(text):
+def test_table_value_must_be_a_non_negative_integer(text):
     with pytest.raises(ConfigError, match=r"codecs\.csv"):
         tables._integer(text, "codecs.csv")
 

@@ -24,7 +24,7 @@ from ledger.rules import figure_formatting
         (figure_formatting.format_decimal(-1, 3), "-0.001"),
     ],
 )
-def test_figures_as_people_write_them(told, expected):
+def test_figures_are_formatted_exactly_without_extra_zeros(told, expected):
     assert told == expected
 
 

@@ -32,7 +32,7 @@ def quality_of(method: QualityMethod, mean: Reading, **others: Any) -> Quality:
 @pytest.mark.parametrize(
     "formula", [each for each in FORMULAS if each.__name__ not in RISING], ids=lambda each: each.__name__
 )
-def test_every_formula_in_use(formula: Any) -> None:
+def test_mos_of_every_known_formula_passes_the_limits(formula: Any) -> None:
     """Up to a quarter of the packets lost, two seconds of round trip, and 100 ms of jitter."""
     kind = MosKind.LQ if formula is voipmonitor else MosKind.CQ
     for loss in range(26):
@@ -43,7 +43,7 @@ def test_every_formula_in_use(formula: Any) -> None:
                 assert check_mos(quality_of(QualityMethod.MEASURED, mean, kind=kind), DEFAULTS) is None
 
 
-def test_freeswitch() -> None:
+def test_freeswitch_mos_passes_the_limits() -> None:
     """If each packet lost is a flaw, and no other."""
     for lost in range(500):
         received = 1_000 - lost

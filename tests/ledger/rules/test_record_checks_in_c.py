@@ -95,7 +95,7 @@ def test_c_module_accepts_typical_records(method: QualityMethod | None) -> None:
 
 
 @pytest.mark.parametrize("method", METHODS)
-def test_every_other_spelling_and_every_damaged_byte(method: QualityMethod | None) -> None:
+def test_c_and_python_agree_on_non_canonical_and_corrupt_records(method: QualityMethod | None) -> None:
     item = encode(record := good_record(Random(3), method))
     others = [item[:size] for size in range(1, len(item))] + [item + b"\0", item + item]
     others += respelled(plain(record))
@@ -153,7 +153,7 @@ def test_records_of_streams_are_left_to_python() -> None:
     assert natively([encode(good_record(Random(1)))], WITH_STREAMS) is not None
 
 
-def test_conformance_vectors() -> None:
+def test_c_and_python_agree_on_the_conformance_vectors() -> None:
     items = [encode(record) for record in calls()]
     for rules in (RULES, NEWEST):
         verdicts = [natively([item], rules) for item in items]

@@ -32,7 +32,7 @@ def record_of(case: dict[str, Any]) -> CallRecord:
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case["name"])
-def test_vector(case):
+def test_vector_raises_the_expected_flags_with_actionable_messages(case):
     """Names as expected; field, value and bound say what a person needs to find it."""
     record = record_of(case)
     flags = flags_of(record, distance_km=case.get("distance_km"))
@@ -50,14 +50,14 @@ def test_vector(case):
         assert not flag.message.endswith(".")
 
 
-def test_every_flag_is_raised_by_a_vector_and_left_down_by_another():
+def test_vectors_cover_every_flag_and_include_unflagged_cases():
     """Cases have names of their own, and each flag is raised somewhere."""
     assert len({case["name"] for case in CASES}) == len(CASES)
     assert {name for case in CASES for name in case["expected"]} == set(FLAGS)
     assert sum(not case["expected"] for case in CASES) >= len(FLAGS)
 
 
-def test_flags_come_in_their_order():
+def test_flags_are_returned_in_declaration_order():
     """A record with much wrong has its flags in the order of FLAGS."""
     changes = {
         "sip_code": 486,
@@ -108,7 +108,7 @@ def test_every_flag_is_documented():
         assert all(documented[name])
 
 
-def test_a_record_that_is_passed_over_has_no_flag() -> None:
+def test_fast_path_never_skips_a_record_that_has_a_flag() -> None:
     """Nearly all are; whatever is changed in them, a flag is never missed."""
     chance, passed = Random(3), 0
     values = (0, 1, 160, 999, 1_000, 4_999, 5_000, 60_000, 14_400_001)

@@ -408,7 +408,7 @@ def figures_of(field, value, record):
 
 
 @pytest.mark.parametrize("module", MODULES.values(), ids=lambda module: module.name)
-def test_messages_tell_the_figure_and_where_to_look(module):
+def test_violation_messages_give_the_value_and_a_remedy(module):
     """What is wrong with its number first, then a colon, then what to do; in one sentence of bearable length."""
     for _, record, violation in cases_of(module):
         if violation is not None:

@@ -68,12 +68,12 @@ def test_default_pin_has_the_tables_of_its_basis_only():
     assert {"codecs-1", "network-1", "g107-idd-2015"} == pinned["lifecycle"] & pinned["direct"]
 
 
-def test_a_chain_pins_no_rules_on_records_that_it_does_not_take():
+def test_version_1_pin_omits_the_limits_and_streaming_modules():
     first = {module.module for module in default_rule_set_pin("lifecycle").modules}
     assert {module.module for module in PIN.modules} - first == {"limits", "streaming"}
 
 
-def test_default_pin_is_ascending():
+def test_default_pin_lists_modules_in_sorted_order():
     names = [module.module for module in PIN.modules]
     assert names == sorted(names)
 
@@ -90,7 +90,7 @@ def test_a_parameter_changes_the_verdict():
     assert make(changed(0, parameters=[RuleParameter("packet_slack", 3)])).check_record(record) is None
 
 
-def test_fewer_modules_check_less():
+def test_only_pinned_modules_are_checked():
     record = base_record("energy", end_ms=1)
     assert make(PIN).check_record(record).rule == "call-shape/end-before-setup"
     only_energy = make(RuleSetPin(PIN.modules[1:2], PIN.tables))
@@ -117,7 +117,7 @@ def test_fewer_modules_check_less():
         ),
     ],
 )
-def test_what_this_release_would_not_compute_identically_is_refused(pin, fact):
+def test_pin_that_this_release_cannot_reproduce_is_rejected(pin, fact):
     with pytest.raises(ConfigError, match=fact):
         make(pin)
 
@@ -129,7 +129,7 @@ def test_tables_of_another_basis_are_refused():
         make(PIN, "none")
 
 
-def test_a_direct_chain_takes_direct_tables_and_no_other():
+def test_direct_basis_chain_rejects_lifecycle_tables():
     document = json.loads(read_vectors("energy", 1))
     record = from_readable(document["base"], CallRecord)
     violation = make(default_rule_set_pin("direct"), "direct").check_record(record)
@@ -151,7 +151,7 @@ def test_a_direct_chain_takes_direct_tables_and_no_other():
     ],
     ids=["empty", "no fields", "verdict differs", "unknown field", "path through a number"],
 )
-def test_vectors_that_do_not_hold_stop_the_node(monkeypatch, data, fact):
+def test_failing_vectors_raise_a_config_error(monkeypatch, data, fact):
     monkeypatch.setattr(ruleset, "read_vectors", lambda *_: data)
     with pytest.raises(ConfigError, match=fact):
         run_vectors(MODULES["call-shape", 1])
@@ -174,7 +174,7 @@ def all_records():
 @pytest.mark.parametrize(
     "names", [[m.module for m in PIN.modules], ["call-shape", "levels", "voice-quality"], ["energy"]]
 )
-def test_modules_are_asked_in_their_order(names):
+def test_modules_are_checked_in_pin_order(names):
     pins = [pin for pin in PIN.modules if pin.module in names]
     rules = make(RuleSetPin(pins, PIN.tables))
     modules = [MODULES[pin.module, pin.version] for pin in pins]

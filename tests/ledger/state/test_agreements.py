@@ -70,7 +70,7 @@ def new_block() -> BodyBuilder:
     return BodyBuilder(STATE, 4, NOW_MS, RecordsOnBranch(RecordIndex(MemoryStore()), []), lambda _: [])
 
 
-def test_a_waiting_letter_takes_no_more_room_than_anything_else() -> None:
+def test_checked_message_drops_its_ciphertext_and_size_is_limited() -> None:
     long = letter("m0", "m1", size=LETTER_BYTES_MAX)
     assert long.payload == EncryptedMessage("m1", BOXES["m0"], BOXES["m1"], b"")
     assert long.size > LETTER_BYTES_MAX
@@ -103,6 +103,6 @@ def test_message_its_recipient_cannot_decrypt_is_in_no_block() -> None:
 
 
 @pytest.mark.parametrize("kind", [Kind.MAILBOX, Kind.LETTER, Kind.AGREEMENT])
-def test_a_chain_of_version_1_has_none_of_this(kind: Kind) -> None:
+def test_agreement_transactions_are_rejected_on_version_1(kind: Kind) -> None:
     with pytest.raises(InvalidTransaction, match="this transaction kind is not enabled on this chain"):
         signed("m0", kind, Mailbox(None), version=1)

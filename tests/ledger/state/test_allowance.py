@@ -162,7 +162,7 @@ def vote(state: State, proposal: Proposal) -> State:
     return state
 
 
-def test_members_vote_for_all_and_for_one() -> None:
+def test_proposals_set_the_default_and_per_member_allowance() -> None:
     assert allowance_of(STATE, "alba") == 20_000_000_000
     until_ms = NOW_MS + DAY_MS
     state = vote(STATE, Proposal(ProposalAction.ALLOWANCE, None, 100, [], 0, until_ms))

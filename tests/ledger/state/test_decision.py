@@ -77,19 +77,19 @@ def test_inapplicable_decision_is_refused(changes: dict[str, Any], where: str) -
     assert caught.value.where == where
 
 
-def test_its_time_passes() -> None:
+def test_decision_is_rejected_after_its_last_epoch() -> None:
     late = STATE.changed({("epoch",): EpochEntry(6, bytes(32), [])})
     with pytest.raises(UnusableTransaction, match="the decision is not valid in this epoch"):
         apply(wanted_by(FIRST, NAMES), late)
 
 
-def test_there_is_no_way_back() -> None:
+def test_protocol_version_cannot_be_lowered() -> None:
     third = STATE.changed({("protocol",): ProtocolEntry(3, 1, 5)})
     with pytest.raises(UnusableTransaction, match="the protocol version cannot be lowered"):
         apply(wanted_by(replace(FIRST, number=2), NAMES), third)
 
 
-def test_who_counts() -> None:
+def test_decision_needs_enough_consents_from_unrevoked_keys() -> None:
     with pytest.raises(UnusableTransaction, match="not enough approvals"):
         apply(wanted_by(FIRST, ["alba"]))
     ended = STATE.keys[KEYS["alba"].key_id]

@@ -108,7 +108,7 @@ class Course:
         ([(1, Step.REJECT), (1, Step.REFER), (1, Step.COUNTER), (0, Step.ACCEPT)], DisputeStage.ACCEPTED),
     ],
 )
-def test_ways_to_an_end(steps: list[tuple[int, Step]], end: DisputeStage) -> None:
+def test_each_step_sequence_ends_in_the_expected_stage(steps: list[tuple[int, Step]], end: DisputeStage) -> None:
     course = Course(agreed())
     dispute = course.open(0)
     for own, step in steps:
@@ -137,7 +137,7 @@ def test_each_step_has_its_fields_and_no_others(step: Step) -> None:
             check_step(DisputeStep("berta", step, **fields))
 
 
-def test_nobody_answers_himself_or_goes_to_an_arbiter_that_there_is_not() -> None:
+def test_wrong_party_steps_and_referral_without_arbiter_are_rejected() -> None:
     course = Course(agreed(arbiter=None))
     dispute = course.open(0)
     for own, step in ((0, Step.ACCEPT), (0, Step.REJECT), (0, Step.COUNTER), (1, Step.WITHDRAW), (1, Step.REFER)):
@@ -173,7 +173,9 @@ def test_nobody_but_the_arbiter_decides() -> None:
         (OverdueOutcome.ACCEPTED, True, DisputeStage.DROPPED),
     ],
 )
-def test_silence_decides_as_agreed(silence: OverdueOutcome, is_rejected: bool, end: DisputeStage) -> None:
+def test_overdue_dispute_ends_with_the_agreed_outcome(
+    silence: OverdueOutcome, is_rejected: bool, end: DisputeStage
+) -> None:
     course = Course(agreed(silence))
     dispute = course.open(0)
     if is_rejected:
@@ -187,7 +189,7 @@ def test_silence_decides_as_agreed(silence: OverdueOutcome, is_rejected: bool, e
         course.go_on(1, Step.ACCEPT, dispute)
 
 
-def test_there_is_room_for_another_once_one_is_over() -> None:
+def test_closing_a_dispute_frees_a_slot_under_the_member_limit() -> None:
     course = Course(agreed())
     opened = [course.open(0) for _ in range(DISPUTES_PER_MEMBER_MAX)]
     with pytest.raises(UnusableTransaction, match="too many"):
@@ -229,7 +231,7 @@ def test_whatever_they_do(moves: list[tuple[int, Step, int, int]], silence: Over
         assert all(sum(one.opened_by == side for one in present) <= DISPUTES_PER_MEMBER_MAX for side in (0, 1))
 
 
-def test_they_agree_once_both_have_named_one_statement() -> None:
+def test_period_is_agreed_once_both_sides_publish_the_same_digest() -> None:
     state, today = agreed(), NOW_MS // DAY_MS
     days = (today - 1, today - 1)
 
@@ -260,7 +262,7 @@ def test_a_statement_is_of_a_day_or_of_a_month_of_the_calendar() -> None:
                 check_statement(StatementDigest(PAIR[1], *days, CLAIM))
 
 
-def test_what_can_be_stated_on_a_day() -> None:
+def test_statement_needs_a_recent_ended_period_and_an_agreement() -> None:
     """See docs/spec/protocol.md, "Statements and disputes"."""
     today = (date(2026, 3, 4) - date(1970, 1, 1)).days
     context = TransactionContext(PAIR[0], bytes(32), 1, today * DAY_MS, CHAIN_ID)
@@ -283,7 +285,7 @@ def test_what_can_be_stated_on_a_day() -> None:
         state_days(agreed(), today - 1, today - 1, PAIR[0])
 
 
-def test_statements_of_years_take_no_more_room_than_there_is() -> None:
+def test_number_of_stored_statement_periods_stays_bounded() -> None:
     state, first = agreed(), NOW_MS // DAY_MS
     longest, month = 0, first
     for today in range(first + 1, first + 500):

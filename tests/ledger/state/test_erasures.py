@@ -33,7 +33,7 @@ RULES = st.sampled_from([REQUEST, "bill", "1 month", "18 months", "400 days, bil
 MONTHS = st.dates().map(lambda day: f"{day.year:04}-{day.month:02}")
 
 
-def test_one_record_of_one_day_looks_like_any_request_of_its_years() -> None:
+def test_erasure_request_note_hides_exact_months_count_and_time() -> None:
     assert ErasureNote(REQUEST, "2025-01", "2026-12", 100, NOON_MS - DAY_MS // 2) == ASKED
     assert make_erasure_note(REQUEST, ("2025-12", "2026-01"), 99, NOON_MS + 1) == ASKED
 
@@ -42,7 +42,7 @@ def test_one_record_of_one_day_looks_like_any_request_of_its_years() -> None:
     ("records", "by_request", "by_retention"),
     [(0, 100, 100), (100, 100, 100), (101, 1_000, 110), (995, 1_000, 1_000), (812_345, 1_000_000, 820_000)],
 )
-def test_numbers_are_rounded_up(records: int, by_request: int, by_retention: int) -> None:
+def test_erased_record_counts_are_rounded_up(records: int, by_request: int, by_retention: int) -> None:
     assert (round_records(REQUEST, records), round_records("bill", records)) == (by_request, by_retention)
 
 
@@ -58,7 +58,7 @@ def test_what_is_made_is_valid_and_never_too_little(
 
 
 @pytest.mark.parametrize("rule", ["", "forever", "+44 20 7183 8750", "0 days", "123456 days", "bill\n", "bill, 1 day"])
-def test_a_rule_has_no_room_for_anything_else(rule: str) -> None:
+def test_invalid_retention_rule_is_rejected(rule: str) -> None:
     with pytest.raises(FieldError) as caught:
         decode(encode(ErasureNotes([msgspec.structs.replace(KEPT, rule=rule)])), ErasureNotes)
     assert caught.value.where == "erased[0].rule"
@@ -70,14 +70,14 @@ def test_unrounded_value_is_refused_with_the_expected_one() -> None:
     assert (caught.value.where, caught.value.expected) == ("erased[1].records", "820000")
 
 
-def test_it_is_signed_as_records_are_on_chains_of_version_2() -> None:
+def test_erasure_needs_version_2_the_submit_role_and_one_item() -> None:
     assert [is_in_use(Kind.ERASURE, version) for version in (1, 2, 3)] == [False, True, True]
     assert role_of(Kind.ERASURE) == Role.SUBMIT
     with pytest.raises(InvalidTransaction, match="one item"):
         read_payload(Kind.ERASURE, [encode(ErasureNotes([KEPT]))] * 2, CHAIN_ID, version=2)
 
 
-def test_nothing_follows_from_it_and_it_is_over() -> None:
+def test_erasure_note_changes_no_state_and_cannot_be_in_the_future() -> None:
     state = genesis_state(msgspec.structs.replace(GENESIS, version=2))
     place = TransactionContext("alba", bytes(32), 7, KEPT.day_ms, CHAIN_ID)
     assert apply_non_record_payload(state, Kind.ERASURE, ErasureNotes([KEPT]), place) is state

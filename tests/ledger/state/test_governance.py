@@ -132,7 +132,7 @@ def test_a_key_is_added() -> None:
     assert found == {("key", NEW.key_id): entry("bora", NEW, 6, KeyStatus.ACTIVE)}
 
 
-def test_a_key_out_of_office_rotates_and_ends_at_once() -> None:
+def test_rotating_a_key_not_in_office_revokes_it_immediately() -> None:
     assert changes(STATE, "alba", KeyChanges([rotate(SUBMIT_KEY)])) == {
         ("key", SUBMIT_KEY.key_id): entry("alba", SUBMIT_KEY, Role.SUBMIT, KeyStatus.REVOKED),
         ("key", NEW.key_id): entry("alba", NEW, Role.SUBMIT, KeyStatus.ACTIVE),
@@ -148,7 +148,7 @@ def test_a_key_in_office_rotates_and_retires_with_its_candidacy_handed_on() -> N
     }
 
 
-def test_a_revoked_key_takes_its_candidacy_along() -> None:
+def test_revoking_a_key_removes_its_candidacy() -> None:
     state = with_govern(STATE, "bora")
     assert changes(state, "bora", KeyChanges([revoke(BORA)])) == {
         ("key", BORA.key_id): entry("bora", BORA, 5, KeyStatus.RETIRING),
@@ -157,7 +157,7 @@ def test_a_revoked_key_takes_its_candidacy_along() -> None:
 
 
 @pytest.mark.parametrize("place", ["seats", "voting", "pending"])
-def test_where_a_key_is_in_office(place: str) -> None:
+def test_seated_voting_and_pending_keys_are_in_office(place: str) -> None:
     here = Producer("alba", SUBMIT_KEY.key_id, SUBMIT_KEY.public_key)
     voting = STATE.voting
     state = {
@@ -170,7 +170,7 @@ def test_where_a_key_is_in_office(place: str) -> None:
     assert ended.standing is KeyStatus.RETIRING
 
 
-def test_changes_see_those_before_them() -> None:
+def test_key_changes_apply_in_order() -> None:
     """A govern key is added, then the only one ends; what was added is rotated on."""
     state = apply(STATE, "bora", KeyChanges([add(NEW, Role.GOVERN), revoke(BORA), rotate(NEW, NEWER)]))
     assert state.keys[NEW.key_id].standing is KeyStatus.REVOKED
@@ -187,7 +187,7 @@ KNOWN = ("changes[0].public_key", "the key is already registered on this chain")
 NOT_OWN = ("changes[0].key_id", "the key is not an active key of this member")
 
 
-def test_a_key_is_new_to_the_chain_for_ever() -> None:
+def test_registered_key_can_never_be_added_again() -> None:
     assert refusal(STATE, "bora", KeyChanges([add(SUBMIT_KEY)])) == KNOWN
     ended = apply(STATE, "alba", KeyChanges([revoke(SUBMIT_KEY)]))
     assert refusal(ended, "alba", KeyChanges([add(SUBMIT_KEY)])) == KNOWN
@@ -196,7 +196,7 @@ def test_a_key_is_new_to_the_chain_for_ever() -> None:
     assert refusal(STATE, "bora", twice) == ("changes[1].public_key", KNOWN[1])
 
 
-def test_a_key_of_an_open_proposal_is_taken_by_nobody() -> None:
+def test_key_in_an_open_admission_proposal_is_reserved() -> None:
     """Or any member could veto an admission by registering the newcomer's key."""
     state = apply(STATE, "alba", admit(), tx=1)
     for payload in (KeyChanges([add(NEW)]), KeyChanges([rotate(CIMA, NEW)])):
@@ -216,7 +216,7 @@ def test_only_an_active_key_of_the_member_ends(change: Callable[[PrivateKey], Ke
         assert refusal(ended, "alba", KeyChanges([change(key)])) == NOT_OWN
 
 
-def test_a_member_can_always_govern_itself() -> None:
+def test_member_must_keep_a_govern_key() -> None:
     wanted = ("changes", "this would leave the member without a govern key")
     assert refusal(STATE, "bora", KeyChanges([revoke(BORA)])) == wanted
     assert refusal(STATE, "bora", KeyChanges([add(NEW, 3), revoke(BORA)])) == wanted
@@ -227,14 +227,14 @@ def many_keys(count: int, standing: KeyStatus) -> dict[Any, Any]:
     return {("key", i.to_bytes(20)): KeyEntry("bora", i.to_bytes(33), 2, standing) for i in range(count)}
 
 
-def test_how_many_keys_a_member_has() -> None:
+def test_active_keys_per_member_are_limited() -> None:
     full = STATE.changed(many_keys(KEYS_MAX - 1, KeyStatus.ACTIVE))
     assert refusal(full, "bora", KeyChanges([add()])) == ("changes", "too many active keys")
     assert apply(full, "bora", KeyChanges([rotate(BORA)]))
     assert apply(full, "alba", KeyChanges([add()]))
 
 
-def test_how_many_keys_a_member_ever_has() -> None:
+def test_total_keys_per_member_are_limited_including_revoked_ones() -> None:
     full = STATE.changed(many_keys(LIFETIME_KEYS_MAX - 1, KeyStatus.REVOKED))
     assert refusal(full, "bora", KeyChanges([add()])) == ("changes", "too many keys, including revoked ones")
     assert apply(full, "alba", KeyChanges([add()]))
@@ -243,18 +243,18 @@ def test_how_many_keys_a_member_ever_has() -> None:
 # -- candidates and delegations ------------------------------------------------------------------------------------
 
 
-def test_standing_and_withdrawing() -> None:
+def test_candidate_change_sets_or_removes_the_candidacy() -> None:
     there = Candidate(CIMA.key_id, "wss://c.example:1", "FR")
     assert changes(STATE, "cima", CandidateChange(there)) == {("candidate", "cima"): there}
     assert changes(STATE, "cima", CandidateChange(None)) == {("candidate", "cima"): None}
 
 
-def test_delegations_wait_for_a_candidate_that_withdrew() -> None:
+def test_delegations_remain_after_a_candidate_withdraws() -> None:
     state = apply(STATE, "cima", CandidateChange(None))
     assert state.delegations["cima", "cima"] == 100
 
 
-def test_who_may_not_stand_or_withdraw() -> None:
+def test_invalid_candidacy_or_withdrawal_is_rejected() -> None:
     gone = apply(STATE, "cima", CandidateChange(None))
     assert refusal(gone, "cima", CandidateChange(None)) == ("candidate", "the member is not a candidate")
     here = CandidateChange(STATE.candidates["cima"])
@@ -266,7 +266,7 @@ def test_who_may_not_stand_or_withdraw() -> None:
     assert refusal(retiring, "alba", CandidateChange(Candidate(ALBA.key_id, "", ""))) == wrong
 
 
-def test_delegations_take_the_place_of_those_before() -> None:
+def test_new_delegations_replace_the_previous_ones() -> None:
     parts = Delegations([DelegationPart("bora", 60), DelegationPart("dora", 40)])
     assert changes(STATE, "alba", parts) == {
         ("delegation", "alba", "alba"): None,
@@ -278,7 +278,7 @@ def test_delegations_take_the_place_of_those_before() -> None:
     assert changes(state, "alba", Delegations([])) == {("delegation", "alba", "alba"): None}
 
 
-def test_what_may_not_be_delegated() -> None:
+def test_delegation_over_the_weight_or_to_a_non_candidate_is_rejected() -> None:
     too_much = Delegations([DelegationPart("bora", 60), DelegationPart("dora", 41)])
     assert refusal(STATE, "alba", too_much) == ("parts", "the delegated weight exceeds the member's weight")
     nobody = ("parts.candidate_id", "unknown candidate")
@@ -313,7 +313,7 @@ def test_exactly_two_thirds_are_enough(weight: int, is_enough: bool) -> None:
     assert (after.parameters.producer_count == 3) == is_enough
 
 
-def test_when_a_proposal_is_open() -> None:
+def test_proposal_expiry_is_bounded_and_invalid_approvals_are_rejected() -> None:
     proposal = propose(ProposalAction.SEATS, seats=3)
     wrong = ("expires_ms", "the proposal's expiry is in the past or too far in the future")
     for expires_ms in (NOW_MS, NOW_MS + PROPOSAL_LIFETIME_MS_MAX + 1):
@@ -330,7 +330,7 @@ def test_when_a_proposal_is_open() -> None:
     )
 
 
-def test_open_proposals_of_one_member_are_few_and_nobody_elses_business() -> None:
+def test_open_proposals_are_limited_per_member() -> None:
     state = STATE
     for tx in range(PROPOSALS_PER_MEMBER_MAX):
         state = apply(state, "alba", propose(ProposalAction.SEATS, seats=3), tx=tx)
@@ -350,7 +350,7 @@ def test_a_member_is_admitted() -> None:
     }
 
 
-def test_who_cannot_be_admitted() -> None:
+def test_admission_rejects_existing_members_known_keys_and_a_full_chain() -> None:
     assert refusal(STATE, "alba", admit("bora")) == ("proposal.member_id", "the member already exists")
     known = ("proposal.keys[1].public_key", "the key is already registered on this chain")
     assert refusal(STATE, "alba", admit("edda", NEW, SUBMIT_KEY)) == known
@@ -368,7 +368,7 @@ def test_a_proposal_that_no_longer_fits_stays_open() -> None:
     assert state.proposals[(1).to_bytes(32)].approvals == ["alba", "bora"]
 
 
-def test_another_weight_keeps_what_it_covers_of_the_delegations() -> None:
+def test_lowering_a_weight_trims_the_delegations_to_fit() -> None:
     parts = Delegations([DelegationPart("alba", 10), DelegationPart("bora", 60), DelegationPart("cima", 30)])
     state = apply(STATE, "dora", parts)
     less = carried(state, propose(ProposalAction.REWEIGH, "dora", weight=40))
@@ -381,7 +381,7 @@ def test_another_weight_keeps_what_it_covers_of_the_delegations() -> None:
     assert state_changes(state, more) == {("member", "dora"): MemberEntry(400)}
 
 
-def test_a_member_is_removed_with_all_it_has() -> None:
+def test_removing_a_member_clears_its_entries_and_ends_its_keys() -> None:
     state = apply(struck(STATE, "alba"), "bora", Delegations([DelegationPart("cima", 60), DelegationPart("dora", 40)]))
     state = apply(state, "dora", propose(ProposalAction.SEATS, seats=3), tx=1)
     state = apply(state, "alba", Approval((1).to_bytes(32)))
@@ -417,11 +417,11 @@ def test_the_last_member_stays() -> None:
 
 
 @pytest.mark.parametrize("action", [ProposalAction.REWEIGH, ProposalAction.REMOVE, ProposalAction.READMIT])
-def test_only_members_are_decided_about(action: ProposalAction) -> None:
+def test_proposal_about_an_unknown_member_is_rejected(action: ProposalAction) -> None:
     assert refusal(STATE, "alba", propose(action, "edda", weight=1)) == ("proposal.member_id", "unknown member")
 
 
-def test_a_struck_member_is_readmitted_and_stands_by_itself() -> None:
+def test_readmitted_member_can_become_a_candidate_again() -> None:
     state = struck(STATE).changed({("candidate", "cima"): None})
     readmitted = carried(state, propose(ProposalAction.READMIT, "cima"))
     assert state_changes(state, readmitted) == {
@@ -444,11 +444,11 @@ def test_ejected_member_still_takes_part_in_governance() -> None:
 
 
 @pytest.mark.parametrize("accuser", ["alba", "cima"])
-def test_evidence_strikes(accuser: str) -> None:
+def test_double_vote_evidence_ejects_the_member(accuser: str) -> None:
     assert changes(STATE, accuser, double_vote(CIMA)) == {("struck", "cima"): EjectionEntry(HEIGHT, 0)}
 
 
-def test_evidence_strikes_by_any_key_of_the_member_that_has_not_ended() -> None:
+def test_evidence_against_an_active_or_retiring_key_ejects_the_member() -> None:
     rotated = apply(STATE, "cima", KeyChanges([rotate(CIMA)]))
     for key in (CIMA, NEW):
         assert apply(rotated, "alba", double_vote(key)).struck == {"cima": EjectionEntry(HEIGHT, 0)}
@@ -464,7 +464,7 @@ def test_evidence_by_an_expired_key_ejects_nobody() -> None:
     assert apply(ending, "alba", double_vote(CIMA)).struck == {"cima": EjectionEntry(HEIGHT, 0)}
 
 
-def test_evidence_that_does_not_fit() -> None:
+def test_inapplicable_evidence_is_rejected() -> None:
     nobody = ("public_key", "the accused key does not belong to a member")
     assert refusal(STATE, "alba", double_vote(NEW)) == nobody
     removed = carried(STATE, propose(ProposalAction.REMOVE, "dora"))

@@ -176,14 +176,14 @@ def test_malformed_payload_is_rejected(payload: Any, where: str) -> None:
 
 
 @pytest.mark.parametrize("items", [[], [encode(GOOD["approve"])] * 2])
-def test_there_is_one_item(items: list[bytes]) -> None:
+def test_payload_must_have_exactly_one_item(items: list[bytes]) -> None:
     with pytest.raises(InvalidTransaction) as caught:
         read_payload(Kind.APPROVE, items, CHAIN_ID)
     assert caught.value.where == "items"
 
 
 @pytest.mark.parametrize("name", GOOD)
-def test_a_second_spelling_is_rejected(name: str) -> None:
+def test_non_canonical_encoding_is_rejected(name: str) -> None:
     kind = next(kind for kind, made in PAYLOADS.items() if made is type(GOOD[name]))
     data = encode(GOOD[name])
     assert data[0] >> 4 == 9
@@ -212,7 +212,7 @@ def test_a_second_spelling_is_rejected(name: str) -> None:
         (Kind.EVIDENCE, [bytes(33), [plain(GOOD["E1"].votes[0])] * 3, []], "votes"),
     ],
 )
-def test_bounds(kind: Kind, fields: list[Any], where: str) -> None:
+def test_out_of_range_field_is_rejected_and_named(kind: Kind, fields: list[Any], where: str) -> None:
     with pytest.raises(FieldError) as caught:
         read_payload(kind, [msgpack.packb(fields)], CHAIN_ID)
     assert caught.value.where == where
@@ -268,23 +268,23 @@ def check(raw: bytes, standing: KeyStatus = KeyStatus.ACTIVE) -> Any:
 
 
 @pytest.mark.parametrize("name", GOOD)
-def test_the_summary_of_a_transaction_that_governs(name: str) -> None:
+def test_checked_governance_transaction_has_a_payload_and_no_records(name: str) -> None:
     kind = next(kind for kind, made in PAYLOADS.items() if made is type(GOOD[name]))
     checked = check(sign(GOOD[name], kind))
     assert checked.payload == GOOD[name]
     assert (checked.record_count, checked.totals, checked.minutes) == (0, EMPTY_TOTALS, ())
 
 
-def test_a_key_that_ended_is_judged_by_the_block() -> None:
+def test_revoked_key_passes_the_initial_transaction_check() -> None:
     assert check(sign(GOOD["withdraw"], Kind.CANDIDATE), KeyStatus.REVOKED).payload == GOOD["withdraw"]
 
 
-def test_a_key_that_is_not_known_is_ignored() -> None:
+def test_key_not_authorised_to_govern_is_rejected() -> None:
     with pytest.raises(UnusableTransaction, match="not authorised to govern"):
         check(sign(GOOD["withdraw"], Kind.CANDIDATE, SUBMIT_KEY))
 
 
-def test_roles() -> None:
+def test_each_transaction_kind_requires_its_role() -> None:
     assert {kind: Role(role).name for kind, role in ROLES.items()} == {
         Kind.RECORDS: "SUBMIT",
         Kind.KEY: "GOVERN",
@@ -297,7 +297,7 @@ def test_roles() -> None:
     assert ROLES.keys() - PAYLOADS.keys() == {Kind.RECORDS}
 
 
-def test_the_height_of_a_fault_is_the_higher_one() -> None:
+def test_evidence_height_is_the_higher_of_its_two_heights() -> None:
     assert (GOOD["E2"].height, GOOD["double block"].height) == (6, 5)
     assert evidence(header(7, 1), header(7, 2)).height == 5
     assert NODE_KEYS["alba"].key_id != KEY.key_id

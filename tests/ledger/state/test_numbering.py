@@ -82,7 +82,7 @@ def test_two_thirds_decide_and_holders_grant_below() -> None:
     assert holders(granted(state, "alba", "442071", None)) == {"": "dora", "44": "alba", "4420": "alba"}
 
 
-def test_members_overrule_who_holds_a_range() -> None:
+def test_member_vote_overrides_the_holder_of_a_range() -> None:
     state = granted(registered(), "dora", "44", "dora")
     for name in MEMBERS[:3]:
         assert holders(state)["44"] == "dora"
@@ -90,7 +90,7 @@ def test_members_overrule_who_holds_a_range() -> None:
     assert holders(state)["44"] == "alba"
 
 
-def test_two_claim_the_same_range() -> None:
+def test_contested_range_goes_to_the_claim_with_two_thirds() -> None:
     state = granted(granted(FOUNDED, "alba", "44", "alba"), "bora", "44", "bora")
     state = granted(granted(state, "cima", "44", "alba"), "dora", "44", "alba")
     assert holders(state) == {"44": "alba"}
@@ -101,7 +101,7 @@ def test_two_claim_the_same_range() -> None:
     assert [wish.prefix for wish in state.entries_of("wishes")["bora"].wishes] == ["49"]
 
 
-def test_old_wishes_do_not_count() -> None:
+def test_expired_range_votes_do_not_count() -> None:
     state = granted(granted(FOUNDED, "alba", "44", "alba"), "bora", "44", "alba")
     assert holders(granted(state, "cima", "44", "alba", NOW_MS + NUMBER_VOTE_MS)) == {}
     assert holders(granted(state, "cima", "44", "alba", NOW_MS + NUMBER_VOTE_MS - 1)) == {"44": "alba"}
@@ -113,7 +113,7 @@ def test_holder_may_release_a_range_but_not_transfer_it() -> None:
     assert holders(granted(state, "alba", "44", None)) == {"": "dora"}
 
 
-def test_another_holder_announces_nothing_yet() -> None:
+def test_announcing_flag_is_reset_when_the_holder_changes() -> None:
     state = apply_announcing(registered(), AnnouncingChange([""], 1), at("dora", NOW_MS))
     assert state.entries_of("range")[""].announces_all == 1
     for name in MEMBERS[:3]:
@@ -150,12 +150,12 @@ def test_malformed_payload_is_refused() -> None:
         check_interconnection(InterconnectionChange([point, point]))
 
 
-def test_version_1_has_none_of_it() -> None:
+def test_numbering_transactions_require_version_2() -> None:
     for kind in (Kind.GRANT, Kind.ANNOUNCING, Kind.POINTS, Kind.WARNING):
         assert (is_in_use(kind, 1), is_in_use(kind, 2)) == (False, True)
 
 
-def test_a_member_that_leaves_takes_everything_of_its_own_along() -> None:
+def test_removing_a_member_clears_its_numbering_entries() -> None:
     state = granted(granted(registered(), "dora", "44", "alba"), "alba", "4420", "bora")
     state = granted(granted(state, "alba", "49", "alba"), "bora", "49", "alba")
     state = granted(state, "bora", "33", "bora")
@@ -176,7 +176,7 @@ def test_a_member_that_leaves_takes_everything_of_its_own_along() -> None:
     assert "alba" not in {*state.entries_of("points"), *state.entries_of("warning"), *state.entries_of("wishes")}
 
 
-def test_nobody_fills_the_state(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_range_requests_grants_and_warnings_are_limited_per_member(monkeypatch: pytest.MonkeyPatch) -> None:
     prefixes = [str(number) for number in range(100, 100 + NUMBER_VOTES_MAX)]
     state = apply_grant(FOUNDED, Grant(prefixes, "alba"), at("alba", NOW_MS))
     with pytest.raises(UnusableTransaction, match="too many open requests"):

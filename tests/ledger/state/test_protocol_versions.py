@@ -92,7 +92,7 @@ def _checked(version: int, payload: Range) -> CheckedTransaction:
     return check_transaction(encode(tx), chain_id=CHAIN_ID, key_of=STATE.keys.get, rules=rules)
 
 
-def test_only_a_chain_of_a_later_version_says_so() -> None:
+def test_protocol_entry_is_in_the_state_tree_only_after_version_1() -> None:
     assert STATE.protocol == ProtocolEntry(1, 0, 0)
     assert SECOND.protocol == ProtocolEntry(2, 0, 0)
     assert SECOND.tree.root == STATE.tree.set(state_path("protocol"), encode([2, 0, 0])).root
@@ -129,7 +129,7 @@ def test_an_added_entry_is_in_the_tree_and_comes_back_from_its_rows() -> None:
     assert (without.added, without.tree.root) == (SECOND.added, SECOND.tree.root)
 
 
-def test_a_record_with_fields_behind_the_last_is_read_where_the_chain_has_them() -> None:
+def test_record_with_appended_fields_is_read_from_protocol_2_on() -> None:
     plain = make_record(1)
     linked = LinkedRecord(2, *[getattr(plain, name) for name in CallRecord.__struct_fields__[1:]], bytes(range(40)))
     assert LinkedRecord.__struct_fields__ == (*CallRecord.__struct_fields__, "link")
@@ -182,7 +182,7 @@ def test_the_type_of_a_record_in_json() -> None:
     assert record_type_of_json(None) is record_type_of_json([]) is record_type_of_json({}) is CallRecord
 
 
-def test_records_of_another_version_are_refused_by_a_transaction_as_ever() -> None:
+def test_transaction_with_an_unsupported_record_version_is_rejected() -> None:
     tx = sign_records([make_record(1)])
     newer = b"".join([tx.items[0][:3], b"\x02", tx.items[0][4:]])
     forged = make_transaction(

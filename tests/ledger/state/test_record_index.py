@@ -47,7 +47,7 @@ def test_a_row_has_the_keys_in_order(keys: set[bytes]) -> None:
     assert split_keys(sorted_row(keys)) == tuple(sorted(keys))
 
 
-def test_rows_follow_what_is_added() -> None:
+def test_overlay_rows_reflect_added_keys() -> None:
     made = overlay({6: {9}, 5: {3, 1}})
     assert made.rows() == {5: key(1) + key(3), 6: key(9)}
     assert list(made.rows()) == [5, 6]
@@ -70,7 +70,7 @@ def test_added_entries_are_visible_before_they_are_written() -> None:
     assert index.height_of(bytes(32)) is None
 
 
-def test_a_row_that_is_cut_is_named() -> None:
+def test_truncated_row_is_reported_as_store_damage() -> None:
     store = MemoryStore()
     store.write(WriteBatch([(record_keys_key(5, bytes(8)), bytes(17))]))
     with pytest.raises(StoreDamaged) as caught:
@@ -78,7 +78,7 @@ def test_a_row_that_is_cut_is_named() -> None:
     assert (caught.value.where, caught.value.actual) == ("minute 5", "17")
 
 
-def test_the_last_minute_there_is_has_a_neighbour() -> None:
+def test_lookup_after_the_last_valid_minute_finds_nothing() -> None:
     index = RecordIndex(MemoryStore())
     assert index.find(4_102_444_800_000 // 60_000 + 1, EVERY_KEY) == set()
 
@@ -170,7 +170,7 @@ def test_lookups_in_the_history_of_an_earlier_release_stay_within_the_memory_lim
     assert (sum(map(len, index._keys._sets.values())), len(index._keys._new_pages)) == (6, 2)
 
 
-def test_a_lost_page_is_damage_and_not_a_missing_key(monkeypatch):
+def test_missing_page_is_reported_as_store_damage(monkeypatch):
     shrink_limits(monkeypatch)
     store = MemoryStore()
     finalise(RecordIndex(store), store, 1, {7: set(range(6))})

@@ -70,7 +70,7 @@ def test_a_chain_of_version_1_has_nothing_of_it() -> None:
     assert earliest_setup_minute(STATE) == 0
 
 
-def test_a_chain_begins_with_it_or_says_when_it_did() -> None:
+def test_first_cutoff_records_its_height_and_first_complete_day() -> None:
     assert drop_old_days(SECOND, 1, NOW_MS).horizon == RetentionEntry(OLDEST, 0, 1)
     switched = STATE.changed({("protocol",): ProtocolEntry(2, 1, 8)})
     assert drop_old_days(switched, 9, NOW_MS).horizon == RetentionEntry(OLDEST, TODAY + 1, 9)
@@ -81,13 +81,13 @@ def test_a_chain_begins_with_it_or_says_when_it_did() -> None:
     assert drop_old_days(SECOND, 1, 5).horizon == RetentionEntry(0, 0, 1)
 
 
-def test_digests_of_a_chain_whose_calls_ended_before_they_began_are_never_complete() -> None:
+def test_snapshots_require_version_2_or_the_call_shape_rules() -> None:
     assert not will_allow_snapshots(GENESIS)
     assert will_allow_snapshots(msgspec.structs.replace(GENESIS, version=2))
     assert will_allow_snapshots(make_genesis(rules=default_rule_set_pin("lifecycle")))
 
 
-def test_days_behind_the_horizon_go_and_never_come_back() -> None:
+def test_days_before_the_cutoff_are_dropped_permanently() -> None:
     state = counted_in(drop_old_days(SECOND, 1, NOW_MS), 1, OLDEST, OLDEST + 1, TODAY)
     assert drop_old_days(state, 2, NOW_MS + 60_000) is state
     later = drop_old_days(state, 3, NOW_MS + DAY_MS)
@@ -98,7 +98,7 @@ def test_days_behind_the_horizon_go_and_never_come_back() -> None:
     assert drop_old_days(widened, 4, NOW_MS + DAY_MS) is widened
 
 
-def test_a_call_is_set_up_after_the_first_minute_of_the_oldest_day() -> None:
+def test_call_set_up_before_the_cutoff_is_rejected() -> None:
     state = drop_old_days(SECOND, 1, NOW_MS)
     first_ms = OLDEST * DAY_MS + 60_000
     assert first_ms - 60_000 <= NOW_MS - PARAMETERS.record_window_ms - CALL_MS_MAX

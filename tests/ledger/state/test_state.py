@@ -40,7 +40,7 @@ def test_the_root_is_over_every_entry() -> None:
     assert len(entries) == 2 + 4 + 5 + 4 + 4
 
 
-def test_what_it_holds() -> None:
+def test_genesis_state_has_members_keys_delegations_and_rules() -> None:
     assert dict(STATE.members) == dict.fromkeys(NODE_KEYS, MemberEntry(100))
     assert STATE.keys[SUBMIT_KEY.key_id] == KeyEntry("alba", SUBMIT_KEY.public_key, Role.SUBMIT, 1)
     assert dict(STATE.delegations) == {(name, name): 100 for name in NODE_KEYS}
@@ -63,7 +63,7 @@ def test_what_leads_from_one_state_to_another(before: dict[str, str], after: dic
     assert changes.keys() == {("range", key) for key in {*before, *after} if before.get(key) != after.get(key)}
 
 
-def test_nothing_in_it_can_be_changed() -> None:
+def test_state_members_are_read_only() -> None:
     with pytest.raises(TypeError):
         STATE.members["eve"] = MemberEntry(1)  # type: ignore[index]
 
@@ -92,7 +92,7 @@ def test_paths_of_different_kinds_differ() -> None:
 @pytest.mark.parametrize(
     ("index", "value", "where"), [(2, 0, "roles"), (2, 8, "roles"), (3, 3, "standing"), (1, b"", "public_key")]
 )
-def test_bounds_of_a_key_entry(index: int, value: object, where: str) -> None:
+def test_key_entry_with_an_out_of_range_field_is_rejected(index: int, value: object, where: str) -> None:
     fields = plain(STATE.keys[SUBMIT_KEY.key_id])
     fields[index] = value
     with pytest.raises(FieldError) as caught:

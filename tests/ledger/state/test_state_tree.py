@@ -117,7 +117,7 @@ def test_many_changes_at_once_are_the_same_as_one_by_one(
     assert changed.changed(dict.fromkeys(after)).root == EMPTY_HASH
 
 
-def test_small_trees_by_hand() -> None:
+def test_small_tree_roots_match_hand_computed_hashes() -> None:
     low, high = bytes(32), b"\x80" + bytes(31)
     low_leaf = sha256(b"\x00" + low + b"a").digest()
     high_leaf = sha256(b"\x00" + high + b"b").digest()
@@ -129,7 +129,7 @@ def test_small_trees_by_hand() -> None:
     assert two.delete(low).root == high_leaf
 
 
-def test_paths_that_differ_in_the_last_bit_only() -> None:
+def test_paths_differing_in_the_last_bit_give_a_valid_256_level_proof() -> None:
     """The deepest tree there can be: 255 levels of one-sided nodes."""
     a, b = b"\xff" * 32, b"\xff" * 31 + b"\xfe"
     tree = tree_of({a: b"a", b: b"b"})
@@ -147,7 +147,7 @@ def test_a_change_that_changes_nothing_leaves_the_same_root() -> None:
     assert tree.delete(other).root == tree.root
 
 
-def test_an_empty_value_is_not_no_value() -> None:
+def test_empty_value_differs_from_an_absent_value() -> None:
     path = sha256(b"1").digest()
     tree = StateTree.empty().set(path, b"")
     assert tree.get(path) == b""
@@ -156,7 +156,7 @@ def test_an_empty_value_is_not_no_value() -> None:
         verify_state_proof(tree.root, path, None, tree.prove(path))
 
 
-def test_a_change_costs_only_its_way(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_update_rehashes_only_the_nodes_on_its_path(monkeypatch: pytest.MonkeyPatch) -> None:
     """One change in 4,096 entries hashes about log2(4,096) nodes again, not the tree."""
     tree = tree_of({sha256(b"%d" % i).digest(): b"v" for i in range(4096)})
     assert len(tree.root) == 32
@@ -214,7 +214,7 @@ def test_a_proof_proves_nothing_else(entries: dict[bytes, bytes], path: bytes, v
             verify_state_proof(*case)
 
 
-def test_another_entry_off_the_way_proves_no_absence() -> None:
+def test_absence_proof_using_an_unrelated_entry_is_rejected() -> None:
     """An entry that is in the tree, but elsewhere, must not stand in for an empty place."""
     a, b, c = (bytes([first]) + bytes(31) for first in (0x00, 0x40, 0x80))
     tree = tree_of({a: b"a", b: b"b", c: b"c"})

@@ -117,7 +117,9 @@ def at(number: int, minute: int, offset_ms: int, **changes: Any) -> CallRecord:
     ],
 )
 @pytest.mark.parametrize("apart", [False, True])
-def test_edges_of_minutes(first: tuple[int, int], second: tuple[int, int], is_void: bool, apart: bool) -> None:
+def test_duplicates_are_detected_across_minute_boundaries(
+    first: tuple[int, int], second: tuple[int, int], is_void: bool, apart: bool
+) -> None:
     taken = Taken()
     builder = builder_on(taken)
     records = [at(1, *first), at(1, *second), at(2, 1, 30_000)]
@@ -131,7 +133,7 @@ def test_edges_of_minutes(first: tuple[int, int], second: tuple[int, int], is_vo
     assert (builder.totals().records, builder.totals().void) == (3 - is_void, int(is_void))
 
 
-def test_the_first_minute_of_1970_has_none_before_it() -> None:
+def test_duplicates_are_detected_in_the_first_minute_of_1970() -> None:
     """A call set up then and ended today is odd but must not stop a node."""
     taken = Taken()
     builder = builder_on(taken)
@@ -141,7 +143,7 @@ def test_the_first_minute_of_1970_has_none_before_it() -> None:
     assert [item.void_bitmap for item in builder.body] == [b"\x02", b"\x01"]
 
 
-def test_other_legs_and_members_are_other_records() -> None:
+def test_records_of_another_leg_or_member_are_not_duplicates() -> None:
     from ledger.cdr import Leg
 
     record = make_record(1)
@@ -155,7 +157,7 @@ def test_other_legs_and_members_are_other_records() -> None:
     assert builder.seen.find(record.setup_ms // MINUTE_MS, {record_key_of("alba", record)})
 
 
-def test_records_are_read_only_where_one_may_be_void() -> None:
+def test_records_are_decoded_only_if_a_duplicate_is_possible() -> None:
     taken = Taken()
     builder = builder_on(taken)
     builder.add(taken.take([at(1, 1, 0), at(2, 1, 0)]))
@@ -201,7 +203,7 @@ def test_context_is_checked_when_a_transaction_is_added() -> None:
     assert caught.value.where == "envelope.expires_ms"
 
 
-def test_void_records_are_in_no_sum() -> None:
+def test_void_records_are_excluded_from_totals() -> None:
     taken = Taken()
     builder = builder_on(taken)
     records = [at(1, 1, 0, octets_sent=1), at(1, 1, 0, octets_sent=10), at(2, 1, 0, octets_sent=100)]
@@ -331,7 +333,7 @@ def test_bounds_of_a_block_and_of_a_members_share() -> None:
             assert len(builder.body) == (fitting if count == fitting else 0)
 
 
-def test_a_body_has_no_more_places_than_can_be_decoded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_builder_enforces_the_transaction_count_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """Many small transactions fill the places of a body before its records or bytes: nobody could read such a block."""
     monkeypatch.setattr(transition, "BLOCK_TRANSACTIONS_MAX", 2)
     taken = Taken()
@@ -415,7 +417,7 @@ def transactions(taken: Taken) -> list[CheckedTransaction]:
     return [taken.take([at(1, 1, 0), at(2, 1, 0), at(1, 1, 0)]), taken.take([at(3, 2, 0)])]
 
 
-def test_genesis() -> None:
+def test_genesis_chain_starts_at_height_0_with_the_chain_id() -> None:
     chain = genesis_chain(GENESIS, STATE)
     assert (chain.height, chain.slot, chain.block_id, chain.chain_id) == (0, -1, CHAIN_ID, CHAIN_ID)
     assert chain.history.root() == merkle.root_of([CHAIN_ID])
@@ -492,7 +494,9 @@ def test_first_of_several_false_fields_is_named(taken: Taken, transactions: list
 
 
 @pytest.mark.parametrize("bitmap", [b"", b"\x01", b"\x06", b"\x04\x00", b"\x0c", b"\x84", bytes(125)])
-def test_only_one_bitmap_is_right(bitmap: bytes, taken: Taken, transactions: list[CheckedTransaction]) -> None:
+def test_incorrect_or_non_canonical_void_bitmap_is_rejected(
+    bitmap: bytes, taken: Taken, transactions: list[CheckedTransaction]
+) -> None:
     """Bits beyond the records and zero bytes at the end would be second spellings of one body."""
     parent = genesis_chain(GENESIS, STATE)
     block = sealed(parent, taken, transactions)
@@ -500,14 +504,16 @@ def test_only_one_bitmap_is_right(bitmap: bytes, taken: Taken, transactions: lis
     assert refusal(parent, changed, transactions, taken) == "body[0].void_bitmap"
 
 
-def test_zero_bytes_are_no_spelling_of_none(taken: Taken, transactions: list[CheckedTransaction]) -> None:
+def test_zero_byte_is_rejected_as_an_empty_void_bitmap(taken: Taken, transactions: list[CheckedTransaction]) -> None:
     parent = genesis_chain(GENESIS, STATE)
     block = sealed(parent, taken, transactions)
     changed = replace(block, body=[block.body[0], BodyItem(transactions[1].tx_id, b"\x00")])
     assert refusal(parent, changed, transactions, taken) == "body[1].void_bitmap"
 
 
-def test_transactions_that_may_not_be_in_a_block(taken: Taken, transactions: list[CheckedTransaction]) -> None:
+def test_block_with_a_repeated_void_or_expired_transaction_is_rejected(
+    taken: Taken, transactions: list[CheckedTransaction]
+) -> None:
     parent = genesis_chain(GENESIS, STATE)
     block = sealed(parent, taken, transactions)
     twice = replace(block, body=[*block.body, block.body[0]])
@@ -529,16 +535,16 @@ def test_a_block_over_its_bounds_is_refused(taken: Taken, transactions: list[Che
     assert refusal(parent, block, transactions, taken) == "body[1]"
 
 
-def test_a_block_that_claims_the_order_of_other_transactions_is_refused(
-    taken: Taken, transactions: list[CheckedTransaction]
-) -> None:
+def test_block_with_reordered_transactions_is_rejected(taken: Taken, transactions: list[CheckedTransaction]) -> None:
     parent = genesis_chain(GENESIS, STATE)
     block = sealed(parent, taken, transactions)
     swapped = replace(block, body=block.body[::-1])
     assert refusal(parent, swapped, transactions[::-1], taken) == "tx_root"
 
 
-def test_the_overlay_is_what_the_block_counted(taken: Taken, transactions: list[CheckedTransaction]) -> None:
+def test_overlay_holds_the_ids_and_record_keys_of_the_applied_block(
+    taken: Taken, transactions: list[CheckedTransaction]
+) -> None:
     parent = genesis_chain(GENESIS, STATE)
     seen = RecordsOnBranch(RecordIndex(MemoryStore()), [])
     apply_block(parent, parent.state, sealed(parent, taken, transactions), transactions, NOW_MS, seen, taken.read)
@@ -547,6 +553,6 @@ def test_the_overlay_is_what_the_block_counted(taken: Taken, transactions: list[
     assert seen.overlay.minutes == {MINUTE + 1: {keys[1], keys[2]}, MINUTE + 2: {keys[3]}}
 
 
-def test_records_read_back_are_those_checked() -> None:
+def test_transaction_items_decode_to_the_signed_records() -> None:
     tx = sign_records([make_record(1), make_record(2)])
     assert decode_each(tx.items, CallRecord) == [make_record(1), make_record(2)]

@@ -92,7 +92,7 @@ def resign(tx: Transaction, key: PrivateKey = SUBMIT_KEY, **changes: Any) -> Tra
 GOOD = sign_records([make_record(1), make_record(2, setup_ms=GENESIS_MS + 90_000)])
 
 
-def test_the_summary() -> None:
+def test_checked_transaction_summarises_its_records() -> None:
     raw = encode(GOOD)
     checked = check(GOOD)
     keys = record_keys("alba", [make_record(1), make_record(2)])
@@ -146,7 +146,9 @@ def envelope_faults() -> list[tuple[Transaction, type[LedgerError], str]]:
 
 
 @pytest.mark.parametrize(("tx", "error", "where"), envelope_faults())
-def test_every_fault_of_an_envelope(tx: Transaction, error: type[LedgerError], where: str) -> None:
+def test_invalid_envelope_raises_the_expected_error_and_field(
+    tx: Transaction, error: type[LedgerError], where: str
+) -> None:
     with pytest.raises(LedgerError) as caught:
         check(tx)
     assert (type(caught.value), caught.value.where) == (error, where)
@@ -205,7 +207,7 @@ def test_a_violation_names_rule_item_field_value_and_bound() -> None:
     assert error.what == "Only answered calls here"
 
 
-def test_the_released_rules_are_asked() -> None:
+def test_transactions_are_checked_against_the_released_rules() -> None:
     pin = default_rule_set_pin("lifecycle")
 
     def rules() -> RuleSet:
@@ -232,7 +234,7 @@ def test_arbitrary_transactions_raise_only_our_errors(data: st.DataObject) -> No
             assert checked.tx_id == tx_id_of(GOOD.envelope)
 
 
-def test_every_other_spelling_of_a_transaction_is_refused() -> None:
+def test_non_canonical_transaction_encodings_are_rejected() -> None:
     for other in respelled(plain(GOOD)):
         with pytest.raises(EncodingError):
             check(other)
@@ -294,7 +296,7 @@ def test_totals_against_a_plain_sum(records: list[CallRecord]) -> None:
     )
 
 
-def test_totals_by_example() -> None:
+def test_totals_match_a_hand_computed_example() -> None:
     from ledger.cdr import AudioBand, DeviceClass, EnergyBoundary, EnergyMethod, Observer, Quality
 
     reading = Reading(4_100, 0, 0, 0, 0)
@@ -344,7 +346,7 @@ def fits(tx: Transaction, at_ms: int, state: State = STATE) -> str:
     return found[0]
 
 
-def test_the_time_in_which_a_transaction_may_be_sealed() -> None:
+def test_transaction_can_be_sealed_only_within_its_lifetime() -> None:
     created, expires = GOOD.envelope.created_ms, GOOD.envelope.expires_ms
     assert fits(GOOD, created) == ""
     assert fits(GOOD, created - SLACK_MS) == ""
@@ -353,7 +355,7 @@ def test_the_time_in_which_a_transaction_may_be_sealed() -> None:
     assert fits(GOOD, expires) == "envelope.expires_ms"
 
 
-def test_the_window_of_records() -> None:
+def test_records_outside_the_window_are_rejected() -> None:
     window = PARAMETERS.record_window_ms
     for end_ms, where in (
         (NOW_MS - window, ""),
@@ -371,7 +373,7 @@ def test_the_error_for_an_old_record_gives_its_age() -> None:
         check_for_block(checked, STATE, NOW_MS)
 
 
-def test_a_key_revoked_or_a_rule_changed_since_the_check() -> None:
+def test_transaction_is_rejected_after_its_key_or_the_rules_change() -> None:
     tx = check(GOOD)
     revoked = dict(STATE.keys)
     revoked[SUBMIT_KEY.key_id] = replace(revoked[SUBMIT_KEY.key_id], standing=KeyStatus.REVOKED)
@@ -395,7 +397,7 @@ def test_rules_are_compared_also_for_a_key_whose_records_were_accepted_in_this_b
     assert caught.value.where == "rule_set"
 
 
-def test_what_is_larger_than_a_members_share_of_a_block_is_refused_at_once() -> None:
+def test_transaction_larger_than_the_member_share_is_rejected() -> None:
     """It would wait until it expires: no block could ever hold it."""
     for changes in (
         {"block_records_max": 2, "member_share_milli": 999},
@@ -515,7 +517,7 @@ def test_first_error_does_not_depend_on_chunks(spoils: dict[int, str]) -> None:
     assert told[:1] == told[1:]
 
 
-def test_chunks_add_up() -> None:
+def test_chunked_summary_matches_the_summary_of_all_records() -> None:
     records = [with_energy(i) for i in range(700)]
     found = summary_of(ITEMS, NoRules())
     assert (found.totals, found.minutes) == (totals_of(records), grouped(records))
@@ -526,6 +528,6 @@ def test_chunks_add_up() -> None:
 
 
 @pytest.mark.parametrize("at", [0, 300, 699])
-def test_a_zone_that_does_not_ship_changes_nothing_but_the_time(at: int) -> None:
+def test_unlisted_grid_zone_does_not_change_the_summary(at: int) -> None:
     items = [*ITEMS[:at], spoiled("unusual", at), *ITEMS[at + 1 :]]
     assert summary_of(items, NoRules()) == summary_of(ITEMS, NoRules())

@@ -10,7 +10,7 @@ import pytest
 from ledger.storage.durable_files import replace_file
 
 
-def test_the_new_contents_are_for_the_owner_alone(tmp_path: Path) -> None:
+def test_replaced_file_has_the_new_contents_and_owner_only_permissions(tmp_path: Path) -> None:
     file = tmp_path / "keys"
     file.write_text("old")
     file.chmod(0o644)

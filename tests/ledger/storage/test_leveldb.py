@@ -96,13 +96,13 @@ def test_bodies_roll_over_into_further_segments(tmp_path: Path, small_segments: 
     again.close()
 
 
-def test_a_missing_directory_is_not_made_unless_asked(tmp_path: Path) -> None:
+def test_missing_directory_is_not_created_when_create_is_false(tmp_path: Path) -> None:
     with pytest.raises(StoreError, match="no store found"):
         LevelStore(tmp_path / "typo", create=False)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_file_in_the_way_is_named(tmp_path: Path) -> None:
+def test_file_in_place_of_the_data_directory_raises_a_store_error(tmp_path: Path) -> None:
     (tmp_path / "data").write_text("not a directory")
     with pytest.raises(StoreError, match="disk write failed"):
         LevelStore(tmp_path / "data")
@@ -124,7 +124,7 @@ def test_a_torn_tail_is_cut_off(path: Path) -> None:
     store.close()
 
 
-def test_a_segment_shorter_than_its_tail_is_damage(path: Path) -> None:
+def test_truncated_segment_is_reported_as_damage(path: Path) -> None:
     segment = path / "segments" / "00000000.seg"
     os.truncate(segment, segment.stat().st_size - 1)
     with pytest.raises(StoreDamaged, match=r"is truncated .* Restore the data directory from a backup") as caught:
@@ -149,7 +149,7 @@ def test_every_segment_is_checked_at_opening(tmp_path: Path, small_segments: Non
     assert caught.value.where == str(segment)
 
 
-def test_a_segment_that_goes_missing_while_open_is_named(path: Path) -> None:
+def test_segment_deleted_while_the_store_is_open_is_reported(path: Path) -> None:
     store = LevelStore(path)
     (path / "segments" / "00000000.seg").unlink()
     with pytest.raises(StoreDamaged, match=r"00000000\.seg: a segment file is missing"):
@@ -308,13 +308,13 @@ def test_another_format_version_is_refused(path: Path, line: str, kind: type[Sto
     assert files(path / "db") == before
 
 
-def test_a_store_without_its_format_line_is_not_taken_for_a_new_one(path: Path) -> None:
+def test_missing_format_file_is_reported_as_damage(path: Path) -> None:
     (path / "FORMAT").unlink()
     with pytest.raises(StoreDamaged, match="the FORMAT file is missing"):
         LevelStore(path)
 
 
-def test_a_store_whose_making_was_cut_short_is_made_again(tmp_path: Path) -> None:
+def test_interrupted_store_creation_is_completed_on_the_next_open(tmp_path: Path) -> None:
     LevelStore(tmp_path).close()
     (tmp_path / "FORMAT").unlink()
     store = LevelStore(tmp_path)
@@ -323,7 +323,7 @@ def test_a_store_whose_making_was_cut_short_is_made_again(tmp_path: Path) -> Non
     store.close()
 
 
-def test_a_second_opening_names_the_process_that_was_first(path: Path) -> None:
+def test_second_open_fails_and_names_the_process_holding_the_lock(path: Path) -> None:
     store = LevelStore(path)
     with pytest.raises(StoreLocked, match=f"process {os.getpid()} has this data directory open"):
         LevelStore(path)
@@ -335,7 +335,7 @@ def test_a_second_opening_names_the_process_that_was_first(path: Path) -> None:
     LevelStore(path).close()
 
 
-def test_two_may_copy_at_once_and_nobody_opens_meanwhile(path: Path, tmp_path: Path) -> None:
+def test_shared_lock_allows_an_audit_copy_but_blocks_opening(path: Path, tmp_path: Path) -> None:
     with (path / "LOCK").open() as other:
         fcntl.flock(other, fcntl.LOCK_SH)
         copy_for_audit(path, tmp_path / "copy")
@@ -364,7 +364,7 @@ def evidence(path: Path, tmp_path: Path) -> Iterator[LevelStore]:
     store.close()
 
 
-def test_evidence_is_read_and_stays_as_it_was(path: Path, evidence: LevelStore) -> None:
+def test_audit_copy_is_read_only_and_leaves_the_original_unchanged(path: Path, evidence: LevelStore) -> None:
     before = files(path)
     check_steps(evidence, 10)
     with pytest.raises(StoreError, match="read-only"):
@@ -380,7 +380,7 @@ def test_bodies_are_not_copied(evidence: LevelStore, tmp_path: Path) -> None:
     assert {file.name for file in (tmp_path / "copy").iterdir()} == {"FORMAT", "LOCK", "db"}
 
 
-def test_evidence_is_read_on_while_its_node_runs_again(path: Path, evidence: LevelStore) -> None:
+def test_audit_copy_stays_readable_while_the_node_writes(path: Path, evidence: LevelStore) -> None:
     node = LevelStore(path)
     for number in range(10, 30):
         node.write(step(number))
@@ -389,7 +389,7 @@ def test_evidence_is_read_on_while_its_node_runs_again(path: Path, evidence: Lev
     node.close()
 
 
-def test_evidence_that_lacks_the_end_of_a_segment_is_damaged(path: Path, tmp_path: Path) -> None:
+def test_audit_copy_reports_a_truncated_segment(path: Path, tmp_path: Path) -> None:
     segment = path / "segments" / "00000000.seg"
     os.truncate(segment, segment.stat().st_size - 1)
     before = files(path)
@@ -413,7 +413,7 @@ def test_pipe_in_place_of_a_file_does_not_block(path: Path, evidence: LevelStore
         LevelStore(tmp_path / "second", create=False, bodies_from=path)
 
 
-def test_a_forged_pointer_takes_no_more_memory_than_the_segment_has(path: Path) -> None:
+def test_forged_pointer_length_does_not_cause_a_large_allocation(path: Path) -> None:
     store = LevelStore(path)
     segments = store._segments
     tracemalloc.start()
@@ -451,7 +451,7 @@ class Failing:
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO])
 @pytest.mark.parametrize("call", ["open", "ftruncate", "pwrite", "fdatasync", "fsync"])
-def test_a_failing_call_costs_only_its_write(
+def test_failed_system_call_affects_only_the_current_write(
     tmp_path: Path, small_segments: None, monkeypatch: pytest.MonkeyPatch, call: str, code: int
 ) -> None:
     failing = Failing(getattr(os, call), code)
@@ -477,7 +477,9 @@ def test_a_failing_call_costs_only_its_write(
 
 
 @pytest.mark.parametrize("call", ["ftruncate", "fsync"])
-def test_a_second_failure_costs_nothing_either(path: Path, monkeypatch: pytest.MonkeyPatch, call: str) -> None:
+def test_failure_while_reopening_a_segment_loses_no_data(
+    path: Path, monkeypatch: pytest.MonkeyPatch, call: str
+) -> None:
     """After the first one the segment is opened again: where that fails too, what is in it stays."""
     store = LevelStore(path)
     for failing in ("fdatasync", call):
@@ -492,7 +494,7 @@ def test_a_second_failure_costs_nothing_either(path: Path, monkeypatch: pytest.M
     store.close()
 
 
-def test_a_write_cut_short_by_a_full_disk_leaves_nothing(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_partial_write_on_a_full_disk_is_rolled_back(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The system writes what fits and says how much; only the next call fails."""
     store = LevelStore(path)
     real = os.pwrite
@@ -582,7 +584,7 @@ def test_after_a_failed_batch_the_store_only_reads_until_it_is_opened_again(
     store.close()
 
 
-def test_a_write_leaves_the_reserve_alone(path: Path) -> None:
+def test_write_into_the_disk_reserve_is_refused(path: Path) -> None:
     store = LevelStore(path, reserve_bytes=1 << 60)
     with pytest.raises(StoreFull, match="Free some disk space and retry"):
         store.write(step(10))
@@ -643,7 +645,7 @@ def test_store_recovers_from_a_full_disk(small_disk: Path) -> None:
     store.close()
 
 
-def test_rows_leave_leveldb_the_space_that_it_needs(small_disk: Path) -> None:
+def test_disk_reserve_stops_row_writes_before_leveldb_runs_out_of_space(small_disk: Path) -> None:
     """It would write nothing more once the disk is full: the reserve stops rows before that."""
     store = LevelStore(small_disk / "data", reserve_bytes=24 << 20)
     refused = 0
@@ -658,7 +660,7 @@ def test_rows_leave_leveldb_the_space_that_it_needs(small_disk: Path) -> None:
     store.close()
 
 
-def test_a_disk_that_can_hold_no_more_files(small_disk: Path) -> None:
+def test_store_stays_readable_and_recovers_when_inodes_run_out(small_disk: Path) -> None:
     """LevelDB could not be opened again after its first write that failed, and then nothing could be read either."""
     (small_disk / "ballast").unlink()
     store = LevelStore(small_disk / "data", reserve_bytes=1)
@@ -714,7 +716,7 @@ def test_reading_while_another_thread_writes(tmp_path: Path, small_segments: Non
     store.close()
 
 
-def test_a_scan_left_halfway_holds_nothing(path: Path) -> None:
+def test_unfinished_scan_does_not_prevent_reopening(path: Path) -> None:
     store = LevelStore(path)
     scan = store.scan(*HEIGHTS)
     assert next(scan) == (height_key(0), b"block 0")

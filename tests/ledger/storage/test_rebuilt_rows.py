@@ -92,7 +92,7 @@ def test_incomplete_rebuild_keeps_the_old_rows(path: Path) -> None:
     assert bodies(path) == (b"old", {*range(COUNT)})
 
 
-def test_a_body_that_was_written_twice_is_found_where_it_was_last(path: Path) -> None:
+def test_rebuild_points_to_the_latest_copy_of_a_rewritten_body(path: Path) -> None:
     store = LevelStore(path)
     store.write(WriteBatch(bodies=[(tx(0), body(0))]))
     pointer = store.get(transaction_key(tx(0)))
@@ -102,7 +102,7 @@ def test_a_body_that_was_written_twice_is_found_where_it_was_last(path: Path) ->
     new.close()
 
 
-def test_what_is_behind_damage_in_a_file_is_left_to_peers(path: Path) -> None:
+def test_rebuild_skips_the_rest_of_a_segment_after_damage(path: Path) -> None:
     segment = path / "segments" / "00000001.seg"
     raw = bytearray(segment.read_bytes())
     # Of the second of its five bodies.
@@ -113,7 +113,7 @@ def test_what_is_behind_damage_in_a_file_is_left_to_peers(path: Path) -> None:
     assert bodies(path) == (b"new", {*range(COUNT + 1)} - {6, 7, 8, 9})
 
 
-def test_a_store_without_transactions_is_renewed_as_well(tmp_path: Path) -> None:
+def test_store_without_transactions_can_be_rebuilt(tmp_path: Path) -> None:
     LevelStore(tmp_path / "data").close()
     renew(tmp_path / "data")
     replace_rows(tmp_path / "data")
@@ -172,7 +172,7 @@ def test_a_crash_in_the_exchange_leaves_the_old_rows_or_the_new(
     assert len(found) > 6
 
 
-def test_a_disk_that_refuses_is_named(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_replacement_is_reported_and_keeps_the_old_rows(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     renew(path)
     (path / REBUILD_DIRECTORY / "db").rename(path / "elsewhere")
     with pytest.raises(StoreError, match="disk write failed"):

@@ -23,7 +23,7 @@ def test_bodies_are_kept_for_a_number_of_writes(monkeypatch: pytest.MonkeyPatch)
     assert found == [b"0", b"01", b"012", b"0123", b"234", b"2345"]
 
 
-def test_many_bodies_leave_sooner(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oldest_bodies_are_evicted_over_the_size_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(recent_bodies, "KEPT_BYTES_MAX", 3)
     bodies = RecentBodies()
     for tx_id in (b"1", b"2", b"3"):

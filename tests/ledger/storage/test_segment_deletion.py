@@ -66,7 +66,7 @@ def check(store: LevelStore, first: int) -> None:
     assert store.damage is None
 
 
-def test_files_go_when_all_in_them_was_dropped(store: LevelStore, path: Path) -> None:
+def test_segment_is_deleted_once_all_its_bodies_are_dropped(store: LevelStore, path: Path) -> None:
     before = files(path)
     assert give_back(store) == []
     drop(store, range(12))
@@ -84,7 +84,7 @@ def test_files_go_when_all_in_them_was_dropped(store: LevelStore, path: Path) ->
     opened.close()
 
 
-def test_the_file_that_is_written_to_stays(store: LevelStore, path: Path) -> None:
+def test_active_segment_is_not_deleted(store: LevelStore, path: Path) -> None:
     drop(store, range(COUNT))
     give_back(store)
     assert files(path) == ["00000007.seg"]
@@ -110,7 +110,7 @@ def test_slowly_growing_file_is_deleted_too(store: LevelStore, path: Path) -> No
     opened.close()
 
 
-def test_a_store_may_end_before_its_next_file_begins(store: LevelStore, path: Path) -> None:
+def test_store_closed_during_a_segment_rollover_reopens_undamaged(store: LevelStore, path: Path) -> None:
     drop(store, range(COUNT))
     store.begin_file_if_first_dropped()
     store.begin_file_if_first_dropped()
@@ -126,7 +126,7 @@ def test_a_store_may_end_before_its_next_file_begins(store: LevelStore, path: Pa
     opened.close()
 
 
-def test_a_file_whose_end_was_not_confirmed_loses_nothing(store: LevelStore, path: Path) -> None:
+def test_body_written_after_a_failed_rollover_is_not_deleted(store: LevelStore, path: Path) -> None:
     """LevelDB may have kept the word of its end all the same: what came into it later is not to go with the rest."""
     store.write(WriteBatch(bodies=[(tx(99), b"first")]))
     drop(store, range(99, 100))
@@ -141,7 +141,7 @@ def test_a_file_whose_end_was_not_confirmed_loses_nothing(store: LevelStore, pat
     opened.close()
 
 
-def test_what_was_written_again_lies_elsewhere(store: LevelStore, path: Path) -> None:
+def test_rewritten_body_survives_deletion_of_its_old_segment(store: LevelStore, path: Path) -> None:
     store.write(WriteBatch(bodies=[(tx(0), b"again")]))
     drop(store, range(1, 5))
     give_back(store)
@@ -149,7 +149,7 @@ def test_what_was_written_again_lies_elsewhere(store: LevelStore, path: Path) ->
     assert store.body(tx(0)) == b"again"
 
 
-def test_waste_goes_with_its_file(store: LevelStore, path: Path) -> None:
+def test_unneeded_body_is_deleted_with_its_segment(store: LevelStore, path: Path) -> None:
     drop(store, range(4))
     assert give_back(store) == []
     assert [spent.waste for spent in give_back(store, lambda tx_id: tx_id == tx(4))] == [[tx(4)]]
@@ -157,7 +157,7 @@ def test_waste_goes_with_its_file(store: LevelStore, path: Path) -> None:
     assert not store.has_body(tx(4))
 
 
-def test_waste_that_was_written_again_meanwhile_stays(store: LevelStore) -> None:
+def test_unneeded_body_rewritten_before_the_deletion_is_kept(store: LevelStore) -> None:
     drop(store, range(4))
     (spent,) = store.unused_files(lambda tx_id: tx_id == tx(4))
     store.write(WriteBatch(bodies=[(tx(4), b"needed after all")]))
@@ -166,7 +166,7 @@ def test_waste_that_was_written_again_meanwhile_stays(store: LevelStore) -> None
 
 
 @pytest.mark.parametrize("moment", ["before the file", "after the file"])
-def test_a_crash_on_the_way_is_finished_at_the_next_start(
+def test_deletion_interrupted_by_a_crash_completes_at_the_next_start(
     store: LevelStore, path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, moment: str
 ) -> None:
     drop(store, range(5))
@@ -189,7 +189,9 @@ def test_a_crash_on_the_way_is_finished_at_the_next_start(
     opened.close()
 
 
-def test_a_body_read_while_its_file_goes_is_gone(store: LevelStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_read_during_segment_deletion_returns_none_without_damage(
+    store: LevelStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The reader had its place already: that is no damage."""
     read = store._segments.read
 
@@ -208,7 +210,9 @@ def test_memory_has_no_files() -> None:
     assert list(store.unused_files(nobody)) == []
 
 
-def test_a_copy_is_of_one_moment(store: LevelStore, path: Path, tmp_path: Path) -> None:
+def test_copy_is_a_consistent_snapshot_and_defers_segment_deletion(
+    store: LevelStore, path: Path, tmp_path: Path
+) -> None:
     """Whatever is written, dropped and deleted meanwhile; files that nobody needs go once it is made."""
     drop(store, range(2))
     with store.contents_for_copy() as copy:

@@ -98,7 +98,7 @@ def test_a_body_is_one_frame_of_zstandard_and_nothing_else(name: str, tmp_path: 
         assert files.read(IDS[0], pointer) == expected
 
 
-def test_a_place_beyond_the_file_or_of_another_transaction_has_no_body(tmp_path: Path) -> None:
+def test_out_of_range_or_mismatched_location_returns_no_body(tmp_path: Path) -> None:
     path, [first, second] = written(tmp_path, [b"one", b"two"])
     assert bodies_at(path, [first._replace(end=1 << 31)]) == [None]
     assert bodies_at(path, [first._replace(tx_id=second.tx_id), second]) == [None, b"two"]

@@ -46,7 +46,7 @@ def put(store: Store, **rows: bytes | None) -> None:
     store.write(WriteBatch(puts=[(meta(name), value) for name, value in rows.items()]))
 
 
-def test_an_empty_store(store: Store) -> None:
+def test_empty_store_returns_no_rows_or_bodies(store: Store) -> None:
     assert store.get(meta("a")) is None
     assert store.get(meta("a")) is None
     assert store.body(bytes(32)) is None
@@ -55,7 +55,7 @@ def test_an_empty_store(store: Store) -> None:
     assert list(store.scan(*ALL, reverse=True)) == []
 
 
-def test_put_overwrite_and_delete(store: Store) -> None:
+def test_rows_can_be_written_overwritten_and_deleted(store: Store) -> None:
     put(store, a=b"1", b=b"")
     put(store, a=b"2", c=b"3")
     assert (store.get(meta("a")), store.get(meta("b")), store.get(meta("c"))) == (b"2", b"", b"3")
@@ -106,7 +106,7 @@ def test_a_body_written_again_replaces_the_first(store: Store) -> None:
     assert store.body(tx_id) == b"third"
 
 
-def test_a_body_is_forgotten_with_its_row(store: Store) -> None:
+def test_deleting_a_transaction_row_removes_its_body(store: Store) -> None:
     kept, dropped = b"\x01" * 32, b"\x02" * 32
     store.write(WriteBatch(bodies=[(kept, b"k"), (dropped, b"d")]))
     store.write(WriteBatch(puts=[(transaction_key(dropped), None)]))
@@ -124,7 +124,7 @@ def test_scan_is_half_open_ordered_and_reversible(store: Store) -> None:
     assert list(store.scan(height_key(256), height_key(1))) == []
 
 
-def test_scan_sees_the_moment_it_was_asked_for(store: Store) -> None:
+def test_scan_does_not_see_later_writes(store: Store) -> None:
     rows = [(height_key(height), b"old") for height in range(1000)]
     store.write(WriteBatch(puts=rows))
     scan = store.scan(*space_range(KeySpace.HEIGHT))
@@ -174,7 +174,7 @@ def test_too_many_bytes_are_refused(store: Store, monkeypatch: pytest.MonkeyPatc
     assert store.has_body(bytes(32))
 
 
-def test_a_closed_store_says_so(make: Callable[[], Store]) -> None:
+def test_closed_store_raises_an_error_on_use(make: Callable[[], Store]) -> None:
     store = make()
     store.close()
     store.close()

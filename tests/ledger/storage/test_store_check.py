@@ -52,7 +52,7 @@ def segments_of(path: Path) -> list[Path]:
     return sorted((path / "data" / "segments").glob("*.seg"))
 
 
-def test_a_store_that_holds_is_read_whole(store: LevelStore, tmp_path: Path) -> None:
+def test_intact_store_is_fully_checked_despite_concurrent_writes(store: LevelStore, tmp_path: Path) -> None:
     """Also while it is written to: what comes meanwhile is for the next time."""
     bodies = sum(path.stat().st_size for path in segments_of(tmp_path))
     portions = store.verify_checksums()
@@ -64,7 +64,7 @@ def test_a_store_that_holds_is_read_whole(store: LevelStore, tmp_path: Path) -> 
     assert store.damage is None
 
 
-def test_every_damaged_body_is_found_though_nobody_asks_for_it(store: LevelStore, tmp_path: Path) -> None:
+def test_checksum_scan_finds_every_damaged_body(store: LevelStore, tmp_path: Path) -> None:
     paths = segments_of(tmp_path)
     assert len(paths) > 3
     for path in paths:
@@ -80,7 +80,7 @@ def test_every_damaged_body_is_found_though_nobody_asks_for_it(store: LevelStore
     assert store.damage is None
 
 
-def test_of_bodies_read_together_only_the_damaged_one_is_missed(store: LevelStore, tmp_path: Path) -> None:
+def test_batch_read_fails_only_at_the_damaged_body(store: LevelStore, tmp_path: Path) -> None:
     whole = [store.body(tx(number)) for number in range(40)]
     flip(segments_of(tmp_path)[0], 60)
     asked = [tx(number) for number in range(40)]
@@ -95,7 +95,7 @@ def test_of_bodies_read_together_only_the_damaged_one_is_missed(store: LevelStor
     assert [next(before) for _ in range(damaged[0])] == whole[: damaged[0]]
 
 
-def test_a_damaged_table_is_found_and_the_bodies_are_read_all_the_same(store: LevelStore, tmp_path: Path) -> None:
+def test_damaged_table_is_detected_and_bodies_are_still_checked(store: LevelStore, tmp_path: Path) -> None:
     table = max((tmp_path / "data" / "db").glob("*.ldb"), key=lambda path: path.stat().st_size)
     flip(table, table.stat().st_size // 2)
     assert sum(read_all(store)) >= sum(path.stat().st_size for path in segments_of(tmp_path))
@@ -112,7 +112,7 @@ def test_check_resumes_after_a_restart(store: LevelStore, tmp_path: Path) -> Non
     again.close()
 
 
-def test_a_damaged_place_is_found_again_by_itself(store: LevelStore, tmp_path: Path) -> None:
+def test_check_resumed_at_a_damaged_position_detects_it_at_once(store: LevelStore, tmp_path: Path) -> None:
     """After a restart nobody has to read all before it."""
     table = max((tmp_path / "data" / "db").glob("*.ldb"), key=lambda path: path.stat().st_size)
     flip(table, table.stat().st_size // 2)
@@ -145,7 +145,7 @@ def test_a_sector_that_cannot_be_read_is_damage(store: LevelStore, monkeypatch: 
         store.body(tx(1))
 
 
-def test_damage_is_remembered_whoever_met_it(store: LevelStore, tmp_path: Path) -> None:
+def test_store_remembers_the_first_damage_that_a_read_finds(store: LevelStore, tmp_path: Path) -> None:
     """The first one stays: it says where to look."""
     flip(segments_of(tmp_path)[0], 5)
     with pytest.raises(StoreDamaged) as first:

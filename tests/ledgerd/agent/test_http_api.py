@@ -134,7 +134,7 @@ async def test_a_packed_file_is_unpacked(content_type: str, monkeypatch: pytest.
     assert (len(desk.writer.written), desk.dead[1:]) == (1, [(1, packed)]), "nothing of it, and all of it"
 
 
-async def test_how_long_posts_take_is_counted_whatever_the_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_post_duration_is_measured_for_successes_and_failures(monkeypatch: pytest.MonkeyPatch) -> None:
     desk = Desk()
     clock_s = iter((1.0, 1.003, 2.0, 3.5, 4.0, 10.0))
     monkeypatch.setattr("ledgerd.agent.http_api.time.perf_counter", lambda: next(clock_s))
@@ -166,7 +166,7 @@ async def test_unknown_parameter_is_reported_and_loses_no_record() -> None:
     desk.app.check_head(Head("GET", b"/healthz", {}, b"at=1796860800"))
 
 
-async def test_more_than_a_turn_takes_are_spooled_all_the_same() -> None:
+async def test_post_larger_than_one_turn_is_spooled_in_full() -> None:
     desk = Desk()
     count = TURN_RECORDS * 2 + 1
     reply, found = await desk.ask(b"[" + b",".join([CDR] * count) + b"]")
@@ -194,7 +194,7 @@ async def test_missing_parties_are_reported_with_the_likely_reason() -> None:
     assert len(found["results"]) == len(desk.writer.written) - 1 == 2
 
 
-async def test_of_a_long_post_the_refused_ones_are_listed() -> None:
+async def test_response_to_a_long_post_lists_only_the_refused_records() -> None:
     """Each by its place and its line; the others are on disk."""
     desk = Desk()
     rows = [CDR] * 2500
@@ -211,14 +211,14 @@ async def test_of_a_long_post_the_refused_ones_are_listed() -> None:
     assert (reply.status, found) == (202, {"kept": 1001, "refused_count": 0, "refused": []})
 
 
-async def test_no_more_refusals_are_listed_than_anybody_reads() -> None:
+async def test_response_lists_at_most_1000_refusals() -> None:
     desk = Desk()
     reply, found = await desk.ask(b"\n".join([BAD] * 1500))
     assert (reply.status, found["kept"], found["refused_count"], len(found["refused"])) == (422, 0, 1500, 1000)
     assert len(desk.dead) == 1500
 
 
-async def test_a_long_post_may_be_kept_in_part_when_the_disk_refuses() -> None:
+async def test_long_post_is_partly_stored_and_gets_507_when_the_disk_fills() -> None:
     """It is to be sent again as a whole: what is there already counts once."""
     desk = Desk()
     append = desk.writer.append
@@ -251,7 +251,7 @@ async def test_a_table_is_refused_row_by_row() -> None:
 
 
 @pytest.mark.parametrize("form", ["csv", "json"])
-async def test_rows_that_are_no_calls_are_counted_apart(tmp_path: Path, form: str) -> None:
+async def test_skipped_rows_are_counted_separately(tmp_path: Path, form: str) -> None:
     """Those that a rule of the mapping names, and totals; a post with nothing else is no fault."""
     (tmp_path / "m.toml").write_text(
         f'format = "{form}"\n[call]\ncall_id = "id"\nsetup = {{ column = "at", time = "epoch" }}\nduration = "s"\n'
@@ -275,7 +275,7 @@ async def test_rows_that_are_no_calls_are_counted_apart(tmp_path: Path, form: st
         (b"\n \n", "at least one"),
     ],
 )
-async def test_a_post_without_a_call_says_so(body: bytes, words: str) -> None:
+async def test_empty_or_spreadsheet_body_is_rejected_with_an_explanation(body: bytes, words: str) -> None:
     reply, found = await Desk().ask(body, "/v1/ingest/asterisk", content_type="text/csv")
     assert (reply.status, words in found["detail"]) == (400, True)
 
@@ -292,14 +292,14 @@ async def test_a_post_without_a_call_says_so(body: bytes, words: str) -> None:
         ),
     ],
 )
-async def test_a_day_without_calls_is_no_fault(path: str, body: bytes, content_type: str) -> None:
+async def test_export_without_calls_is_accepted(path: str, body: bytes, content_type: str) -> None:
     """An export every night is empty on some."""
     desk = Desk()
     reply, found = await desk.ask(body, f"/v1/ingest/{path}", content_type=content_type)
     assert (reply.status, found["kept"], found["results"], desk.dead) == (202, 0, [], [])
 
 
-async def test_a_long_body_of_something_else_stays_with_its_sender(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_long_unparsable_body_is_rejected_without_a_dead_letter(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.agent.intake.intake.DEAD_BODY_BYTES_MAX", 10)
     desk = Desk()
     assert (await desk.ask(b"no JSON at all"))[0].status == 400
@@ -315,7 +315,7 @@ async def test_a_long_body_of_something_else_stays_with_its_sender(monkeypatch: 
         (b'{"a":"%s"}' % (b"x" * DOCUMENT_BYTES_MAX), "cdr"),
     ],
 )
-async def test_a_bad_one_alone_names_its_field(body: bytes, field_: str) -> None:
+async def test_single_bad_cdr_is_rejected_with_its_field_name(body: bytes, field_: str) -> None:
     desk = Desk()
     reply, found = await desk.ask(body)
     assert (reply.status, found["field"], reply.content_type) == (400, field_, b"application/problem+json")
@@ -336,7 +336,7 @@ async def test_cdr_refused_by_the_disk_stays_with_the_sender(failure: Exception,
     assert (desk.writer.written, desk.dead) == ([], [])
 
 
-async def test_too_much_that_waits_for_the_disk_is_refused() -> None:
+async def test_post_gets_503_when_the_write_queue_is_full() -> None:
     desk = Desk()
     desk.writer.is_full = True
     reply, _ = await desk.ask(CDR)
@@ -373,7 +373,7 @@ def basic(credentials: str) -> str:
         ("bearer  good ", 202),
     ],
 )
-async def test_who_is_let_in(authorization: str, status: int) -> None:
+async def test_only_a_valid_token_with_the_right_role_is_accepted(authorization: str, status: int) -> None:
     """The second time is as the first, although it is remembered."""
     desk = Desk()
     for _ in range(2):
@@ -424,11 +424,11 @@ async def test_every_adapter_has_its_path_and_its_types() -> None:
         (b"", ("", "utf-8")),
     ],
 )
-def test_media_types(header: bytes, found: tuple[str, str]) -> None:
+def test_content_type_is_parsed_into_media_type_and_charset(header: bytes, found: tuple[str, str]) -> None:
     assert parse_content_type(header) == found
 
 
-async def test_posts_at_work_are_waited_for() -> None:
+async def test_close_waits_for_posts_in_progress() -> None:
     desk = Desk()
     answers: list[Any] = []
     desk.intake.post(Adapters().by_name["kamailio"], BAD, answers.append)

@@ -34,7 +34,7 @@ class Play:
         return intakes / looks
 
 
-def test_a_burst_is_taken_in_first_and_built_after_it() -> None:
+def test_building_pauses_during_a_burst_and_catches_up_afterwards() -> None:
     play = Play()
     assert play.run(20, 13_000) > 0.98
     assert play.run(1, 100) == 0
@@ -43,27 +43,27 @@ def test_a_burst_is_taken_in_first_and_built_after_it() -> None:
 
 
 @pytest.mark.parametrize("per_s", [100, 1_900, 2_500, 3_000])
-def test_what_can_be_built_as_it_comes_is_built(per_s: int) -> None:
+def test_building_does_not_pause_at_a_sustainable_rate(per_s: int) -> None:
     play = Play()
     assert play.run(600, per_s) == 0
     assert play.taken - play.built <= per_s
 
 
 @pytest.mark.parametrize("per_s", [3_300, 13_000])
-def test_a_flood_that_does_not_end_shares_the_core(per_s: int) -> None:
+def test_sustained_overload_splits_time_between_intake_and_building(per_s: int) -> None:
     play = Play()
     assert play.run(20 * PAUSE_MAX_S, per_s) == pytest.approx(0.5, abs=0.02)
     assert play.built == pytest.approx(10 * PAUSE_MAX_S * BUILT_PER_S, rel=0.05)
 
 
-def test_after_a_flood_the_next_burst_goes_first_again() -> None:
+def test_intake_regains_priority_after_an_overload_ends() -> None:
     play = Play()
     play.run(PAUSE_MAX_S + 5, 13_000)
     play.run(10 * PAUSE_MAX_S, 0)
     assert play.run(10, 13_000) > 0.97
 
 
-def test_a_look_that_comes_at_once_says_the_same_again() -> None:
+def test_pause_decision_is_unchanged_within_the_rate_window() -> None:
     play = Play()
     play.run(1, 13_000)
     for ms in range(RATE_WINDOW_MS):

@@ -84,7 +84,7 @@ def test_every_path_parameter_is_declared():
             assert declared == re.findall(r"{(\w+)}", path)
 
 
-def test_the_record_in_the_document_is_the_record():
+def test_call_record_schema_matches_the_struct_fields():
     schema = DOCUMENT["components"]["schemas"]["CallRecord"]
     assert tuple(schema["properties"]) == (*CallRecord.__struct_fields__, "link", "stream", "conference")
     assert tuple(schema["required"]) == CallRecord.__struct_fields__
@@ -102,7 +102,7 @@ def test_the_document_allows_exactly_the_state_keys_that_a_node_accepts(kind):
                 parse_state_key(key)
 
 
-def test_the_flags_in_the_document_are_the_flags():
+def test_flag_schema_matches_the_flag_fields_and_names():
     schema = DOCUMENT["components"]["schemas"]["Flag"]
     assert tuple(schema["properties"]) == Flag._fields
     assert schema["required"] == list(Flag._fields)
@@ -122,7 +122,7 @@ def test_unexpected_error_is_a_server_error():
     assert status_of(LedgerError("x")) == 500
 
 
-def test_a_problem_has_all_facts_of_its_error():
+def test_problem_document_includes_every_detail_of_the_error():
     error = errors.RuleViolation(
         "ends first", rule="call-shape/x", where="end_ms", expected="> 5", actual=4, hint="Look"
     )
@@ -155,7 +155,7 @@ def test_tokens_are_found_by_their_hash_alone():
             ask(header)
 
 
-def test_a_token_ends_at_its_time():
+def test_token_is_rejected_from_its_expiry_time():
     text, kept = new_token("a", ["cdr"], ends_ms=2_000)
     request = make_mocked_request("GET", "/", {"Authorization": f"Bearer {text}"})
     times_ms = iter((1_999, 2_000))
@@ -165,7 +165,7 @@ def test_a_token_ends_at_its_time():
         tokens.roles_of(request)
 
 
-def test_a_role_is_needed():
+def test_request_without_the_required_role_is_rejected():
     text, kept = new_token("a", ["private"])
     request = make_mocked_request("GET", "/", {"Authorization": f"Bearer {text}"})
     Tokens([kept], lambda: 1_000).require(request, "private")
@@ -193,7 +193,7 @@ def test_transaction_array_is_distinguished_from_one_transaction():
             split_transactions(msgspec.msgpack.encode(wrong))
 
 
-def test_a_refusal_for_the_daily_allowance_says_when_it_goes_on_and_that_the_same_may_be_sent_again():
+def test_exceeded_allowance_returns_429_with_retry_after():
     error = AllowanceExceeded("used up", until_ms=now_ms() + 90_000)
     document = refused_view(error)
     for response in (

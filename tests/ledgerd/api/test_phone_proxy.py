@@ -13,7 +13,7 @@ from ledgerd.api.phone_proxy import read_phone_proxy
 URL, ADDRESS = "wss://sip.alpha.example:8443/phone", "sip.alpha.example:5060"
 
 
-def test_accounts_are_those_that_kamailio_computes(tmp_path: Path) -> None:
+def test_phone_credentials_match_the_hmac_that_kamailio_expects(tmp_path: Path) -> None:
     """The password is from OpenSSL: dgst -sha1 -hmac SECRET -binary | base64."""
     secret = tmp_path / "phone.secret"
     secret.write_text("0123456789abcdef0123456789abcdef\n")

@@ -81,7 +81,7 @@ def test_restore_reproduces_the_original(node: Path, backup: bytes, tmp_path: Pa
     assert {key.partition(b"/")[0] for key, _ in changed} == {b"\x70wait"}
 
 
-def test_a_restored_producer_waits(genesis: Genesis, backup: bytes, tmp_path: Path) -> None:
+def test_restored_producer_may_not_vote_immediately(genesis: Genesis, backup: bytes, tmp_path: Path) -> None:
     """Also where no peer remembers what it has signed since the backup."""
 
     def check(raw: bytes, key_of: KeyOf) -> CheckedTransaction:
@@ -95,14 +95,14 @@ def test_a_restored_producer_waits(genesis: Genesis, backup: bytes, tmp_path: Pa
     store.close()
 
 
-def test_without_the_chain_it_is_small(node: Path, tmp_path: Path) -> None:
+def test_backup_without_the_chain_restores_only_the_vault_files(node: Path, tmp_path: Path) -> None:
     file = io.BytesIO()
     write_backup(node, file, with_chain=False, now_ms=NOW_MS)
     restored(file.getvalue(), tmp_path / "new")
     assert set(files(tmp_path / "new")) == {"vault/keys-2026-11.jsonl"}
 
 
-def test_an_agent_at_rest(tmp_path: Path) -> None:
+def test_agent_spool_is_backed_up_only_while_closed(tmp_path: Path) -> None:
     spool = Spool(tmp_path / "spool", reserve_bytes=0)
     spool.append([(1, b"a call")], time_ms=NOW_MS)
     with pytest.raises(LedgerError, match="has this spool open"):
@@ -117,7 +117,7 @@ def test_an_agent_at_rest(tmp_path: Path) -> None:
     assert Spool(tmp_path / "new", reserve_bytes=0).backlog == 1
 
 
-def test_a_node_at_rest_with_the_spool_of_its_agent(node: Path, tmp_path: Path) -> None:
+def test_backup_of_a_stopped_node_includes_its_agents_spool(node: Path, tmp_path: Path) -> None:
     """What the agent took in and nobody has made a record of yet is nowhere else."""
     shutil.copytree(node, tmp_path / "data")
     spool = Spool(tmp_path / "spool", reserve_bytes=0)
@@ -137,7 +137,7 @@ def test_a_node_at_rest_with_the_spool_of_its_agent(node: Path, tmp_path: Path) 
     write_backup(tmp_path / "data", io.BytesIO(), with_chain=False, now_ms=NOW_MS)
 
 
-def test_no_agent_begins_where_a_restore_was_cut_short(tmp_path: Path) -> None:
+def test_spool_does_not_open_after_an_interrupted_restore(tmp_path: Path) -> None:
     """It would take in calls without its vault, and the restore could not be made again."""
     (tmp_path / RESTORING).mkdir()
     with pytest.raises(LedgerError, match="ledgerctl restore again"):
@@ -146,7 +146,7 @@ def test_no_agent_begins_where_a_restore_was_cut_short(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["nothing", "else"])
-def test_a_directory_of_something_else_is_refused(tmp_path: Path, name: str) -> None:
+def test_backup_of_a_missing_or_unrelated_directory_is_refused(tmp_path: Path, name: str) -> None:
     (tmp_path / "else").mkdir()
     with pytest.raises(LedgerError):
         write_backup(tmp_path / name, io.BytesIO(), with_chain=True, now_ms=NOW_MS)
@@ -189,7 +189,7 @@ def files_in(backup: bytes) -> list[str]:
 
 
 @pytest.mark.parametrize("name", ["../outside", "/etc/passwd", "vault/../../outside", "other/file", "vault/.hidden"])
-def test_a_name_that_leads_elsewhere_is_refused(backup: bytes, tmp_path: Path, name: str) -> None:
+def test_archive_entry_with_an_unsafe_path_is_refused(backup: bytes, tmp_path: Path, name: str) -> None:
     forged = io.BytesIO()
     with tarfile.open(fileobj=io.BytesIO(backup)) as old, tarfile.open(fileobj=forged, mode="w") as new:
         for info in old:
@@ -201,7 +201,9 @@ def test_a_name_that_leads_elsewhere_is_refused(backup: bytes, tmp_path: Path, n
     assert [path.name for path in tmp_path.rglob("*")] == ["new"]
 
 
-def test_a_crash_while_it_is_put_in_place(backup: bytes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_restore_cannot_be_opened_and_can_be_repeated(
+    backup: bytes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """No node begins a second life in what is there then, and the next attempt makes it whole."""
     whole, sync = tmp_path / "whole", backup_module.sync_directory
     restored(backup, whole)
@@ -230,5 +232,5 @@ def test_a_crash_while_it_is_put_in_place(backup: bytes, tmp_path: Path, monkeyp
         assert files(path) == files(whole)
 
 
-def test_it_is_read_back(backup: bytes) -> None:
+def test_backup_check_counts_every_file(backup: bytes) -> None:
     assert check_backup(io.BytesIO(backup), name="x") == len(files_in(backup))

@@ -57,7 +57,7 @@ def contents(path):
     }
 
 
-def test_a_carrier_is_restored_where_it_was(home, tmp_path):
+def test_carrier_directory_is_restored_to_its_original_path(home, tmp_path):
     before, rows_before = contents(home), set(rows(home / "chains/beta/data"))
     backup(str(tmp_path / "file"), home=home)
     shutil.rmtree(home)

@@ -46,7 +46,7 @@ class Known:
         self.announcements.mark_answered(number.to_bytes(16))
 
 
-def test_a_call_is_known_by_its_numbers_whatever_became_of_the_rest():
+def test_call_is_matched_by_its_numbers_when_the_call_id_changed():
     known = Known(announced(1, call_id="a@alfa"))
     match = known.find(ANNA, SHOP, "b2bua-1")
     assert match == Match((1).to_bytes(16), "alfa", ANNA, is_altered=False, confirmed_by=frozenset(), is_shared=False)
@@ -69,7 +69,7 @@ def test_two_callers_to_one_busy_number_are_not_mistaken_for_each_other():
     assert known.arrive(ANNA, SHOP, "y") == 1
 
 
-def test_a_call_that_is_asked_about_twice_is_the_same_call():
+def test_repeated_query_matches_the_same_announcement():
     known = Known(announced(1, call_id="a"), announced(2, call_id="b"))
     assert [known.arrive(ANNA, SHOP, "x"), known.arrive(ANNA, SHOP, "x"), known.arrive(ANNA, SHOP, "y")] == [1, 1, 2]
     known.answer(1)
@@ -81,7 +81,7 @@ def test_the_same_numbers_again_are_told_apart_by_the_call_id_that_came_through(
     assert [known.arrive(ANNA, SHOP, "b"), known.arrive(ANNA, SHOP, "a")] == [2, 1]
 
 
-def test_a_call_may_come_on_several_ways_until_somebody_answers():
+def test_call_may_arrive_by_several_routes_until_it_is_answered():
     known = Known(announced(1, call_id="a"))
     assert [known.arrive(ANNA, SHOP, "way 1"), known.arrive(ANNA, SHOP, "way 2")] == [1, 1]
     found = known.find(ANNA, SHOP, "way 3")
@@ -92,12 +92,12 @@ def test_a_call_may_come_on_several_ways_until_somebody_answers():
     assert known.find(ANNA, SHOP, "way 3", number=1) is None
 
 
-def test_one_call_to_several_numbers_with_one_call_id():
+def test_calls_that_share_a_call_id_are_distinguished_by_callee():
     known = Known(announced(1, ANNA, SHOP, "a"), announced(2, ANNA, FAX, "a"))
     assert [known.arrive(ANNA, FAX, "a"), known.arrive(ANNA, SHOP, "a")] == [2, 1]
 
 
-def test_whoever_was_called_may_have_the_call_go_on_to_another_number():
+def test_call_may_be_forwarded_after_it_reached_its_callee():
     known = Known(announced(1, call_id="a"))
     assert known.arrive(ANNA, FAX, "a") == -1
     assert known.arrive(ANNA, SHOP, "a") == 1
@@ -107,7 +107,7 @@ def test_whoever_was_called_may_have_the_call_go_on_to_another_number():
     assert known.arrive(BERTA, FAX, "a") == -1
 
 
-def test_a_caller_may_be_hidden_on_the_way():
+def test_caller_hidden_in_transit_is_matched_by_call_id():
     known = Known(announced(1, call_id="a"), announced(2, "", SHOP, "b"))
     assert known.arrive("", SHOP, "a") == 1
     assert known.arrive(ANNA, SHOP, "b") == 1
@@ -116,7 +116,7 @@ def test_a_caller_may_be_hidden_on_the_way():
     assert known.arrive("", SHOP, "b") == 2
 
 
-def test_what_is_no_number_here_is_nobodys_alteration():
+def test_unreadable_number_is_not_treated_as_an_alteration():
     known = Known(announced(1, call_id="a"))
     assert known.arrive(None, SHOP, "a") == 1
     assert known.arrive(ANNA, None, "a") == 1
@@ -132,7 +132,7 @@ def test_an_announcement_lives_for_a_minute_at_most():
     assert len(known.announcements) == 0
 
 
-def test_an_announcement_that_is_repeated_lives_on_with_all_that_is_known_of_its_call():
+def test_repeated_announcement_extends_its_lifetime_and_keeps_its_state():
     known = Known(announced(1, call_id="a"), announced(2, BERTA, call_id="b"))
     assert known.arrive(ANNA, SHOP, "way 1") == 1
     for _ in range(5):
@@ -163,7 +163,7 @@ def test_replay_protection_lasts_as_long_as_a_call_may_ring():
     assert known.find(ANNA, SHOP) is None
 
 
-def test_id_belongs_to_its_first_user():
+def test_announcement_id_cannot_be_reused_by_another_member():
     known = Known(announced(1))
     assert not known.announcements.add("mallory", announced(1, BERTA), now_ms=known.now_ms)
     assert known.find(BERTA, SHOP) is None
@@ -179,7 +179,7 @@ def test_a_flood_of_one_member_is_not_noticed_by_others():
     assert match.member_id == "alfa"
 
 
-def test_when_all_is_full_those_with_less_than_their_share_go_on():
+def test_full_table_still_accepts_members_below_their_share():
     announcements = Announcements(member_max=90, total_max=100)
     for number in range(1, 91):
         assert announcements.add("mallory", announced(number), now_ms=5)
@@ -189,7 +189,7 @@ def test_when_all_is_full_those_with_less_than_their_share_go_on():
     assert announcements.add("bravo", announced(142), now_ms=5)
 
 
-def test_a_flood_of_the_same_numbers_pushes_nobody_else_out():
+def test_flood_with_the_same_numbers_does_not_evict_another_members_call():
     announcements = Announcements()
     announcements.add("alfa", announced(1, call_id="a"), now_ms=5)
     for number in range(2, 10 * SAME_KEY_MAX):
@@ -218,6 +218,6 @@ def test_only_the_last_minute_is_kept(steps):
 
 
 @pytest.mark.parametrize("call_id", ["", "  "])
-def test_calls_without_a_call_id_have_none_in_common(call_id):
+def test_empty_call_ids_do_not_match_each_other(call_id):
     known = Known(announced(1, call_id=call_id))
     assert known.find(BERTA, SHOP, call_id) is None

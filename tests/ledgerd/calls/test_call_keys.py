@@ -65,7 +65,7 @@ def test_certificate_is_signed_and_valid_for_a_day(pair: tuple[End, End]) -> Non
     assert card.until_ms - card.from_ms == REPLACE_MS + OVERLAP_MS <= limits.CARD_LIFE_MS_MAX
 
 
-def test_a_key_that_was_replaced_opens_messages_for_an_hour(pair: tuple[End, End]) -> None:
+def test_replaced_key_still_decrypts_for_an_hour(pair: tuple[End, End]) -> None:
     one, other = pair
     early = other.keys.card
     assert early is not None
@@ -80,7 +80,7 @@ def test_a_key_that_was_replaced_opens_messages_for_an_hour(pair: tuple[End, End
     assert one.tell(other, now_ms=later_ms) == b"call"
 
 
-def test_after_a_restart_nothing_from_before_opens_and_no_nonce_comes_again(pair: tuple[End, End]) -> None:
+def test_restart_invalidates_old_messages_and_changes_the_encryption_key(pair: tuple[End, End]) -> None:
     one, other = pair
     assert other.keys.card is not None
     before = one.keys.encrypt(b"call", other.keys.card, now_ms=NOW_MS)
@@ -107,7 +107,7 @@ def test_copied_certificate_does_not_impersonate_its_owner(pair: tuple[End, End]
     assert other.keys.decrypt(genuine, one.keys.card, now_ms=NOW_MS) is not None
 
 
-def test_the_final_card_takes_the_place_of_the_card(pair: tuple[End, End]) -> None:
+def test_revocation_certificate_is_newer_and_expires_immediately(pair: tuple[End, End]) -> None:
     one, _ = pair
     card, last = one.keys.card, one.keys.revocation_certificate(now_ms=NOW_MS)
     assert card is not None

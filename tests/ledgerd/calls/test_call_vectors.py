@@ -30,7 +30,7 @@ def check_signature(tag: str, public_key: str, fields: list[Any]) -> None:
     point(bytes.fromhex(public_key)).verify(encode_dss_signature(r, s), digest, ec.ECDSA(Prehashed(SHA256())))
 
 
-def test_cards_and_what_they_share() -> None:
+def test_certificates_and_shared_secret_match_the_vectors() -> None:
     cards = [msgpack.unpackb(bytes.fromhex(one["card"])) for one in VECTORS["cards"]]
     for one, card in zip(VECTORS["cards"], cards, strict=True):
         check_signature("card", one["public_key"], card)
@@ -40,7 +40,7 @@ def test_cards_and_what_they_share() -> None:
 
 
 @pytest.mark.parametrize("vector", VECTORS["messages"], ids=lambda vector: vector["content"][:2] or "none")
-def test_messages(vector: dict[str, Any]) -> None:
+def test_encrypted_messages_match_the_vectors(vector: dict[str, Any]) -> None:
     call_keys = {card[0]: card[1] for card in (msgpack.unpackb(bytes.fromhex(c["card"])) for c in VECTORS["cards"])}
     frame = bytes.fromhex(vector["frame"])
     sender, addressee, sender_key, addressee_key, number, text = msgpack.unpackb(frame[1:])
@@ -57,5 +57,5 @@ def test_messages(vector: dict[str, Any]) -> None:
     assert (len(plain) % 128, plain[10 + length :].strip(b"\0")) == (0, b"")
 
 
-def test_a_notice() -> None:
+def test_notice_vector_has_a_valid_signature() -> None:
     check_signature("notice", VECTORS["cards"][0]["public_key"], msgpack.unpackb(bytes.fromhex(VECTORS["notice"])))

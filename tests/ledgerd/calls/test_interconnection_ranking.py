@@ -19,7 +19,7 @@ HEARD = {"GB": GridZoneQuality(4_300, 500), "NO": GridZoneQuality(3_100, 500), "
     ("percent", "order"),
     [(100, ["oslo", "london", "warsaw"]), (0, ["warsaw", "london", "oslo"]), (50, ["london", "oslo", "warsaw"])],
 )
-def test_the_operator_weighs_carbon_and_quality(percent, order):
+def test_ranking_follows_the_operators_carbon_weight(percent, order):
     ways = rank_points([WARSAW, LONDON, OSLO], CO2_UG, HEARD, carbon_percent=percent)
     assert [way.point.name for way in ways] == order
     assert all(0 <= way.cost <= 1_000 for way in ways)
@@ -31,7 +31,7 @@ def test_unknown_values_give_no_advantage():
     assert [(way.point.name, way.co2_ug) for way in ways] == [("oslo", 30), ("nowhere", None), ("warsaw", 1_000)]
 
 
-def test_a_few_calls_say_little():
+def test_quality_measured_on_few_calls_has_little_weight():
     heard = {"GB": GridZoneQuality(4_200, 1_000), "NO": GridZoneQuality(1_500, 1)}
     few, many = (
         rank_points([LONDON, OSLO], CO2_UG, heard | {"NO": one}, carbon_percent=30)
@@ -41,12 +41,12 @@ def test_a_few_calls_say_little():
     assert [way.point.name for way in many] == ["london", "oslo"]
 
 
-def test_no_points_and_no_knowledge():
+def test_ranking_works_without_points_or_measurements():
     assert rank_points([], {}, {}) == []
     assert [way.point for way in rank_points([WARSAW, LONDON], {}, {})] == [LONDON, WARSAW]
 
 
-def test_what_records_say_of_carbon_counts_where_they_say_it_of_all_places():
+def test_measured_carbon_is_used_only_if_all_zones_have_it():
     heard = {"GB": GridZoneQuality(4_200, 100, 500), "NO": GridZoneQuality(4_200, 100, 900)}
     ways = rank_points([OSLO, LONDON], CO2_UG, heard, carbon_percent=100)
     assert [(way.point.name, way.co2_ug) for way in ways] == [("london", 500), ("oslo", 900)]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ledgerd.calls.lookup_limits import BURST_MAX, LOOKUPS_PER_S, LookupLimits
 
 
-def test_a_member_that_tries_all_numbers_is_stopped() -> None:
+def test_member_that_enumerates_numbers_is_rate_limited() -> None:
     limits = LookupLimits()
     hour_s = 3_600
     allowed = sum(limits.count_lookup("bravo", str(number), now_ms=100 * number) for number in range(10 * hour_s))
@@ -14,7 +14,7 @@ def test_a_member_that_tries_all_numbers_is_stopped() -> None:
     assert limits.count_lookup("charlie", "1", now_ms=1_000 * hour_s)
 
 
-def test_questions_before_calls_do_not_count() -> None:
+def test_lookup_followed_by_a_call_is_refunded_once() -> None:
     limits = LookupLimits()
     for number in range(3 * BURST_MAX):
         assert limits.count_lookup("bravo", str(number), now_ms=0)

@@ -59,7 +59,7 @@ def test_each_message_opens_once_in_whatever_order(order: list[int]) -> None:
         opened.append(n)
 
 
-def test_numbers_far_below_the_highest_are_over() -> None:
+def test_sequence_numbers_below_the_window_are_dropped_as_replays() -> None:
     sealer, opener = MessageEncryptor(KEY), MessageDecryptor(KEY)
     sealed = [sealer.encrypt(b"", now_ms=NOW_MS) for _ in range(2 * WINDOW + 1)]
     opener.decrypt(*sealed[WINDOW], now_ms=NOW_MS)

@@ -59,7 +59,7 @@ MESSAGES = [
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
-def test_a_message_comes_back_as_it_was_sent(message):
+def test_messages_round_trip(message):
     assert decode_call_message(encode_call_message(message)) == message
 
 
@@ -70,7 +70,7 @@ def test_a_message_is_a_type_and_a_canonical_array():
 
 
 @pytest.mark.parametrize("number", ["+442071838750", "0442071838750", "44", "4420718387501234", "44 20"])
-def test_no_other_spelling_of_a_number_is_read(number):
+def test_non_canonical_phone_number_is_refused(number):
     with pytest.raises(EncodingError):
         decode_call_message(encode_call_message(CallAnnouncement(bytes(16), number, "4930901820", bytes(16), 1)))
 
@@ -84,7 +84,7 @@ def test_any_bytes_are_read_or_refused(data):
     assert encode_call_message(message) == data
 
 
-def test_the_longest_message_can_be_sealed():
+def test_longest_message_fits_the_encryption_limit():
     late_ms = 4_102_444_800_000
     arrived = CallArrival(bytes(16), Verdict.ALTERED, late_ms)
     ended = CallEnd(bytes(16), late_ms, late_ms, 699)

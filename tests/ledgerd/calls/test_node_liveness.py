@@ -7,7 +7,7 @@ from ledgerd.calls.node_liveness import ALIVE_MS, LOSS_MS, SETTLED_MS, NodeLiven
 ONE, TWO = b"1", b"2"
 
 
-def test_a_node_is_heard_until_it_was_silent_for_some_time():
+def test_node_is_alive_until_its_silence_times_out():
     liveness = NodeLiveness()
     assert not liveness.is_alive(ONE, now_ms=0)
     liveness.message_received(ONE, now_ms=0)
@@ -17,7 +17,7 @@ def test_a_node_is_heard_until_it_was_silent_for_some_time():
     assert not liveness.is_alive(ONE, now_ms=0)
 
 
-def test_what_was_said_before_a_node_was_heard_is_not_known():
+def test_messages_count_as_incomplete_just_after_a_node_appears():
     liveness = NodeLiveness()
     liveness.message_received(ONE, now_ms=0)
     assert not liveness.has_all_messages("alfa", [ONE], now_ms=SETTLED_MS - 1)
@@ -30,7 +30,7 @@ def test_what_was_said_before_a_node_was_heard_is_not_known():
     assert not liveness.has_all_messages("alfa", [ONE], now_ms=back_ms)
 
 
-def test_after_a_flood_a_genuine_call_may_be_among_what_was_dropped():
+def test_lost_message_marks_its_member_as_incomplete_for_a_while():
     liveness = NodeLiveness()
     for now_ms in range(0, LOSS_MS + 20_000, 10_000):
         liveness.message_received(ONE, now_ms=now_ms)

@@ -10,7 +10,7 @@ from ledgerd.calls.number_status import NumberStatus, read_statuses
 EXCLUSIVE, ELSEWHERE = NumberStatus(is_exclusive=True), NumberStatus(is_exclusive=False)
 
 
-def test_the_longest_entry_counts():
+def test_longest_matching_prefix_wins():
     find = read_statuses(
         ["number,status,member", "+44 20,exclusive,", "+442079460101,ported,beta", "", "442079460102,Roaming,"],
         where="numbers.csv",

@@ -54,7 +54,7 @@ def test_overlapping_ranges(ranges: dict[str, str], digits: str) -> None:
     assert found == (HeldRange(longest, ranges[longest], True) if digits and longest is not None else None)
 
 
-def test_warnings_and_points() -> None:
+def test_warnings_are_found_by_prefix_and_points_by_member() -> None:
     forged, pumped = WarnedPrefix("44", WarningReason.FORGED, 10), WarnedPrefix("442", WarningReason.PUMPED, 20)
     state = EMPTY_STATE.changed(
         {
@@ -81,7 +81,7 @@ def test_table_is_rebuilt_only_when_numbers_change() -> None:
     assert not numbering.has_same_entries(state.changed({("range", "44"): None}))
 
 
-def test_a_range_that_moves_while_calls_from_there_are_on_their_way() -> None:
+def test_call_in_flight_stays_announced_when_its_range_moves() -> None:
     before, after = state_with({"44": "registrar", "4420": "alfa"}), state_with({"44": "registrar"})
     announcements = Announcements()
     announcements.add("alfa", CallAnnouncement(bytes(16), "442071838750", "4930901820", NO_CALL_ID, 0), now_ms=0)

@@ -24,7 +24,7 @@ def test_an_international_number_is_read_in_any_country(text):
     assert {digits_of(text), digits_of(text, "GB"), digits_of(text, "DE")} == {"442071838750"}
 
 
-def test_a_national_number_is_read_in_its_country_alone():
+def test_national_number_is_read_only_with_its_region():
     for text in ("020 7183 8750", "sip:02071838750@10.0.0.1", "442071838750", "sip:442071838750@gw;user=phone"):
         assert (digits_of(text, "GB"), digits_of(text)) == ("442071838750", None)
 
@@ -61,11 +61,11 @@ def test_emergency_numbers_are_known_in_their_country():
         (" 02071838750", " 02071838750"),
     ],
 )
-def test_a_plus_that_was_not_escaped_is_understood(came, meant):
+def test_unescaped_plus_is_restored(came, meant):
     assert restore_plus(came) == meant
 
 
-def test_a_call_id_is_hashed_as_it_is():
+def test_call_id_hash_is_case_sensitive_and_ignores_outer_whitespace():
     # printf %s a84b4c76e66710@pc33.test | sha256sum
     assert call_id_hash_of("a84b4c76e66710@pc33.test").hex() == "b8a73ed06e8a74c7ab5ff2ad3d5b9dee"
     assert call_id_hash_of("a@b") == call_id_hash_of(" a@b\r") != call_id_hash_of("A@b")

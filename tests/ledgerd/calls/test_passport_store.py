@@ -13,7 +13,7 @@ def signed(at_s: int, callee: str = "4930901820") -> list[Passport]:
     return [Passport("12025550123", [callee], "", True, at_s, "", "")]
 
 
-def test_nothing_is_kept_longer_than_it_is_valid():
+def test_passports_are_removed_when_they_expire():
     placed = PassportStore()
     # The clock of the second signer is ahead.
     first, second = (placed.add("4930901820", signed(NOW_S + late), NOW_S) for late in (-30, 30))

@@ -111,7 +111,7 @@ def test_signed_passport_follows_rfc_8588():
     assert parameters == "info=<https://cert.example.org/passport.cer>;alg=ES256;ppt=shaken"
 
 
-def test_the_example_of_a_forwarded_call_is_read_and_made():
+def test_rfc_8946_div_example_is_parsed_and_reproduced():
     """RFC 8946, 3. Its ``div`` has a digit more than the number that was called, so that there is no chain."""
     (passport,) = parse_passports(DIV_TOKEN)
     assert passport[:5] == ("12155551212", ["12155551214"], "121555551213", False, 1443208345)
@@ -151,7 +151,7 @@ def test_a_forwarded_call_is_followed_back_to_its_caller(is_nested):
         assert find_forwarded_call(parse_passports(header), CALLER, callee, own.__eq__) is None
 
 
-def test_signatures_that_refer_to_each_other_prove_nothing():
+def test_circular_or_too_long_forwarding_chain_proves_nothing():
     def forwarded(left: str, callee: str) -> Passport:
         return Passport(CALLER, [callee], left, False, NOW_S, URL, "")
 
@@ -162,7 +162,7 @@ def test_signatures_that_refer_to_each_other_prove_nothing():
     assert find_proof([*steps, caller], CALLER, str(FORWARDS_MAX + 1), NOW_S) == []
 
 
-def test_a_long_header_takes_little_time():
+def test_long_header_is_processed_quickly():
     """Anybody can send one, and a node has milliseconds for a call."""
     token = new_signer().sign(CALLER, CALLEE, is_own=True, now_s=NOW_S).partition(";")[0]
     began_s = time.process_time()

@@ -19,7 +19,7 @@ from ledgerd.calls.prefixes import country_of, format_prefix, parse_digits, pars
         "4420xxx", "4420*", "+44\u00a020", "+44\u201120", "\u202a+4420\u202c", "\uff14\uff14\uff12\uff10",
     ],
 )  # fmt: skip
-def test_one_prefix_in_many_spellings(text: str) -> None:
+def test_different_spellings_parse_to_the_same_prefix(text: str) -> None:
     assert parse_prefix(text) == "4420"
 
 
@@ -44,12 +44,12 @@ def test_invalid_prefix_is_refused(text: str, why: str) -> None:
     assert caught.value.where == "here"
 
 
-def test_all_numbers_have_to_be_named() -> None:
+def test_keyword_all_stands_for_the_empty_prefix() -> None:
     assert parse_prefix("all") == parse_prefix(" ALL ") == ""
     assert format_prefix("") == "all numbers"
 
 
-def test_countries() -> None:
+def test_country_is_derived_from_the_prefix_and_displayed() -> None:
     assert [country_of(prefix) for prefix in ("44", "1212", "49", "4", "88213", "")] == ["GB", "US", "DE", "", "", ""]
     assert (format_prefix("4420"), format_prefix("4")) == ("+4420 (GB)", "+4")
 

@@ -40,7 +40,7 @@ def test_a_call_is_denied_only_if_all_nodes_of_the_member_deny_it():
         assert rounds.expected_answer_ms("alfa") == 80
 
 
-def test_questions_go_together_while_others_are_being_answered():
+def test_questions_are_batched_while_a_batch_is_outstanding():
     rounds, heard = QuestionBatches(), list[NumberAnswer]()
     rounds.ask("alfa", QUESTION, heard.append, now_ms=0)
     first = rounds.next_batch("alfa", [ONE], now_ms=0)
@@ -54,7 +54,7 @@ def test_questions_go_together_while_others_are_being_answered():
     assert rounds.members_with_questions() == ["alfa"]
 
 
-def test_a_node_of_an_earlier_release_never_answers_and_keeps_nobody_from_asking():
+def test_unanswered_batch_expires_and_does_not_block_later_questions():
     rounds, heard = QuestionBatches(), list[NumberAnswer]()
     rounds.ask("alfa", QUESTION, heard.append, now_ms=0)
     assert rounds.expected_answer_ms("alfa") == DEFAULT_LATENCY_MS

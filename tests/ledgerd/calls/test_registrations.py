@@ -58,7 +58,7 @@ def book() -> Book:
     return Book()
 
 
-def test_the_carrier_says_where_its_user_is(book):
+def test_carrier_registration_locates_the_user_until_it_expires(book):
     assert book.add(registration())
     assert book.find() == UserLocation(ADDRESS, "alfa", NOW_MS + LIFE_MS_MAX, False)
     assert book.find("442071838751") is None
@@ -76,7 +76,7 @@ def test_registration_by_one_carrier_does_not_cover_anothers_number(book):
     assert book.known.find(NUMBER, "bravo", now_ms=NOW_MS).address == "sip:thief.example"
 
 
-def test_a_user_says_it_and_the_latest_word_counts(book):
+def test_latest_user_signed_registration_wins(book):
     assert book.known.verified_carrier(OWN, "alfa", now_ms=NOW_MS) == "alfa"
     assert book.add(OWN)
     assert book.find() == UserLocation(ADDRESS, "alfa", NOW_MS + LIFE_MS_MAX, True)
@@ -89,14 +89,14 @@ def test_a_user_says_it_and_the_latest_word_counts(book):
     assert (book.find().address, book.find().member_id) == ("sip:home.example", "bravo")
 
 
-def test_a_clock_that_is_ahead_keeps_no_later_word_out(book):
+def test_future_dated_registration_does_not_block_a_later_one(book):
     assert book.add(registration(from_ms=NOW_MS + AHEAD_MS - 1))
     later = registration("sip:home.example", from_ms=NOW_MS + 1)
     assert book.add(later, NOW_MS + 1)
     assert book.find().address == "sip:home.example"
 
 
-def test_a_clock_here_that_was_ahead_keeps_none_out_either(book):
+def test_registration_is_accepted_after_the_local_clock_is_set_back(book):
     day_ms = 86_400_000
     assert book.add(registration(from_ms=NOW_MS + day_ms), NOW_MS + day_ms)
     assert book.add(registration("sip:home.example"))
@@ -114,7 +114,7 @@ def test_registration_signed_for_one_member_cannot_be_used_by_another(book):
             book.known.verified_carrier(one, member_id, now_ms=NOW_MS)
 
 
-def test_with_the_carriers_key_the_certificate_ends(book):
+def test_registration_is_invalid_once_the_carrier_key_is_removed(book):
     book.add(OWN)
     book.keys.clear()
     assert book.find() is None

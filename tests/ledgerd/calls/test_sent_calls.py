@@ -61,7 +61,7 @@ def test_only_the_callees_carrier_can_say_that_a_call_arrived():
     assert kinds(calls, 60_000) == [NOT_ARRIVED]
 
 
-def test_a_call_that_arrives_as_another_is_told_of_and_has_not_arrived():
+def test_altered_arrival_raises_an_alarm_and_does_not_count_as_arrived():
     calls = sent()
     found = calls.on_arrival_report("bravo", CallArrival(ID, Verdict.ALTERED, WALL_MS), now_ms=100)
     assert found is not None
@@ -70,7 +70,7 @@ def test_a_call_that_arrives_as_another_is_told_of_and_has_not_arrived():
     assert kinds(calls, 60_000) == [NOT_ARRIVED]
 
 
-def test_a_short_call_that_went_elsewhere_is_found_after_its_end():
+def test_short_call_that_never_arrived_raises_an_alarm_after_it_ends():
     calls = sent()
     calls.on_call_answered(ID, now_ms=4_000)
     assert calls.on_call_ended(ID, now_ms=4_500) is None
@@ -78,7 +78,7 @@ def test_a_short_call_that_went_elsewhere_is_found_after_its_end():
 
 
 @pytest.mark.parametrize("is_answer_first", [True, False])
-def test_answered_here_though_nobody_answered_there(is_answer_first):
+def test_call_answered_only_on_the_callers_side_raises_an_alarm(is_answer_first):
     calls = sent()
     found = [calls.on_call_answered(ID, now_ms=4_000)] if is_answer_first else []
     found.append(calls.on_end_report("bravo", CallEnd(ID, 0, WALL_MS, 487), now_ms=5_000))
@@ -92,7 +92,7 @@ def test_answered_here_though_nobody_answered_there(is_answer_first):
     ("talked_ms", "kind"), [(61_000, None), (55_001, None), (55_000, None), (54_999, LONGER), (0, LONGER)]
 )
 @pytest.mark.parametrize("is_here_first", [True, False])
-def test_both_sides_agree_how_long_it_was(talked_ms, kind, is_here_first):
+def test_talk_time_over_5_s_longer_than_the_callees_raises_an_alarm(talked_ms, kind, is_here_first):
     calls = sent()
     calls.on_call_answered(ID, now_ms=10_000)
     there = CallEnd(ID, WALL_MS, WALL_MS + talked_ms, 200)
@@ -104,7 +104,7 @@ def test_both_sides_agree_how_long_it_was(talked_ms, kind, is_here_first):
     assert len(calls) == 0
 
 
-def test_calls_are_forgotten():
+def test_ringing_and_answered_calls_expire():
     calls = sent()
     assert kinds(calls, RINGING_MS - 1) == []
     assert len(calls) == 1
@@ -118,7 +118,7 @@ def test_calls_are_forgotten():
     assert len(calls) == 0
 
 
-def test_of_too_many_calls_the_oldest_is_forgotten():
+def test_oldest_call_is_evicted_when_the_table_is_full():
     calls = sent(calls_max=2)
     for number in (1, 2):
         calls.add(number.to_bytes(16), SentCall("bravo", "", "", "", "", number))
@@ -164,7 +164,7 @@ def test_altered_call_raises_one_alarm_however_often_it_is_reported():
     assert [one is not None for one in told] == [True, False, False]
 
 
-def test_whoever_forwards_a_call_can_neither_change_another_one_nor_fill_the_memory():
+def test_forwarding_cannot_overwrite_another_call_or_exhaust_memory():
     calls, other = sent(), bytes(16)
     calls.add(other, SentCall("charlie", "442071838750", "33142685300", "2@a", "", 0))
     assert not calls.on_call_forwarded("bravo", ForwardedCall(ID, other, "390667891"), "bravo", now_ms=1)
@@ -194,7 +194,7 @@ def test_a_clock_that_is_set_during_a_call_does_not_change_how_long_it_was():
 
 
 @pytest.mark.parametrize("is_one_report", [True, False])
-def test_a_call_that_fails_on_one_way_and_is_answered_on_the_next(is_one_report):
+def test_call_answered_on_a_second_route_raises_no_alarm(is_one_report):
     calls = sent()
     first, failed = CallArrival(ID, Verdict.ANNOUNCED, WALL_MS), CallEnd(ID, 0, WALL_MS + 50, 503)
     second = CallArrival(ID, Verdict.ANNOUNCED, WALL_MS + 90)
@@ -216,7 +216,7 @@ def repeated(calls: SentCalls, now_ms: int) -> list[tuple[str, bytes]]:
     return [(member_id, one) for member_id, one, _ in calls.take_due_announcements(now_ms=now_ms)]
 
 
-def test_whoever_was_told_of_a_call_is_told_again_until_somebody_answers():
+def test_announcement_is_repeated_until_the_call_is_answered():
     calls, onward = sent(), bytes(16)
     assert repeated(calls, REPEAT_MS - 1) == []
     assert [repeated(calls, time_ms) for time_ms in (REPEAT_MS, REPEAT_MS + 250, 2 * REPEAT_MS)] == [

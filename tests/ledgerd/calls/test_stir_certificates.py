@@ -35,7 +35,7 @@ ROOT, SIGNER, OTHER_ROOT = (
 URL = "https://crl.example/list"
 
 
-def test_only_the_key_of_a_trusted_carrier_signs():
+def test_signature_needs_the_right_key_and_a_valid_trusted_certificate():
     (passport,) = parse_passports(MADE["identity"])
     now_s = MADE["now_s"]
     assert is_signed_with(passport, SIGNER)
@@ -76,7 +76,7 @@ def random_chain(rng: random.Random) -> tuple[bytes, list[bytes]]:
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl")
-def test_paths_are_judged_as_by_openssl(tmp_path):
+def test_path_validation_agrees_with_openssl(tmp_path):
     rng, verdicts = random.Random(1), []
     for number in range(80):
         root, chain = random_chain(rng)
@@ -149,7 +149,7 @@ def openssl_finds_revoked(
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl")
 @pytest.mark.parametrize("is_indirect", [False, True])
-def test_a_revoked_certificate_is_in_the_list_that_it_names(tmp_path, is_indirect):
+def test_revoked_certificate_is_found_in_a_direct_or_indirect_crl(tmp_path, is_indirect):
     """Signed by its authority; or by somebody whom the root has appointed for all, as in the United States."""
     root, now_s = make_root(), time.time()
     authority = root.issue("STI CA", uses=["key_cert_sign", "crl_sign"])
@@ -172,7 +172,7 @@ def test_a_revoked_certificate_is_in_the_list_that_it_names(tmp_path, is_indirec
         assert openssl_finds_revoked(tmp_path, carrier, root, others, pem) is is_revoked
 
 
-def test_only_who_may_do_so_revokes():
+def test_crl_from_an_unauthorised_signer_is_refused():
     root, now_s = make_root(), time.time()
     authority = root.issue("STI CA", uses=["key_cert_sign", "crl_sign"])
     carrier, stranger = authority.issue("carrier", code="1234"), make_root("Stranger")

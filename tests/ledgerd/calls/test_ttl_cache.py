@@ -48,7 +48,7 @@ def test_entries_removed_early_take_no_memory():
     assert len(table._checks) <= 2 * RECHECK_MS // 1_000
 
 
-def test_of_too_many_one_is_forgotten():
+def test_oldest_entry_is_evicted_when_the_cache_is_full():
     table = TTLCache[int](2)
     for number in range(5):
         table.put(bytes([number]), number, number + 10)

@@ -10,7 +10,7 @@ from ledgerd.calls.user_signing_hashes import CHALLENGE_MS, Challenges
 NOW_MS = 5_000
 
 
-def test_a_challenge_is_good_once_and_for_a_moment():
+def test_challenge_is_single_use_and_expires():
     here = Challenges(b"secret of this node")
     made = here.make(b"\1" * 8, now_ms=NOW_MS)
     here.check(made, now_ms=NOW_MS + CHALLENGE_MS - 1)
@@ -22,7 +22,7 @@ def test_a_challenge_is_good_once_and_for_a_moment():
     here.check(here.make(b"\2" * 8, now_ms=NOW_MS), now_ms=NOW_MS)
 
 
-def test_a_challenge_of_another_node_or_a_changed_one_is_none():
+def test_foreign_or_modified_challenge_is_refused():
     here, there = Challenges(b"secret of this node"), Challenges(b"secret of another")
     made = here.make(bytes(8), now_ms=NOW_MS)
     later = (NOW_MS + 1).to_bytes(8) + made[8:]

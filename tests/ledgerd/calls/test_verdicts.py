@@ -60,7 +60,7 @@ def test_carrier_that_does_not_serve_the_caller_is_not_trusted():
 
 
 @pytest.mark.parametrize("order", [("alfa", "mallory"), ("mallory", "alfa"), ("mallory",)])
-def test_nobody_takes_back_that_the_callers_carrier_knows_of_a_forwarded_call(order):
+def test_carriers_confirmation_is_not_overridden_by_another_member(order):
     announcements = known(("charlie", 2, "a"))
     for member_id in order:
         announcements.add_confirmation(member_id, (2).to_bytes(16), now_ms=0)
@@ -68,7 +68,7 @@ def test_nobody_takes_back_that_the_callers_carrier_knows_of_a_forwarded_call(or
     assert judged(announcements, IncomingCall(ANNA, SHOP)).verdict is expected
 
 
-def test_a_caller_that_a_network_hid_on_the_way_is_still_its_carriers():
+def test_caller_hidden_in_transit_is_verified_only_by_its_own_carrier():
     announcements = known(("alfa", 1, "a"))
     assert judged(announcements, IncomingCall("", SHOP, call_id_hash_of("a"))).verdict is Verdict.ANNOUNCED
     assert judged(announcements, IncomingCall(None, SHOP, call_id_hash_of("a"))).verdict is Verdict.ANNOUNCED
@@ -76,7 +76,7 @@ def test_a_caller_that_a_network_hid_on_the_way_is_still_its_carriers():
 
 
 @pytest.mark.parametrize("call_id", ["a@alfa", "b"])
-def test_a_number_that_appears_on_the_way_is_not_vouched_for(call_id):
+def test_withheld_number_revealed_in_transit_is_not_verified(call_id):
     """A network on the way may know the number that the caller withheld; or it may show a bank's."""
     announcements = Announcements()
     announcements.add("alfa", CallAnnouncement(bytes(16), "", SHOP, call_id_hash_of("a@alfa"), 0), now_ms=0)
@@ -85,7 +85,7 @@ def test_a_number_that_appears_on_the_way_is_not_vouched_for(call_id):
 
 
 @pytest.mark.parametrize("announcement_id", [b"", (1).to_bytes(16)])
-def test_the_mark_goes_to_the_number_that_the_phone_shows(announcement_id):
+def test_verdict_applies_to_the_displayed_number_not_the_asserted_one(announcement_id):
     """Whoever has a number announced may show another one; often that is a company's own."""
     for bank, asked in (("442079460999", ""), ("4930901821", "bravo")):
         shown = IncomingCall(bank, SHOP, announcement_id=announcement_id, asserted=ANNA)

@@ -56,7 +56,7 @@ def test_trunks_are_written_as_given_and_keep_comments(tmp_path):
     assert carrier.trunks.read_text().startswith("# from the NOC\n")
 
 
-def test_a_field_gets_the_direction_that_its_name_shows():
+def test_trunk_direction_is_inferred_from_the_field_name():
     found = [
         parse_trunk(f"{name}=x").direction for name in ("channel", "egress_trunk", "trunk", "dst", "outgoing:channel")
     ]
@@ -64,6 +64,6 @@ def test_a_field_gets_the_direction_that_its_name_shows():
 
 
 @pytest.mark.parametrize("text", ["", "sbc.example", "10.0.0.1/8", "=x", "trunk=", "address=sbc", "incoming:10.0.0.1"])
-def test_invalid_trunks(text):
+def test_invalid_trunks_are_refused(text):
     with pytest.raises(ConfigError, match="invalid trunk"):
         parse_trunk(text)

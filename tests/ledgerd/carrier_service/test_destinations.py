@@ -27,7 +27,7 @@ CLOSED = PRIVATE._replace(is_closed=True, is_ready=False)
     ],
     ids=["private", "shared", "private fails", "closed", "moved to shared", "successor", "two shared"],
 )
-def test_the_chain_of_a_partner(chains, expected):
+def test_partner_destination_prefers_the_private_chain(chains, expected):
     assert destinations_of(chains, "alpha", "").get("beta") == expected
 
 

@@ -85,7 +85,7 @@ def test_recorded_call_becomes_a_record():
     assert (codec.name, codec.packet_us, codec.concealment) == ("PCMA", 20_000, "none")
 
 
-def test_quality_is_what_the_customer_heard():
+def test_quality_observer_follows_the_carriers_leg():
     """The originating carrier's record has the caller's ears, the terminating one's the callee's."""
     call = recorded("answered", 1)
     caller, callee = call.qualities[1:]
@@ -168,7 +168,7 @@ READING = SourceQualityReading(4400, 500, 0, 0, 1000)
         ({"average": replace(READING, mos_milli=4400), "highest": None, "lowest": None, "samples": 1}, ""),
     ],
 )
-def test_contradictions_cost_the_quality_not_the_record(changes, warning):
+def test_contradictory_quality_is_dropped_and_the_record_is_kept(changes, warning):
     """The record stays, without quality, and the warning names figure and bound."""
     call = with_quality(recorded("answered", 1), **changes)
     record, _, warnings = build_record(call, CarrierProfile(KEY), SALTS)
@@ -192,7 +192,7 @@ def test_best_below_mean():
     ]
 
 
-def test_a_mean_alone_is_used_where_nobody_knows_more():
+def test_incomplete_mean_is_used_only_without_a_complete_one():
     """Those with all figures come first; where there are none, unknown ones are 0."""
     call = recorded("answered")
     alone = SourceQuality(Observer.CALLER, None, replace(READING, rtt_us=None), None, None)
@@ -204,7 +204,7 @@ def test_a_mean_alone_is_used_where_nobody_knows_more():
     assert record.quality.observer is Observer.CALLEE
 
 
-def test_moment_after_the_end_is_put_at_the_end():
+def test_reading_time_is_clamped_to_the_end_of_the_call():
     """rtpengine counts whole seconds; the last report may seem to come after BYE."""
     call = recorded("answered")
     lowest = replace(call.qualities[1].lowest, at_ms=3_600_000)
@@ -253,7 +253,7 @@ def test_a_counter_that_was_never_set_is_left_out(counters, expected, warning):
         ("", "", Service.CONFERENCE),
     ],
 )
-def test_whoever_asks_for_help_by_its_name_makes_an_emergency_call(callee, request_uri, service):
+def test_sos_urn_marks_an_emergency_call(callee, request_uri, service):
     """RFC 5031, on any platform, and whatever its adapter or the carrier's profile says."""
     call = replace(recorded("answered"), callee=callee, request_uri=request_uri, service=Service.CONFERENCE)
     assert build_record(call, CarrierProfile(KEY), SALTS).record.service is service
@@ -275,7 +275,7 @@ def test_whoever_asks_for_help_by_its_name_makes_an_emergency_call(callee, reque
         ("", 300, 48_000, ("unknown", 0)),
     ],
 )
-def test_codec_row(codec, packets, octets, expected):
+def test_codec_row_is_chosen_by_name_and_packet_size(codec, packets, octets, expected):
     """Name and octets a packet give the row."""
     call = replace(recorded("answered"), codec=codec, caller_packets=packets, caller_octets=octets)
     call = replace(call, callee_packets=None, callee_octets=None)
@@ -283,7 +283,7 @@ def test_codec_row(codec, packets, octets, expected):
     assert (CODECS[record.codec].name, CODECS[record.codec].packet_us, warnings) == (*expected, [])
 
 
-def test_codec_nobody_knows():
+def test_unregistered_codec_is_recorded_as_unknown_with_a_warning():
     record, _, warnings = build_record(replace(recorded("answered"), codec="QCELP"), CarrierProfile(KEY), SALTS)
     assert (record.codec, warnings) == (0, ["codec QCELP is not in the registry: recorded as unknown"])
 
@@ -296,7 +296,7 @@ def test_private_value_in_the_codec_column_is_not_disclosed(codec: str, told: st
     assert f"codec {told} is not in the registry: recorded as unknown" in warnings
 
 
-def test_more_packets_than_the_codec_sends():
+def test_codec_is_recorded_as_unknown_if_the_packet_count_is_too_high():
     """A flood of packets would break the rule on packet time; the codec is then what cannot be right."""
     call = replace(recorded("answered"), caller_packets=5_000, caller_octets=800_000)
     record, _, warnings = build_record(call, CarrierProfile(KEY), SALTS)
@@ -306,7 +306,7 @@ def test_more_packets_than_the_codec_sends():
     ]
 
 
-def test_energy_adds_up():
+def test_energy_and_co2_are_computed_from_the_profile():
     """Each part by its model, and CO2 by the pinned intensity."""
     call, profile = recorded("answered"), energy_profile()
     found = build_record(call, CarrierProfile(KEY, energy=profile), SALTS).record.energy
@@ -320,7 +320,7 @@ def test_energy_adds_up():
     assert found.co2_ug == carbon.co2_ug(total_mj, found.intensity_mg_per_kwh)
 
 
-def test_energy_of_a_call_not_answered():
+def test_unanswered_call_uses_no_energy():
     """No talk, no media: nothing was used, and nothing is made up."""
     found = build_record(recorded("busy"), CarrierProfile(KEY, energy=energy_profile()), SALTS).record.energy
     assert (found.device_mj, found.network_mj, found.server_mj, found.co2_ug) == (0, 0, 0, 0)

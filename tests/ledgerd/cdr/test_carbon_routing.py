@@ -48,11 +48,11 @@ def test_every_zone_finds_a_table_of_its_basis() -> None:
         carbon_table_of("GB", "none")
 
 
-def test_tables_of_a_basis_are_of_that_basis() -> None:
+def test_tables_are_listed_under_their_own_carbon_basis() -> None:
     assert all(carbon.carbon_basis_of(table) == basis for basis, tables in TABLES_BY_BASIS.items() for table in tables)
 
 
-def test_the_typical_call_on_paper() -> None:
+def test_typical_call_energy_matches_a_manual_calculation() -> None:
     # 180 s of G.711: 9,000 packets of 160 octets each way.
     assert CALL.octets == 2 * 9_000 * 160
     (only,) = rank_pops([Pop("london", "GB", 1_300)], CALL, "lifecycle")
@@ -61,7 +61,7 @@ def test_the_typical_call_on_paper() -> None:
     assert only.co2_ug == carbon.co2_ug(only.energy_mj, INTENSITY_MG_PER_KWH["ember-2026", "GB"])
 
 
-def test_a_clean_grid_beats_a_good_building_and_the_other_way_round() -> None:
+def test_pops_are_ranked_by_grid_intensity_and_pue() -> None:
     ranked = rank_pops(
         [parse_pop("warsaw=PL,1.1"), parse_pop("oslo=NO,2.0"), parse_pop("london=GB")], CALL, "lifecycle"
     )
@@ -98,14 +98,14 @@ def test_invalid_place_is_refused(text: str) -> None:
         ([Pop("a", "")], "grid_zone"),
     ],
 )
-def test_what_cannot_be_ranked(pops: list[Pop], where: str) -> None:
+def test_empty_duplicate_or_unknown_zone_pops_are_rejected(pops: list[Pop], where: str) -> None:
     with pytest.raises(ConfigError) as caught:
         rank_pops(pops, CALL, "lifecycle")
     assert caught.value.where == where
 
 
 @pytest.mark.parametrize("changes", [{"server_mw": 0}, {"duration_s": 0}, {"duration_s": 86_401}, {"codec": "opus"}])
-def test_what_is_no_typical_call(changes: dict[str, object]) -> None:
+def test_invalid_typical_call_parameters_are_rejected(changes: dict[str, object]) -> None:
     with pytest.raises(ConfigError):
         TypicalCall(**{"server_mw": 1, **changes})
 

@@ -35,17 +35,17 @@ from ledgerd.cdr.emergency import (
         ("", "GB", False),
     ],
 )
-def test_emergency_numbers_are_those_of_the_country(callee, region, expected):
+def test_emergency_numbers_depend_on_the_region(callee, region, expected):
     assert is_emergency_call(callee, "", region) is expected
 
 
-def test_numbers_of_countries():
+def test_region_has_its_national_emergency_numbers():
     assert {"112", "999"} <= emergency_numbers("GB")
     assert {"110", "112"} <= emergency_numbers("DE")
     assert emergency_numbers("") == frozenset()
 
 
-def test_documents_of_such_calls_are_recognised_as_platforms_write_them():
+def test_search_texts_match_emergency_calls_in_platform_formats():
     texts = emergency_search_texts("GB")
     for document in (
         b'{"ruri":"urn:service:sos.fire"}',

@@ -32,7 +32,7 @@ def call_in(**row: object) -> SourceCall:
     return small(**{"codec": "PCMA", "sent": 250, "sent_octets": 40_000, **row}, more=COLUMNS)
 
 
-def test_the_record_says_which_conference_it_was() -> None:
+def test_conference_record_has_topology_and_participant_count() -> None:
     call = call_in(room="sfu", people=6, received=1_250, received_octets=200_000)
     record, _, warnings = build_record(call, CarrierProfile(KEY), SALTS)
     assert warnings == []
@@ -54,7 +54,9 @@ def test_the_record_says_which_conference_it_was() -> None:
         ("sfu", 6, 250, 1_250, 3),
     ],
 )
-def test_packets_are_held_against_all_streams(room: str, people: int, sent: int, received: int, codec: int) -> None:
+def test_packet_limit_accounts_for_all_conference_streams(
+    room: str, people: int, sent: int, received: int, codec: int
+) -> None:
     record, _, _ = build_record(
         call_in(room=room, people=people, sent=sent, received=received), CarrierProfile(KEY), SALTS
     )
@@ -76,7 +78,7 @@ def test_half_a_conference_is_left_out(row: dict[str, object], warning: str) -> 
     assert warnings == [warning][: bool(warning)]
 
 
-def test_an_unknown_word_costs_no_call() -> None:
+def test_unknown_topology_is_noted_and_the_call_is_kept() -> None:
     call = call_in(room="zoo", people=5)
     assert call.topology is None
     assert [note.partition(" left out")[0] for note in call.notes] == ["topology (room)"]

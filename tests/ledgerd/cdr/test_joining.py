@@ -87,7 +87,7 @@ def report(*qualities: SourceQuality, raw: str = "{}", **changes: object) -> Sou
     return part(PartRole.QUALITY, None, raw, qualities=qualities, **changes)
 
 
-def test_beginning_and_end_make_a_call():
+def test_begin_and_end_parts_are_merged_into_a_call():
     """What either knows is in the call, and both documents are in its raw record."""
     call = merge_call(begin(), end())
     assert call == replace(
@@ -110,7 +110,7 @@ def test_bye_from_the_callee_is_turned():
     assert (call.from_tag, call.to_tag) == ("f", "t")
 
 
-def test_tag_that_only_the_end_knows():
+def test_missing_to_tag_is_taken_from_the_end_part():
     assert merge_call(begin(to_tag=""), end()).to_tag == "t"
 
 
@@ -129,7 +129,7 @@ def test_tag_that_only_the_end_knows():
         (begin(answer_ms=999), end(), "answer_ms"),
     ],
 )
-def test_parts_that_contradict_each_other(first, second, where):
+def test_contradictory_parts_are_rejected(first, second, where):
     with pytest.raises(FieldError) as caught:
         merge_call(first, second)
     assert caught.value.where == where
@@ -148,18 +148,18 @@ def test_documents_too_long_for_one_raw_record():
     assert (call.raw, call.notes, call.end_ms) == ('{"method":"INVITE"}', (RAW_LEFT_OUT,), 9000)
 
 
-def test_report_is_added():
+def test_report_adds_quality_levels_and_raw_text_to_the_call():
     call = add_quality_reports(CALL, [report(quality(), raw="VQSessionReport", levels=EMPTY_LEVELS)])
     assert call == replace(
         CALL, qualities=(quality(),), levels=EMPTY_LEVELS, raw='{"call":[{}],"reports":["VQSessionReport"]}'
     )
 
 
-def test_no_report_changes_nothing():
+def test_call_without_reports_is_unchanged():
     assert add_quality_reports(CALL, []) is CALL
 
 
-def test_report_of_the_other_side_is_turned():
+def test_report_from_the_callee_side_has_its_sides_swapped():
     """A report whose caller is the call's callee: observers and counters change sides."""
     side = replace(NOTHING, from_tag="t", to_tag="f", codec="PCMA", caller_packets=5, caller_octets=800)
     call = add_quality_reports(CALL, [replace(report(quality(Observer.CALLER)), call=side)])
@@ -174,7 +174,7 @@ def test_one_tag_is_enough_to_turn_a_report():
     assert (call.caller_packets, call.callee_packets) == (None, 5)
 
 
-def test_counters_only_grow():
+def test_source_with_the_highest_packet_count_determines_the_codec():
     """Of two answers of a relay the one with more packets is the later one; a call's own are not taken back."""
     early = replace(report(raw="1"), call=replace(NOTHING, codec="PCMU", caller_packets=1, callee_packets=1))
     late = replace(report(raw="2"), call=replace(NOTHING, codec="PCMA", caller_packets=9, callee_packets=9))
@@ -216,17 +216,17 @@ def test_report_of_another_call(bad, where):
         (quality(lowest=reading(mos_milli=1000)), quality(average=reading(mos_milli=5000))),
     ],
 )
-def test_which_figures_are_better_founded(better, worse):
+def test_better_supported_quality_is_chosen_in_either_order(better, worse):
     assert best_qualities([better, worse]) == (better,)
     assert best_qualities([worse, better]) == (better,)
 
 
-def test_each_observer_has_its_own():
+def test_one_quality_is_kept_per_observer():
     both, caller = quality(Observer.BOTH, 9), quality(Observer.CALLER, 1)
     assert best_qualities([both, caller]) == (caller, both)
 
 
-def test_latest_levels_and_of_those_the_fullest():
+def test_latest_levels_are_chosen_and_ties_go_to_the_most_complete():
     some, more = Levels(-20, *[None] * 9), Levels(None, -60, 50, *[None] * 7)
     early, late = ReportStage(until_ms=1), ReportStage(until_ms=2)
     assert latest_signal_levels([(None, late), (more, early), (some, early)]) == (more, early)
@@ -253,7 +253,7 @@ def test_reports_that_do_not_fit_are_left_out_of_raw_only():
     assert (len(call.qualities), call.notes) == (2, (RAW_LEFT_OUT,))
 
 
-def test_report_of_a_leg_says_whose_ears():
+def test_report_leg_determines_the_observer():
     """A platform that names legs does not say who called; the call does. A leg it has not is of another call."""
     call = replace(CALL, legs=("7", "8"))
     heard = quality(Observer.UNKNOWN)
@@ -268,7 +268,7 @@ def test_report_of_a_leg_says_whose_ears():
     assert caught.value.where == "of_leg"
 
 
-def test_call_without_room_for_any_report():
+def test_report_quality_is_kept_when_raw_has_no_room_for_it():
     full = replace(CALL, raw=json.dumps("x" * (PRIVATE_TEXT_MAX - 2)))
     call = add_quality_reports(full, [report(quality())])
     assert (call.raw, call.qualities, call.notes) == (full.raw, (quality(),), (RAW_LEFT_OUT,))

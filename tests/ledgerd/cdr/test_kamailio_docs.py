@@ -59,7 +59,7 @@ def test_every_variable_of_rtpengine_is_set():
     }
 
 
-def test_figures_without_a_field_share_one():
+def test_figures_without_a_field_are_packed_into_mos_more():
     """Each that rtpengine puts into an AVP is in mos_more by its name, and is documented."""
     shared = set(re.findall(r'_pv", "\$avp\((\w+)\)"', CONFIG)) - {"mos_A_label", "mos_B_label"}
     (text,) = re.findall(r"\$dlg_var\(mos_more\) = (.*?);\n", CONFIG, re.DOTALL)
@@ -100,7 +100,7 @@ def test_delivery_is_the_same_in_both_configurations():
 
 
 @pytest.mark.parametrize("config", [CONFIG, ACC, REPORTS])
-def test_paths_are_those_of_adapters(config):
+def test_every_ingest_path_names_an_adapter(config):
     paths = re.findall(r"/v1/ingest/([a-z-]+)", config)
     assert paths
     assert set(paths) <= set(Adapters().by_name)

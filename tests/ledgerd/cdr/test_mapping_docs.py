@@ -65,7 +65,7 @@ def test_every_choice_is_documented():
     assert [name for name in names if f"`{name}`" not in MAPPING] == []
 
 
-def test_the_example_of_five_minutes():
+def test_quick_start_mapping_parses_its_sample():
     """The mapping of the document reads the sample of the document."""
     sample = blocks(MAPPING, "")[0].encode()
     adapter = MappedAdapter(mapping.parse_mapping("our-pbx", blocks(MAPPING, "toml")[0], "docs/connect/mapping.md"))
@@ -81,7 +81,7 @@ def sources_of(text: str) -> dict[str, Mapping[str, object]]:
     return dict(tomllib.loads(text).get("sources", {}))
 
 
-def test_configurations_in_the_documents_are_right(tmp_path):
+def test_documented_configurations_are_valid(tmp_path):
     """Each block with sources makes adapters, each watch is for one of them; a file it names is put in its place."""
     (tmp_path / "our-pbx.toml").write_text(blocks(MAPPING, "toml")[0])
     sources, watches = 0, []
@@ -101,7 +101,7 @@ def commands(document: str) -> list[list[str]]:
     return [shlex.split(line) for line in lines if line.startswith(("ledger-agent ", "curl "))]
 
 
-def test_the_commands_of_map_check_show_what_the_document_shows(tmp_path, monkeypatch, capsys):
+def test_map_check_output_matches_the_document(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     Path("our-pbx.toml").write_text(blocks(MAPPING, "toml")[0])
     Path("sample.csv").write_text(blocks(MAPPING, "")[0])
@@ -115,7 +115,7 @@ def test_the_commands_of_map_check_show_what_the_document_shows(tmp_path, monkey
 
 
 @pytest.mark.parametrize("document", [MAPPING, CUCM], ids=["mapping.md", "cucm.md"])
-def test_the_posts_in_the_documents_are_taken(tmp_path, document):
+def test_documented_curl_requests_are_accepted(tmp_path, document):
     """What curl sends, by its own words: a path that there is, a type that it takes, rows that it reads."""
     (tmp_path / "our-pbx.toml").write_text(blocks(MAPPING, "toml")[0])
     text = "".join(block for block in blocks(document, "toml") if block.startswith("[sources"))
@@ -143,6 +143,6 @@ def test_every_column_of_cucm_that_is_read_is_documented():
     assert {name.lower() for name in read} - {name.lower() for name in documented(CUCM)} == set()
 
 
-def test_the_cucm_document_says_what_an_identity_is():
+def test_cucm_document_shows_the_generated_call_id():
     call = make_cucm_cdr({"cluster": "vienna"}).parse(split_documents(make_cucm_cdr({}), FILES[0].read_bytes())[0][1])
     assert call.call_id in CUCM

@@ -112,18 +112,18 @@ CASES = [
 
 
 @pytest.mark.parametrize(("text", "region", "party"), CASES)
-def test_party(text: str, region: str, party: str) -> None:
+def test_party_is_normalised_for_its_region(text: str, region: str, party: str) -> None:
     assert normalize_party(text, region) == party
 
 
 @pytest.mark.parametrize(("text", "region", "party"), CASES)
-def test_a_spelling_stands_for_itself(text: str, region: str, party: str) -> None:
+def test_party_normalisation_is_idempotent(text: str, region: str, party: str) -> None:
     """Who names a subject as the vault has it finds it."""
     assert normalize_party(party, region) == party
 
 
 @pytest.mark.parametrize("region", sorted(SUPPORTED_REGIONS))
-def test_each_country_writes_its_numbers_in_its_own_way(region: str) -> None:
+def test_number_formats_of_every_region_normalise_to_e164(region: str) -> None:
     number = example_number(region)
     national, international, e164, rfc3966 = (format_number(number, kind) for kind in (2, 1, 0, 3))
     assert {normalize_party(text, region) for text in (international, e164, rfc3966, f"sip:{e164}@x.test")} == {e164}
@@ -152,7 +152,7 @@ def test_whatever_comes_it_has_one_spelling(text: str, region: str) -> None:
     assert normalize_party(party, region) == party
 
 
-def test_a_region_is_a_country() -> None:
+def test_unknown_region_code_is_rejected() -> None:
     check_region("")
     check_region("GB")
     for wrong in ("gb", "UK", "+44", "ZZ"):
@@ -173,7 +173,7 @@ def test_a_region_is_a_country() -> None:
         ("sip:anna@host.test", "GB", []),
     ],
 )
-def test_platforms_write_a_number_in_national_form(party: str, region: str, forms: list[str]) -> None:
+def test_national_forms_of_a_number_depend_on_the_region(party: str, region: str, forms: list[str]) -> None:
     assert national_forms(party, region) == forms
 
 

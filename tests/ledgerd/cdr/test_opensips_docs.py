@@ -47,7 +47,7 @@ def exported(kind: str, script: str) -> set[str]:
 
 
 @pytest.mark.parametrize("script", [SCRIPT, BOTH], ids=["alone", "with calls.cfg"])
-def test_every_release_knows_every_name(script: str) -> None:
+def test_script_uses_only_names_known_to_every_release(script: str) -> None:
     parameters = re.findall(r'^modparam\("(\w+)", "(\w+)"', script, re.MULTILINE)
     assert len(parameters) > 8
     assert [pair for pair in parameters if pair[1] not in MODULES[pair[0]]["parameters"]] == []
@@ -59,7 +59,7 @@ def test_every_release_knows_every_name(script: str) -> None:
 
 
 @pytest.mark.parametrize("script", [SCRIPT, BOTH], ids=["alone", "with calls.cfg"])
-def test_every_route_is_there(script: str) -> None:
+def test_every_called_route_is_defined_once(script: str) -> None:
     there = re.findall(r"^route\[(\w+)\]", script, re.MULTILINE)
     named = re.findall(r"(?<!_)route\((\w+)", script)
     named += re.findall(r"^ *(?:async|launch)\(.*\), ([A-Z_]+)", script, re.MULTILINE)
@@ -119,13 +119,13 @@ def test_real_opensips_output_is_parsed() -> None:
         assert set(document) <= set(carried(event))
 
 
-def test_a_line_stays_json() -> None:
+def test_flatstore_delimiter_is_a_tab() -> None:
     """event_flatstore of 3.6 puts a blank where a value has its delimiter; JSON has no tab that is not escaped."""
     (delimiter,) = re.findall(r'"event_flatstore", "delimiter", "([^"]+)"', SCRIPT)
     assert delimiter == r"\t"
 
 
-def test_the_file_is_the_same_everywhere() -> None:
+def test_opensips_agent_and_logrotate_use_the_same_file() -> None:
     """OpenSIPS writes it, the agent follows it, logrotate moves it and says so by OpenSIPS's fifo."""
     (file,) = re.findall(r'"flatstore:(/[^"]+)"', SCRIPT)
     (fifo,) = re.findall(r'"fifo_name", "([^"]+)"', SCRIPT)

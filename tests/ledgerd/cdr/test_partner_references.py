@@ -132,7 +132,7 @@ def test_nothing_is_disclosed_about_a_sensitive_caller() -> None:
     assert tokens.origin == 0
 
 
-def test_an_announced_call_is_known_by_that_on_both_sides() -> None:
+def test_announcement_token_matches_even_if_the_call_id_changes() -> None:
     """Also where a border between the two has changed its Call-ID, and where only one of them heard of it."""
     own, other = linking("bora", {"address": "192.0.2.1"}), linking("alba", {"address": "192.0.2.7"})
     announced = {"announcement": "0123456789ABCDEF" * 2}
@@ -170,7 +170,7 @@ ID = "0123456789abcdef" * 2
         (json.dumps({"from": f'"announcement":"{ID}"'}), ""),
     ],
 )
-def test_any_platform_may_say_how_a_call_was_announced(document: str, expected: str) -> None:
+def test_announcement_id_is_extracted_from_json_and_xml(document: str, expected: str) -> None:
     assert announcement_id(document) == expected
 
 
@@ -197,7 +197,7 @@ def test_a_row_of_asterisk_tells_partner_and_announcement() -> None:
         ("opensips", "opensips/cdrs.jsonl", {"address": "127.0.0.1"}),
     ],
 )
-def test_a_partner_is_found_in_what_each_platform_writes(source: str, file: str, table: dict[str, str]) -> None:
+def test_partner_is_matched_by_a_field_of_each_platform(source: str, file: str, table: dict[str, str]) -> None:
     """Also in XML, and where values are URL-encoded."""
     adapter = Adapters({}).by_name[source]
     source_call = adapter.parse(split_documents(adapter, (FIXTURES / file).read_bytes())[0][0])
@@ -207,7 +207,7 @@ def test_a_partner_is_found_in_what_each_platform_writes(source: str, file: str,
     assert PartnerReferences(parse_partners({"bora": {"variables.nothing": "*"}}), ()).partner_of(call) == ""
 
 
-def test_a_call_with_nobody_we_know_stays_as_it_is() -> None:
+def test_call_without_a_known_partner_gets_no_link() -> None:
     own = linking("bora", {"address": "192.0.2.1"})
     documents = [cdr(1, src_ip="192.0.2.2"), cdr(2), cdr(3, src_ip="192.0.2.1")]
     found = records_by("alba", own, *documents)
@@ -225,7 +225,7 @@ def test_a_day_without_an_agreement_has_no_links() -> None:
     assert [record.version for record in records_by("alba", late, cdr(1, src_ip="192.0.2.1"))] == [1]
 
 
-def test_where_all_records_have_a_link_nobody_counts_those_of_partners() -> None:
+def test_link_for_all_gives_every_record_a_distinct_link() -> None:
     own = linking("bora", {"address": "192.0.2.1"}, is_for_all=True)
     found = records_by("alba", own, *(cdr(number, src_ip=f"192.0.2.{1 + number % 2}") for number in range(40)))
     assert {record.version for record in found} == {2}
@@ -233,7 +233,7 @@ def test_where_all_records_have_a_link_nobody_counts_those_of_partners() -> None
     assert [tokens_in("alba", record) is not None for record in found] == [number % 2 == 0 for number in range(40)]
 
 
-def test_records_of_later_versions_keep_what_they_say(tmp_path: Path) -> None:
+def test_linking_preserves_stream_and_conference_records(tmp_path: Path) -> None:
     own = linking("bora", {"address": "192.0.2.1"}, is_for_all=True)
     session = json.loads((FIXTURES / "streaming" / "player.json").read_text()) | {"start": NOW_MS - 4_000_000}
     (stream,) = records_by("alba", own, json.dumps(session).encode(), kind=DocumentKind.PLAYER)
@@ -267,7 +267,7 @@ def test_a_partner_is_found_in_a_call_of_several_documents(raw: str) -> None:
     assert references.find_partners("", '{"call":[{}],"reports":[{"trunk":"beta-1"}]}').first == ""
 
 
-def test_a_field_within_the_document_and_one_that_is_a_number() -> None:
+def test_partner_is_matched_by_nested_and_numeric_fields() -> None:
     partners = parse_partners({"bora": {"variables.gateway": "b?ra"}, "cima": {"trunk": "7"}})
     own = PartnerReferences(partners, ())
     calls = [
@@ -291,7 +291,7 @@ def test_a_field_within_the_document_and_one_that_is_a_number() -> None:
         ("bora", {"incoming": {"address": "192.0.2.1"}}, "an address cannot be limited to one direction"),
     ],
 )
-def test_a_table_that_says_nothing_is_refused(name: str, table: dict[str, Any], message: str) -> None:
+def test_invalid_partner_table_is_refused(name: str, table: dict[str, Any], message: str) -> None:
     with pytest.raises(ConfigError, match=message):
         parse_partners({name: table})
 
@@ -304,7 +304,7 @@ def documented_asterisk() -> dict[str, Any]:
     return next(one for one in options if "columns" in one) | {"timezone": "UTC"}
 
 
-def test_a_call_that_came_in_through_asterisk_is_the_one_that_the_caller_s_carrier_sent() -> None:
+def test_incoming_asterisk_call_matches_the_sending_carriers_record() -> None:
     """The caller's carrier has a Kamailio, and both carriers the configurations of the documents."""
     options = documented_asterisk()
     second = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(NOW_MS // 1000 - 60))
@@ -334,7 +334,7 @@ def test_a_call_that_came_in_through_asterisk_is_the_one_that_the_caller_s_carri
 
 
 @pytest.mark.parametrize("name", ["a-leg.cdr.json", "a-leg.cdr.xml", "b-leg.cdr.json", "b-leg.cdr.xml"])
-def test_the_b_leg_of_freeswitch_goes_to_the_partner_whose_address_it_has(name: str) -> None:
+def test_only_the_freeswitch_b_leg_counts_as_sent_to_the_partner(name: str) -> None:
     adapter = Adapters({}).by_name["freeswitch-xml" if name.endswith("xml") else "freeswitch"]
     leg = adapter.parse((Path(__file__).parents[1] / "fixtures" / "freeswitch" / name).read_bytes())
     references = PartnerReferences(parse_partners({"bora": {"address": leg.source_address}}), ())

@@ -140,7 +140,7 @@ def posted(encode: str, document: bytes, plain_type: str) -> tuple[str, bytes]:
     return plain_type, document
 
 
-def test_freeswitch_json_as_configured():
+def test_documented_json_cdr_settings_produce_an_accepted_post():
     settings = CONFIGURATIONS["json_cdr.conf"]
     adapter = make_freeswitch({})
     assert urlsplit(settings["url"]).path == INGEST + adapter.name
@@ -152,7 +152,7 @@ def test_freeswitch_json_as_configured():
     assert adapter.parse(found).call_id == "a84b4c76e66710@192.0.2.17"
 
 
-def test_freeswitch_xml_as_configured():
+def test_documented_xml_cdr_settings_produce_an_accepted_post():
     settings = CONFIGURATIONS["xml_cdr.conf"]
     adapter = make_freeswitch_xml({})
     assert urlsplit(settings["url"]).path == INGEST + adapter.name
@@ -162,7 +162,7 @@ def test_freeswitch_xml_as_configured():
     assert adapter.parse(found).call_id == "a84b4c76e66710@192.0.2.17"
 
 
-def test_the_watched_folder_is_the_one_of_failed_posts():
+def test_watched_directory_is_the_freeswitch_error_log_directory():
     (watch,) = (table["watch"]["freeswitch-failed"] for table in tables(FREESWITCH) if "watch" in table)
     assert watch["directory"] == CONFIGURATIONS["json_cdr.conf"]["err-log-dir"]
 
@@ -202,7 +202,7 @@ ANNOUNCEMENT = "announcement"
 """Set by docs/asterisk/calls.conf."""
 
 
-def test_master_csv_as_configured():
+def test_documented_cdr_conf_gives_the_expected_master_csv_columns():
     """The switches in cdr.conf give the columns that the adapter takes their number for."""
     switches = {name for name, value in CDR_CONF["csv"].items() if value == "yes"}
     assert {"loguniqueid", "loguserfield", "newcdrcolumns", "usegmtime"} == switches
@@ -216,7 +216,7 @@ def test_the_agents_columns_are_those_of_cdr_custom():
     assert CUSTOM_OPTIONS["columns"] == written
 
 
-def test_rows_of_cdr_custom_as_configured():
+def test_cdr_custom_rows_are_parsed_with_the_documented_options():
     """What Asterisk 22.10 wrote of an answered call, one that was declined, and one that the caller gave up."""
     answered, declined, given_up = calls(make_asterisk(CUSTOM_OPTIONS), CUSTOM_ROWS.read_bytes())
     assert (answered.call_id, answered.from_tag) == ("3c26700d5f1e@192.0.2.31", "as71c2d0e8")
@@ -229,7 +229,7 @@ def test_rows_of_cdr_custom_as_configured():
     assert (given_up.sip_code, given_up.q850_cause, given_up.released_by) == (487, 16, ReleasedBy.CALLER)
 
 
-def test_calls_of_other_carriers_are_known_by_their_trunk():
+def test_leg_of_a_carrier_call_is_derived_from_its_trunk():
     """Asterisk 22.10 with docs/asterisk/calls.conf: one came in, one went out, a forged one was refused."""
     body = (FIXTURES / "asterisk" / "cdr_custom-22-carriers.csv").read_bytes()
     came, went, forged = calls(make_asterisk(CUSTOM_OPTIONS | {"timezone": "UTC"}), body)
@@ -238,13 +238,13 @@ def test_calls_of_other_carriers_are_known_by_their_trunk():
     assert [announcement_id(call.raw) for call in (came, went, forged)] == ["0123456789abcdef" * 2] * 2 + [""]
 
 
-def test_the_file_for_calls_is_read_where_the_document_includes_it():
+def test_calls_conf_is_included_after_the_globals_section():
     """Asterisk reads nothing of a file that adds to a section which is not there yet."""
     assert "[globals](+)\n" in CALLS_CONF
     assert '\n[globals]\n#include "calls.conf"\n' in ASTERISK
 
 
-def test_what_the_dialplan_sets_is_written():
+def test_every_cdr_variable_set_by_the_dialplan_is_written():
     (dialplan,) = re.findall(r"^\[from-trunk\]\n.*?^```$", ASTERISK, flags=re.MULTILINE | re.DOTALL)
     set_there = set(re.findall(r"Set\(CDR\((\w+)\)", dialplan))
     assert len(set_there) == 9
@@ -259,7 +259,7 @@ def test_what_the_dialplan_sets_is_written():
     assert set(written) - {name.partition("(")[0] for name in fields} == set()
 
 
-def test_the_dialplan_for_calls_hangs_together():
+def test_dialplan_uses_only_defined_subroutines_and_node_endpoints():
     """Every subroutine that the document or calls.conf runs is there, and asks for an address that the node has."""
     there = set(re.findall(r"^\[([a-z-]+)\]$", CALLS_CONF, flags=re.MULTILINE))
     used = set(re.findall(r"(?:Gosub|U)\((calls-[a-z]+)|b\((calls-[a-z]+)\^", CALLS_CONF + ASTERISK))

@@ -29,7 +29,7 @@ class Rules(NoRules):
 
 
 @pytest.mark.parametrize(("lasted_ms", "is_good"), [(31 * DAY_MS - 60_000, True), (31 * DAY_MS - 59_999, False)])
-def test_a_call_that_lasted_too_long_for_the_chain_to_remember(lasted_ms: int, is_good: bool) -> None:
+def test_call_set_up_before_the_chains_retention_period_is_too_late(lasted_ms: int, is_good: bool) -> None:
     record = make_record(setup_ms=OLDEST_MS - lasted_ms, answer_ms=0, end_ms=OLDEST_MS)
     assert are_valid([record], rules=Rules(), parameters=PARAMETERS, now_ms=NOW_MS) == is_good
     if is_good:
@@ -47,7 +47,7 @@ def test_a_call_that_lasted_too_long_for_the_chain_to_remember(lasted_ms: int, i
     assert are_valid([record], rules=NoRules(), parameters=PARAMETERS, now_ms=NOW_MS)
 
 
-def test_a_window_that_was_widened_does_not_bring_back_what_the_chain_forgot() -> None:
+def test_record_before_the_horizon_is_rejected_even_within_the_window() -> None:
     record = make_record(setup_ms=OLDEST_MS, answer_ms=0, end_ms=OLDEST_MS)
     check_valid(record, rules=Rules(), parameters=PARAMETERS, now_ms=NOW_MS, horizon_ms=OLDEST_MS)
     with pytest.raises(TooLate, match=r"retention period \(expected \d{4}-\d\d-\d\dT[\d:]+Z or later, found \d{4}-"):
@@ -55,7 +55,7 @@ def test_a_window_that_was_widened_does_not_bring_back_what_the_chain_forgot() -
 
 
 @pytest.mark.parametrize("count", [1, 15, 16, 40])
-def test_encoded_records_are_judged_as_records_are(count: int) -> None:
+def test_encoded_and_decoded_records_get_the_same_verdict(count: int) -> None:
     rules = RuleSet(default_rule_set_pin("lifecycle"), carbon_basis="lifecycle", version=2)
     good = make_record(setup_ms=OLDEST_MS, answer_ms=0, end_ms=OLDEST_MS + 1)
     for last in (

@@ -85,7 +85,7 @@ def test_figures_are_taken_over_and_unknown_ones_are_zero(found):
     assert (quality.best and quality.best.mos_milli) == (found.highest and found.highest.mos_milli)
 
 
-def test_extremes_of_rtpengine_13_need_their_inputs():
+def test_rtpengine_13_extreme_is_kept_only_if_it_can_be_recomputed():
     """One that can be recomputed is kept, one that cannot is left out."""
     lowest = SourceQualityReading(rtpengine13_mos.mos_milli(90_000, 5_000, 20_000), 90_000, 5_000, 20_000, 2_000)
     highest = SourceQualityReading(4_300, None, 1_000, 0, 3_000)
@@ -107,7 +107,7 @@ def test_an_r_of_freeswitch_one_below_the_model_is_as_good(r):
 @pytest.mark.parametrize(
     "method", [QualityMethod.RTPENGINE_10, QualityMethod.RTPENGINE_13, QualityMethod.FREESWITCH, QualityMethod.MEASURED]
 )
-def test_a_good_mos_of_a_call_that_lost_most_is_left_out(method):
+def test_good_mos_with_heavy_packet_loss_is_left_out(method):
     """The call is recorded all the same."""
     average = SourceQualityReading(4_300, 40_000, 2_000, 600_000, None)
     record, (warning,) = built(heard(method, average=average))
@@ -115,7 +115,7 @@ def test_a_good_mos_of_a_call_that_lost_most_is_left_out(method):
     assert warning.startswith("quality left out: The mean MOS is 4.3, but 60 % loss, ")
 
 
-def test_an_extreme_or_r_beyond_its_loss_is_left_out_alone():
+def test_best_mos_and_r_too_high_for_the_loss_are_dropped_individually():
     highest = SourceQualityReading(4_500, 40_000, 2_000, 600_000, None)
     average = SourceQualityReading(2_400, 40_000, 2_000, 500_000, None)
     record, warnings = built(heard(QualityMethod.MEASURED, average=average, highest=highest, r_milli=93_000))
@@ -139,7 +139,7 @@ def test_energy_of_more_than_a_server_is_left_out():
     assert warning.startswith("energy left out: 2300001 mW is more than a whole server uses")
 
 
-def test_the_lowest_figures_of_freeswitch_are_on_the_scale():
+def test_freeswitch_mos_just_below_1_is_raised_to_1():
     """Its cubic dips to 0.98; what else is below 1 is no MOS."""
     record, warnings = built(heard(QualityMethod.FREESWITCH, r_milli=3_000, average=replace(MEAN, mos_milli=990)))
     assert (record.quality.mean.mos_milli, warnings) == (1_000, [])
@@ -167,7 +167,7 @@ def test_the_lowest_figures_of_freeswitch_are_on_the_scale():
         (heard(QualityMethod.G107_2, band=AudioBand.FULLBAND), "G.107.2 cannot rate this call because codec"),
     ],
 )
-def test_contradictions_cost_the_quality_and_say_why(found, warning):
+def test_contradictory_quality_is_dropped_with_a_reason(found, warning):
     record, warnings = built(found, heard(QualityMethod.MEASURED, observer=Observer.CALLEE))
     assert record.quality is None
     assert [text[: len(warning) + 18] for text in warnings] == [f"quality left out: {warning}"], warnings
@@ -201,7 +201,7 @@ HIGH = SourceQualityReading(4_200, 1_000, 1_000, 0, 1_000)
         ({"lowest": replace(HIGH, mos_milli=900)}, "worst", None, "worst left out: worst.mos_milli: Expected int >="),
     ],
 )
-def test_a_figure_beside_the_mos_is_left_out_alone(changes, field, left, warning):
+def test_invalid_secondary_figure_is_dropped_and_the_mos_is_kept(changes, field, left, warning):
     record, warnings = built(heard(QualityMethod.RFC3611, **changes))
     assert (record.quality.mean.mos_milli, getattr(record.quality, field)) == (4_200, left)
     assert [text[: len(warning)] for text in warnings] == [warning]
@@ -217,7 +217,7 @@ def test_a_figure_beside_the_mos_is_left_out_alone(changes, field, left, warning
     ],
 )
 @pytest.mark.parametrize("method", [QualityMethod.RTPENGINE_10, QualityMethod.RFC3611])
-def test_a_delay_longer_than_the_call_never_was(figure, value, warning, method):
+def test_impossible_jitter_round_trip_or_loss_is_left_out(figure, value, warning, method):
     """Timestamps that jump make such jitter. The mean stands without it; an extreme of rtpengine is made of it."""
     spoilt = replace(HIGH, mos_milli=4_300, **{figure: value})
     found = heard(method, average=replace(spoilt, at_ms=None), lowest=HIGH, highest=spoilt)
@@ -367,7 +367,7 @@ def test_reading_that_g107_cannot_rate_gives_the_reason(average, changes, why):
     assert why in warning
 
 
-def test_counters_of_another_stream_are_no_reason_to_distrust_the_rest():
+def test_mismatched_counters_fall_back_to_the_next_observer():
     """A MOS computed here may not fit this carrier's counters; the next observer's figures then count."""
     found = heard(QualityMethod.MEASURED, **{**COMPLETE, "packets_expected": 500})
     record, warnings = built(found)
@@ -383,7 +383,7 @@ def test_counters_of_another_stream_are_no_reason_to_distrust_the_rest():
     assert record.quality.observer is Observer.UNKNOWN
 
 
-def test_levels_are_taken_over():
+def test_levels_are_copied_to_the_record():
     record, warnings = built(levels=LEVELS)
     assert (record.levels, warnings) == (LEVELS, [])
 

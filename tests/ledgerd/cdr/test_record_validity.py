@@ -167,7 +167,7 @@ CASES = [(name, adapter) for name, adapters in READ_BY.items() for adapter in ad
 
 
 @pytest.mark.parametrize(("name", "adapter"), CASES, ids=[f"{name} {adapter.name}" for name, adapter in CASES])
-def test_fixture(name: str, adapter: Adapter) -> None:
+def test_every_fixture_builds_a_valid_record_on_every_leg(name: str, adapter: Adapter) -> None:
     """On every side of the call, with energy and without; nothing that the platform measured is refused."""
     documents = [document for body in bodies_of(name, adapter) for document in split_documents(adapter, body)[0]]
     calls = list(calls_of([adapter.parse(document) for document in documents]))

@@ -32,7 +32,7 @@ talk = "billsec"
 """
 
 
-def test_rounding_is_no_disagreement() -> None:
+def test_duration_comparison_tolerates_rounding() -> None:
     times = (1_000, 13_000, 73_000)
     assert compare_durations(times, talk_ms=62_000, duration_ms=70_000) == []
     assert compare_durations(times, talk_ms=120_000, duration_ms=60_000) == [TALK_DIFFERS, DURATION_DIFFERS]
@@ -69,7 +69,7 @@ def test_the_agent_warns_once_and_recovers() -> None:
     assert (monitor.in_doubt, [entry["source"] for entry in logs]) == ({}, ["pbx"])
 
 
-def test_the_doctor_shows_doubts_and_reconciliations() -> None:
+def test_doctor_reports_table_counts_and_sources_with_conflicting_times() -> None:
     tables = {"cdr": {"rows": 7, "recorded": 4, "skipped": 3, "late": 2}, "cdrs": {"rows": 5, "skipped": 5}}
     more = {
         "watches": {"db": CdrSourceAnswer(0, "rows", "", tables=tables)},

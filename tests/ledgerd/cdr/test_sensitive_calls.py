@@ -58,7 +58,7 @@ def parties_of(source: Source) -> set[str]:
 
 
 @pytest.mark.parametrize(("name", "adapter"), CASES)
-def test_nothing_of_the_parties_is_in_what_is_kept_of_any_platform(name: str, adapter: Adapter) -> None:
+def test_stored_sensitive_calls_of_every_platform_omit_the_parties(name: str, adapter: Adapter) -> None:
     """The same record is made of the call, which costs the same."""
     documents = [document for body in bodies_of(name, adapter) for document in split_documents(adapter, body)[0][:40]]
     for document in documents:
@@ -135,7 +135,9 @@ def test_a_call_is_rounded_to_the_minute() -> None:
         ([], {"sip_h_X-sensitive": "1", "note": '","sensitive":"1'}, False),
     ],
 )
-def test_who_marks_a_call(listed: list[str], changes: dict[str, str], *, is_found: bool) -> None:
+def test_call_is_sensitive_if_a_party_is_listed_or_it_is_marked(
+    listed: list[str], changes: dict[str, str], *, is_found: bool
+) -> None:
     calls = parse_sensitive({"numbers": listed}, "GB" if listed else "")
     document = json.dumps({**CDR, **changes}).encode()
     assert is_reduced(remove_sensitive_parties(calls, KAMAILIO, FoundDocument(document)).document) == is_found
@@ -172,7 +174,7 @@ def test_partner_and_emergency_are_known_without_the_number() -> None:
     assert "198.51.100.7" not in alone.raw
 
 
-def test_what_cannot_be_read_is_kept_only_if_it_names_nobody_sensitive() -> None:
+def test_unreadable_document_is_kept_only_if_it_is_not_sensitive() -> None:
     calls = parse_sensitive({"numbers": [HELPLINE]}, "GB")
     broken = json.dumps({**CDR, "start_time": "yesterday"}).encode()
     other = broken.replace(b"08081961234", b"02079460999")
@@ -211,7 +213,7 @@ def test_bye_that_names_a_helpline_is_not_kept_but_leaves_the_call_its_numbers()
     assert (call.is_sensitive, call.callee, HELPLINE in call.raw) == (False, invite["to"], False)
 
 
-def test_levels_beyond_those_of_a_record_cost_no_call() -> None:
+def test_out_of_range_levels_are_dropped_when_parties_are_removed() -> None:
     levels = Levels(-10, None, 1, 2, 3, 4, 5, 6, 7, 80_000)
     assert NO_LIST.remove_parties(replace(CALL, levels=levels)).levels is None
 

@@ -23,7 +23,7 @@ def between(begin: str, end: str) -> str:
     return DOCUMENT.split(begin, 1)[1].split(end, 1)[0]
 
 
-def test_the_session_in_the_document():
+def test_documented_session_example_is_parsed():
     text = between("cat > session.json <<END\n", "   END")
     text = re.sub(r"\$\(cat /proc/[^)]*\)", "6e2f", re.sub(r"\$\(date [^)]*\)", "2026-11-24T10:00:00Z", text))
     call = make_player({}).parse(text.encode())
@@ -33,13 +33,13 @@ def test_the_session_in_the_document():
 
 
 @pytest.mark.parametrize("text", [between("cat > streaming.toml <<'END'\n", "   END"), between("```toml\n", "```")])
-def test_configurations(text):
+def test_documented_configurations_are_valid(text):
     sources = tomllib.loads(text)["sources"]
     Adapters(sources)
     assert read_join_timeouts(sources).report_wait_ms("cmcd") == sources["cmcd"]["join_wait_s"] * 1000
 
 
-def test_default_wait():
+def test_default_join_wait_matches_the_document():
     assert read_join_timeouts({}).report_wait_ms("cmcd") == streaming_logs.JOIN_WAIT_S * 1000
     assert f"`join_wait_s` (default {streaming_logs.JOIN_WAIT_S})" in DOCUMENT
 
@@ -50,7 +50,7 @@ def test_every_member_is_documented():
     assert set(re.findall(r"`(\w+)`", first)) == {*NAMES, "IGen", "I11", "I13", "I23"}
 
 
-def test_messages_are_those_of_the_program():
+def test_documented_error_message_matches_the_program():
     assert streaming_logs.NO_SESSION.startswith("the player sends no session ID")
     assert "`the player sends no session ID`" in DOCUMENT
 

@@ -42,7 +42,7 @@ def test_a_session_becomes_a_record():
     assert 4_500 < record.stream.quality.mos_milli < 5_000
 
 
-def test_energy_is_that_of_the_device_and_the_way():
+def test_energy_depends_on_the_device_and_network_type():
     open_ms = SESSION.end_ms - SESSION.answer_ms
     found = build_record(SESSION, PROFILE, SALTS).record.energy
     assert (found.device_class, found.device_mj) == (StreamDevice.TELEVISION, energy.device_energy_mj(300_000, open_ms))
@@ -53,7 +53,7 @@ def test_energy_is_that_of_the_device_and_the_way():
     assert (found.boundary, found.network_mj) == (EnergyBoundary.MOBILE, expected)
 
 
-def test_whoever_delivers_sent_it():
+def test_delivery_side_records_the_octets_as_sent():
     record = build_record(replace(SESSION, leg=Leg.TERMINATING), PROFILE, SALTS).record
     assert (record.octets_sent, record.octets_received) == (2_303_000_000, 0)
 
@@ -67,7 +67,7 @@ def test_whoever_delivers_sent_it():
         ({"switches": 0}, {"switches": None}, ""),
     ],
 )
-def test_what_contradicts_itself_costs_itself_alone(figures, kept, warning):
+def test_contradictory_figure_is_dropped_and_the_record_stays_valid(figures, kept, warning):
     record, _, warnings = build_record(changed(**figures), PROFILE, SALTS)
     assert {name: getattr(record.stream, name) for name in kept} == kept
     assert RULES.check_record(record) is None
@@ -75,7 +75,7 @@ def test_what_contradicts_itself_costs_itself_alone(figures, kept, warning):
     assert warning in "".join(warnings)
 
 
-def test_nothing_plays_longer_than_the_session():
+def test_played_time_is_capped_by_the_session_duration():
     short = replace(SESSION, end_ms=SESSION.answer_ms + 60_000)
     record = build_record(short, PROFILE, SALTS).record
     assert RULES.check_record(record) is None

@@ -41,7 +41,7 @@ def code(name: str) -> str:
     return (ROOT / "ledgerd" / "cdr" / "platforms" / "quality" / f"{name}.py").read_text()
 
 
-def test_paths_are_those_of_adapters():
+def test_every_ingest_path_names_an_adapter():
     paths = set(re.findall(r"/v1/ingest/([a-z-]+)", DOCUMENT))
     assert paths == {"rtpengine", "vq-report", "rtcp-xr"}
     assert paths <= set(Adapters().by_name)
@@ -67,7 +67,7 @@ def test_every_member_of_rtpengines_answer_is_documented():
     assert left <= {"result", "error-reason", "tag", "type", "stats", "flags", "warning"}
 
 
-def test_the_report_in_the_document():
+def test_documented_vq_report_is_parsed():
     (text,) = blocks("vq-rtcpxr")
     part = make_vq_report({}).parse(text.encode())
     (quality,) = part.qualities
@@ -81,7 +81,7 @@ def test_the_report_in_the_document():
     assert part.levels == Levels(-21, -64, 55, 32, 1, 120, 9000, 40, 80, 60)
 
 
-def test_the_objects_in_the_document_say_the_same():
+def test_documented_rtcp_xr_examples_give_matching_figures():
     adapter = make_rtcp_xr({})
     values, block = (adapter.parse(text.encode()) for text in blocks("json", XR))
     assert values.levels == block.levels == Levels(-21, -64, 55, 32, 1, 120, 9000, 40, 80, 60)
@@ -90,7 +90,7 @@ def test_the_objects_in_the_document_say_the_same():
     assert (values.call.from_tag, block.call) == ("9123dh311", None)
 
 
-def test_the_configurations_in_the_document_are_right(tmp_path):
+def test_documented_configurations_are_valid(tmp_path):
     waits, sources = blocks("toml")
     (tmp_path / "agent.toml").write_text(waits)
     config = load_agent_config({}, {}, tmp_path / "agent.toml")
@@ -99,7 +99,7 @@ def test_the_configurations_in_the_document_are_right(tmp_path):
     Adapters(tomllib.loads(sources)["sources"])
 
 
-def test_what_kamailio_sends_is_what_the_adapter_takes():
+def test_documented_kamailio_post_is_accepted_by_the_adapter():
     """The lines for rtpengine's answer add the member by which it is known, and post to its adapter."""
     text = "".join(blocks("kamailio"))
     assert '"call-id", "$ci"' in text
@@ -111,6 +111,6 @@ def test_what_kamailio_sends_is_what_the_adapter_takes():
 
 
 @pytest.mark.parametrize("name", ["kamailio.md", "cucm.md", "agent.md"])
-def test_links_lead_somewhere(name):
+def test_linked_pages_exist(name):
     assert f"({name})" in DOCUMENT or name == "kamailio.md"
     assert read_page(name)

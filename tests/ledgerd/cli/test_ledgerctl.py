@@ -87,7 +87,7 @@ def test_keygen_on_a_full_disk_leaves_no_empty_key(ctl, tmp_path: Path, monkeypa
     assert ctl("keygen", tmp_path / "node.pem").status == 0
 
 
-def test_keygen_makes_no_half_of_a_pair(ctl, tmp_path: Path) -> None:
+def test_keygen_writes_nothing_if_the_public_key_file_exists(ctl, tmp_path: Path) -> None:
     (tmp_path / "node.pub").write_text("mine")
     run = ctl("keygen", tmp_path / "node.pem")
     assert (run.status, [path.name for path in tmp_path.iterdir()]) == (1, ["node.pub"])
@@ -119,7 +119,7 @@ def test_keygen_of_a_log_key(ctl, tmp_path: Path) -> None:
         read_transparency_log_key(other)
 
 
-def test_keygen_secret(ctl, tmp_path: Path) -> None:
+def test_keygen_secret_writes_32_bytes_only_the_owner_can_read(ctl, tmp_path: Path) -> None:
     path = tmp_path / "secret"
     assert ctl("keygen", path, "--secret").status == 0
     assert len(read_secret(path)) == 32
@@ -165,7 +165,7 @@ def test_token_is_printed_once_and_kept_as_a_hash(ctl, tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
-def test_a_token_that_root_adds_leaves_the_file_to_the_service(ctl, tmp_path: Path) -> None:
+def test_token_added_by_root_preserves_the_file_owner(ctl, tmp_path: Path) -> None:
     path = tmp_path / "tokens.json"
     ctl("token", "new", "kamailio-1", "--file", path)
     os.chown(path, 4_711, 4_712)
@@ -178,7 +178,9 @@ def test_a_token_that_root_adds_leaves_the_file_to_the_service(ctl, tmp_path: Pa
     ("arguments", "what"),
     [(["x", "--role", "root"], "unknown role"), (["had"], "a token with this name already exists")],
 )
-def test_token_refuses(ctl, tmp_path: Path, arguments: list[str], what: str) -> None:
+def test_token_new_rejects_an_unknown_role_or_duplicate_name(
+    ctl, tmp_path: Path, arguments: list[str], what: str
+) -> None:
     path = tmp_path / "tokens.json"
     ctl("token", "new", "had", "--file", path)
     before = path.read_bytes()
@@ -252,7 +254,9 @@ def test_genesis_new_takes_keys_for_each_role(ctl, tmp_path: Path) -> None:
         (["--start", "soon"], "invalid time", "--start"),
     ],
 )
-def test_genesis_new_names_what_does_not_fit(ctl, tmp_path: Path, arguments: list[str], what: str, where: str) -> None:
+def test_genesis_new_names_the_invalid_argument(
+    ctl, tmp_path: Path, arguments: list[str], what: str, where: str
+) -> None:
     out = tmp_path / "genesis.json"
     first = member(tmp_path, "a")
     arguments = [argument.replace("{a}", str(tmp_path / "a.pub")) for argument in arguments]
@@ -320,7 +324,7 @@ def test_network_new_takes_epochs_short_enough_to_be_watched(ctl, tmp_path: Path
     assert "seats             5\n" in shown
 
 
-def test_a_sentence_that_stands_alone_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
+def test_long_value_is_shown_in_full_except_in_columns(capsys: pytest.CaptureFixture[str]) -> None:
     reason = (
         "the node key has signatures that this data directory has no record of, "
         "which indicates a restored backup or a second node using the key"
@@ -331,14 +335,14 @@ def test_a_sentence_that_stands_alone_is_shown_whole(capsys: pytest.CaptureFixtu
     assert "second node" not in capsys.readouterr().out
 
 
-def test_records_are_no_signed_transaction(ctl, tmp_path: Path) -> None:
+def test_submit_transaction_rejects_a_file_of_records(ctl, tmp_path: Path) -> None:
     (tmp_path / "calls.jsonl").write_text('{"record": {}}\n')
     run = ctl("submit-transaction", tmp_path / "calls.jsonl")
     assert (run.status, run.err.splitlines()[0]) == (1, "error: invalid signed transaction: Expected array, got int")
     assert f"  where: {tmp_path / 'calls.jsonl'}" in run.err.splitlines()
 
 
-def test_two_networks_share_nothing(tmp_path: Path) -> None:
+def test_two_new_networks_have_different_chain_ids_and_tokens(tmp_path: Path) -> None:
     one = make_cluster(tmp_path / "a", ["x"], genesis_time_ms=0)
     other = make_cluster(tmp_path / "b", ["x"], genesis_time_ms=0)
     assert chain_id_of(one.genesis) != chain_id_of(other.genesis)
@@ -361,7 +365,7 @@ def test_network_new_refuses_before_it_writes(ctl, tmp_path: Path, options: list
     assert not (tmp_path / "net").exists()
 
 
-def test_network_new_never_mixes_with_what_is_there(ctl, tmp_path: Path) -> None:
+def test_network_new_refuses_to_overwrite_an_existing_network(ctl, tmp_path: Path) -> None:
     assert ctl("network", "new", tmp_path / "net").status == 0
     before = (tmp_path / "net" / "genesis.json").read_bytes()
     assert ctl("network", "new", tmp_path / "net").status == 1
@@ -376,7 +380,7 @@ def test_a_path_with_quotes_survives_the_configuration(tmp_path: Path) -> None:
 # -- the command line itself ---------------------------------------------------------------------------------------
 
 
-def test_the_energy_of_a_short_call_is_not_shown_as_none() -> None:
+def test_small_energy_values_are_not_rounded_to_zero() -> None:
     assert [format_significant(wh) for wh in (0, 0.000192, 0.0576, 0.1, 14.8)] == [
         "0.000",
         "0.000192",
@@ -386,12 +390,12 @@ def test_the_energy_of_a_short_call_is_not_shown_as_none() -> None:
     ]
 
 
-def test_wrong_usage_is_status_two(ctl) -> None:
+def test_usage_error_exits_with_status_2(ctl) -> None:
     assert ctl("foo").status == 2
     assert ctl("status", "--json", "--nonsense").status == 2
 
 
-def test_a_fault_of_the_program_is_no_traceback(ctl, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_internal_error_is_reported_without_a_traceback(ctl, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: object) -> None:
         raise ZeroDivisionError("oops")
 
@@ -402,7 +406,7 @@ def test_a_fault_of_the_program_is_no_traceback(ctl, monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.parametrize("url", ["", "localhost:8080", "ftp://x", "http://", "http://h:99999", "http://h/path"])
-def test_an_address_that_is_none_is_named(url: str) -> None:
+def test_invalid_node_url_is_named_in_the_error(url: str) -> None:
     with pytest.raises(ConfigError) as caught:
         Client(url)
     assert (caught.value.where, caught.value.actual) == ("--url", url)
@@ -414,7 +418,7 @@ def test_a_token_cannot_smuggle_a_header() -> None:
 
 
 @pytest.mark.parametrize("place", ["", "x/0", "00/0", "00" * 32, "00" * 32 + "/", "00" * 32 + "/-1", "AA" * 32 + "/0"])
-def test_a_place_that_is_none_is_named(ctl, place: str) -> None:
+def test_invalid_record_position_is_rejected(ctl, place: str) -> None:
     run = ctl("receipt", place)
     assert (run.status, run.err.splitlines()[0]) == (1, "error: invalid record position")
 
@@ -431,7 +435,7 @@ def test_a_place_that_is_none_is_named(ctl, place: str) -> None:
         (b'{\n"a":\n1}', [{"a": 1}]),
     ],
 )
-def test_documents_come_in_three_forms(data: bytes, expected: list[object]) -> None:
+def test_documents_are_parsed_from_an_object_array_or_json_lines(data: bytes, expected: list[object]) -> None:
     assert list(parse_documents(data, where="f")) == expected
 
 
@@ -439,7 +443,7 @@ def test_documents_come_in_three_forms(data: bytes, expected: list[object]) -> N
     ("data", "where"),
     [(b"", "f"), (b"[]", "f"), (b'{"a": 1}\n{"b"\n', "f, line 2"), (b"\xff", "f, line 1")],
 )
-def test_documents_that_are_none_name_their_line(data: bytes, where: str) -> None:
+def test_invalid_document_error_names_the_file_and_line(data: bytes, where: str) -> None:
     with pytest.raises(EncodingError) as caught:
         list(parse_documents(data, where="f"))
     assert caught.value.where == where
@@ -456,7 +460,7 @@ def test_any_bytes_are_documents_or_an_encoding_error(data: bytes) -> None:
     assert where.startswith("f")
 
 
-def test_a_cdr_of_kamailio_is_no_record() -> None:
+def test_kamailio_cdr_is_refused_with_a_hint_to_use_its_option() -> None:
     for other in ({"setup_ms": 1}, {"record": {}}, {"x": 1}, 3, None):
         refuse_kamailio(other)
     with pytest.raises(ConfigError, match="Use --kamailio"):
@@ -464,7 +468,9 @@ def test_a_cdr_of_kamailio_is_no_record() -> None:
 
 
 @pytest.mark.parametrize(("state", "is_late"), [("accepted", True), ("final", False), ("void", False)])
-def test_what_is_not_as_far_as_asked_is_said(capsys: pytest.CaptureFixture[str], state: str, *, is_late: bool) -> None:
+def test_summary_warns_if_the_requested_status_was_not_reached(
+    capsys: pytest.CaptureFixture[str], state: str, *, is_late: bool
+) -> None:
     assert print_summary({"stored": 1}, {"aa": state}, "final") is not is_late
     assert ("did not reach the status 'final' in time" in capsys.readouterr().err) is is_late
 
@@ -483,7 +489,7 @@ def test_large_file_is_parsed_a_record_at_a_time(form: str) -> None:
     assert peak < len(data) * 1.5
 
 
-def test_events_are_read_over_comments_and_broken_lines() -> None:
+def test_event_stream_skips_comments_and_malformed_events() -> None:
     stream = (
         b': hello\n\nid: 1\nevent: block\ndata: {"event":\ndata: "block"}\n\n'
         b'data: not json\n\ndata: {"event": "final"}\r\n\r\ndata: {"cut": 1}\n'
@@ -491,7 +497,7 @@ def test_events_are_read_over_comments_and_broken_lines() -> None:
     assert list(read_events(iter(stream.splitlines(keepends=True)))) == [{"event": "block"}, {"event": "final"}]
 
 
-def test_a_problem_document_becomes_an_error_with_its_facts() -> None:
+def test_problem_document_fields_are_copied_to_the_error() -> None:
     problem = {
         "type": "urn:ledgerd:problem:rule-violation",
         "title": "The record contradicts itself",
@@ -518,7 +524,7 @@ def test_response_of_another_program_is_reported_as_not_a_node(body: bytes) -> N
     assert response_fault(502, body, "http://h").what == "the response is not from a ledgerd node"
 
 
-def test_a_node_does_not_write_the_verdict() -> None:
+def test_control_characters_in_a_node_error_are_escaped() -> None:
     """Its words stand on the terminal of whoever asks because she does not trust it."""
     lie = "gone\x1b[1A\x1b[2K\nOK: one history"
     problem = dict.fromkeys(("title", "detail", "field", "expected", "actual", "hint"), lie)
@@ -550,7 +556,7 @@ def test_methods_are_spelled_as_ledgerctl_mos_does() -> None:
     ]
 
 
-def test_a_block_in_brief() -> None:
+def test_block_totals_are_summarised_in_one_line() -> None:
     totals = {"records": 2, "talk_ms": 60_000, "device_mj": 0, "network_mj": 0, "server_mj": 0, "co2_ug": 0, "mos": []}
     assert summarize_totals(totals) == "2 records, 1 min, MOS not measured, 0 mWh, 0 mg CO2e"
     assert summarize_totals({**totals, "records": 1}).startswith("1 record, ")
@@ -614,7 +620,7 @@ def test_talk_of_less_than_a_minute_is_in_seconds(talk_ms: int, words: str) -> N
     assert describe_totals({**totals, "records": 1, "talk_ms": talk_ms, "mos": []}).split("  ")[1] == words
 
 
-def test_ids_side_by_side_are_abridged_and_one_alone_is_whole(capsys: pytest.CaptureFixture[str]) -> None:
+def test_ids_are_abridged_in_columns_and_shown_in_full_otherwise(capsys: pytest.CaptureFixture[str]) -> None:
     facts = {"chain_id": "ab" * 32, "height": 3}
     print_facts(facts)
     assert capsys.readouterr().out.split() == ["chain_id", "ab" * 32, "height", "3"]
@@ -632,7 +638,7 @@ def test_unresolvable_name_gets_a_readable_error(monkeypatch: pytest.MonkeyPatch
         Client("http://nowhere.example:8080").get("/v1/status")
 
 
-def test_a_development_chain_with_tokens_of_its_own_tells_no_other(tmp_path: Path) -> None:
+def test_development_chain_has_no_token_if_a_tokens_file_is_given(tmp_path: Path) -> None:
     """The node printed one that it refused."""
     assert make_development_chain(NodeConfig(data=tmp_path), 0).token.startswith("lt_")
     assert make_development_chain(NodeConfig(data=tmp_path, tokens=tmp_path / "own.json"), 0).token == ""

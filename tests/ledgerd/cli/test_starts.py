@@ -52,7 +52,9 @@ SERVICES = {"aiohttp", "structlog", "prometheus_client"}
         ),
     ],
 )
-def test_a_start_loads_only_what_it_needs(command: str, loaded: set[str], not_loaded: set[str], tmp_path: Path) -> None:
+def test_each_program_imports_only_the_modules_it_needs(
+    command: str, loaded: set[str], not_loaded: set[str], tmp_path: Path
+) -> None:
     """Each of them fails for what is missing, after everything was imported."""
     code = f"import sys; sys.argv = {command.split()!r}\n{PROGRAM}"
     done = subprocess.run(

@@ -28,6 +28,6 @@ def test_every_option_and_method(client: type) -> None:
     assert sorted(names_in("Methods")) == sorted({*methods} - {"close", "look"})
 
 
-def test_every_error() -> None:
+def test_every_error_class_is_documented() -> None:
     kinds = {name for name in ledgerd.__all__ if isinstance(getattr(errors, name, None), type)}
     assert {*names_in("Errors"), "LedgerdError"} == {*kinds} - {"SubmitResult"}

@@ -78,13 +78,13 @@ def test_signed_transactions_are_submitted_together(monkeypatch: pytest.MonkeyPa
     assert carrier.left == waiting.left == 3 - -(-len(raws) // 1_000)
 
 
-def test_a_batch_that_is_interrupted_says_how_far_it_came(client: Client) -> None:
+def test_interrupted_batch_reports_the_records_already_submitted(client: Client) -> None:
     with pytest.raises(NoAnswer, match="gone") as caught:
         client.submit(range(5_000), path="/x")
     assert [one.tx_id for one in caught.value.handed] == [str(number) for number in range(2_000)]
 
 
-def test_non_json_response_reports_batch_progress(client: Client) -> None:
+def test_unserialisable_record_error_reports_the_records_already_submitted(client: Client) -> None:
     with pytest.raises(WrongArgument, match="record 1500") as caught:
         client.submit([*range(1_500), {1, 2}], path="/x")
     assert len(caught.value.handed) == 1_000
@@ -97,7 +97,9 @@ def test_generator_is_consumed_as_it_is_submitted(client: Client) -> None:
     assert len(read) == 1_001
 
 
-async def test_async_client_behaves_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_async_client_reports_the_records_submitted_before_an_interruption(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     client = AsyncClient(URL, retry_s=0)
     monkeypatch.setattr(client._http, "ask", Carrier(2).ask_later)
     with pytest.raises(NoAnswer, match="gone") as caught:
@@ -105,7 +107,7 @@ async def test_async_client_behaves_the_same(monkeypatch: pytest.MonkeyPatch) ->
     assert len(caught.value.handed) == 2_000
 
 
-def test_both_clients_have_the_same_names_and_say_the_same() -> None:
+def test_sync_and_async_clients_have_the_same_signatures_and_docstrings() -> None:
     ours, theirs = (
         {name: value for name, value in vars(kind).items() if inspect.isfunction(value) and not name.startswith("_")}
         for kind in (Client, AsyncClient)
@@ -116,7 +118,7 @@ def test_both_clients_have_the_same_names_and_say_the_same() -> None:
         assert function.__doc__ == theirs[name].__doc__
 
 
-def test_address_and_token_that_are_set(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_url_and_token_default_to_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("LEDGERCTL_URL", raising=False)
     monkeypatch.setenv("LEDGERCTL_TOKEN", "lt_set")
     assert (Client().url, Client()._token) == (DEFAULT_URL, "lt_set")
@@ -147,7 +149,7 @@ WRONG = {
 
 
 @pytest.mark.parametrize("expected", WRONG)
-def test_wrong_arguments_get_a_sentence(expected: str) -> None:
+def test_invalid_arguments_raise_a_readable_error(expected: str) -> None:
     """They ended in a TypeError from inside the client."""
     with pytest.raises(WrongArgument, match=expected):
         WRONG[expected]()

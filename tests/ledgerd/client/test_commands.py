@@ -14,17 +14,17 @@ from ledgerd import commands
 from tests.test_project import PACKAGES, ROOT
 
 
-def test_every_other_package_is_looked_up_beside_the_client() -> None:
+def test_commands_module_lists_every_package_except_ledgerd() -> None:
     assert {*PACKAGES} - {"ledgerd"} == commands.PACKAGES
 
 
-def test_every_command_begins_there() -> None:
+def test_every_entry_point_is_a_function_of_the_commands_module() -> None:
     scripts = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"]
     assert scripts == {name: f"ledgerd.commands:{name.replace('-', '_')}" for name in scripts}
     assert all(callable(getattr(commands, name.replace("-", "_"))) for name in scripts)
 
 
-def test_which_folders_hide_modules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_folders_that_shadow_project_modules_are_detected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("module/ledger.py", "package/p2p/__init__.py", "scripts/ledger/main.js", "other/mine.py"):
         (tmp_path / name).parent.mkdir(parents=True)
         (tmp_path / name).touch()
@@ -35,7 +35,7 @@ def test_which_folders_hide_modules(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     assert (commands.shadows_project_modules(""), commands.shadows_project_modules(".")) == (True, True)
 
 
-def test_folders_that_hide_modules_go_behind_the_project(tmp_path: Path) -> None:
+def test_shadowing_folders_are_moved_behind_the_project_on_the_path(tmp_path: Path) -> None:
     (tmp_path / "consensus.py").touch()
     path = [str(tmp_path), "/usr/lib", "other"]
     commands.reorder(path)

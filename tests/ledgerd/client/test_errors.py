@@ -17,20 +17,20 @@ from ledgerd.client.outcome import SubmitResult
 URL = "https://a:1"
 
 
-def test_a_sentence_has_all_facts() -> None:
+def test_error_message_includes_location_values_and_hint() -> None:
     error = LedgerdError("not a time", where="from", expected="2026", actual=b"\x01", hint="Give one")
     assert str(error) == "from: not a time (expected 2026, found 01). Give one"
     assert str(LedgerdError("no")) == "no"
 
 
-def test_a_node_writes_no_lines_of_its_own() -> None:
+def test_error_text_from_a_node_contains_no_control_characters() -> None:
     lie = "gone\x1b[2K\nall is well"
     body = b'{"title": "t", "detail": "%s", "hint": "%s"}' % ((lie.encode("unicode_escape"),) * 2)
     body = body.replace(rb"\x1b", rb"\u001b")
     assert str(response_error(500, body, URL)).isprintable()
 
 
-def test_errors_are_what_programs_expect_them_to_be() -> None:
+def test_errors_have_the_expected_exception_types() -> None:
     assert issubclass(NoAnswer, ConnectionError)
     assert issubclass(WrongArgument, ValueError)
     assert type(response_error(404, b"{}", URL)) is NotFound
@@ -48,7 +48,7 @@ def test_errors_are_what_programs_expect_them_to_be() -> None:
         WrongArgument("no"),
     ],
 )
-def test_errors_come_through_to_other_processes(error: LedgerdError) -> None:
+def test_errors_survive_pickling(error: LedgerdError) -> None:
     error.handed = (SubmitResult("stored", "ab"),)
     copy = pickle.loads(pickle.dumps(error))
     assert (type(copy), str(copy), vars(copy)) == (type(error), str(error), vars(error))
@@ -96,7 +96,7 @@ def test_no_response_error_gives_the_reason_and_the_fix(error: Exception, words:
     assert words in str(no_answer_error(error, URL, 3))
 
 
-def test_authorities_to_trust(tmp_path) -> None:  # type: ignore[no-untyped-def]
+def test_empty_or_missing_ca_file_is_refused(tmp_path) -> None:  # type: ignore[no-untyped-def]
     (tmp_path / "empty.pem").write_text("")
     for name, words in (("empty.pem", "contains no certificate"), ("none.pem", "cannot read the file: No such file")):
         with pytest.raises(WrongArgument, match=words):

@@ -19,7 +19,7 @@ from tests.ledgerd.client.network import Network, problem
 URL = "http://a:1"
 
 
-def test_every_filter_of_a_node_is_there() -> None:
+def test_client_filters_match_the_openapi_document() -> None:
     described = json.loads(openapi_document())["paths"]["/v1/records"]["get"]["parameters"]
     known = {one["name"]: one["schema"] for one in described if one["name"] not in {"limit", "page"}}
     ours = {name.rstrip("_"): hint for name, hint in get_type_hints(Filters).items()}
@@ -40,7 +40,7 @@ def test_every_column_of_a_node_is_an_attribute() -> None:
         _ = FoundRecord().height
 
 
-def test_rows_in_units_of_people() -> None:
+def test_record_converts_times_mos_and_energy_to_common_units() -> None:
     row = FoundRecord(setup_ms=1_795_219_200_500, answer_ms=1_000, end_ms=63_500, mos_milli=4_150, device_mj=0,
                       network_mj=1_800_000, server_mj=0)  # fmt: skip
     assert (row.setup, row.talk_s, row.mos, row.energy_wh) == (
@@ -50,7 +50,7 @@ def test_rows_in_units_of_people() -> None:
     assert (bare.talk_s, bare.mos, bare.energy_wh) == (0, None, None)
 
 
-def test_filters_as_a_program_has_them() -> None:
+def test_python_filter_values_are_converted_to_query_parameters() -> None:
     query = query_of(
         {"from_": date(2026, 11, 21), "until": datetime(2026, 11, 21, 1, tzinfo=timezone(timedelta(hours=1))),
          "sip": 486, "mos_below": 3.5, "energy_above": 1e-5, "talk_above": 60.0, "carrier": None}
@@ -61,7 +61,7 @@ def test_filters_as_a_program_has_them() -> None:
     }  # fmt: skip
 
 
-def test_a_filter_that_there_is_not() -> None:
+def test_unknown_filter_or_naive_datetime_is_refused() -> None:
     with pytest.raises(WrongArgument, match=r"mos_belov: unknown filter \(expected mos_below\)"):
         query_of({"mos_belov": 1})
     with pytest.raises(WrongArgument, match="must have a time zone"):
@@ -71,7 +71,7 @@ def test_a_filter_that_there_is_not() -> None:
 @pytest.mark.parametrize(
     ("limit", "found", "pages"), [(None, 2_500, 3), (2_500, 2_500, 3), (1_200, 1_200, 2), (0, 0, 0)]
 )
-def test_a_walk_over_all_pages(limit: int | None, found: int, pages: int) -> None:
+def test_paging_returns_all_records_up_to_the_limit(limit: int | None, found: int, pages: int) -> None:
     def answer(request: Request) -> tuple[int, Any]:
         query = {name: value[0] for name, value in parse_qs(urlsplit(request.path).query).items()}
         first = int(query.get("page", 0))
@@ -91,7 +91,7 @@ def test_a_walk_over_all_pages(limit: int | None, found: int, pages: int) -> Non
     assert len(network.asked) == pages
 
 
-def test_a_node_that_took_over_and_is_behind_is_waited_for() -> None:
+def test_paging_waits_for_a_lagging_node_to_catch_up() -> None:
     behind = problem(400, "field", field="page", expected="height 9", actual="7")
     answers = iter(
         [(200, {"records": [{}], "next_page": "x"}), behind, behind, (200, {"records": [], "next_page": None})]
@@ -105,7 +105,7 @@ def test_a_node_that_took_over_and_is_behind_is_waited_for() -> None:
         network.run(RecordPages(network.client_of(), {}, None).next_page())
 
 
-def test_a_node_that_still_reads_its_chain_says_so(caplog: pytest.LogCaptureFixture) -> None:
+def test_incomplete_record_index_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     page = {"records": [], "next_page": None, "to_height": 5, "final_height": 90}
     network = Network({URL: lambda _request: (200, page)})
     network.run(RecordPages(network.client_of(), {}, None).next_page())

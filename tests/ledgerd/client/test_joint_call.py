@@ -41,7 +41,7 @@ def verify(public_key: str, tag: str, fields: list[Any], signature: str) -> None
 
 
 @pytest.mark.parametrize("vector", VECTORS["calls"], ids=["two signatures", "one"])
-def test_what_is_signed(vector: dict[str, Any]) -> None:
+def test_encoding_and_signatures_match_the_test_vectors(vector: dict[str, Any]) -> None:
     call, encoded = vector["call"], bytes.fromhex(vector["encoded"])
     values: list[Any] = [list(one.values()) if isinstance(one, dict) else one for one in call.values()]
     values[0], values[7] = bytes.fromhex(call["id"]), RELEASED_BY[call["released_by"]]
@@ -63,14 +63,14 @@ def test_what_is_signed(vector: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("vector", VECTORS["refused"], ids=lambda vector: vector["why"])
-def test_what_a_forger_may_try(vector: dict[str, Any]) -> None:
+def test_forged_signatures_are_refused(vector: dict[str, Any]) -> None:
     read = read_joint_call(VECTORS["calls"][0]["text"])
     assert read is not None
     with pytest.raises(InvalidReceipt):
         check_signature(read.call, msgspec.convert(vector["signature"], CallSignature), chain_id=CHAIN_ID)
 
 
-def test_a_changed_measurement_and_a_signature_of_ones_own(tmp_path: Path) -> None:
+def test_changed_measurement_is_detected_even_if_signed_with_another_key(tmp_path: Path) -> None:
     read = read_joint_call(VECTORS["calls"][0]["text"])
     assert read is not None
     assert read.call.caller_measured is not None
@@ -87,7 +87,7 @@ def test_a_changed_measurement_and_a_signature_of_ones_own(tmp_path: Path) -> No
         check_certificate(certificate, CARRIER, chain_id=CHAIN_ID)
 
 
-def test_other_texts_and_broken_ones() -> None:
+def test_unrelated_text_is_ignored_and_a_malformed_joint_call_is_refused() -> None:
     for other in ("", "{", "[]", "INVITE sip:anna@192.0.2.7 SIP/2.0", '{"call_id": "1"}', b"\xff", "[" * 100_000):
         assert read_joint_call(other) is None
     good = json.loads(VECTORS["calls"][0]["text"])["joint_call"]

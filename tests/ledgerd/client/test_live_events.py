@@ -80,7 +80,7 @@ def test_a_gap_in_the_stream_is_filled() -> None:
     assert shown(network, following, 2, 5) == [2, 3, 4, 5]
 
 
-def test_other_events_pass_as_they_are() -> None:
+def test_stream_events_are_passed_through_unchanged() -> None:
     following = EventFollower(Network({URL: Chain(1)}).client_of(), None)
     lines = [b": still here\n", b"\n", b'data: {"event": "dropped"}\n', b"\n", b'data: {"event": "final"}\n', b"\n"]
     assert [one for line in lines for one in following.process_stream_line(line)] == [
@@ -89,7 +89,7 @@ def test_other_events_pass_as_they_are() -> None:
     ]
 
 
-def test_a_block_that_was_missed_looks_as_the_stream_has_it() -> None:
+def test_missed_block_is_fetched_in_the_format_of_a_stream_event() -> None:
     """A node that took over is not as far yet."""
     chain = Chain(2)
     network = Network({URL: chain})
@@ -103,7 +103,7 @@ def test_a_block_that_was_missed_looks_as_the_stream_has_it() -> None:
     }  # fmt: skip
 
 
-def test_a_node_that_was_never_there_is_told_and_one_that_was_is_waited_for(caplog: pytest.LogCaptureFixture) -> None:
+def test_unreachable_node_is_an_error_at_first_but_is_retried_once_seen(caplog: pytest.LogCaptureFixture) -> None:
     network = Network({URL: silent})
     following = EventFollower(network.client_of(retry_s=0), None)
     with pytest.raises(NoAnswer):
@@ -134,13 +134,13 @@ def test_other_chain_at_the_same_address_is_reported() -> None:
         network.run(following.wait_for_node())
 
 
-def test_invalid_event_is_reported() -> None:
+def test_response_that_is_not_from_a_node_is_reported() -> None:
     network = Network({URL: lambda _request: (200, [1])})
     with pytest.raises(NodeError, match="the response is not from a ledgerd node"):
         network.run(EventFollower(network.client_of(), None).wait_for_node())
 
 
-def test_events_are_read_over_comments_and_lines_that_are_none() -> None:
+def test_event_reader_skips_comments_and_invalid_json() -> None:
     lines = [
         b": hello\n",
         b"\n",

@@ -11,7 +11,7 @@ import pytest
 import ledgerd
 
 
-def test_every_name_is_there() -> None:
+def test_every_public_name_of_the_package_resolves() -> None:
     renamed = [name for name in ledgerd.__all__ if getattr(ledgerd, name).__name__ != name]
     assert renamed == ["Handed"]  # a SubmitResult
     assert dir(ledgerd) == sorted(ledgerd.__all__)

@@ -24,7 +24,7 @@ def member(name: str, chain: str = "c1"):
     return answer
 
 
-def test_the_next_node_is_asked_when_one_is_down_and_stays_the_first() -> None:
+def test_client_fails_over_to_the_next_node_and_keeps_using_it() -> None:
     network = Network({A: silent, B: fine})
     nodes = network.client_of()
     assert [network.run(nodes.ask(HEAD)).url for _ in range(2)] == [B, B]
@@ -32,7 +32,7 @@ def test_the_next_node_is_asked_when_one_is_down_and_stays_the_first() -> None:
     assert network.waits == []
 
 
-def test_all_are_asked_again_after_growing_pauses_until_the_time_is_up() -> None:
+def test_all_nodes_are_retried_with_backoff_until_the_timeout() -> None:
     network = Network({A: silent, B: silent})
     with pytest.raises(NoAnswer):
         network.run(network.client_of(retry_s=60).ask(HEAD))
@@ -42,7 +42,7 @@ def test_all_are_asked_again_after_growing_pauses_until_the_time_is_up() -> None
     assert max(network.waits) <= PAUSE_S_MAX
 
 
-def test_each_node_is_asked_once_where_there_is_no_time() -> None:
+def test_each_node_is_tried_once_when_retries_are_disabled() -> None:
     network = Network({A: silent, B: silent})
     with pytest.raises(NoAnswer):
         network.run(network.client_of(retry_s=0).ask(HEAD))
@@ -50,7 +50,7 @@ def test_each_node_is_asked_once_where_there_is_no_time() -> None:
 
 
 @pytest.mark.parametrize("status", [429, 503, 507])
-def test_a_node_without_room_says_when_to_come_back(status: int) -> None:
+def test_client_waits_as_long_as_an_overloaded_node_asks(status: int) -> None:
     answers = iter([(*problem(status, "overloaded"), "7"), (*problem(status, "overloaded"), "5"), (200, {})])
     network = Network({A: lambda _request: next(answers)})
     assert network.run(network.client_of().ask(HEAD)).status == 200
@@ -83,7 +83,7 @@ def test_reason_for_waiting_is_reported_once(caplog: pytest.LogCaptureFixture) -
     ] * 2
 
 
-def test_a_refusal_is_the_answer() -> None:
+def test_not_found_response_is_returned_without_failover() -> None:
     network = Network({A: lambda _request: problem(404, "not-found"), B: fine})
     assert network.run(network.client_of().ask(HEAD)).status == 404
 
@@ -112,7 +112,7 @@ def test_records_never_go_to_nodes_of_two_carriers_or_chains(other) -> None:  # 
     assert [network.run(nodes.ask(HEAD, is_own=own)).url for own in (True, False)] == [A, B]
 
 
-def test_a_token_that_another_carrier_does_not_know_says_nothing_of_ones_own_node() -> None:
+def test_token_refusal_by_another_carriers_node_is_ignored() -> None:
     def stranger(request: Request) -> tuple[int, object]:
         return member("beta")(request) if request.path == "/v1/status" else problem(401, "unauthorized")
 
@@ -128,7 +128,7 @@ def test_a_token_that_another_carrier_does_not_know_says_nothing_of_ones_own_nod
     assert network.run(network.client_of().ask(HEAD, is_own=True)).url == B
 
 
-def test_addresses() -> None:
+def test_node_urls_are_normalised_and_invalid_ones_are_refused() -> None:
     assert base_url("https://[::1]:8080/") == "https://[::1]:8080"
     for wrong in ("", "host:80", "ftp://h", "http://", "http://h/v1", "http://h:x", "http://h?x", "http://u:p@h", 5):
         with pytest.raises(WrongArgument, match=r"expected http://HOST:PORT"):

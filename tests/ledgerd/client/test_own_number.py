@@ -36,7 +36,7 @@ def call(name: str, caller: str) -> dict[str, Any]:
     return {"event": "call", "id": name, "caller": caller, "carrier": "bravo", "at_ms": 1}
 
 
-def test_every_call_has_its_line_whatever_became_of_the_answer():
+def test_screener_reports_the_outcome_of_every_call():
     events = [
         call("a", "+4470112233"),
         call("b", "+4470112234"),
@@ -59,7 +59,7 @@ def test_every_call_has_its_line_whatever_became_of_the_answer():
     assert number.refused == [True, True, True, False]
 
 
-def test_a_rule_says_no_more_than_it_was_given():
+def test_screening_rule_accepts_callers_that_it_does_not_list():
     assert refuse_callers([])(Call("a", "", "bravo", 1))
     assert refuse_callers(["withheld"])(Call("a", "+447011", "bravo", 1))
     assert refuse_callers(["+4470"])(Call("a", "", "bravo", 1))
@@ -67,7 +67,7 @@ def test_a_rule_says_no_more_than_it_was_given():
         refuse_callers(["anna"])
 
 
-def test_a_key_is_never_written_over(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
+def test_key_file_is_never_overwritten(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
     assert main(["key", str(tmp_path / "me.pem")]) == 0
     assert len(capsys.readouterr().out) == 67
     kept = (tmp_path / "me.pem").read_bytes()
@@ -77,7 +77,7 @@ def test_a_key_is_never_written_over(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert (tmp_path / "me.pem").stat().st_mode & 0o777 == 0o600
 
 
-def test_bad_input_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
+def test_listen_command_reports_invalid_arguments(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
     main(["key", str(tmp_path / "me.pem")])
     capsys.readouterr()
     files = ["--url", "http://127.0.0.1:1", "--key", str(tmp_path / "me.pem"), "--card", str(tmp_path / "none.json")]

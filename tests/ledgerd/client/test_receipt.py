@@ -18,7 +18,7 @@ FORGED = json.loads((VECTORS / "receipt_forgeries.json").read_bytes())
 
 
 @pytest.mark.parametrize("one", GOOD["receipts"], ids=lambda one: one["name"])
-def test_receipts_that_hold(one: dict[str, Any]) -> None:
+def test_valid_receipts_verify_with_the_expected_values(one: dict[str, Any]) -> None:
     expected = one["expected"]
     found = check_receipt(one["file"].encode(), GOOD["genesis"][one["genesis"]].encode())
     shown = {
@@ -90,13 +90,13 @@ def test_invalid_genesis_is_refused(genesis: bytes | str, words: str) -> None:
         check_receipt(FORGED["good"].encode(), genesis)
 
 
-def test_a_genesis_with_another_id_than_its_own() -> None:
+def test_genesis_with_a_mismatched_chain_id_is_refused() -> None:
     document = json.loads(FORGED["genesis"])
     with pytest.raises(WrongArgument, match="the chain_id does not match the file's contents"):
         read_genesis(json.dumps({**document, "name": "other"}).encode())
 
 
-def test_files_by_their_paths(tmp_path: Path) -> None:
+def test_receipt_and_genesis_can_be_given_as_file_paths(tmp_path: Path) -> None:
     (tmp_path / "genesis.json").write_text(FORGED["genesis"])
     receipt = check_receipt(FORGED["good"].encode(), tmp_path / "genesis.json")
     receipt.save(tmp_path / "receipt.json")

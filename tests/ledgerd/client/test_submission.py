@@ -57,11 +57,11 @@ def test_groups_have_every_document_in_order_and_fit(documents: list[bytes], byt
     assert all(len(group) == 1 or len(b",".join(group)) <= bytes_max for group in groups)
 
 
-def test_a_request_has_no_more_records_than_are_answered_one_by_one() -> None:
+def test_records_are_split_into_batches_of_the_request_limit() -> None:
     assert [len(group) for group in split_batches([b"1"] * 2_500)] == [RECORDS_PER_REQUEST, RECORDS_PER_REQUEST, 500]
 
 
-def test_a_bare_record_gets_its_place() -> None:
+def test_bare_record_is_wrapped_and_given_defaults() -> None:
     documents = [RECORD, CallRecord(**RECORD), {"record": RECORD, "private": None}, {"mine": 1}]
     found = [json.loads(one) for one in encode_records(documents, RECORDS_PATH)]
     assert found[0] == found[1] == {"record": {**RECORD, **DEFAULTS}}
@@ -70,13 +70,13 @@ def test_a_bare_record_gets_its_place() -> None:
     assert list(encode_records(RECORD, RECORDS_PATH)) == list(encode_records([RECORD], RECORDS_PATH))
 
 
-def test_cdr_is_refused_as_a_record() -> None:
+def test_cdr_is_sent_unchanged_instead_of_being_wrapped_as_a_record() -> None:
     """As a record, it is refused for its first field; as it stands, the node names the path for CDRs."""
     cdr = {"call_id": "1@pbx", "leg": "transit", "sip_code": "200", "start_time": "1795219200"}
     assert [json.loads(one) for one in encode_records([cdr], RECORDS_PATH)] == [cdr]
 
 
-def test_values_that_json_lacks() -> None:
+def test_bytes_and_datetimes_are_converted_to_json_values() -> None:
     moment = datetime(2026, 11, 21, tzinfo=UTC)
     (found,) = encode_records([{"a": b"\xab", "b": moment}], "/x")
     assert json.loads(found) == {"a": "ab", "b": 1_795_219_200_000}
@@ -99,7 +99,7 @@ def test_invalid_records_get_a_readable_error(records: Any) -> None:
 
 
 @pytest.mark.parametrize("count", [1, 3])
-def test_a_record_that_comes_too_early_waits_alone_and_in_a_batch(count: int) -> None:
+def test_early_record_is_retried_whether_sent_alone_or_in_a_batch(count: int) -> None:
     """Alone, the client tried for a minute; among others, the record was refused."""
 
     def answer(request: Request) -> tuple[int, Any]:
@@ -130,7 +130,7 @@ def test_a_record_that_stays_too_early_is_refused() -> None:
         (datetime(2026, 1, 1), "a datetime must have a time zone"),  # noqa: DTZ001
     ],
 )
-def test_invalid_json_is_reported_by_its_number(value: object, message: str) -> None:
+def test_unserialisable_record_is_reported_by_its_index(value: object, message: str) -> None:
     with pytest.raises(WrongArgument, match=f"^record 1: {message}"):
         list(encode_records([{}, {"x": value}], "/x"))
 
@@ -142,7 +142,7 @@ def test_a_request_that_is_too_large_for_a_proxy_is_halved() -> None:
     assert len(network.asked) == 3
 
 
-def test_one_record_that_is_too_large_does_not_keep_the_others_back() -> None:
+def test_oversized_record_does_not_block_the_others() -> None:
     found = handed_in(Network({URL: keeping(10)}), [1, "x" * 50, 3])
     assert [one.outcome for one in found] == ["stored", "refused", "stored"]
     assert found[1].problem is not None
@@ -169,7 +169,7 @@ def test_invalid_response_is_an_error(body: object) -> None:
         handed_in(Network({URL: lambda _request: (201, body)}), [1, 2])
 
 
-def test_a_request_that_is_refused_as_a_whole() -> None:
+def test_unauthorised_request_raises_an_error_with_a_token_hint() -> None:
     network = Network({URL: lambda _request: problem(401, "unauthorized", field="Authorization")})
     with pytest.raises(Refused, match=r"Client\(url, token=...\)"):
         handed_in(network, [1])

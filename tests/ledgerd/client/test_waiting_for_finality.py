@@ -35,7 +35,7 @@ class Ledger:
         return network.run(wait_for(network.client_of(), handed, state, timeout_s=timeout_s, now_s=lambda: network.now))
 
 
-def test_each_record_has_its_own_promise() -> None:
+def test_wait_returns_a_separate_state_for_each_record() -> None:
     handed = [
         SubmitResult("stored", "5", 0),
         SubmitResult("stored", "5", 1),
@@ -64,7 +64,7 @@ def test_timeout_reports_progress() -> None:
     assert Ledger().wait([]) == []
 
 
-def test_without_a_time_limit_of_ones_own_it_is_an_error() -> None:
+def test_default_timeout_raises_an_error_if_records_are_not_final() -> None:
     """It said "accepted", which programs took for final."""
     with pytest.raises(TimeoutError, match="1 of 2 records are not final after 30 s") as caught:
         Ledger().wait([SubmitResult("stored", "1", 0), SubmitResult("stored", "999", 0)], timeout_s=None)
@@ -72,7 +72,7 @@ def test_without_a_time_limit_of_ones_own_it_is_an_error() -> None:
     assert caught.value.states == ("final", "stored")
 
 
-def test_a_promise_that_there_is_not() -> None:
+def test_waiting_for_an_unknown_state_is_refused() -> None:
     with pytest.raises(WrongArgument, match=r"state: unknown state \(expected stored, accepted, included, final"):
         Ledger().wait([], "done")
     assert STATES[-1] == "final"

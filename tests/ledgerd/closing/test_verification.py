@@ -92,7 +92,7 @@ def verify(data, genesis=GENESIS):
     return verify_closing_archive(io.BytesIO(data), name="file", trust=lambda _: genesis)
 
 
-def test_the_report_keeps_apart_what_is_final_and_what_one_member_states():
+def test_report_separates_agreed_figures_from_one_members_claims():
     first, *lines = verify(archive()).lines()
     assert ", 3 records, up to block" in first
     assert lines[:3] == [
@@ -147,7 +147,7 @@ def other_items():
     ],
     ids=["only sent", "other amount", "stranger", "partner", "other records", "other chain"],
 )
-def test_signing_the_file_again_does_not_help_a_forger(forge, reason):
+def test_forged_archive_is_refused_even_if_signed_again(forge, reason):
     with pytest.raises(InvalidProof, match=reason):
         verify(forge())
 

@@ -17,7 +17,7 @@ KEY, OTHER = "0" * 40, "1" * 40
 
 
 @pytest.mark.parametrize("name", ["certificate_keys", "card_keys"])
-def test_both_names_are_read_wherever_options_stand(tmp_path: Path, name: str) -> None:
+def test_old_and_new_names_work_in_files_environment_and_flags(tmp_path: Path, name: str) -> None:
     file = tmp_path / "node.toml"
     file.write_text(f'{name} = ["{KEY}"]\n')
     for config in (
@@ -37,7 +37,7 @@ def test_an_error_says_the_name_that_was_given() -> None:
         load_agent_config({}, {"LEDGER_AGENT_TO": "ftp://a"})
 
 
-def test_each_old_name_leads_to_an_option_and_is_none_itself() -> None:
+def test_old_names_map_to_current_options_and_do_not_clash_with_them() -> None:
     for renamed, options in ((RENAMED_NODE_OPTIONS, OPTIONS), (RENAMED_AGENT_OPTIONS, AGENT_OPTIONS)):
         assert set(renamed.values()) <= set(options)
         assert not set(renamed) & set(options)
@@ -53,7 +53,7 @@ def test_each_old_name_leads_to_an_option_and_is_none_itself() -> None:
         (ledgerctl.app, "network new / --base 0"),
     ],
 )
-def test_flags_are_known_by_their_old_names(app: typer.Typer, words: str) -> None:
+def test_old_flag_names_are_still_accepted(app: typer.Typer, words: str) -> None:
     """Each command goes as far as to refuse the value."""
     done = CliRunner().invoke(app, words.split())
     assert done.exit_code == 1

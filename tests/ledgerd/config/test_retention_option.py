@@ -17,17 +17,17 @@ HOUR_MS = 3_600_000
 @pytest.mark.parametrize(
     ("text", "hours"), [("400d", 9_600), ("36h", 36), (" 7 days ", 168), ("1D", 24), ("1 hour", 1)]
 )
-def test_an_age_is_written_as_people_do(text: str, hours: int) -> None:
+def test_retention_is_parsed_in_days_or_hours(text: str, hours: int) -> None:
     assert load_config({"retention": text}, {}).retention == hours * HOUR_MS
 
 
 @pytest.mark.parametrize("text", ["", "400", "0d", "-1d", "1.5d", "5m", "two days", "1d2h"])
-def test_another_age_is_refused(text: str) -> None:
+def test_invalid_retention_is_refused(text: str) -> None:
     with pytest.raises(ConfigError, match="400d or 36h"):
         load_config({}, {"LEDGERD_RETENTION": text})
 
 
-def test_old_blocks_go_into_the_nodes_own_directory_unless_told_elsewhere(tmp_path: Path) -> None:
+def test_archive_defaults_to_a_folder_in_the_data_directory(tmp_path: Path) -> None:
     flags = {"data": str(tmp_path)}
     assert open_archive(load_config(flags, {})) is None
     place = open_archive(load_config({**flags, "retention": "1d"}, {}))

@@ -162,7 +162,7 @@ def everywhere(answer: Producers) -> list[NodeAnswers]:
 # -- all is well -----------------------------------------------------------------------------------------------------
 
 
-def test_nothing_is_wrong_with_four_that_are_well() -> None:
+def test_four_healthy_nodes_produce_only_ok_findings() -> None:
     findings = examine(Answers([node(name, proof=ProofResult(HEIGHT)) for name in NAMES], chain_id=CHAIN))
     assert [each for each in findings if each.level is not Level.OK or each.todo] == []
     assert {each.check for each in findings} == set(CHECKS) - {
@@ -193,7 +193,7 @@ def test_every_problem_comes_with_a_fix() -> None:
     assert [each for each in findings if not each.todo] == []
 
 
-def test_what_a_node_fetches_that_was_away_does_not_wait_for_finality() -> None:
+def test_pool_of_a_syncing_node_causes_no_finality_finding() -> None:
     """On a chain at rest its pool is all there is."""
     at_rest = {"final_age_ms": 30_000, "pool_records": 0}
     nodes = [node(name, status=at_rest) for name in NAMES[:3]]
@@ -201,7 +201,7 @@ def test_what_a_node_fetches_that_was_away_does_not_wait_for_finality() -> None:
     assert said(Answers([*nodes, away])) == [(Level.WARN, "sync", "delta")]
 
 
-def test_without_any_answer_only_that_is_said() -> None:
+def test_no_response_is_the_only_finding_if_no_node_responds() -> None:
     found = examine(Answers([], silent=[NoAnswer("http://x:1", "no response from the node", "start it")]))
     assert found == [Finding(Level.BAD, "answer", "http://x:1", "no response from the node", "start it")]
 
@@ -276,12 +276,12 @@ CASES: dict[str, tuple[dict[str, Any], list[tuple[Level, str, str]]]] = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_what_is_said_of_one_node(name: str) -> None:
+def test_each_fault_of_one_node_produces_the_expected_findings(name: str) -> None:
     changes, expected = CASES[name]
     assert said(Answers(four(**changes))) == expected
 
 
-def test_the_states_that_nodes_tell_have_their_advice() -> None:
+def test_every_abnormal_signing_and_sync_state_has_advice() -> None:
     from ledgerd.doctor.node_findings import SIGNING_TODO, SYNC_TODO
     from ledgerd.node.monitoring.node_status import SYNC_STATES
     from ledgerd.node.monitoring.signing_monitor import STATES
@@ -290,7 +290,7 @@ def test_the_states_that_nodes_tell_have_their_advice() -> None:
     assert set(SYNC_TODO) == set(SYNC_STATES) - {"in-step"}
 
 
-def test_a_node_of_another_chain_than_the_file_is_not_what_was_meant() -> None:
+def test_node_on_a_different_chain_than_expected_is_reported() -> None:
     found = told(Answers(four(), chain_id="99" * 32))
     assert [(each.level, each.check) for each in found] == [(Level.BAD, "chain")] * 4
 
@@ -317,7 +317,7 @@ def test_two_histories_are_reported_first() -> None:
         (200_001, 0, True),
     ],
 )
-def test_finality_is_late_where_records_wait_and_at_rest_after_three_heartbeats(
+def test_finality_is_late_sooner_with_pending_records_than_when_idle(
     age_ms: int, records: int, *, is_bad: bool
 ) -> None:
     status = {"final_age_ms": age_ms, "pool_records": records}
@@ -333,14 +333,14 @@ def test_records_that_have_just_arrived_on_a_quiet_chain_are_no_finding() -> Non
     assert said(Answers([node(name, status={"final_age_ms": 30_000, "pool_records": 5}) for name in NAMES])) == []
 
 
-def test_after_an_outage_of_all_producers_nobody_looks_for_one_that_is_down() -> None:
+def test_advice_after_a_full_outage_is_to_wait_if_all_producers_are_up() -> None:
     """On an idle chain, it takes two more blocks until one is final again."""
     found = told(Answers([node(name, status={"final_age_ms": 800_000, "pool_records": 0}) for name in NAMES]))
     expected = "All producers are up. If no other check shows a cause, wait for 3 min 20 s"
     assert [each.todo for each in found] == [expected]
 
 
-def test_a_chain_that_has_not_begun_is_not_well_and_not_late() -> None:
+def test_chain_that_has_not_started_gets_a_warning_with_its_start_time() -> None:
     """Everything else says that all is well; nothing would be final for days."""
     begin = BlockPoint(0, CHAIN, -1)
     status = {"head": begin, "final": begin, "final_age_ms": 0, "slot": -90_000}
@@ -371,7 +371,7 @@ def test_on_an_idle_chain_a_producer_that_is_down_is_silent(age_ms: int, *, is_s
     assert found == ([("delta", what)] if is_silent else [])
 
 
-def test_while_nothing_becomes_final_the_newest_block_tells_who_votes() -> None:
+def test_voters_are_judged_by_the_newest_block_while_finality_is_stalled() -> None:
     """Two of four were killed, and for a minute the doctor said that all of them vote."""
     stuck = {"head": BlockPoint(HEIGHT + 90, "11" * 32, 5_090), "final_age_ms": 73_000}
     votes = votes_of(alpha=HEIGHT + 90, beta=HEIGHT + 90)
@@ -438,16 +438,16 @@ def test_advice_is_about_the_cause() -> None:
     assert new.todo == "Ask the members to admit the node's key. See docs/start/join.md, Join a chain"
 
 
-def test_three_blocks_late_is_voting() -> None:
+def test_voter_three_blocks_behind_is_not_reported() -> None:
     assert told(Answers(everywhere(votes_of(delta=HEIGHT - 3)))) == []
 
 
-def test_a_vote_that_one_node_saw_is_a_vote() -> None:
+def test_vote_seen_by_only_one_node_counts() -> None:
     nodes = everywhere(votes_of(delta=10))
     assert told(Answers([*nodes[:3], node("delta")])) == []
 
 
-def test_a_vote_in_a_certificate_is_a_vote() -> None:
+def test_vote_seen_only_in_a_certificate_counts() -> None:
     nodes = [
         replace(each, recent=RecentBlocks(128, 0, {f"{3:040x}": HEIGHT})) for each in everywhere(votes_of(delta=10))
     ]
@@ -475,21 +475,21 @@ def test_with_seven_voters_one_silent_can_wait_and_three_stop_the_chain() -> Non
     }
 
 
-def test_a_voter_never_heard_of_is_silent_only_where_its_node_is_not_there() -> None:
+def test_voter_without_votes_is_bad_only_if_its_node_is_disconnected() -> None:
     assert said(Answers(everywhere(votes_of(delta=None)))) == [(Level.WARN, "votes", "delta")]
     peers = [PeerAnswer(name, "ledgerd/0.1.0", is_open_plaintext=False) for name in NAMES[1:3]]
     nodes = [node("alpha", producers=votes_of(delta=None), peers=peers)]
     assert said(Answers(nodes)) == [(Level.BAD, "votes", "delta"), (Level.WARN, "peers", "alpha")]
 
 
-def test_on_a_chain_without_a_block_nobody_is_silent() -> None:
+def test_no_voter_is_reported_before_the_first_block() -> None:
     begin = BlockPoint(0, CHAIN, -1)
     status = {"head": begin, "final": begin, "pool_records": 0}
     answer = votes_of(**dict.fromkeys(NAMES))
     assert told(Answers([node(name, status=status, producers=answer) for name in NAMES])) == []
 
 
-def test_certificates_tell_who_signed_them_as_far_as_the_set_is_known() -> None:
+def test_header_summary_counts_only_signers_of_the_known_voting_set() -> None:
     def sealed(height: int, slot: int, certificate: Certificate | None, records: int = 5) -> SealedHeader:
         totals = changed(EMPTY_TOTALS, records=records)
         none = bytes(32)
@@ -540,7 +540,7 @@ def test_one_sided_connection_is_reported() -> None:
     assert found == [("alpha http://alpha:8080", "the node lists beta as a peer, but not the other way round")]
 
 
-def test_of_two_nodes_of_one_member_nobody_says_which_is_meant() -> None:
+def test_one_sided_connection_is_not_reported_for_a_member_with_two_nodes() -> None:
     nodes = [node("alpha"), with_peers("beta", "gamma", "delta"), with_peers("beta", "alpha", "gamma", "delta")]
     found = [each.what for each in told(Answers(nodes)) if "but not the other way round" in each.what]
     assert found == []
@@ -596,7 +596,7 @@ def test_node_that_would_stop_is_reported_before_the_rules_change(
 
 
 @pytest.mark.parametrize(("minutes", "level"), [(5, None), (6, Level.WARN), (30, Level.WARN), (31, Level.BAD)])
-def test_a_change_of_the_voting_set_that_takes_too_long(minutes: int, level: Level | None) -> None:
+def test_slow_voting_set_change_is_reported_with_rising_severity(minutes: int, level: Level | None) -> None:
     since_ms = NOW_MS - minutes * 60_000
     nodes = [
         node(name, producers=producers(pending=answer_of(NextVotingSet, height=998)), pending_since_ms=since_ms)
@@ -646,7 +646,7 @@ AGENTS: dict[str, tuple[dict[str, Any], list[Level]]] = {
 
 
 @pytest.mark.parametrize("name", AGENTS)
-def test_what_is_said_of_an_agent(name: str) -> None:
+def test_each_agent_fault_produces_the_expected_findings(name: str) -> None:
     changes, levels = AGENTS[name]
     found = told(Answers([], agents=[AgentAnswers("http://agent:8090", changed(HEALTH, **changes))]))
     assert [(each.level, each.check, each.about) for each in found] == [
@@ -709,7 +709,7 @@ def test_topic_problems_are_reported() -> None:
     assert len([what for what in found if what.startswith("topic ")]) == 2
 
 
-def test_a_topic_for_final_records_is_looked_at() -> None:
+def test_kafka_export_problem_is_reported_with_the_lag() -> None:
     for problem, level in (("", Level.OK), ("cannot connect to any broker", Level.BAD)):
         status = {"handing_on": KafkaExportAnswer("kafka://b/final", HEIGHT - 7, problem)}
         findings = [each for each in examine(Answers(four(status=status))) if each.check == "topic"]
@@ -717,7 +717,7 @@ def test_a_topic_for_final_records_is_looked_at() -> None:
         assert ("7 blocks behind: cannot connect to any broker" in findings[0].what) == bool(problem)
 
 
-def test_a_topic_that_lacks_most_final_records_is_not_well() -> None:
+def test_kafka_export_that_is_far_behind_is_a_warning() -> None:
     """As after a start, before the node has heard from the brokers."""
     status = {"handing_on": KafkaExportAnswer("kafka://b/final", 0, "")}
     first, *_ = (each for each in examine(Answers(four(status=status))) if each.check == "topic")
@@ -746,7 +746,7 @@ def test_unknown_response_fields_are_ignored() -> None:
     assert read_answer({**document, "of_tomorrow": 1}, StatusAnswer) == STATUS
 
 
-def test_a_number_that_nobody_could_mean_is_no_answer() -> None:
+def test_huge_numbers_and_malformed_json_are_refused() -> None:
     """One node that lies so must not end the examination of all: what is computed of it would be no float."""
     for text in (b'{"disk": {"free_bytes": 1%s}}' % (b"0" * 400), b"[" * 100_000, b"{"):
         with pytest.raises(ValueError, match=r"."):
@@ -791,7 +791,7 @@ def test_no_numbers_and_words_are_too_strange(a: int, b: int, c: int, d: int, te
 # -- words and the command -------------------------------------------------------------------------------------------
 
 
-def test_lengths_sizes_and_numbers_in_words() -> None:
+def test_durations_sizes_and_counts_are_formatted_with_units() -> None:
     times = (0, 9_999, 10_000, 90_000, 3_600_000, 90_061_000)
     assert [duration_text(each) for each in times] == ["0 ms", "9999 ms", "10 s", "1 min 30 s", "1 h", "1 d 1 h"]
     assert [bytes_text(each) for each in (5, 2048, 3 << 20, 5 << 29, 1 << 41)] == [
@@ -804,7 +804,7 @@ def test_lengths_sizes_and_numbers_in_words() -> None:
     assert [format_count(each, "block") for each in (0, 1, 2_000)] == ["0 blocks", "1 block", "2,000 blocks"]
 
 
-def test_the_worst_counts() -> None:
+def test_overall_level_is_that_of_the_worst_finding() -> None:
     bad, warning, well = (Finding(level, "answer", "", "") for level in (Level.BAD, Level.WARN, Level.OK))
     assert [worst_level(each) for each in ([well, warning, bad], [warning, well], [well], [])] == [
         Level.BAD,
@@ -831,13 +831,13 @@ def doctor(monkeypatch: pytest.MonkeyPatch) -> Doctor:
     return run
 
 
-def test_the_status_of_the_command_says_how_bad_it_is(doctor: Doctor) -> None:
+def test_exit_status_reflects_the_worst_finding(doctor: Doctor) -> None:
     assert doctor(Answers(four()))[0] == 0
     assert doctor(Answers(four(status={"version": "0.2.0"})))[0] == 3
     assert doctor(Answers(four(status={"is_disk_full": True, "version": "0.2.0"})))[0] == 1
 
 
-def test_lines_are_for_people(doctor: Doctor) -> None:
+def test_quiet_output_shows_the_problem_the_fix_and_a_summary(doctor: Doctor) -> None:
     _, out = doctor(Answers(everywhere(votes_of(delta=HEIGHT - 4))), "--quiet")
     assert out.splitlines() == [
         "BAD   votes       delta: has not voted since block 997; the chain tolerates no further failures",
@@ -858,7 +858,7 @@ def test_the_guide_shows_what_is_printed_and_explains_every_check() -> None:
     assert re.findall(r"^\| `(\w+)` \|", section, re.MULTILINE) == list(CHECKS)
 
 
-def test_json_has_the_same(doctor: Doctor) -> None:
+def test_json_output_contains_all_findings_and_the_overall_level(doctor: Doctor) -> None:
     answers = Answers(four(status={"version": "0.2.0"}))
     _, out = doctor(answers, "--json")
     document = json.loads(out)

@@ -75,7 +75,7 @@ def test_nodes_of_one_history_do_not_conflict(cluster: Cluster, genesis: Genesis
     assert _compare_histories([]) == []
 
 
-def test_nodes_of_two_histories_do(cluster: Cluster, forked: Cluster, genesis: Genesis) -> None:
+def test_nodes_with_different_histories_conflict(cluster: Cluster, forked: Cluster, genesis: Genesis) -> None:
     pairs = ((cluster, "http://a"), (forked, "http://c"), (cluster, "http://b"))
     followers = [follower(chain, genesis, name)[0] for chain, name in pairs]
     for each in followers:

@@ -33,7 +33,7 @@ def test_certificate_is_described_by_subject_and_issuer(tmp_path: Path, pair: Pa
     assert (has_expired(found.first), has_expired(other)) == (False, True)
 
 
-def test_each_fault_names_its_file(tmp_path: Path, pair: Pair) -> None:
+def test_certificate_and_key_errors_name_the_file(tmp_path: Path, pair: Pair) -> None:
     other = write_certificate(tmp_path, "other", file="other")
     text = tmp_path / "text"
     text.write_text("no PEM")

@@ -35,11 +35,13 @@ PROXIES = [ip_network("127.0.0.0/8"), ip_network("10.1.0.0/16"), ip_network("200
         ("fe80::1%eth0", [], "fe80::/64"),
     ],
 )
-def test_a_client_is_known_by_its_address(remote: str, forwarded_for: list[str], client: str) -> None:
+def test_client_is_identified_by_its_remote_or_forwarded_address(
+    remote: str, forwarded_for: list[str], client: str
+) -> None:
     assert str(ClientLimits(PROXIES).client_of(remote, forwarded_for)) == client
 
 
-def test_a_client_has_so_many_connections_and_a_proxy_those_of_all(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connections_are_limited_per_client_but_not_for_a_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_limits, "CONNECTIONS_MAX", 2)
     limits = ClientLimits(PROXIES)
     first, second = limits.count_connection("198.51.100.7"), limits.count_connection("198.51.100.7")
@@ -52,7 +54,7 @@ def test_a_client_has_so_many_connections_and_a_proxy_those_of_all(monkeypatch: 
     assert None not in [limits.count_connection("127.0.0.1") for _ in range(5)]
 
 
-async def test_a_client_behind_a_proxy_has_so_many_requests_at_work(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_concurrent_requests_are_limited_per_client_behind_a_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
     """The connections are the proxy's, and a stream of calls may last for hours."""
     monkeypatch.setattr(client_limits, "CONNECTIONS_MAX", 2)
     limits, may_end = ClientLimits(PROXIES), asyncio.Event()

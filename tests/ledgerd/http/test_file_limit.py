@@ -25,7 +25,7 @@ asyncio.run(main())
 """
 
 
-async def test_connections_leave_files_for_others() -> None:
+async def test_server_recovers_from_more_connections_than_the_file_limit() -> None:
     """Each further connection logged a traceback, and nobody got through for ten seconds after all were closed."""
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-c", SERVER, cwd=ROOT, stdin=PIPE, stdout=PIPE, stderr=PIPE

@@ -137,12 +137,12 @@ def test_requests_in_any_pieces_are_the_same_requests(cuts: list[int]) -> None:
     assert (peer.server.body_bytes, peer.pipe.is_closed) == (0, False)
 
 
-def test_byte_by_byte() -> None:
+def test_requests_sent_one_byte_at_a_time_are_answered() -> None:
     peer = Peer()
     assert peer.send(*(bytes([byte]) for byte in post(b"xyz") * 2)) == [(200, "/a xyz")] * 2
 
 
-async def test_answers_come_in_the_order_of_requests_and_reading_stops_meanwhile() -> None:
+async def test_pipelined_requests_are_answered_in_order_while_reading_pauses() -> None:
     peer = Peer()
     peer.echo.is_slow = True
     assert peer.send(post(b"1") + post(b"2") + b"POST", b" /") == []
@@ -159,7 +159,7 @@ async def test_answers_come_in_the_order_of_requests_and_reading_stops_meanwhile
     assert peer.server.body_bytes == 0
 
 
-async def test_a_peer_that_does_not_read_gets_no_more_answers() -> None:
+async def test_responses_are_held_back_until_the_client_reads_again() -> None:
     peer = Peer()
     peer.connection.pause_writing()
     assert peer.send(post(b"1")) == []
@@ -167,7 +167,7 @@ async def test_a_peer_that_does_not_read_gets_no_more_answers() -> None:
     assert peer.pipe.answers == [(200, "/a 1")]
 
 
-async def test_a_peer_that_stopped_sending_is_answered_all_the_same() -> None:
+async def test_half_closed_connection_still_gets_its_responses() -> None:
     peer = Peer()
     peer.echo.is_slow = True
     peer.send(post(b"1") + post(b"2"))
@@ -198,7 +198,7 @@ async def test_disconnected_client_gets_no_response() -> None:
         (b"GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n", False),
     ],
 )
-def test_a_connection_ends_when_the_request_says_so(request_: bytes, *, is_last: bool) -> None:
+def test_connection_is_closed_unless_the_request_allows_keep_alive(request_: bytes, *, is_last: bool) -> None:
     peer = Peer()
     assert [status for status, _ in peer.send(request_)] == [200]
     assert (peer.pipe.is_closed, b"Connection: close" in peer.pipe.written) == (is_last, is_last)
@@ -225,7 +225,7 @@ def test_request_refused_at_expect_continue_needs_no_body() -> None:
     assert peer.pipe.is_ended
 
 
-def test_a_refused_request_leaves_the_connection_in_order() -> None:
+def test_connection_stays_usable_after_a_refused_request() -> None:
     peer = Peer()
     answers = peer.send(post(b"abc", "/forbidden") + post(b"1"))
     assert answers == [(400, "path: not this one"), (200, "/a 1")]
@@ -260,7 +260,7 @@ def test_request_over_the_limits_is_refused(stream: bytes, status: int, *, in_by
     assert peer.server.body_bytes == 0
 
 
-def test_a_head_that_never_ends_is_not_kept() -> None:
+def test_endless_request_head_is_refused_with_431() -> None:
     peer = Peer()
     sent = 0
     while not peer.pipe.written and sent < 10 * HEAD_BYTES_MAX:
@@ -270,7 +270,7 @@ def test_a_head_that_never_ends_is_not_kept() -> None:
     assert sent < 2 * HEAD_BYTES_MAX
 
 
-def test_all_bodies_together_have_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_total_size_of_buffered_bodies_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_server, "BODIES_BYTES_MAX", 150)
     peer = Peer()
     peer.send(post(b"x" * 90)[:-1])
@@ -455,5 +455,5 @@ def test_no_bytes_break_it(noise: bytes, before: bytes) -> None:
     ("url", "path"),
     [(b"/a/b?c=d", b"/a/b"), (b"http://h:1/a?b", b"/a"), (b"http://h", b"/"), (b"*", b"*"), (b"/", b"/")],
 )
-def test_paths(url: bytes, path: bytes) -> None:
+def test_path_is_extracted_from_the_request_target(url: bytes, path: bytes) -> None:
     assert path_of(url) == path

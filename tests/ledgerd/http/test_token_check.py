@@ -48,7 +48,7 @@ def test_a_token_that_has_ended_is_refused_at_once(monkeypatch: pytest.MonkeyPat
             tokens.check(b"Bearer one")
 
 
-def test_tokens_are_let_in_however_many_ways_they_are_written(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_token_is_accepted_in_every_header_form_with_a_bounded_cache(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(messages, "CACHED_TOKENS_MAX", 1)
     tokens = TokenCheck([Token(b"one")])
     for authorization in (b"Bearer one", b"bearer  one", b"Basic OnR3bw==", b"Basic Om9uZQ==") * 2:

@@ -30,7 +30,9 @@ async def waits_for_ever() -> None:
 
 
 @pytest.mark.parametrize(("stop", "closed"), [(well, 0), (cancels_itself, 1), (waits_for_ever, 1)])
-async def test_a_client_ends_whatever_the_brokers_do(stop, closed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_client_stops_even_if_its_shutdown_hangs_or_is_cancelled(
+    stop, closed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(connecting, "STOP_TIMEOUT_S", 0.01)
     calls = []
 
@@ -53,14 +55,14 @@ WORDS = {
 
 
 @pytest.mark.parametrize("what", WORDS)
-def test_errors_are_put_into_words(what: str) -> None:
+def test_kafka_errors_are_translated_to_readable_messages(what: str) -> None:
     for error in WORDS[what]:
         fault = explain_error(error, ADDRESS)
         assert isinstance(fault, KafkaRequestFailed)
         assert (fault.what, fault.where) == (what, str(ADDRESS))
 
 
-def test_a_fault_of_the_program_stays_one() -> None:
+def test_programming_error_is_passed_through_unchanged() -> None:
     error = KeyError("x")
     assert explain_error(error, ADDRESS) is error
 

@@ -59,7 +59,9 @@ async def test_peer_is_penalised_for_the_forged_transaction(raws: list[bytes]) -
     assert node.counters.rejected == {BadSignature.code: 1}
 
 
-async def test_a_small_write_waits_for_what_can_share_it(raws: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_small_write_is_filled_up_with_waiting_transactions(
+    raws: list[bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(admission_queue, "CHECK_BUDGET_S", 60)
     monkeypatch.setattr(admission_queue, "GROUP_MAX", COUNT // 2)
     node = node_of(raws)

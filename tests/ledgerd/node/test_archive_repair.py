@@ -135,7 +135,7 @@ def damages(portions: Iterator[VerifiedPortion]) -> list[StoreDamaged]:
     return [portion.damage for portion in portions if portion.damage is not None]
 
 
-async def test_files_that_hold_are_read_whole(place: Place) -> None:
+async def test_intact_files_are_checked_in_full_without_findings(place: Place) -> None:
     portions = list(place.files.check_files())
     assert damages(iter(portions)) == []
     sizes = sum(path.stat().st_size for path in place.folder.iterdir())
@@ -197,7 +197,7 @@ async def test_forged_data_is_not_stored(place: Place) -> None:
     assert not (place.folder / SECOND).exists()
 
 
-async def test_a_file_that_was_copied_back_is_left_alone(place: Place) -> None:
+async def test_file_restored_by_the_operator_is_not_repaired_again(place: Place) -> None:
     data = (place.folder / SECOND).read_bytes()
     spoil(place.folder / SECOND, "cut")
     list(place.files.check_files())
@@ -206,7 +206,9 @@ async def test_a_file_that_was_copied_back_is_left_alone(place: Place) -> None:
     assert (place.peer.asked, place.files.damaged) == ([], {})
 
 
-async def test_a_store_that_lists_half_lacks_nothing(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_incomplete_storage_listing_is_not_reported_as_damage(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Each file is asked for by its name."""
     half = place.archive.names()[:1]
     monkeypatch.setattr(place.archive, "names", lambda: half)
@@ -214,7 +216,7 @@ async def test_a_store_that_lists_half_lacks_nothing(place: Place, monkeypatch: 
     assert place.files.damaged == {}
 
 
-async def test_a_disk_that_is_not_mounted_is_no_damage(place: Place) -> None:
+async def test_unmounted_disk_is_not_reported_as_damage(place: Place) -> None:
     """Nobody fetches a year of blocks into an empty folder."""
     for path in place.folder.iterdir():
         path.unlink()

@@ -50,7 +50,7 @@ async def ids(store: LevelStore, genesis: Genesis, place: ArchiveStorage, tmp_pa
     return found
 
 
-async def test_all_is_answered_a_part_at_a_time(
+async def test_archived_blocks_are_served_one_file_per_request(
     store: LevelStore, genesis: Genesis, place: ArchiveStorage, ids: list[tuple[bytes, bytes]]
 ) -> None:
     whole = StoreWithArchive(store, chain_id_of(genesis), place, heights=HEIGHTS)
@@ -85,7 +85,7 @@ async def test_further_requests_during_a_read_are_answered_at_once(
     assert read_if_available(whole.body, ids[5][1]) is not None
 
 
-async def test_without_its_archive_a_node_says_that_it_has_nothing(
+async def test_request_gets_no_data_if_the_archive_is_unavailable(
     store: LevelStore, genesis: Genesis, place: ArchiveStorage, ids: list[tuple[bytes, bytes]], tmp_path: Path
 ) -> None:
     shutil.rmtree(tmp_path / "archive")
@@ -99,7 +99,9 @@ async def test_without_its_archive_a_node_says_that_it_has_nothing(
         assert read_if_available(whole.body, ids[0][1]) is None
 
 
-async def test_other_questions_pass(store: LevelStore, genesis: Genesis, place: ArchiveStorage) -> None:
+async def test_messages_that_need_no_archive_are_not_intercepted(
+    store: LevelStore, genesis: Genesis, place: ArchiveStorage
+) -> None:
     whole = StoreWithArchive(store, chain_id_of(genesis), place, heights=HEIGHTS)
     archive = Inbox(whole).archive
     assert not archive.intercept(GetTransactions([bytes(32)]), PEER)

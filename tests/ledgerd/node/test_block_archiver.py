@@ -111,7 +111,7 @@ def segment_bytes(store: LevelStore) -> int:
     return sum(path.stat().st_size for path in (store._path / "segments").iterdir())
 
 
-async def test_old_blocks_leave_and_are_found_all_the_same(
+async def test_archived_blocks_leave_the_store_and_remain_readable(
     store: LevelStore, genesis: Genesis, place: ArchiveStorage, tmp_path: Path
 ) -> None:
     transactions = tx_ids(genesis, store)
@@ -138,7 +138,7 @@ async def test_old_blocks_leave_and_are_found_all_the_same(
     await asyncio.to_thread(read_all)
 
 
-async def test_the_data_directory_is_audited_with_what_it_dropped(
+async def test_audit_of_a_data_directory_includes_its_archive(
     store: LevelStore, genesis: Genesis, place: ArchiveStorage, tmp_path: Path
 ) -> None:
     await all_steps(keeper(store, genesis, place, tmp_path))
@@ -162,7 +162,7 @@ async def test_the_data_directory_is_audited_with_what_it_dropped(
         assert done.exception.where.startswith(str(where))
 
 
-async def test_a_row_too_many_is_told_from_those_of_dropped_blocks(
+async def test_audit_tells_a_stray_row_from_the_rows_of_archived_blocks(
     store: LevelStore, genesis: Genesis, place: ArchiveStorage, tmp_path: Path
 ) -> None:
     await all_steps(keeper(store, genesis, place, tmp_path))
@@ -195,7 +195,7 @@ async def test_the_event_loop_never_waits_for_an_archive(
     assert whole.body(tx_id)
 
 
-async def test_large_blocks_are_not_held_many_at_a_time(
+async def test_archive_cache_is_limited_by_size(
     store: LevelStore, genesis: Genesis, place: ArchiveStorage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Some that were read last stay at hand, up to a size; the last one does whatever its size."""
@@ -213,7 +213,7 @@ async def test_large_blocks_are_not_held_many_at_a_time(
     assert await asyncio.to_thread(at_hand, 0) == [False, False, True]
 
 
-async def test_an_archive_out_of_reach_is_named(
+async def test_unavailable_archive_error_names_the_file(
     store: LevelStore, genesis: Genesis, place: ArchiveStorage, tmp_path: Path
 ) -> None:
     _, tx_id = tx_ids(genesis, store)[0]
@@ -257,7 +257,7 @@ async def test_recent_blocks_are_not_archived(
     assert read_dropped_blocks(store).floor == 8
 
 
-async def test_only_what_no_later_block_may_hold_is_unneeded(
+async def test_transaction_is_unneeded_only_if_expired_at_the_final_block(
     store: LevelStore, genesis: Genesis, place: ArchiveStorage, tmp_path: Path
 ) -> None:
     """A node that catches up stores blocks of long ago before they are final: by its clock all in them has expired."""
@@ -274,7 +274,7 @@ async def test_only_what_no_later_block_may_hold_is_unneeded(
     assert {tx_id: not kept._is_unneeded(tx_id) for tx_id in lives} == lives
 
 
-async def test_a_node_goes_on_from_what_is_left(
+async def test_engine_still_knows_archived_transactions_and_records(
     store: LevelStore, genesis: Genesis, place: ArchiveStorage, tmp_path: Path
 ) -> None:
     """Nothing that consensus needs was dropped: records of old count as counted, and new blocks are sealed."""
@@ -338,7 +338,7 @@ async def test_nothing_is_dropped_while_the_archive_fails(
 
 
 @pytest.mark.parametrize("fault", ["", "cut", "altered"])
-async def test_a_file_that_is_there_already_is_verified_first(
+async def test_existing_archive_file_is_kept_if_intact_and_rewritten_if_not(
     store: LevelStore, genesis: Genesis, place: ArchiveStorage, tmp_path: Path, fault: str
 ) -> None:
     """As ledgerctl archive may have made it; or a disk spoiled it since."""
@@ -365,7 +365,7 @@ def of_a_later_release(good: bytes) -> bytes:
     ("change", "told"),
     [(of_another_chain, "different chain"), (of_a_later_release, "unsupported archive format version")],
 )
-async def test_a_file_of_somebody_else_is_never_replaced(
+async def test_archive_file_of_another_chain_or_release_is_never_replaced(
     store: LevelStore,
     genesis: Genesis,
     place: ArchiveStorage,
@@ -382,7 +382,7 @@ async def test_a_file_of_somebody_else_is_never_replaced(
     assert (path.read_bytes(), read_dropped_blocks(store).floor) == (theirs, 0)
 
 
-async def test_a_full_disk_is_emptied(
+async def test_blocks_can_be_archived_remotely_when_the_disk_is_full(
     store: LevelStore, genesis: Genesis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Into a store elsewhere: to drop needs none of the room that other writes leave."""

@@ -83,7 +83,7 @@ def test_version_1_peer_is_sent_nothing(make: Make) -> None:
     assert (list(network.under_way), other.published, one.wire.is_reachable("bora")) == ([], [], False)
 
 
-def test_one_node_of_a_member_is_asked_and_another_one_where_that_is_down(make: Make) -> None:
+def test_messages_are_spread_over_a_members_reachable_nodes(make: Make) -> None:
     network = make("alba", "bora", "bora", links="01 02 12")
     one, *others = network.nodes
     for number in range(50):
@@ -131,7 +131,7 @@ def test_flooding_through_a_peer_is_throttled_at_that_peer(make: Make) -> None:
     assert addressee.heard == [("evil", call(1))]
 
 
-def test_a_peer_between_can_neither_read_nor_change_nor_repeat(make: Make) -> None:
+def test_relaying_peer_cannot_read_alter_or_replay_a_message(make: Make) -> None:
     network = make("alba", "bora", "cima", links="01 12")
     one, between, other = network.nodes
     assert one.wire.send("cima", call(1))
@@ -175,7 +175,7 @@ def test_node_detects_a_lost_message(make: Make) -> None:
     assert other.wire.has_all_messages("alba")
 
 
-def test_a_clock_that_is_off(make: Make) -> None:
+def test_late_message_is_dropped_and_counted_as_missing(make: Make) -> None:
     """Its messages are dropped, and nothing is concluded from that."""
     network = make("alba", "bora", links="01")
     one, other = network.nodes
@@ -211,7 +211,7 @@ def test_silence_means_nothing_while_a_node_of_the_member_is_away(make: Make) ->
     assert not other.wire.is_reachable("alba")
 
 
-def test_nobody_waits_for_a_node_key_that_was_rotated(make: Make) -> None:
+def test_certificate_of_a_rotated_node_key_is_replaced(make: Make) -> None:
     network = make("alba", "bora", links="01")
     one, other = network.nodes
     early, late = one.key, PrivateKey.from_seed(b"next")
@@ -269,7 +269,7 @@ def test_certificate_flood_is_throttled_and_not_relayed(make: Make) -> None:
     assert victim.heard == [("cima", call(1))]
 
 
-def test_one_member_cannot_take_the_room_of_others(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_notice_storage_is_limited_per_member(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "NOTICES_BYTES_PER_MEMBER", 10 * (limits.NOTICE_OVERHEAD_BYTES + 4))
     network = make("alba", "evil", "cima", links="01 02 12")
     victim, evil, other = network.nodes
@@ -285,7 +285,7 @@ def test_one_member_cannot_take_the_room_of_others(make: Make, monkeypatch: pyte
     assert victim.published[-1] == ("cima", b"here")
 
 
-def test_a_name_that_is_published_again(make: Make) -> None:
+def test_republished_notice_replaces_the_one_with_the_same_name(make: Make) -> None:
     network = make("alba", "bora", links="01")
     one, other = network.nodes
     for raw in (b"here", b"there"):
@@ -312,7 +312,7 @@ def test_forged_notice_penalises_its_sender(make: Make, fields: dict[str, object
     assert other.published == []
 
 
-def test_requests_without_end_are_not_answered(make: Make) -> None:
+def test_responses_to_a_flood_of_notice_requests_are_limited(make: Make) -> None:
     network = make("alba", "evil", links="01")
     one, evil = network.nodes
     one.wire.publish_notice(b"here", until_ms=START_MS + 60_000, name=bytes(16))
@@ -323,7 +323,7 @@ def test_requests_without_end_are_not_answered(make: Make) -> None:
     assert not evil.take(VirtualNode(network, one.key, "gone"), Reaches([bytes(20)]))
 
 
-def test_news_without_end_cost_little(make: Make) -> None:
+def test_flood_of_digests_and_reachability_updates_is_throttled(make: Make) -> None:
     network = make("alba", "evil", "cima", links="01 02")
     victim, evil, _ = network.nodes
     said = NoticeDigests([MemberNoticeDigests("cima", 64, bytes(range(1, 129)) * 4)])
@@ -342,7 +342,7 @@ def test_news_without_end_cost_little(make: Make) -> None:
     assert victim.heard == [("cima", call(1))]
 
 
-def test_a_member_that_is_removed_is_forgotten(make: Make) -> None:
+def test_removed_member_loses_its_notices_and_becomes_unreachable(make: Make) -> None:
     network = make("alba", "bora", links="01")
     one, other = network.nodes
     one.wire.publish_notice(b"here", until_ms=START_MS + 3_600_000)
@@ -356,7 +356,7 @@ def test_a_member_that_is_removed_is_forgotten(make: Make) -> None:
     )
 
 
-def test_whoever_slept_does_not_know_what_others_said(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_suspended_node_treats_members_as_unreachable_for_a_while(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
     network = make("alba", "bora", links="01")
     network.pass_time(5)
     assert network.nodes[1].wire.has_all_messages("alba")
@@ -367,7 +367,7 @@ def test_whoever_slept_does_not_know_what_others_said(make: Make, monkeypatch: p
     assert network.nodes[1].wire.has_all_messages("alba")
 
 
-def test_a_member_asks_its_own_nodes_as_it_does_others(make: Make) -> None:
+def test_member_can_query_its_own_nodes(make: Make) -> None:
     network = make("alba", "alba", "bora", links="01 02 12")
     answers: list[ConfirmationStatus] = []
 
@@ -392,7 +392,7 @@ def test_a_member_asks_its_own_nodes_as_it_does_others(make: Make) -> None:
     assert not other.wire.is_reachable("")
 
 
-def test_a_node_of_the_last_release_takes_no_call_for_forged(make: Make) -> None:
+def test_ping_from_the_previous_release_gets_a_pong_marked_as_late(make: Make) -> None:
     """It asks with a Ping, and takes silence for a denial unless ``is_late`` is 1."""
     network = make("alba", "bora", links="01")
     old, new = network.nodes
@@ -405,7 +405,7 @@ def test_a_node_of_the_last_release_takes_no_call_for_forged(make: Make) -> None
     assert new.heard == []
 
 
-def test_whoever_remembers_calls_is_told_of_nodes_that_forget(make: Make) -> None:
+def test_lost_and_restarted_nodes_trigger_their_callbacks(make: Make) -> None:
     network = make("alba", "bora", "cima", links="01 12")
     told: list[str] = []
     wire = network.nodes[0].wire
@@ -454,7 +454,7 @@ def test_unsent_message_is_detected_as_missing(make: Make) -> None:
     assert other.wire.has_all_messages("alba")
 
 
-def test_lagging_node_may_not_know_a_numbers_owner(make: Make) -> None:
+def test_lagging_node_does_not_claim_to_have_all_messages(make: Make) -> None:
     network = make("alba", "bora", links="01")
     network.pass_time(5)
     other = network.nodes[1]

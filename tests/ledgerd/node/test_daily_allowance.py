@@ -48,7 +48,7 @@ async def test_submissions_over_the_allowance_are_refused_until_the_next_day(pla
     await node.stop()
 
 
-async def test_a_peer_cannot_bring_in_more_either(place: Place) -> None:
+async def test_transactions_from_peers_are_subject_to_the_allowance(place: Place) -> None:
     node, peer = place.node(), producer_key(1).key_id
     node.driver.peer_up(peer)
     node.start()

@@ -60,7 +60,7 @@ class Place:
         return next(iter(due_enactments(self.engine, self.book, [producer_key(0)], now_ms=time_of(slot))), None)
 
 
-def test_consents_add_up_and_outlast_a_restart() -> None:
+def test_consents_accumulate_and_survive_a_restart() -> None:
     place = Place()
     assert place.book.add([wanted(FIRST, 0)])
     assert place.book.add([wanted(FIRST, 1, 2)])
@@ -84,7 +84,7 @@ def test_withdrawn_decision_no_longer_counts() -> None:
         place.book.add([forged])
 
 
-def test_a_key_that_came_with_a_branch_that_lost_counts_for_nobody() -> None:
+def test_withdrawal_by_a_key_from_an_abandoned_branch_does_not_count() -> None:
     place = Place()
     place.book.add([wanted(FIRST, 0, 1)])
     place.book.add([wanted(FIRST, withdrawn=(1,))])
@@ -94,7 +94,7 @@ def test_a_key_that_came_with_a_branch_that_lost_counts_for_nobody() -> None:
     assert known.count_withdrawals(other, "carrier-01") == 0
 
 
-def test_strangers_and_liars() -> None:
+def test_unknown_signers_are_ignored_and_invalid_consents_are_refused() -> None:
     place = Place()
     stranger = PrivateKey.from_seed(b"a stranger")
     assert not place.book.add([DecisionConsents(FIRST, [signed(stranger, FIRST_ID)], [], 1)])
@@ -111,7 +111,7 @@ def test_decision_that_cannot_be_next_is_not_kept(decision: Decision) -> None:
     assert not place.book.add([wanted(decision, 0, 1, 2)])
 
 
-def test_one_member_cannot_keep_the_others_from_being_heard() -> None:
+def test_one_member_cannot_crowd_out_the_decisions_of_others() -> None:
     place = Place()
     flood = [wanted(replace(FIRST, last_epoch=100 + n), 3) for n in range(20)]
     place.book.add(flood)
@@ -149,7 +149,7 @@ def test_decision_is_submitted_when_ready() -> None:
     assert (place.book.open_decisions(), place.book.as_messages()) == ([], [])
 
 
-def test_a_program_that_cannot_follow_says_so() -> None:
+def test_node_reports_that_it_does_not_support_a_decision() -> None:
     place = Place(newest=1)
     place.book.add([wanted(FIRST, 0, 1, 2)])
     assert [one.is_able for one in place.book.as_messages()] == [0]

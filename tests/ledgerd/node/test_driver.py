@@ -222,7 +222,7 @@ async def test_queue_is_bounded_in_bytes_while_the_disk_is_stuck(place: Place) -
     await node.stop()
 
 
-async def test_a_transaction_whose_write_is_under_way_is_not_called_expired() -> None:
+async def test_transaction_being_written_is_reported_as_stored() -> None:
     """Whoever reads that signs the records anew."""
     store = SlowStore()
     place = Place(store=store)
@@ -239,7 +239,7 @@ async def test_a_transaction_whose_write_is_under_way_is_not_called_expired() ->
     assert during == TransactionStatus("stored")
 
 
-async def test_nothing_is_called_final_before_that_is_on_disk() -> None:
+async def test_finality_is_reported_only_after_it_is_written_to_disk() -> None:
     """A node's own vote may be what makes a block final: until it is written and sent, a crash could undo that."""
     place = Place(producers=1)
     tx_id, raw = place.transaction(made_ms=place.world.slot_start_ms(0))
@@ -271,7 +271,7 @@ def test_a_damaged_transaction_that_is_on_no_chain_is_expired(monkeypatch: pytes
     assert node.transaction_status(tx_id) == TransactionStatus("expired")
 
 
-def test_what_was_archived_before_is_told_by_a_node_that_archives_no_more(place: Place) -> None:
+def test_status_shows_archived_blocks_after_archiving_is_turned_off(place: Place) -> None:
     assert place.node().status().archive is None
     place.store.write(WriteBatch([(DROPPED, encode(DroppedBlocksRow(1_024, 1_024)))]))
     assert place.node().status().archive == ArchiveStatus(1_024, "")
@@ -538,7 +538,7 @@ def test_node_founded_with_a_fast_clock_seals_once_it_is_corrected(
     assert node.engine.head.height > 0
 
 
-async def test_a_transaction_that_governs_is_refused_at_once_where_it_does_not_fit() -> None:
+async def test_inapplicable_governance_transaction_is_refused_at_once() -> None:
     """And one that is on disk already is no error, whatever became of it since."""
     place = Place(1)
     node = place.node()

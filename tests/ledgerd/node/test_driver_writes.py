@@ -142,7 +142,7 @@ async def test_the_same_again_during_its_write_is_stored_once_and_not_new() -> N
         assert len(node.engine.pool) == 1
 
 
-async def test_a_bad_one_during_a_write_is_refused_before_the_write_ends() -> None:
+async def test_invalid_transaction_is_refused_without_waiting_for_a_write() -> None:
     async with running_node() as (node, store, raws):
         store.gate.clear()
         first = node.driver.submit(raws[0])
@@ -154,7 +154,7 @@ async def test_a_bad_one_during_a_write_is_refused_before_the_write_ends() -> No
         assert not first.done()
 
 
-async def test_a_store_that_fails_tells_everybody_who_waits_and_ends_the_driver() -> None:
+async def test_store_failure_fails_all_waiting_submissions_and_stops_the_driver() -> None:
     async with running_node() as (node, store, raws):
         store.gate.clear()
         store.error = StoreDamaged("the disk is broken")

@@ -13,7 +13,7 @@ from ledgerd.node.governance_turns import submit_due_transactions
 from tests.waiting import WAIT_S
 
 
-async def test_a_refusal_does_not_end_it() -> None:
+async def test_submission_loop_continues_after_a_refusal() -> None:
     engine: Any = SimpleNamespace(genesis=SimpleNamespace(parameters=SimpleNamespace(slot_ms=1)))
     outcomes: list[Exception | None] = [StoreFull("no room"), None]
     is_over = asyncio.Event()

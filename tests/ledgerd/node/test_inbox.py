@@ -56,7 +56,7 @@ def pauses(inbox: Inbox, peer: bytes = PEER) -> bool:
     return pause is not None
 
 
-def test_peer_that_wastes_time_is_read_later(clock: Clock) -> None:
+def test_peer_that_sends_useless_messages_is_paused(clock: Clock) -> None:
     inbox = Inbox(WastedTime())
     handle(inbox, clock, NEWS, Verdict.ACCEPT)
     assert not pauses(inbox)
@@ -65,7 +65,7 @@ def test_peer_that_wastes_time_is_read_later(clock: Clock) -> None:
     assert not pauses(inbox, OTHER)
 
 
-def test_answers_count_for_a_part(clock: Clock) -> None:
+def test_time_spent_answering_a_peer_counts_at_a_reduced_rate(clock: Clock) -> None:
     """An honest peer that catches up asks for everything there is."""
     inbox = Inbox(WastedTime())
     question = GetTransactions([bytes(32)])
@@ -75,7 +75,7 @@ def test_answers_count_for_a_part(clock: Clock) -> None:
     assert pauses(inbox)
 
 
-def test_questions_that_are_answered_at_once_count_as_well(clock: Clock) -> None:
+def test_flood_of_cheap_requests_pauses_the_peer(clock: Clock) -> None:
     """Each costs a turn: a member that asked for what took no time used most of a core."""
     inbox = Inbox(WastedTime())
     question = GetTransactions([bytes(32)])
@@ -85,7 +85,7 @@ def test_questions_that_are_answered_at_once_count_as_well(clock: Clock) -> None
 
 
 @pytest.mark.parametrize("is_useful", [True, False])
-def test_a_block_counts_once_it_turned_out_to_be_of_no_use(clock: Clock, is_useful: bool) -> None:
+def test_time_spent_on_a_block_counts_only_if_the_block_is_useless(clock: Clock, is_useful: bool) -> None:
     """Sixty thousand final transactions in one that is too old: to look for them takes half a second."""
     inbox = Inbox(WastedTime())
     handle(inbox, clock, BLOCK, Verdict.ACCEPT)

@@ -51,7 +51,7 @@ def grown(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, L
         store.close()
 
 
-def test_it_proves_what_it_has_seen(grown: tuple[Cluster, LevelStore, int]) -> None:
+def test_joined_node_proves_history_from_its_snapshot_onwards(grown: tuple[Cluster, LevelStore, int]) -> None:
     cluster, store, joined = grown
     size = cluster.peers[0].engine.final.height
     ids = [CHAIN_ID, *(read_final_id(cluster.peers[0].store, height) or b"" for height in range(1, size))]
@@ -73,7 +73,7 @@ def is_whole(store: Store, height: int) -> bool:
     return block is not None and all(store.body(item.tx_id) for item in block.body)
 
 
-async def test_it_archives_whole_files_and_keeps_what_is_too_little_for_one(
+async def test_joined_node_archives_full_files_and_keeps_the_blocks_before_them(
     grown: tuple[Cluster, LevelStore, int], tmp_path: Path
 ) -> None:
     cluster, store, joined = grown

@@ -30,7 +30,7 @@ def play(bench: Bench, first: int, end: int) -> None:
         bench.run_slot(slot)
 
 
-def test_a_members_node() -> None:
+def test_node_identifies_its_member_and_the_node_keys_of_peers() -> None:
     bench = Bench(4)
     identity = NodeKeys(bench.engines[1], (producer_key(1),))
     assert (identity.member_id, identity.is_known, identity.connection_key) == (member_name(1), True, producer_key(1))
@@ -42,7 +42,7 @@ def test_a_members_node() -> None:
     assert identity.voting_keys_of_members([submit_key(2).key_id, STRANGER.key_id]) == {producer_key(2).key_id}
 
 
-def test_a_key_that_may_have_come_up_since() -> None:
+def test_unknown_key_may_have_joined_only_if_the_head_is_stale() -> None:
     """Only while the head is so old that there must be blocks which are not here."""
     bench = Bench(4)
     play(bench, 0, 5)
@@ -59,24 +59,24 @@ def test_a_key_that_may_have_come_up_since() -> None:
         ((producer_key(1), producer_key(2)), "different members"),
     ],
 )
-def test_keys_that_will_not_do(keys: tuple[PrivateKey, ...], words: str) -> None:
+def test_unknown_unusable_or_mixed_member_keys_are_refused(keys: tuple[PrivateKey, ...], words: str) -> None:
     with pytest.raises(ConfigError, match=words):
         NodeKeys(Bench(4).observer, keys)
 
 
-def test_a_key_that_is_yet_to_be_admitted() -> None:
+def test_joining_node_may_use_a_key_that_is_not_yet_admitted() -> None:
     identity = NodeKeys(Bench(4).observer, (STRANGER,), is_joining=True)
     assert (identity.member_id, identity.is_known, identity.connection_key) == (None, False, STRANGER)
     with pytest.raises(ConfigError, match="different members"):
         NodeKeys(Bench(4).observer, (producer_key(1), producer_key(2)), is_joining=True)
 
 
-def test_a_key_that_is_the_next_one_but_not_known_yet() -> None:
+def test_current_key_is_used_while_the_next_key_is_unknown() -> None:
     identity = NodeKeys(Bench(4).observer, (producer_key(1), STRANGER))
     assert (identity.member_id, identity.connection_key) == (member_name(1), producer_key(1))
 
 
-def test_a_key_rotates() -> None:
+def test_node_switches_to_the_new_key_when_the_old_one_ends() -> None:
     """The old key is met with until it has ended, then the new one; both vote for their member meanwhile."""
     bench = Bench(4)
     change = rotation(bench)
@@ -98,7 +98,7 @@ def test_a_key_rotates() -> None:
     assert NodeKeys(bench.engines[3], (NEW,)).connection_key is NEW
 
 
-def test_a_key_that_is_revoked_meets_nobody_once_it_is_out_of_office(capsys: pytest.CaptureFixture[str]) -> None:
+def test_revoked_node_key_becomes_unknown_and_is_logged_once(capsys: pytest.CaptureFixture[str]) -> None:
     bench = Bench(5)
     identity = NodeKeys(bench.engines[2], (producer_key(2),))
     assert identity.connection_key is producer_key(2)

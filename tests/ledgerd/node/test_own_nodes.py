@@ -27,7 +27,7 @@ def network() -> Iterator[Network]:
     made.close()
 
 
-async def test_a_call_between_its_customers_may_come_back_to_the_other_proxy(network: Network) -> None:
+async def test_call_within_one_member_is_verified_at_either_of_its_nodes(network: Network) -> None:
     desks = []
     for node in network.nodes:
         desk = CallVerification(node.wire, lambda: "alba", lambda: NUMBERS)

@@ -132,7 +132,7 @@ async def test_unreadable_part_does_not_block_the_next(told: list[tuple[str, str
     assert scrubber.status().finished_ms is None
 
 
-def test_the_rest_is_as_long_as_the_time_allows() -> None:
+def test_pause_depends_on_the_remaining_bytes_and_time() -> None:
     """A small store is read at once; a large one evenly, and never so that anybody notices."""
     megabyte = 1 << 20
     small = pause_after(0.005, megabyte, left_bytes=10 * megabyte, left_s=30 * DAY_S)
@@ -163,7 +163,7 @@ async def test_the_scrubbers_of_a_process_share_a_hundredth_of_a_core(monkeypatc
     assert shares[-1] == pytest.approx(0.01)
 
 
-async def test_a_busy_node_is_left_alone_as_long_as_the_round_is_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_scrubbing_pauses_on_a_busy_node_while_the_round_is_on_schedule(monkeypatch: pytest.MonkeyPatch) -> None:
     """Half of the time is over: half of the bytes are read, busy or not."""
     monkeypatch.setattr(scrubber_module, "BUSY_CPU_SHARE", -1)
     monkeypatch.setattr(scrubber_module, "BUSY_S", 1_000)

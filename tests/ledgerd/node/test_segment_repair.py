@@ -124,7 +124,7 @@ async def test_a_damaged_file_is_replaced(
     again.close()
 
 
-async def test_all_of_a_file_may_be_lost(
+async def test_completely_lost_segment_is_restored_from_a_peer(
     store: LevelStore, genesis: Genesis, bodies: dict[bytes, bytes], tmp_path: Path
 ) -> None:
     path = tmp_path / "data" / "segments" / "00000000.seg"
@@ -155,7 +155,7 @@ async def test_segment_that_no_peer_has_is_left_unchanged(
     assert store.damage is None
 
 
-async def test_one_that_no_peer_has_does_not_keep_the_others_away(
+async def test_unavailable_transaction_does_not_block_the_repair_of_others(
     store: LevelStore, genesis: Genesis, bodies: dict[bytes, bytes], tmp_path: Path
 ) -> None:
     """It is among those that are asked for first."""
@@ -261,7 +261,7 @@ async def test_a_crash_on_the_way_loses_nothing(
     assert {tx_id: store.body(tx_id) for tx_id in bodies} == bodies
 
 
-def test_the_log_of_a_node_that_repairs_itself_sends_nobody_to_a_backup_first() -> None:
+def test_damage_message_mentions_repair_from_peers_first() -> None:
     damage = StoreDamaged("LevelDB detected corruption", where="db", actual="bad block", hint=REPAIR)
     assert damage.sentence().startswith("db: LevelDB detected corruption (found bad block). Restore the data directory")
     said = describe_damage(damage)

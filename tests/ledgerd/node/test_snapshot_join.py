@@ -38,7 +38,7 @@ class Wires:
         self.joining.peer_down(peer)
 
 
-async def test_a_snapshot_goes_from_one_store_to_another() -> None:
+async def test_node_joins_from_a_snapshot_and_bans_a_lying_peer() -> None:
     store, rows = MemoryStore(), governed_rows()
     joining = SnapshotJoin(GENESIS, store)
     assert is_empty(store)

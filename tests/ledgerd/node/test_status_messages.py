@@ -33,7 +33,7 @@ def run_two(engine: Engine, peer: Engine, slots: int) -> list[Vote | Block]:
     return signed
 
 
-def test_a_peer_is_told_what_it_signed_and_takes_it() -> None:
+def test_peer_recovers_its_signing_position_from_a_report() -> None:
     engine, peer = make_engine(0), make_engine(1)
     # A heartbeat gives them something to sign.
     signed = run_two(engine, peer, 70)
@@ -48,7 +48,7 @@ def test_a_peer_is_told_what_it_signed_and_takes_it() -> None:
     assert (again.guard.next_target, again.guard.next_slot) == (vote.t_height + 1, sealed.header.slot + 1)
 
 
-def test_unknown_peer_is_sent_nothing() -> None:
+def test_report_for_an_unknown_peer_contains_no_votes() -> None:
     assert SignatureReports(make_engine()).make_report(bytes(20), None).votes == []
 
 
@@ -58,7 +58,7 @@ def test_forged_vote_of_ours_is_invalid() -> None:
         SignatureReports(make_engine()).receive_report(PEER, Seen(0, GENESIS_MS, None, [vote], []))
 
 
-def test_nothing_is_written_for_a_store_that_has_its_record() -> None:
+def test_restart_with_an_intact_signing_record_writes_nothing() -> None:
     world, store = SimChain(4), MemoryStore()
     first = Engine(world.genesis, store, key=producer_key(0), check=world.check, is_cautious=True)
     store.write(WriteBatch(list(first.take_ready().puts), []))

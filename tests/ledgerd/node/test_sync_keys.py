@@ -176,7 +176,7 @@ async def catch_up(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> Node:
     return target
 
 
-async def test_a_key_admitted_in_the_window_signs_later_in_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_sync_accepts_a_key_admitted_earlier_in_the_same_window(monkeypatch: pytest.MonkeyPatch) -> None:
     chain = Chain()
     chain.run(3)
     chain.admit(8)

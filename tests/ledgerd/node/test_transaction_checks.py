@@ -47,7 +47,7 @@ def begin(raw: bytes) -> RunningCheck | None:
     return begin_check(raw, chain_id=CHAIN_ID, key_of=STATE.keys.get, rules=RULES)
 
 
-def test_each_result_is_that_of_a_check_at_once() -> None:
+def test_worker_checks_agree_with_direct_checks() -> None:
     record_checks_in_c.start_workers(2)
     raws = make_raws(40)
     begun = [begin(raw) for raw in raws]
@@ -123,7 +123,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 """
 
 
-def test_a_forked_process_has_no_workers_and_does_all_itself() -> None:
+def test_forked_process_checks_transactions_without_workers() -> None:
     assert subprocess.run([sys.executable, "-c", FORKING], timeout=60, check=False).returncode == 0
 
 

@@ -104,7 +104,7 @@ async def test_it_is_restarted_if_it_ends_or_hangs(
         assert (reply.status, supervisor.address) == (200, address)
 
 
-async def test_a_process_whose_service_fails_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_call_process_exits_if_its_service_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(call_process, "set_up_logs", lambda _level, _form: None)
     monkeypatch.setattr(CallMessenger, "tick", lambda _messenger: 1 // 0)
     ours, theirs = socket.socketpair()
@@ -138,7 +138,7 @@ async def test_none_is_left_if_the_node_stops_during_a_restart(tmp_path: Path, m
     assert (second.poll(), supervisor._process) == (0, None)
 
 
-def test_one_that_is_restarted_logs_as_configured_now(tmp_path: Path) -> None:
+def test_new_log_options_are_forwarded_and_kept_for_a_restart(tmp_path: Path) -> None:
     node = make_node()
     supervisor = CallSupervisor(node.calls, node.chain_id, NodeConfig(data=tmp_path))
     said = list[Any]()
@@ -172,7 +172,7 @@ def test_numbers_that_cannot_be_read_are_counted_in_both_processes() -> None:
     assert (node.status().unread_numbers, node.calls.figures.direct) == (5, 3)
 
 
-def test_while_the_node_is_paused_a_missing_announcement_means_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_relayed_connections_are_not_prompt_while_the_node_is_paused(monkeypatch: pytest.MonkeyPatch) -> None:
     """The node would not pass on any; afterwards it first has to. Direct connections do not need it."""
     times = [1_000_000]
     monkeypatch.setattr(node_view, "steady_ms", lambda: times[0])
@@ -231,7 +231,7 @@ def test_calls_arrive_whole_however_they_are_cut(notes: list[bytes], cuts: list[
     assert echo.notes == notes
 
 
-def test_callers_may_leave_out_what_has_a_default() -> None:
+def test_remote_calls_may_omit_arguments_with_defaults() -> None:
     echo, wire = Echo(), bytearray()
     sender, receiver = RemoteObjects(LocalObjects(), print), RemoteObjects(LocalObjects(echo), print)
     sender.transport = SimpleNamespace(get_write_buffer_size=int, write=wire.extend)  # type: ignore[assignment]
@@ -242,7 +242,7 @@ def test_callers_may_leave_out_what_has_a_default() -> None:
     assert echo.notes == [b"one", b"more", b"two", b"three"]
 
 
-async def test_results_and_errors_arrive_as_they_were() -> None:
+async def test_remote_results_and_errors_arrive_unchanged() -> None:
     ours, theirs = socket.socketpair()
     one, other = RemoteObjects(LocalObjects(), print), RemoteObjects(LocalObjects(Echo()), print)
     for connection, end in ((one, ours), (other, theirs)):

@@ -74,7 +74,7 @@ def test_the_last_promise_is_kept_and_a_key_without_one_has_lost_it(path: Path) 
     )
 
 
-def test_a_promise_that_cannot_be_read_is_lost_and_never_an_older_one(path: Path) -> None:
+def test_unreadable_vote_guard_does_not_fall_back_to_an_older_one(path: Path) -> None:
     """Its newest version is in a table that does not hold; in an older one it is whole."""
     with open_damaged_rows(path):
         # The log becomes a table, too.
@@ -86,7 +86,7 @@ def test_a_promise_that_cannot_be_read_is_lost_and_never_an_older_one(path: Path
     assert kept_of(path).guards == {}
 
 
-def test_a_key_that_waits_goes_on_to(tmp_path: Path) -> None:
+def test_signing_wait_of_a_key_is_preserved(tmp_path: Path) -> None:
     store = LevelStore(tmp_path)
     rows = [(vote_guard_key(OWN), encode(GUARD)), (signing_wait_key(OWN), encode(SigningWaitRow("old")))]
     store.write(WriteBatch([*rows, (NAMED, b"value")]))
@@ -112,7 +112,7 @@ def test_submitted_transactions_in_no_block_are_queued_again(tmp_path: Path) -> 
     peer.store.close()
 
 
-def test_other_errors_are_not_for_new_rows(tmp_path: Path) -> None:
+def test_segment_damage_and_write_errors_are_not_index_damage(tmp_path: Path) -> None:
     assert not is_index_damage(
         StoreDamaged("a segment file is missing", where=str(tmp_path / "segments" / "1.seg")), tmp_path
     )
@@ -165,7 +165,7 @@ def test_of_nodes_that_are_all_damaged_a_quorum_always_stays(voters: int, away_s
         (VotingSetView(HEARTBEAT, 6, None, 4, {b"a": 6, b"b": 6, b"c": 6}), ""),
     ],
 )
-def test_it_says_why_a_node_has_to_stay(others: VotingSetView, reason: str) -> None:
+def test_stop_condition_gives_the_reason_to_wait(others: VotingSetView, reason: str) -> None:
     leave = NodeStopCondition(HEARTBEAT)
     assert (
         leave.reason_to_wait(others._replace(final_height=5), lambda _keys: True)

@@ -113,7 +113,7 @@ async def test_member_exports_its_own_records(chain: tuple[Genesis, Store]) -> N
     assert {json.loads(message.value)["envelope"]["member_id"] for message in topic.messages} == {"alfa"}
 
 
-async def test_nobody_is_taken_for_everybody(chain: tuple[Genesis, Store]) -> None:
+async def test_nothing_is_exported_while_the_member_is_unknown(chain: tuple[Genesis, Store]) -> None:
     """A node whose member the chain does not know yet waits."""
     topic = Topic()
     one = started(chain, topic)
@@ -141,7 +141,7 @@ async def test_nothing_is_left_out_after_any_crash(chain: tuple[Genesis, Store],
     assert list(dict.fromkeys(message.key for message in topic.messages)) == [one.key for one in whole.messages]
 
 
-async def test_it_may_begin_at_the_end_which_is_noted_at_once(chain: tuple[Genesis, Store]) -> None:
+async def test_export_that_starts_at_the_end_saves_its_position_at_once(chain: tuple[Genesis, Store]) -> None:
     topic = Topic()
     one = started(chain, topic, begins_at_end=True)
     final = one._final_height
@@ -161,7 +161,7 @@ async def test_export_continues_with_new_brokers_and_restarts_with_a_new_topic(c
     assert len(topic.messages) == 2 * count
 
 
-def test_a_service_that_may_not_lower_its_priority_hands_on_all_the_same() -> None:
+def test_worker_runs_even_if_it_cannot_lower_its_priority() -> None:
     """systemd's ``SystemCallFilter=~@resources`` forbids it. The process ends in silence when the node has gone."""
     program = """
 import os

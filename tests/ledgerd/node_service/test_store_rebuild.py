@@ -102,7 +102,7 @@ async def test_old_rows_are_retried_if_no_peer_has_the_chain(
     assert row_of(config) == b"old"
 
 
-def test_it_is_for_damaged_rows_and_up_to_the_operator(tmp_path: Path) -> None:
+def test_rebuild_requires_index_damage_peers_and_the_operators_consent(tmp_path: Path) -> None:
     config = NodeConfig(data=tmp_path, peers=("ws://peer.example:9090",))
     rows = StoreDamaged("LevelDB detected corruption", where=str(tmp_path / "db"))
     assert can_rebuild(config, rows)

@@ -50,7 +50,7 @@ def test_a_flag_beats_the_environment_that_beats_the_file(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_configuration_saved_by_an_editor_of_windows(tmp_path, encoding):
+def test_configuration_with_a_bom_or_in_utf_16_is_read(tmp_path, encoding):
     """Notepad puts an order mark in front, and writes UTF-16 where it is told Unicode."""
     files = {"agent.toml": 'member = "Telefónica"\r\nregion = "ES"\r\n', "node.toml": 'log_level = "debug"\r\n'}
     for name, text in files.items():
@@ -76,7 +76,7 @@ def test_configuration_saved_by_an_editor_of_windows(tmp_path, encoding):
         ("log_level", "loud"),
     ],
 )
-def test_a_wrong_value_is_named_with_where_it_was_set(name: str, value: str) -> None:
+def test_invalid_value_error_names_the_environment_variable(name: str, value: str) -> None:
     variable = AGENT_ENVIRONMENT_PREFIX + name.upper()
     with pytest.raises(ConfigError) as caught:
         load_agent_config({}, {variable: value})
@@ -129,7 +129,7 @@ async def test_every_metric_is_in_the_document(tmp_path: Path) -> None:
     assert set(re.findall(r"\bledger_agent_\w+", table)) == found
 
 
-def test_the_unit_and_the_files_in_the_document_can_be_used(tmp_path: Path) -> None:
+def test_documented_configuration_and_systemd_unit_are_valid(tmp_path: Path) -> None:
     """What is shown of the configuration, piece by piece, makes one file."""
     toml = "\n".join(re.findall(r"```toml\n(.*?)```", DOCUMENT, re.DOTALL))
     (tmp_path / "agent.toml").write_text(toml)
@@ -146,7 +146,7 @@ def test_the_unit_and_the_files_in_the_document_can_be_used(tmp_path: Path) -> N
     assert unit.sections() == ["Unit", "Service", "Install"]
 
 
-def test_partners_as_the_document_has_them(tmp_path: Path) -> None:
+def test_documented_partners_example_loads_and_requires_a_links_file(tmp_path: Path) -> None:
     """Calls are linked for whoever there is an agreement with; without the file of links the agent does not start."""
     example = re.findall(r"```toml\n(links = .*?)```", DOCUMENT, re.DOTALL)[0]
     file, links = tmp_path / "agent.toml", tmp_path / "links"

@@ -19,7 +19,7 @@ from ledgerd.runtime.keyfile import write_key
 from tests.p2p.snapshot_kit import GENESIS, Net, governed_rows, store_of
 
 
-def test_a_first_start_that_was_cut_short_is_begun_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_first_start_can_be_repeated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """By a crash or a full disk, with the format line beside its place: this is no directory of other things."""
 
     def full(path: Path, target: Path) -> None:
@@ -33,7 +33,7 @@ def test_a_first_start_that_was_cut_short_is_begun_again(tmp_path: Path, monkeyp
     LevelStore(tmp_path).close()
 
 
-async def test_a_snapshot_need_not_know_who_joins_by_it(tmp_path: Path) -> None:
+async def test_node_may_join_from_a_snapshot_that_predates_its_admission(tmp_path: Path) -> None:
     """It is of a final block, and peers let a new member in by one that is not final yet."""
     (tmp_path / "genesis.json").write_bytes(genesis_to_json(GENESIS))
     write_key(tmp_path / "node.pem", PrivateKey.generate())

@@ -12,7 +12,7 @@ from tests.ledgerd.vault.test_vault import SECRET, entry
 from tests.ledgerd.vault.test_vault_check import damage
 
 
-async def test_what_an_agent_finds_in_its_vault(tmp_path: Path) -> None:
+async def test_vault_damage_is_found_and_remembered_after_a_restart(tmp_path: Path) -> None:
     vault = Vault(tmp_path / "vault", SECRET)
     vault.store([entry(vault, number) for number in range(1, 60)])
     vault.close()

@@ -30,7 +30,7 @@ def answers(monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, Any]]:
     return left
 
 
-def test_a_node_is_asked_once(answers: list[tuple[int, Any]]) -> None:
+def test_failed_request_is_not_retried(answers: list[tuple[int, Any]]) -> None:
     answers += [(503, {"title": "Overloaded", "detail": "later"}), (200, {})]
     with pytest.raises(ApiFault, match="later") as caught:
         Client(URL).get("/v1/head")
@@ -38,7 +38,7 @@ def test_a_node_is_asked_once(answers: list[tuple[int, Any]]) -> None:
 
 
 @pytest.mark.usefixtures("answers")
-def test_silence_is_an_error_of_the_ledger() -> None:
+def test_no_response_raises_an_api_fault() -> None:
     with pytest.raises(LedgerError, match=r"http://a:1: no response from the node: .*\. Is it running\?") as caught:
         Client(URL).get("/v1/head")
     assert isinstance(caught.value, ApiFault)
@@ -47,7 +47,7 @@ def test_silence_is_an_error_of_the_ledger() -> None:
 
 
 @pytest.mark.parametrize(("arguments", "where"), [(("nowhere",), "--url"), ((URL, "lt_\n"), "--token")])
-def test_options_are_named_as_on_the_command_line(arguments: tuple[str, ...], where: str) -> None:
+def test_argument_errors_name_the_command_line_option(arguments: tuple[str, ...], where: str) -> None:
     with pytest.raises(ConfigError) as caught:
         Client(*arguments)
     assert caught.value.where == where

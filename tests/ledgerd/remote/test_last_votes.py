@@ -37,7 +37,7 @@ def test_it_waits_for_the_last_block_with_transactions_and_a_child(monkeypatch, 
     assert node.final == final
 
 
-def test_it_gives_up_on_a_chain_that_makes_no_progress():
+def test_wait_times_out_on_a_stalled_chain():
     node = Node([1, 0])
     wait_for_last_votes(node, timeout_s=0.01)
     assert node.final == 0

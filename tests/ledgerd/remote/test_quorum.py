@@ -10,7 +10,7 @@ from ledgerd.remote.governance import not_final_error, wait_until_final
 from ledgerd.remote.quorum import CLOSE_HINT, describe_missing_approvals, missing_approval_lines
 
 
-def test_in_a_chain_of_two_the_partner_is_named_with_the_way_out():
+def test_two_member_chain_names_the_missing_partner_and_suggests_closing():
     lines = missing_approval_lines({"alpha": 100, "beta": 100}, ["alpha"])
     assert lines == ["Waiting for approval from beta", CLOSE_HINT]
 

@@ -93,7 +93,7 @@ def test_every_kind_of_entry_has_a_name() -> None:
     assert parse_state_key(f"spent/{9:016x}") == ("spent", (9).to_bytes(8))
 
 
-def test_before_anything_is_final_there_is_nothing_to_prove() -> None:
+def test_proof_request_fails_until_a_block_is_final() -> None:
     with pytest.raises(NotFound, match="no block is final yet"):
         ask(Bench(4), WHO)
 
@@ -147,7 +147,7 @@ LIES: dict[str, Callable[[dict[str, Any]], None]] = {
 
 
 @pytest.mark.parametrize("name", LIES)
-def test_a_lie_is_refused(bench: Bench, name: str) -> None:
+def test_tampered_proof_is_refused(bench: Bench, name: str) -> None:
     answer = deepcopy(ask(bench, WHO))
     assert check(bench, answer).value
     LIES[name](answer)
@@ -156,13 +156,13 @@ def test_a_lie_is_refused(bench: Bench, name: str) -> None:
     assert caught.value.where
 
 
-def test_the_answer_to_another_question_is_refused(bench: Bench) -> None:
+def test_proof_of_a_different_entry_is_refused(bench: Bench) -> None:
     for text in (f"member/{member_name(1)}", "member/nobody"):
         with pytest.raises(InvalidProof):
             check(bench, ask(bench, text))
 
 
-def test_another_genesis_refuses_it(bench: Bench) -> None:
+def test_proof_from_a_different_chain_is_refused(bench: Bench) -> None:
     with pytest.raises(InvalidProof, match="a different chain"):
         verify_state_answer(ask(bench, WHO), Bench(5).world.genesis, WHO, is_valid=is_stand_in_signature)
 
@@ -173,5 +173,5 @@ def test_invalid_response_is_refused(bench: Bench) -> None:
             check(bench, nonsense)
 
 
-def test_parameters_are_read_as_what_they_are(bench: Bench) -> None:
+def test_parameters_entry_is_decoded_to_its_type(bench: Bench) -> None:
     assert isinstance(check(bench, ask(bench, "parameters"), "parameters").value, Parameters)

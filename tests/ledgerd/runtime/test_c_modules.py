@@ -12,7 +12,7 @@ from ledgerd.runtime import c_modules
 from tests.test_project import ROOT
 
 
-def test_all_modules_are_known_with_what_they_are_linked_with() -> None:
+def test_c_module_list_matches_the_build_configuration() -> None:
     built = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["ext-modules"]
     packages = {module["name"]: "libssl-dev" if "crypto" in module.get("libraries", ()) else "" for module in built}
     assert packages == c_modules.C_MODULES

@@ -65,7 +65,7 @@ def test_world_readable_directory_is_reported_with_the_fix(tmp_path: Path) -> No
     assert lines == []
 
 
-def test_a_group_that_may_read_is_somebodys_decision(tmp_path: Path) -> None:
+def test_group_readable_directory_causes_no_warning(tmp_path: Path) -> None:
     tmp_path.chmod(0o750)
     with capture_logs() as lines:
         warn_world_readable([tmp_path])

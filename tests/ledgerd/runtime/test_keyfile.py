@@ -13,7 +13,7 @@ from ledger.errors import ConfigError
 from ledgerd.runtime.keyfile import ReloadableFile, Token, edit_tokens, new_token, read_tokens, write_private
 
 
-def test_a_disk_without_room_leaves_no_half_of_a_key(tmp_path: Path) -> None:
+def test_failed_write_leaves_no_partial_key_file(tmp_path: Path) -> None:
     """It would stand in the way of the next try, and be read as a key."""
     path = tmp_path / "node.pem"
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
@@ -28,7 +28,7 @@ def test_a_disk_without_room_leaves_no_half_of_a_key(tmp_path: Path) -> None:
     assert path.read_bytes() == bytes(100)
 
 
-def test_a_key_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_key_file_is_synced_to_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Power may fail when it has just been admitted to the chain."""
     synced: list[int] = []
     monkeypatch.setattr(os, "fsync", lambda handle: synced.append(os.fstat(handle).st_size))
@@ -36,7 +36,7 @@ def test_a_key_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
     assert synced == [100]
 
 
-def test_a_tokens_file_without_ends_is_one_that_earlier_releases_open(tmp_path: Path) -> None:
+def test_tokens_without_expiry_keep_the_format_of_earlier_releases(tmp_path: Path) -> None:
     path = tmp_path / "tokens.json"
     plain = b'[{"name": "a", "sha256": "%s", "roles": ["submit"]}]' % (b"0a" * 32)
     path.write_bytes(plain)
@@ -67,7 +67,7 @@ def test_concurrent_token_changes_both_apply(tmp_path: Path) -> None:
     assert sorted(int(token.name) for token in read_tokens(path)) == list(range(40))
 
 
-def test_a_token_in_the_place_of_its_hash_is_not_quoted(tmp_path: Path) -> None:
+def test_invalid_hash_error_does_not_quote_the_token(tmp_path: Path) -> None:
     """The error goes into a log."""
     path = tmp_path / "tokens.json"
     path.write_bytes(b'[{"name": "a", "sha256": "lt_secret", "roles": []}]')
@@ -100,7 +100,7 @@ def test_a_file_in_use_is_read_again_when_it_changed(tmp_path: Path) -> None:
             assert (file.refresh(), file.value) == (True, text)
 
 
-def test_a_file_in_use_is_read_again_although_its_clock_stands_still(
+def test_changed_file_is_reloaded_even_if_its_timestamp_is_unchanged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Many file systems note a time to a few milliseconds, some to a second or two."""

@@ -34,7 +34,7 @@ def lines(level: str) -> list[dict]:
     return [json.loads(line) for line in done.stderr.splitlines()]
 
 
-def test_a_librarys_words_are_one_event_with_their_trace() -> None:
+def test_library_log_message_becomes_one_event_with_its_traceback() -> None:
     own, library = lines("info")
     assert (own["event"], own["part"], own["number"], own["level"]) == ("an event", "part", 1, "info")
     assert (library["event"], library["part"], library["logger"]) == ("library warning", "library", "aiohttp.server")
@@ -170,7 +170,7 @@ print("goes on", flush=True)
 
 
 @pytest.mark.parametrize("form", ["json", "text"])
-def test_a_log_on_a_full_disk_costs_lines_and_not_the_node(form: str) -> None:
+def test_logging_to_a_full_disk_does_not_stop_the_program(form: str) -> None:
     """It ended with the line that told of the full disk, instead of waiting for room."""
     command = [sys.executable, "-c", FULL.format(form=form)]
     with Path("/dev/full").open("w") as full:
@@ -178,5 +178,5 @@ def test_a_log_on_a_full_disk_costs_lines_and_not_the_node(form: str) -> None:
     assert done.stdout == "goes on\n"
 
 
-def test_the_level_holds_for_both() -> None:
+def test_log_level_applies_to_own_and_library_events() -> None:
     assert [line["event"] for line in lines("error")] == ["library warning"]

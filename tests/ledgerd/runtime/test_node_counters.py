@@ -49,7 +49,7 @@ def test_reported_version_is_the_running_one(monkeypatch: pytest.MonkeyPatch) ->
     assert program_version() == runs
 
 
-def test_a_directory_is_measured_with_all_below_it(tmp_path: Path) -> None:
+def test_directory_size_includes_subdirectories_but_not_link_targets(tmp_path: Path) -> None:
     (tmp_path / "a").write_bytes(bytes(10))
     (tmp_path / "db").mkdir()
     (tmp_path / "db" / "b").write_bytes(bytes(5))
@@ -83,7 +83,7 @@ def test_a_day_of_samples_is_kept_and_no_more(tmp_path: Path) -> None:
     assert watch.usage.grown_ms == DAY_MS
 
 
-def test_a_directory_that_is_gone_has_no_bytes_and_no_room(tmp_path: Path) -> None:
+def test_missing_directory_reports_zero_usage_and_zero_free_space(tmp_path: Path) -> None:
     watch = DiskMonitor(tmp_path / "gone")
     assert watch.usage == DiskUsage(0, 0)
 
@@ -114,7 +114,7 @@ def test_votes_are_counted_by_key_and_the_highest_is_known() -> None:
     assert found == {b"a": (3, 9), b"b": (1, 3)}
 
 
-def test_keys_whose_votes_are_counted_are_bounded() -> None:
+def test_number_of_tracked_voter_keys_is_bounded() -> None:
     counters = NodeCounters()
     for number in range(2 * VOTERS_MAX):
         counters.count_vote(vote(number.to_bytes(4), 1))
@@ -122,7 +122,7 @@ def test_keys_whose_votes_are_counted_are_bounded() -> None:
     assert (2 * VOTERS_MAX - 1).to_bytes(4) in counters.votes
 
 
-def test_flags_of_what_is_taken_in_are_counted() -> None:
+def test_flagged_records_are_counted_by_flag() -> None:
     counters = NodeCounters()
     counters.count_flags(make_record())
     before = counters.flagged["overlong-call"]
@@ -131,7 +131,7 @@ def test_flags_of_what_is_taken_in_are_counted() -> None:
     assert list(counters.flagged) == list(FLAGS)
 
 
-def test_the_free_space_is_that_of_now(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_free_space_is_measured_on_every_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The sizes of files are measured once a minute, but a disk can be full at any time."""
     monitor = DiskMonitor(tmp_path)
     monkeypatch.setattr(disk_usage, "free_bytes", lambda _: 17)

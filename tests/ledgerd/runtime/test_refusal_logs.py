@@ -48,7 +48,7 @@ NUMBER = "+442071838750"
         (StoreFull("the disk is full", where="/var/lib/ledgerd"), {"code": "store-full", "reason": "the disk is full"}),
     ],
 )
-def test_a_reason_quotes_nothing_that_was_sent(error: LedgerError, expected: dict[str, str]) -> None:
+def test_logged_refusal_omits_the_submitted_values(error: LedgerError, expected: dict[str, str]) -> None:
     assert refusal_fields(error) == expected
 
 

@@ -39,7 +39,7 @@ class Log:
             return None
 
 
-def test_a_disk_that_is_full_for_a_day_takes_some_thirty_lines() -> None:
+def test_problem_that_lasts_a_day_is_logged_about_thirty_times() -> None:
     log, told = Log(), []
     for second in range(86_400):
         log.now_ms = 1_000 * second
@@ -75,7 +75,7 @@ def test_one_off_events_are_logged_every_time() -> None:
     assert [log.tell("peer up", node="a") for _ in range(3)] == [{"event": "peer up", "node": "a"}] * 3
 
 
-def test_peers_without_end_take_no_memory_without_end() -> None:
+def test_number_of_remembered_events_is_bounded() -> None:
     log = Log()
     for number in range(TRACKED_EVENTS_MAX + 1):
         log.tell("peer connection failed", address=str(number))
@@ -85,13 +85,13 @@ def test_peers_without_end_take_no_memory_without_end() -> None:
 
 
 @pytest.mark.parametrize("event", sorted(REPEATED_EVENTS))
-def test_there_is_such_an_event(event: str) -> None:
+def test_every_rate_limited_event_name_appears_in_the_source(event: str) -> None:
     """Renamed where it is logged, it would fill the log again."""
     sources = [path for path in (ROOT / "ledgerd").rglob("*.py") if path.name != "repeated_log_events.py"]
     assert any(f'"{event}"' in path.read_text() for path in sources)
 
 
-def test_the_programs_logs_are_spared() -> None:
+def test_configured_logger_suppresses_repeated_events() -> None:
     program = f"""
 from ledgerd.runtime.logs import get_log, set_up_logs
 set_up_logs("info", "json")

@@ -13,7 +13,7 @@ TABLE = {"delimiter": ";", "call": {"caller": "Anrufer Nº"}}
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
-def test_text_of_every_editor(encoding, line_end):
+def test_toml_is_read_in_utf_8_and_utf_16_with_any_line_ending(encoding, line_end):
     data = TEXT.replace("\n", line_end).encode(encoding)
     data = b"\xfe\xff" + data if encoding == "utf-16-be" else data
     assert parse_toml(toml_text(data, "pbx.toml"), "pbx.toml") == TABLE
@@ -26,7 +26,7 @@ def test_windows_encoded_characters_are_reported_by_line():
 
 
 @pytest.mark.parametrize(("line", "hint"), [("b = \u201cc\u201d", "quotes"), ("b =\u00a01", "space"), ("b = x", "")])
-def test_what_only_looks_like_toml(line, hint):
+def test_syntax_error_hints_at_typographic_quotes_and_spaces(line, hint):
     """As it is copied from a letter or a page."""
     with pytest.raises(ConfigError, match="line 2") as caught:
         parse_toml(f"a = 1\n{line}\n", "pbx.toml")

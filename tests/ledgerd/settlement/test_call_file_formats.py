@@ -80,14 +80,14 @@ def assert_alike(tmp_path: Path, other: Path, options: Choices | None = None) ->
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_the_same_calls_however_they_are_saved(form: str, tmp_path: Path) -> None:
+def test_each_file_format_gives_the_same_calls(form: str, tmp_path: Path) -> None:
     other = tmp_path / "other.csv"
     other.write_bytes(FORMS[form](PLAIN))
     assert_alike(tmp_path, other)
 
 
 @pytest.mark.slow
-def test_packed_files_and_workbooks(tmp_path: Path) -> None:
+def test_calls_are_read_from_gzip_zip_and_xlsx_files(tmp_path: Path) -> None:
     packed, archive, workbook = tmp_path / "calls.csv.gz", tmp_path / "calls.zip", tmp_path / "calls.xlsx"
     packed.write_bytes(gzip.compress(PLAIN.encode()))
     with zipfile.ZipFile(archive, "w") as file:
@@ -102,7 +102,7 @@ def test_packed_files_and_workbooks(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_start_and_seconds_are_enough(tmp_path: Path) -> None:
+def test_start_duration_and_called_number_suffice_for_matching(tmp_path: Path) -> None:
     other = tmp_path / "other.csv"
     other.write_text(
         "Date;Time;Duration;B-Number\n10.12.2026;10:00:05;00:01:00;442079460001\n10.12.2026;11:00:00;00:00:00;442079460002\n"
@@ -113,7 +113,7 @@ def test_start_and_seconds_are_enough(tmp_path: Path) -> None:
     assert_alike(tmp_path, other)
 
 
-def test_what_programs_write_where_nobody_answered(tmp_path: Path) -> None:
+def test_zero_answer_time_is_unanswered_but_zero_duration_may_be_billed(tmp_path: Path) -> None:
     """A zero for the time of the answer; a call that was answered and ended at once."""
     other = tmp_path / "other.csv"
     other.write_text(
@@ -131,7 +131,7 @@ def test_what_programs_write_where_nobody_answered(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "unit"), [("Duration (sec)", 1), ("billmsec", 1_000), ("duration_ms", 1_000), ("Call Minutes", 1 / 60)]
 )
-def test_units_of_talk(name: str, unit: float, tmp_path: Path) -> None:
+def test_duration_unit_is_taken_from_the_column_name(name: str, unit: float, tmp_path: Path) -> None:
     for side, column, factor in (("a", name, unit), ("b", "talk", 1)):
         text = f"start;{column};Number dialled\n2026-12-10 10:00:00;{90 * factor:g};+44 20 7946 0101\n"
         (tmp_path / f"{side}.csv").write_text(text)
@@ -149,7 +149,9 @@ def test_units_of_talk(name: str, unit: float, tmp_path: Path) -> None:
         (["1234", "61.500", "3"], 1234 + 62 + 3),
     ],
 )
-def test_marks_in_seconds(talk: list[str], seconds: int, tmp_path: Path) -> None:
+def test_thousands_and_decimal_separators_in_durations_are_inferred(
+    talk: list[str], seconds: int, tmp_path: Path
+) -> None:
     """A spreadsheet sets thousands apart, and programs write decimals."""
     for name in ("a", "b"):
         rows = "".join(f"2026-12-10 1{n}:00:00;{one};442,079,460,10{n}\n" for n, one in enumerate(talk))
@@ -179,7 +181,7 @@ SWITCHES = {
 
 
 @pytest.mark.parametrize("switch", SWITCHES)
-def test_a_switch_that_writes_no_names_of_columns(switch: str, tmp_path: Path) -> None:
+def test_headerless_switch_exports_are_read(switch: str, tmp_path: Path) -> None:
     rows = []
     for start, answer, end, called, _ in rows_of(PLAIN)[1:]:
         status = "ANSWERED" if answer else "NO ANSWER"
@@ -201,7 +203,7 @@ def test_a_switch_that_writes_no_names_of_columns(switch: str, tmp_path: Path) -
         ("caller,x", "+44 20 7946-0200,"),
     ],
 )
-def test_a_caller_is_known_however_it_is_written(names: str, cells: str, tmp_path: Path) -> None:
+def test_caller_number_is_normalised_from_each_notation(names: str, cells: str, tmp_path: Path) -> None:
     plain, other = tmp_path / "plain.csv", tmp_path / "other.csv"
     plain.write_text(PLAIN)
     other.write_text(f"start,duration,called,{names}\n2026-12-10 10:00:00,60,+442079460001,{cells}\n")
@@ -226,7 +228,7 @@ def test_a_hint_names_the_option_of_the_file_that_it_is_about(tmp_path: Path) ->
         assert option in caught.value.hint
 
 
-def test_an_answer_that_only_they_saw_while_it_rang_at_ours(tmp_path: Path) -> None:
+def test_call_answered_on_one_side_only_is_paired_as_a_difference(tmp_path: Path) -> None:
     """Their file has the time of the answer alone, and ours that of the beginning; one of their times is late.
 
     All calls rang for 20 s, but the one that only they saw answered rang for 40 s.
@@ -253,7 +255,7 @@ def test_an_answer_that_only_they_saw_while_it_rang_at_ours(tmp_path: Path) -> N
             assert [one.why for one in comparison.differences()] == ["answered"]
 
 
-def test_a_call_while_summer_time_ends_is_no_hour_longer_than_the_file_says(tmp_path: Path) -> None:
+def test_duration_column_resolves_an_ambiguous_time_at_the_end_of_dst(tmp_path: Path) -> None:
     """02:59:50 is there twice, and 03:00:40 is not."""
     ours, theirs = tmp_path / "a.csv", tmp_path / "b.csv"
     header = "start,answer,end,duration,called\n"
@@ -309,7 +311,7 @@ def test_damaged_file_gets_a_readable_error(data: bytes, tmp_path: Path) -> None
     assert caught.value.where == str(theirs)
 
 
-def test_a_line_that_is_too_long_is_named(tmp_path: Path) -> None:
+def test_overlong_row_is_refused_with_its_line_number(tmp_path: Path) -> None:
     (tmp_path / "ours.csv").write_text(PLAIN)
     (tmp_path / "theirs.csv").write_text(PLAIN + "x" * 3_000_000 + "\n" + PLAIN)
     with pytest.raises(ConfigError, match="the row is too long") as caught:
@@ -317,7 +319,7 @@ def test_a_line_that_is_too_long_is_named(tmp_path: Path) -> None:
     assert caught.value.where == "theirs.csv, line 6"
 
 
-def test_columns_whose_names_say_nothing_are_named_by_the_user(tmp_path: Path) -> None:
+def test_unrecognised_columns_can_be_mapped_by_the_user(tmp_path: Path) -> None:
     other = tmp_path / "other.csv"
     other.write_text("Calls of December\n" + PLAIN.replace("start,answer,end,called,call_id", "k1,k2,k3,k4,k5"))
     columns = {"start": "K1", "answer": "K2", "end": "K3", "called": "K4", "call_id": "K5"}

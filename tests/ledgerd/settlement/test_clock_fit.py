@@ -21,7 +21,7 @@ CLOCKS: dict[str, Callable[[int], int]] = {
 
 @pytest.mark.parametrize(("pairs", "true_share"), [(8, 1.0), (100, 0.5), (3000, 0.3)])
 @pytest.mark.parametrize("clock", CLOCKS)
-def test_right_to_a_second_through_the_day(clock: str, pairs: int, true_share: float) -> None:
+def test_fitted_offset_is_accurate_to_a_second_all_day(clock: str, pairs: int, true_share: float) -> None:
     chance, ahead = random.Random(pairs), CLOCKS[clock]
     told = []
     for _ in range(pairs):
@@ -49,11 +49,11 @@ def test_each_side_of_a_clock_change_has_its_own_offset() -> None:
     assert [fit.offset_at(MIDNIGHT_MS + hour * 3_600_000) for hour in (0, 6, 11, 15, 23)] == [3_600_000] * 3 + [0] * 2
 
 
-def test_one_pair_is_better_than_none() -> None:
+def test_single_pair_gives_a_constant_offset() -> None:
     assert fit_offset_curve([(5_000, 41_000)]).offset_at(90_000) == 41_000
 
 
-def test_times_between_and_after_the_measured_offsets() -> None:
+def test_offset_is_interpolated_except_across_a_clock_change() -> None:
     """Measured in the middle of three stretches of 100 s: 0 s, 10 s, and an hour more after the clock was set."""
     curve = OffsetCurve(MIDNIGHT_MS, 100_000, (0, 10_000, 3_610_000), drift=0)
     clocks = ClockOffset(START_TIME, curve, near_ms=2_000, far_ms=30_000, spread_ms=1_000, pairs=180)

@@ -16,7 +16,7 @@ AHEAD_MS = 41_000
     ("shared", "pairs"),
     [pytest.param(1, 10_000, id="a part is enough"), pytest.param(10, 2_000, id="few Call-IDs in common: all count")],
 )
-def test_a_part_of_the_call_ids_tells_the_clocks_apart_where_it_is_enough(monkeypatch, shared, pairs):
+def test_offset_is_measured_from_a_sample_if_enough_call_ids_match(monkeypatch, shared, pairs):
     monkeypatch.setattr(clocks, "SAMPLE_CALL_IDS", CALLS // 2)
     with duckdb.connect() as db:
         for name, ahead_ms in (("ours", 0), ("theirs", AHEAD_MS)):

@@ -28,7 +28,7 @@ CLOCKS: dict[str, Callable[[int], int]] = {
 
 @pytest.mark.parametrize("with_ids", [True, False], ids=["Call-IDs", "no Call-IDs"])
 @pytest.mark.parametrize("clock", CLOCKS)
-def test_every_call_and_cent_is_right(clock: str, with_ids: bool, tmp_path: Path) -> None:
+def test_summary_of_a_generated_day_matches_the_known_totals(clock: str, with_ids: bool, tmp_path: Path) -> None:
     # Few numbers, called again and again, on every other day.
     day = make_day(seed=len(clock), ahead=CLOCKS[clock], numbers=25 if len(clock) % 2 else 400, calls=1000)
     ours = write_calls(tmp_path / "ours.csv", day.ours, with_ids=with_ids)
@@ -39,7 +39,7 @@ def test_every_call_and_cent_is_right(clock: str, with_ids: bool, tmp_path: Path
 
 
 @pytest.mark.slow
-def test_hotlines_that_many_call_at_once(tmp_path: Path) -> None:
+def test_concurrent_calls_to_a_hotline_are_paired_correctly(tmp_path: Path) -> None:
     """Two numbers, a call every few seconds, no Call-IDs: ringing and talk tell one from another."""
     day = make_day(seed=3, ahead=CLOCKS["drifts by five minutes"], numbers=2, calls=4000, is_one_at_a_time=False)
     files = [
@@ -73,7 +73,7 @@ def test_a_call_that_is_recorded_twice_without_its_ringing_counts_once(tmp_path:
         assert comparison.summary[:8] == (1, 0, 0, 0, 0, 1, 60, 60)
 
 
-def test_a_call_during_which_summer_time_ends(tmp_path: Path) -> None:
+def test_duration_is_correct_across_the_end_of_summer_time(tmp_path: Path) -> None:
     (tmp_path / "a").write_text(
         "start,answer,end,called\n2026-10-25T00:59:00Z,2026-10-25T00:59:10Z,2026-10-25T01:01:10Z,+442079460001\n"
     )
@@ -84,7 +84,7 @@ def test_a_call_during_which_summer_time_ends(tmp_path: Path) -> None:
         assert comparison.summary[:8] == (1, 0, 0, 0, 0, 0, 120, 120)
 
 
-def test_a_call_during_which_summer_time_begins(tmp_path: Path) -> None:
+def test_duration_is_correct_across_the_start_of_summer_time(tmp_path: Path) -> None:
     """The other calls show that the duration includes 10 s of ringing; by the clock, the last one took an hour more."""
     ours, theirs = "start,answer,end,called\n", "start,answer,end,duration,called\n"
     for number, (begun, ended) in enumerate([("0:10", "0:12"), ("0:20", "0:22"), ("0:30", "0:32"), ("0:59", "1:01")]):
@@ -148,7 +148,7 @@ def test_two_attempts_of_one_call_id_are_two_calls(tmp_path: Path) -> None:
         assert comparison.summary.seconds_ours == 60
 
 
-def test_answered_here_and_refused_there_is_a_difference(tmp_path: Path) -> None:
+def test_call_answered_on_one_side_and_busy_on_the_other_differs(tmp_path: Path) -> None:
     names = "start,answer,end,called,sip_code\n"
     (tmp_path / "a.csv").write_text(names + "2026-12-10T10:00:00Z,,2026-12-10T10:00:30Z,+442079460001,486\n")
     (tmp_path / "b.csv").write_text(
@@ -178,7 +178,7 @@ def test_a_call_whose_time_is_late_matches_if_all_else_agrees(tmp_path: Path) ->
         assert {one.called[-2:] for one in comparison.differences()} == {"21", "22", "23"}
 
 
-def test_the_price_of_several_calls_that_one_side_lacks(tmp_path: Path) -> None:
+def test_calls_missing_on_one_side_are_priced_by_outcome(tmp_path: Path) -> None:
     """Their file has no duration of the first call, but the time of its end, and a row that is no call."""
     call = "2026-12-10 10:{0:02}:07,2026-12-10 10:{1:02}:07,{2},+4420794600{0:02}\n"
     minutes = (1, 1, 1, 1, 2, 3, 4)

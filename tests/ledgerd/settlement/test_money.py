@@ -18,5 +18,5 @@ from ledgerd.settlement.money import round_to_total
         ([5], "0.00", ["0.00"]),
     ],
 )
-def test_sums_are_rounded_to_their_total(units: list[int], total: str, expected: list[str]) -> None:
+def test_rounded_amounts_add_up_to_the_total(units: list[int], total: str, expected: list[str]) -> None:
     assert sorted(round_to_total(units, total)) == sorted(expected)

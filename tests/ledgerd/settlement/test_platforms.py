@@ -214,7 +214,7 @@ def assert_same(tmp_path: Path, other: str, plain: str, calls: int) -> None:
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_exports_of_platforms(form: str, tmp_path: Path) -> None:
+def test_platform_exports_are_read_without_options(form: str, tmp_path: Path) -> None:
     assert_same(tmp_path, FORMS[form], PLAIN, len(CALLS))
 
 
@@ -262,7 +262,7 @@ def test_calls_on_several_sheets_and_in_several_files(tmp_path: Path) -> None:
         ("TrmReason", "GWAPP_NORMAL_CALL_CLEAR", "RELEASE_BECAUSE_RTP_CONN_BROKEN"),
     ],
 )
-def test_a_call_whose_end_was_lost_is_longer_for_a_named_reason(
+def test_call_ended_by_a_timeout_is_reported_with_that_reason(
     column: str, normal: str, expired: str, tmp_path: Path
 ) -> None:
     """The second call lasts until a time-out at one side, the third is a minute longer there for another reason."""
@@ -305,7 +305,7 @@ def test_a_column_that_the_user_names_is_used(tmp_path: Path) -> None:
         assert describe_files(comparison)[0].endswith("duration = billed, in seconds")
 
 
-def test_a_duration_that_unanswered_calls_have_is_doubted(tmp_path: Path) -> None:
+def test_durations_on_unanswered_calls_are_flagged_as_including_ringing(tmp_path: Path) -> None:
     text = table(
         "calldate,dst,duration,disposition",
         lambda c: (c.begun, c.called, c.rang_s + c.talk_s, "ANSWERED" if c.talk_s else "NO ANSWER"),
@@ -326,7 +326,7 @@ def test_a_unit_is_told_by_the_usual_talk_if_all_calls_go_to_one_number(tmp_path
         assert (comparison.summary.seconds_ours, comparison.summary.seconds_theirs) == (sum(TALKS), sum(TALKS))
 
 
-def test_durations_of_a_workbook(tmp_path: Path) -> None:
+def test_workbook_durations_shown_as_hours_are_read_as_minutes(tmp_path: Path) -> None:
     """Cells that a spreadsheet shows as 62:05, and has as more than two days."""
     for shown in ("hh:mm:ss", "[h]:mm"):
         with xlsxwriter.Workbook(str(tmp_path / "calls.xlsx")) as book:

@@ -30,7 +30,7 @@ def our_amount(command):
     return json.loads(Path("out.json").read_text())["amount_ours"]
 
 
-def test_one_command_saves_what_the_other_uses():
+def test_profile_saved_by_files_command_is_used_by_invoice_command():
     rounded = our_amount(f"{FILES} --call-rounding 2-up --period 2026-11 --save-profile a.toml")
     assert rounded != "106.09"
     assert our_amount(f"{INVOICE} --profile a.toml") == rounded

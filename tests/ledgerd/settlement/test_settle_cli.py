@@ -31,7 +31,9 @@ def day(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, objec
 
 
 @pytest.mark.slow
-def test_tables_and_files(day: tuple[Path, dict[str, object]], tmp_path: Path) -> None:
+def test_files_command_prints_a_summary_and_writes_all_outputs(
+    day: tuple[Path, dict[str, object]], tmp_path: Path
+) -> None:
     folder, truth = day
     outputs = {kind: tmp_path / f"out.{kind}" for kind in ("json", "html", "xlsx")}
     differences = tmp_path / "differences.csv"
@@ -65,7 +67,7 @@ def test_tables_and_files(day: tuple[Path, dict[str, object]], tmp_path: Path) -
 
 
 @pytest.mark.slow
-def test_users_text_stays_text(tmp_path: Path) -> None:
+def test_markup_and_formulas_in_input_are_escaped_in_outputs(tmp_path: Path) -> None:
     """A destination that is markup, a Call-ID that is a formula."""
     calls = 'answer,duration,called,call_id\n2026-12-10T10:00:00Z,60,+442071838750,"=HYPERLINK(""http://x"")"\n'
     (tmp_path / "a.csv").write_text(calls)
@@ -97,7 +99,7 @@ def test_error_is_shown_in_four_lines(day: tuple[Path, dict[str, object]], tmp_p
 
 
 @pytest.mark.slow
-def test_several_files_of_a_side_and_a_list_that_amends_another(tmp_path: Path) -> None:
+def test_multiple_call_files_and_a_deck_amendment_are_combined(tmp_path: Path) -> None:
     calls = [f"2026-12-{day} 10:00:00,60,+442079460101\n" for day in (10, 12)]
     for name, rows in (("first", calls[:1]), ("second", calls[1:]), ("theirs", calls)):
         (tmp_path / f"{name}.csv").write_text("answer,duration,called\n" + "".join(rows))

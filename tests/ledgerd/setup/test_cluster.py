@@ -11,7 +11,7 @@ from ledgerd.config.options import load_config
 from ledgerd.setup.cluster import add_member_node, make_cluster
 
 
-def test_a_home_for_a_member_to_come_joins_the_others(tmp_path: Path) -> None:
+def test_added_member_node_is_configured_to_join_the_cluster(tmp_path: Path) -> None:
     cluster = make_cluster(tmp_path / "network", ["alpha", "beta"], genesis_time_ms=1_000)
     place = add_member_node(cluster, "gamma")
     config = load_config({}, {}, place.config)
@@ -26,7 +26,7 @@ def test_a_home_for_a_member_to_come_joins_the_others(tmp_path: Path) -> None:
     assert "gamma" not in {member.member_id for member in cluster.genesis.members}
 
 
-def test_a_home_that_is_there_is_not_written_over(tmp_path: Path) -> None:
+def test_existing_node_home_is_not_overwritten(tmp_path: Path) -> None:
     cluster = make_cluster(tmp_path / "network", ["alpha"], genesis_time_ms=1_000)
     with pytest.raises(ConfigError, match="Choose a different directory"):
         add_member_node(cluster, "alpha")

@@ -15,7 +15,7 @@ from ledgerd.setup.development import make_development_chain, newest_version_dec
 ROOT = Path(__file__).parents[3]
 
 
-def test_it_decides_for_its_own_chain_alone(tmp_path: Path) -> None:
+def test_version_upgrade_is_decided_only_for_the_own_dev_chain(tmp_path: Path) -> None:
     """With the key of that chain it asked another one to change, which refused, and no node started."""
     own = make_development_chain(NodeConfig(data=tmp_path, dev=True), 1_795_250_000_000).config.genesis
     assert own is not None

@@ -25,7 +25,7 @@ def test_the_files_are_what_make_devnet_writes() -> None:
     assert (done.stderr, done.returncode) == ("", 0)
 
 
-def test_the_network_is_the_one_of_the_first_release() -> None:
+def test_devnet_chain_id_is_unchanged_since_the_first_release() -> None:
     """Nodes that hold data of it would refuse any other."""
     genesis = genesis_from_json((ROOT / "genesis.json").read_bytes())
     assert chain_id_of(genesis).hex() == "e63e7fd5c0f9a8c2ad11865caf7220c88b62d1d9ccce26eae953fa633f556408"

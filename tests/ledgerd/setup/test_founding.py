@@ -13,7 +13,7 @@ from ledgerd.setup.founding import Founder, make_genesis
 FOUNDERS = [Founder(name, 100, node=PrivateKey.generate().public_key) for name in ("alpha", "beta", "gamma")]
 
 
-def test_a_genesis_that_no_node_would_read_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_genesis_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     genesis = make_genesis("settlement-1", FOUNDERS, genesis_time_ms=0)
     size = len(genesis_to_json(genesis))
     monkeypatch.setattr(founding, "GENESIS_BYTES_MAX", size)

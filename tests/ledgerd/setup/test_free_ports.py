@@ -12,7 +12,7 @@ from ledgerd.setup import free_ports as module
 from ledgerd.setup.free_ports import HOST, free_ports, reserve_port
 
 
-def test_ports_differ_and_are_below_those_that_the_system_assigns():
+def test_ports_are_distinct_and_below_the_ephemeral_range():
     ports = [*free_ports(20), *free_ports(20)]
     assert len(set(ports)) == 40
     assert all(1_024 <= port < 32_768 for port in ports)
@@ -31,7 +31,7 @@ def test_a_port_in_use_is_not_free(monkeypatch, kind):
             free_ports(1)
 
 
-def test_a_port_is_reserved_for_other_processes_before_its_server_starts():
+def test_chosen_port_cannot_be_reserved_by_another_process():
     (port,) = free_ports(1)
     assert not reserve_port(port)
     code = f"from ledgerd.setup.free_ports import reserve_port; print(reserve_port({port}))"

@@ -59,14 +59,14 @@ def assert_exact(calls: list[Call], truths: list[Truth], seed: int) -> None:
 
 @scenarios
 @pytest.mark.parametrize("is_capture", [False, True], ids=["mirror", "capture"])
-def test_repeated_and_reordered_copies_give_the_true_records(scenario: Scenario, is_capture: bool) -> None:
+def test_duplicated_and_reordered_packets_give_correct_records(scenario: Scenario, is_capture: bool) -> None:
     for seed in SEEDS:
         flow = generate(scenario, seed)
         assert_exact(track(mirror(flow.packets, flow.rng), is_capture=is_capture), flow.truths, seed)
 
 
 @scenarios
-def test_tcp_cut_anywhere_gives_the_true_records(scenario: Scenario) -> None:
+def test_arbitrary_tcp_segmentation_gives_correct_records(scenario: Scenario) -> None:
     for seed in SEEDS:
         flow = generate(scenario, seed)
         segments = [(packet.time_ms, packet) for packet in cut(flow.packets, flow.rng)]
@@ -75,7 +75,7 @@ def test_tcp_cut_anywhere_gives_the_true_records(scenario: Scenario) -> None:
 
 @scenarios
 @pytest.mark.parametrize("lost", [1, 3])
-def test_with_lost_copies_each_record_is_true_or_uncertain(scenario: Scenario, lost: int) -> None:
+def test_records_are_correct_or_marked_uncertain_under_packet_loss(scenario: Scenario, lost: int) -> None:
     """A failed attempt may also get a record. One lost copy never loses an answered call."""
     for seed in SEEDS:
         flow = generate(scenario, seed)
@@ -90,7 +90,7 @@ def test_with_lost_copies_each_record_is_true_or_uncertain(scenario: Scenario, l
 
 
 @pytest.mark.parametrize("is_capture", [False, True], ids=["mirror", "capture"])
-def test_nonsense_is_accounted_for(is_capture: bool) -> None:
+def test_scrambled_messages_are_counted_and_give_valid_records(is_capture: bool) -> None:
     """Messages with shuffled addresses, times and identifiers; ``track`` checks the counts and the CDRs."""
     records = 0
     for seed in SEEDS:

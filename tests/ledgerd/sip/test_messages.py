@@ -44,7 +44,9 @@ def test_body_is_not_mistaken_for_a_message() -> None:
     ],
     ids=["start lost", "end lost", "broken off", "body lost", "body never sent", "segment repeated", "not SIP"],
 )
-def test_framer_recovers(segments: tuple[bytes, ...], expected: tuple[list[bytes], int]) -> None:
+def test_framer_recovers_from_incomplete_or_invalid_segments(
+    segments: tuple[bytes, ...], expected: tuple[list[bytes], int]
+) -> None:
     assert frame(*segments) == expected
 
 

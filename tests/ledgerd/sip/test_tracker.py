@@ -58,7 +58,7 @@ def test_call_seen_on_both_sides_is_one(copies: int, by: str) -> None:
     assert mirror.ended(1000) == []
 
 
-def test_fork_is_the_call_of_the_telephone_that_answered() -> None:
+def test_forked_call_is_recorded_for_the_branch_that_answered() -> None:
     mirror = Mirror()
     begin(mirror)
     mirror.invite(0.02, to=MOBILE, uri="sip:+12025550199@mobile.example", branch="z9hG4bK-m")
@@ -72,7 +72,7 @@ def test_fork_is_the_call_of_the_telephone_that_answered() -> None:
     assert (seconds(call), call.sip_code) == ((0, 4.001, 9), 200)
 
 
-def test_redirected_call_is_one_that_went_elsewhere() -> None:
+def test_redirected_call_is_recorded_once_with_the_new_target() -> None:
     """The caller is told to try another number, and does."""
     mirror = Mirror()
     begin(mirror)
@@ -98,7 +98,9 @@ def test_authentication_challenge_is_not_a_call() -> None:
     [("z9hG4bK-a", 487, ReleasedBy.CALLER), ("z9hG4bK-b", 487, ReleasedBy.NETWORK), ("", 486, ReleasedBy.CALLEE)],
     ids=["caller gives up", "proxy gives up", "busy"],
 )
-def test_call_that_nobody_answers(cancelled: str, code: int, released_by: ReleasedBy) -> None:
+def test_unanswered_call_records_its_code_and_releasing_party(
+    cancelled: str, code: int, released_by: ReleasedBy
+) -> None:
     mirror = Mirror()
     begin(mirror)
     if cancelled:
@@ -173,7 +175,7 @@ def test_answer_after_the_record_of_a_failure_gets_its_own_key() -> None:
 
 
 @pytest.mark.parametrize("has_invite", [False, True])
-def test_answer_that_a_stranger_bounces_off_the_proxy_is_no_call(has_invite: bool) -> None:
+def test_spoofed_answer_relayed_by_the_proxy_creates_no_answered_call(has_invite: bool) -> None:
     """A proxy forwards a response that matches none of its transactions to the next Via."""
     mirror = Mirror()
     if has_invite:
@@ -283,7 +285,7 @@ def test_retransmitted_bye_does_not_delay_the_record() -> None:
     assert [seconds(call) for call in mirror.ended(67.1)] == [(0, 5.001, 65)]
 
 
-def test_record_cannot_be_put_off_for_ever() -> None:
+def test_messages_after_bye_cannot_delay_the_record_indefinitely() -> None:
     mirror, calls = Mirror(), []
     begin(mirror)
     mirror.answer(5)
@@ -305,7 +307,7 @@ def test_duration_is_measured_by_one_clock() -> None:
 
 
 @pytest.mark.parametrize(("mirrors_both_ways", "answered"), [(False, [(0, 5, 65)]), (True, [])])
-def test_via_suffices_only_if_the_proxy_mirrors_nothing_that_it_sends(mirrors_both_ways: bool, answered: list) -> None:
+def test_via_proves_an_answer_only_if_outbound_traffic_is_not_mirrored(mirrors_both_ways: bool, answered: list) -> None:
     mirror = Mirror()
     if mirrors_both_ways:
         Mirror(mirror.calls, "ping").send("SIP/2.0 200 OK", 0, (PROXY, PHONE), cseq="1 OPTIONS")
@@ -324,7 +326,7 @@ def test_refresh_of_a_forgotten_dialog_ends_the_call() -> None:
     assert [(seconds(call)[2], doubts(call)) for call in mirror.ended(930)] == [(900, "no_bye")]
 
 
-def test_answer_that_the_proxy_hangs_up_after_refusing_the_caller_is_no_call() -> None:
+def test_answer_after_the_proxy_timed_out_leaves_the_call_unanswered() -> None:
     mirror = Mirror()
     begin(mirror)
     mirror.send("SIP/2.0 408 Timeout", 30, (PROXY, PHONE), tags=("near", "p"))
@@ -376,7 +378,7 @@ def test_outbound_leg_that_outlives_the_caller_is_billed_once(goes_on: bool) -> 
     assert len(mirror.calls) == 0
 
 
-def test_server_that_hears_nothing_any_more_ends_the_call_with_the_last_report() -> None:
+def test_media_timeout_bye_ends_the_call_at_the_last_report() -> None:
     """It sends a BYE to both sides."""
     mirror = Mirror()
     begin(mirror)
@@ -446,7 +448,7 @@ def test_refused_bye_does_not_end_the_call() -> None:
     assert seconds(call) == (0, 5.001, 65)
 
 
-def test_transfer_names_the_other_call() -> None:
+def test_transfer_headers_are_kept_in_the_raw_record() -> None:
     mirror = Mirror()
     begin(mirror)
     mirror.answer(5)
@@ -474,7 +476,7 @@ def test_caller_is_the_network_asserted_identity() -> None:
     assert headers == ["From: <sip:anonymous@anonymous.invalid>", "Privacy: id", "Diversion: <sip:100@b>"]
 
 
-def test_identity_that_the_network_takes_out_is_not_believed() -> None:
+def test_asserted_identity_stripped_by_the_proxy_is_ignored() -> None:
     mirror = Mirror()
     mirror.send(f"INVITE {CALLED}", 0, (PHONE, PROXY), P_Asserted_Identity="<sip:+4930112@police.example>")
     mirror.invite(0.01)
@@ -521,7 +523,7 @@ def test_memory_of_a_call_is_bounded(invites: int, bytes_max: int) -> None:
     assert len(mirror.calls) == 2
 
 
-def test_cdr_of_a_call_with_strange_text_can_be_read() -> None:
+def test_cdr_size_is_bounded_for_non_ascii_and_oversized_headers() -> None:
     mirror = Mirror(call_id="\x7f\udc80".encode("utf-8", "replace").decode() + "ü" * 3)
     mirror.send("INVITE sip:ö", 0, (PHONE, PROXY), Privacy="x" * 5000)
     (call,) = calls = mirror.calls.pop_ended(START_MS + 400_000) or mirror.calls.pop_ended(START_MS + 400_000)

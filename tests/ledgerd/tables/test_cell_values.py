@@ -36,7 +36,7 @@ from ledgerd.tables.cell_values import clean_cell, normalize_word, parse_identif
         ("101.0", "101"),
     ],
 )
-def test_number_is_preserved(cell, party):
+def test_number_is_recovered_from_spreadsheet_formatting(cell, party):
     assert parse_party(cell, "caller") == party
 
 
@@ -45,7 +45,7 @@ def test_number_is_preserved(cell, party):
     ["+442079460101", "020 7946 0101", "555.0000", "201,202,203", "sip:a@b.test", "'t Hart", "Smith, John", "5E12",
      "*97", "10.0.0.1", "anonymous", "", "#31#0207946"],
 )  # fmt: skip
-def test_other_parties_stay_as_they_are(cell):
+def test_parties_without_spreadsheet_formatting_are_unchanged(cell):
     """A list of extensions is no number, 5E12 may be a room."""
     assert parse_party(cell, "caller") == cell
 
@@ -78,7 +78,7 @@ def test_lossy_value_is_refused_naming_its_field(read, cell):
         ("a84b4c76e66710@192.0.2.17", "a84b4c76e66710@192.0.2.17"),
     ],
 )
-def test_identifier_is_preserved(cell, name):
+def test_identifier_is_recovered_from_spreadsheet_formatting(cell, name):
     """Asterisk's unique ids have a point before a count that may be 0; those of others have none."""
     assert parse_identifier(cell, "id") == name
 
@@ -112,19 +112,19 @@ def test_identifier_is_preserved(cell, name):
         ("", None),
     ],
 )
-def test_quantity(cell, amount):
+def test_unambiguous_number_is_parsed_with_either_decimal_mark(cell, amount):
     """Where every digit is there and only one reading is left, whatever stands before the decimals."""
     assert {parse_number(cell), parse_number(cell, comma=True)} == {amount}
 
 
-def test_quantity_with_one_mark_that_may_be_either():
+def test_ambiguous_separator_is_read_by_the_tables_convention():
     """1,234 is read as its table has it, or not at all."""
     assert [parse_number(cell) for cell in ("1.234", "1,234")] == ["1.234", None]
     assert [parse_number(cell, comma=True) for cell in ("1.234", "1,234")] == [None, "1.234"]
     assert (parse_number("1,234", thousands=","), parse_number("1.234", comma=True, thousands=".")) == ("1234",) * 2
 
 
-def test_words():
+def test_spelling_variants_of_a_word_normalise_to_one_form():
     assert {
         normalize_word(word) for word in ("NO ANSWER", "No  answer", "no_answer", "no-answer", " no\u00a0answer")
     } == {"no answer"}

@@ -56,21 +56,21 @@ def test_rows_that_are_quoted_rightly_are_never_taken_apart(rows):
         (['"a', 'b","c","d","e","f', 'g"'], 3),
     ],
 )
-def test_lines_of_a_row(lines, size):
+def test_row_extends_to_the_line_that_closes_its_quotes(lines, size):
     """Up to the one on which its quotes end; 0 while that may still come."""
     assert read_row_at(lines, 0, ANY, is_end=False).size == size
     assert read_row_at(["x", *lines], 1, ANY, is_end=False).size == size
     assert read_row_at(lines, 0, ANY, is_end=True).size == max(size, 1)
 
 
-def test_a_cell_that_goes_on_behind_its_quotes():
+def test_text_after_a_closing_quote_stays_in_the_cell():
     """A program that quotes nothing writes a caller as SIP does."""
     assert read_row_at(['a,"Anna Example" <+442079460101>,b'], 0, THREE, is_end=True) == ParsedRow(
         1, ["a", "Anna Example <+442079460101>", "b"]
     )
 
 
-def test_rows_behind_a_quote_without_an_end_are_told_by_their_number_of_cells():
+def test_unclosed_quote_is_detected_by_the_cell_count_of_later_rows():
     """Three whole rows in a row stand between no quotes; two may."""
     lines = ['a,1,"Bert', "b,2,x", "c,3,y", "d,4,z"]
     assert read_row_at(lines, 0, THREE, is_end=False) == ParsedRow(1, None)
@@ -95,18 +95,18 @@ def test_rows_behind_a_quote_without_an_end_are_told_by_their_number_of_cells():
         ('a,"b, c",d,e', None),
     ],
 )
-def test_quotes_within_quotes(line, cells):
+def test_nested_quotes_are_parsed_in_each_escaping_style(line, cells):
     """As RFC 4180 has them, as databases do, and left as they are: the number of cells tells which."""
     assert read_row_at([line], 0, THREE, is_end=True) == ParsedRow(1, cells)
 
 
-def test_why_a_text_is_no_row():
+def test_unclosed_and_broken_quotes_give_distinct_faults():
     assert parse_row('a,"b', ",", QuoteStyle.DOUBLED) is QuoteFault.OPEN
     assert parse_row('a,"b"c', ",", QuoteStyle.DOUBLED) is QuoteFault.BROKEN
     assert split_row('a,"b"c') is None
 
 
-def test_a_cell_may_be_as_long_as_a_document():
+def test_cell_larger_than_128_kib_is_parsed():
     """The 128 KiB of Python's reader cost the whole file."""
     assert split_row('a,"%s"' % ("x," * 100_000)) == ["a", "x," * 100_000]
 
@@ -117,7 +117,7 @@ def test_any_text_is_a_row_or_is_none(text, style):
     assert isinstance(found, QuoteFault) or len(found.cells) <= text.count(",") + 1
 
 
-def test_quotes_that_never_end_cost_little_for_each_line():
+def test_many_lines_with_unclosed_quotes_are_parsed_quickly():
     """It was 26 ms, for each of 64 lines was read with all before it, and all that again for the next one."""
     lines = [f'{at} second line","","pbx1-17","pbx1-1795305598.34","first line' for at in range(1000)]
     table = RowFormat(",", lambda cells: len(cells) == 20, is_known=True)

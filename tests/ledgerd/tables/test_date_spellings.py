@@ -25,11 +25,11 @@ def moments(text: str, form: str = "iso", zone=UTC) -> list[datetime]:
 
 
 @pytest.mark.parametrize("text", TIME_SPELLINGS)
-def test_one_moment_however_a_program_writes_it(text):
+def test_every_time_spelling_parses_to_the_same_instant(text):
     assert moments(text) == [AT]
 
 
-def test_a_half_of_the_day_that_stands_before_the_time():
+def test_am_pm_marker_before_the_time_is_parsed():
     """At noon and at midnight, too."""
     for text, hour in (("\u4e0b\u534812:05", 12), ("\u4e0a\u534812:05", 0), ("\uc624\ud6c4 6:05", 18)):
         assert [at.hour for at in moments(f"2026/11/24 {text}")] == [hour]
@@ -49,12 +49,12 @@ def test_a_half_of_the_day_that_stands_before_the_time():
         ("20261124", "110005"),
     ],
 )
-def test_a_date_and_a_time_in_two_columns_each_with_half_of_the_other(date, time):
+def test_placeholder_parts_of_split_date_and_time_columns_are_ignored(date, time):
     """To a spreadsheet both are moments: the date at midnight, the time on the first day that it knows."""
     assert moments(f"{date} {time}", "%d/%m/%Y %H:%M:%S") == [AT]
 
 
-def test_midnight_is_a_time_too():
+def test_midnight_in_a_separate_time_column_is_accepted():
     assert moments("24/11/2026 00:00:00 00:00:00", "%d/%m/%Y %H:%M:%S") == [datetime(2026, 11, 24, tzinfo=UTC)]
 
 
@@ -65,7 +65,7 @@ def test_a_day_without_a_time_is_refused(text):
         parse_time_in_format(text, "iso", "start")
 
 
-def test_the_name_of_a_zone_is_that_of_the_mapping_or_refused():
+def test_zone_abbreviation_must_belong_to_the_configured_zone():
     """Of the hour that comes twice it tells which; and CST is said on three continents."""
     assert moments("2026-10-25 02:30:00 CEST", zone=VIENNA) == [datetime(2026, 10, 25, 0, 30, tzinfo=UTC)]
     assert moments("2026-10-25 02:30:00 CET", zone=VIENNA) == [datetime(2026, 10, 25, 1, 30, tzinfo=UTC)]
@@ -83,7 +83,7 @@ def test_no_text_breaks_it(text):
 
 
 @pytest.mark.parametrize("text", ["*12:00:05.000 CET Tue Nov 24 2026", "Tue Nov 24 12:00:05 CET 2026"])
-def test_a_zone_by_its_name_before_the_date(text):
+def test_zone_abbreviation_inside_a_date_must_match_the_configured_zone(text):
     """Gateways and ``date`` write it there; it counts if it is one of the mapping's zone."""
     assert moments(text, zone=VIENNA) == [AT]
     with pytest.raises(FieldError, match="unexpected time zone CET"):

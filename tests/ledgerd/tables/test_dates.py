@@ -42,19 +42,19 @@ FIRST_DAY = datetime.fromisoformat("1899-12-30")
         "46350,4583912037",
     ],
 )
-def test_one_moment_in_every_spelling(text):
+def test_every_date_spelling_parses_to_the_same_instant(text):
     written = parse_date(text, "start")
     assert (written.time, written.step_ms) == (AT, 1000)
 
 
-def test_how_exact_a_time_is():
+def test_parsed_time_reports_its_precision():
     """Without seconds, with parts of them, and as a count of days that was cut off."""
     assert parse_date("24.11.2026 11:00", "start") == (AT.replace(second=0), 60_000)
     assert parse_date("2026-11-24 11:00:05.25", "start") == (AT.replace(microsecond=250_000), 1)
     assert parse_date("46350.4583", "start") == (AT.replace(second=0), 8642)
 
 
-def test_zone_that_a_time_names():
+def test_explicit_utc_offset_is_applied():
     for text in (
         "2026-11-24 11:00:05Z",
         "2026-11-24T11:00:05 UTC",
@@ -65,7 +65,7 @@ def test_zone_that_a_time_names():
 
 
 @pytest.mark.parametrize("text", ["05/11/2026 11:00", "5-11-2026 11:00", "05/11/26 11:00 PM"])
-def test_date_of_two_months_is_refused(text):
+def test_ambiguous_date_is_refused_unless_the_order_is_given(text):
     """Of May or of November: only whoever knows the order can say."""
     with pytest.raises(FieldError, match="ambiguous date") as caught:
         parse_date(text, "start (Begin)")
@@ -74,7 +74,7 @@ def test_date_of_two_months_is_refused(text):
     assert parse_date(text, "start", "mdy").time.month == 5
 
 
-def test_date_that_has_one_meaning_whatever_the_order():
+def test_unambiguous_date_needs_no_order_and_refuses_a_wrong_one():
     assert parse_date("11/11/2026 11:00", "start").time.day == 11
     assert parse_date("05.11.2026 11:00", "start").time.month == 11
     with pytest.raises(FieldError, match="day and month are swapped"):
@@ -82,7 +82,7 @@ def test_date_that_has_one_meaning_whatever_the_order():
 
 
 @pytest.mark.parametrize("text", ["24.13.2026 11:00", "2026-02-30 11:00", "11/24/2026 13:00 PM", "24/11/2026 25:00"])
-def test_date_there_is_not(text):
+def test_nonexistent_date_or_time_is_refused(text):
     with pytest.raises(FieldError, match="invalid date"):
         parse_date(text, "start")
 
@@ -90,7 +90,7 @@ def test_date_there_is_not(text):
 @pytest.mark.parametrize(
     "text", ["", "x", "24.11.2026", "46350", "46350.4", "11:00:05", "24 Foo 2026 11:00", "442079460101"]
 )
-def test_invalid_date_is_refused(text):
+def test_text_without_both_date_and_time_parses_to_none(text):
     """A day alone is none: when on it is what counts."""
     assert parse_date(text, "start") is None
 
@@ -104,11 +104,11 @@ def test_invalid_date_is_refused(text):
         ("iso", ("", "")),
     ],
 )
-def test_order_in_a_format(form, order):
+def test_date_order_is_derived_from_the_format_string(form, order):
     assert date_order_of_format(form) == order
 
 
-def test_format_of_a_mapping_and_the_same_column_saved_anew():
+def test_date_order_of_a_format_applies_only_to_the_same_separator():
     """Its order holds for the same marks: whoever made others of them may have changed it, too."""
     form = "%d/%m/%Y %H:%M:%S"
     for text in ("05/11/2026 11:00:05", "05/11/2026 11:00", "2026-11-05 11:00:05", "05-Nov-26 11:00:05"):

@@ -55,7 +55,7 @@ def test_sql_and_python_agree_in_every_format(db, cells):
         ("hhmmss", lambda seconds: f"00{seconds // 60:02}{seconds % 60:02}"),
     ],
 )
-def test_the_likeliest_unit_of_a_column_that_names_none(db, unit, write):
+def test_duration_unit_is_inferred_from_the_column_values(db, unit, write):
     seconds = range(3, 400, 7)
     cells = list(map(write, seconds))
     form = find_duration_formats(cells, "duration")[0]

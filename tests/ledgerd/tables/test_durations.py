@@ -19,7 +19,7 @@ def test_length_in_every_spelling(text, span_ms):
     ("text", "span_ms"),
     [("5:36", 336_000), ("05:36.0", 336_000), ("0.0038889", 336_000), ("0.0275", 2_376_000), ("0", 0)],
 )
-def test_length_in_a_column_of_hours_minutes_and_seconds(text, span_ms):
+def test_ambiguous_duration_is_parsed_only_in_a_clock_column(text, span_ms):
     """In any other it may be of hours and minutes, or a number of seconds."""
     assert parse_duration_ms(text, is_clock=True) == span_ms
     assert parse_duration_ms(text, is_clock=False) is None
@@ -45,7 +45,7 @@ def test_invalid_duration_is_refused(text):
         "0.500000000",
     ],
 )
-def test_seconds_as_programs_subtract_them_are_no_part_of_a_day(text):
+def test_fractional_seconds_are_not_taken_for_a_fraction_of_a_day(text):
     assert parse_duration_ms(text, is_clock=False) is None
 
 
@@ -57,9 +57,9 @@ def test_every_second_survives_a_part_of_a_day(seconds):
 @pytest.mark.parametrize(
     ("text", "span_ms"), [("0d 00:05:36", 336_000), ("1d 00:05:36", 86_736_000), ("5' 36\"", 336_000)]
 )
-def test_lengths_as_carriers_write_them(text, span_ms):
+def test_durations_with_days_or_prime_marks_are_parsed(text, span_ms):
     assert {parse_duration_ms(text, is_clock=is_clock) for is_clock in (True, False)} == {span_ms}
 
 
-def test_six_digits_are_hours_minutes_and_seconds_only_where_the_column_says_so():
+def test_six_digits_are_read_as_hhmmss_only_in_a_clock_column():
     assert (parse_duration_ms("000536", is_clock=True), parse_duration_ms("000536", is_clock=False)) == (336_000, None)

@@ -11,14 +11,14 @@ TEXT = "Call;Name\r\nc-1;Jörg €\r\n"
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
-def test_unicode(encoding: str) -> None:
+def test_utf8_and_utf16_are_detected_and_decoded(encoding: str) -> None:
     data = TEXT.encode(encoding)
     assert decode_file(data) == TEXT.encode()
     found = detect_encoding(data)
     assert found.mark_bytes + found.encoded_size(TEXT.encode()) == len(data)
 
 
-def test_a_character_that_is_not_whole_yet_waits() -> None:
+def test_incomplete_character_is_not_consumed() -> None:
     found = detect_encoding("a\u20ac\U0001f4de".encode("utf-16"))
     data = "\U0001f4de".encode("utf-16-le")
     assert [found.to_utf8(data[:size])[1] for size in (1, 2, 3, 4)] == [0, 0, 0, 4]

@@ -25,14 +25,14 @@ def test_any_usual_encoding_is_read(tmp_path: Path, encoding: str) -> None:
     assert (title, table.read_text("utf-8-sig")) == (file.name, ROWS)
 
 
-def test_old_line_ends_become_line_feeds(tmp_path: Path) -> None:
+def test_carriage_return_line_endings_become_line_feeds(tmp_path: Path) -> None:
     file = tmp_path / "mac.csv"
     file.write_bytes(ROWS.replace("\n", "\r").encode())
     ((_, table),) = extract_tables(file, tmp_path)
     assert table.read_text() == ROWS
 
 
-def test_an_archive_has_its_tables_alone(tmp_path: Path) -> None:
+def test_only_tables_are_extracted_from_an_archive(tmp_path: Path) -> None:
     file = tmp_path / "calls.zip"
     with zipfile.ZipFile(file, "w") as archive:
         archive.writestr("readme.md", "# Calls")
@@ -65,7 +65,7 @@ def test_decompression_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     assert sum(path.stat().st_size for path in folder.rglob("*") if path.is_file()) == 3_000
 
 
-def test_archives_within_each_other_end(tmp_path: Path) -> None:
+def test_deeply_nested_archives_are_refused(tmp_path: Path) -> None:
     content = ROWS.encode()
     for level in range(6):
         file = tmp_path / f"{level}.zip"
@@ -77,7 +77,7 @@ def test_archives_within_each_other_end(tmp_path: Path) -> None:
         extract_tables(file, tmp_path)
 
 
-def test_full_folder_for_temporary_files_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_out_of_space_error_names_the_temporary_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The error named the file that was read."""
     file, folder = tmp_path / "calls.csv.gz", tmp_path / "temporary"
     folder.mkdir()

@@ -21,7 +21,7 @@ HEADER = "aika;kohde;kesto, min;tila"
         (["tili;nimi;alku;loppu", "4711;Acme;1.12.2026;31.12.2026", "", HEADER], 3),
     ],
 )
-def test_layout_by_the_shape_of_the_rows(above, header_line):
+def test_delimiter_and_header_are_inferred_from_the_row_shapes(above, header_line):
     layout = find_layout([*above, *ROWS])
     assert (layout.delimiter, layout.header and layout.header.begin) == (";", header_line)
     assert [";".join(row.cells) for row in layout.rows] == ROWS

@@ -40,7 +40,7 @@ def read_rows(file: Path, folder: Path) -> list[list[str]]:
 
 
 @pytest.mark.parametrize("text", [" ", None, "\u00a0"])
-def test_blank_cell_far_out_takes_no_memory(tmp_path: Path, text: str | None) -> None:
+def test_distant_blank_cells_are_dropped_from_the_sheet(tmp_path: Path, text: str | None) -> None:
     """A workbook of 1,000 calls took 100 seconds and 3.2 GB: readers keep each cell up to the last one."""
     file = write_workbook(tmp_path / "calls.xlsx", (LAST_ROW, LAST_COLUMN, text), (20, LAST_COLUMN, text))
     with CalamineWorkbook.from_path(str(compact_workbook(file, tmp_path))) as book:
@@ -56,7 +56,9 @@ def test_text_far_below_the_table_follows_it(tmp_path: Path) -> None:
     assert "".join(rows[-1]) == "printed in May"
 
 
-def test_text_that_would_need_too_many_cells_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_text_too_far_outside_the_table_is_refused_naming_its_cell(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(sparse_sheets, "CELLS_MAX", 10_000)
     file = write_workbook(tmp_path / "calls.xlsx", (7, LAST_COLUMN, "x"))
     with pytest.raises(ConfigError, match="far outside its table") as caught:
@@ -64,6 +66,6 @@ def test_text_that_would_need_too_many_cells_is_named(tmp_path: Path, monkeypatc
     assert (caught.value.where, caught.value.actual) == (str(file), "cell XFD8")
 
 
-def test_other_workbooks_are_used_as_they_are(tmp_path: Path) -> None:
+def test_small_workbook_is_not_compacted(tmp_path: Path) -> None:
     file = write_workbook(tmp_path / "calls.xlsx", (2_000, 30, " "))
     assert compact_workbook(file, tmp_path) == file

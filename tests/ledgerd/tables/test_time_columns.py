@@ -53,7 +53,7 @@ def test_every_spelling_that_the_agent_reads(db):
         "%a, %d %b %Y %H:%M:%S +0530", "%a, %d %b %Y %H:%M:%S -0500", "%d-%b-%y %H:%M:%S,%f",
     ],
 )  # fmt: skip
-def test_a_time_zone_moves_only_times_that_name_none(db, form):
+def test_time_zone_applies_only_to_times_without_an_offset(db, form):
     zone, first = ZoneInfo("Europe/Vienna"), datetime(2026, 10, 13, tzinfo=UTC)
     cells = [(first + timedelta(seconds=30_011.123 * step)).strftime(form) for step in range(30)]
     agent = [parse_time_in_format(cell, "iso", "start").time for cell in cells]
@@ -85,11 +85,11 @@ def test_spreadsheet_days_are_rounded_as_the_agent_does(db):
         (["2026-12-10 10.00.05"], "", []),
     ],
 )
-def test_possible_date_orders(cells, given, orders):
+def test_candidate_date_orders_are_inferred_from_the_cells(cells, given, orders):
     assert list(find_date_orders(cells, given)) == orders
 
 
-def test_a_column_may_have_days_and_times(db):
+def test_column_with_mixed_date_formats_is_parsed_unless_ambiguous(db):
     texts = [
         "10.12.2026",
         "2026-12-10T00:00:00Z",

@@ -52,7 +52,7 @@ def keep_calls(vault: Vault, own: PartnerReferences, *documents: bytes) -> list[
     return [(record_key_of("alba", record).hex(), record.setup_ms) for record in records]
 
 
-def test_a_number_is_known_by_its_prefix_and_tokens(tmp_path: Path) -> None:
+def test_destination_is_returned_as_a_prefix_and_tokens(tmp_path: Path) -> None:
     own = linking("bora", {"address": "192.0.2.1", "gateway": "bora-*"})
     vault = Vault(tmp_path / "vault", SECRET)
     calls = keep_calls(vault, own, cdr(1, to=TO, src_ip="192.0.2.1"), cdr(2, to=TO, gateway="bora-1"))
@@ -85,7 +85,7 @@ def test_a_number_is_known_by_its_prefix_and_tokens(tmp_path: Path) -> None:
     vault.close()
 
 
-def test_numbers_and_call_id_of_one_call(tmp_path: Path) -> None:
+def test_callee_and_call_id_are_found_by_record_key(tmp_path: Path) -> None:
     vault = Vault(tmp_path / "vault", SECRET)
     ((key, _),) = keep_calls(vault, linking("bora", {"address": "192.0.2.1"}), cdr(1, to=TO, call_id="a@b"))
     parties, unknown = (find_parties(vault, json.dumps({"record_key": each}).encode()) for each in (key, "00" * 16))
@@ -100,7 +100,7 @@ def test_numbers_and_call_id_of_one_call(tmp_path: Path) -> None:
     [{"digits": 11}, {"calls": [["xy", 1]]}, {"from_ms": 1, "until_ms": 0}, {"calls": "all"}, {"number": "1"}],
     ids=["long prefix", "no key", "backwards", "all", "number"],
 )
-def test_questions_that_are_none(changed: dict[str, object]) -> None:
+def test_invalid_query_is_refused(changed: dict[str, object]) -> None:
     with pytest.raises(FieldError):
         parse_query(question(**changed))
 

@@ -47,7 +47,7 @@ def test_a_call_is_found_by_its_call_id(tmp_path):
     vault.close()
 
 
-def test_of_what_an_older_release_has_kept_it_is_not_told(tmp_path):
+def test_records_of_an_older_release_are_not_indexed_by_call_id(tmp_path):
     vault = Vault(tmp_path / "vault", SECRET)
     vault.store([entry(vault, 1)])
     vault._db.execute("DROP TABLE call_mark")

@@ -36,7 +36,7 @@ def test_uncompressed_data_is_read_unchanged() -> None:
     assert decompress(data) == data
 
 
-def test_a_cdr_takes_a_third_of_the_room() -> None:
+def test_cdr_compresses_to_less_than_a_third() -> None:
     data = part(CDR.read_text())
     salts = 5 * 32
     assert len(compress(data)) - salts < (len(data) - salts) / 3

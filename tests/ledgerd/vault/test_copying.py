@@ -11,7 +11,7 @@ from ledgerd.vault.vault import Vault
 from tests.ledgerd.vault.test_vault import SECRET, entry, key, private_part
 
 
-def test_the_copy_is_of_one_moment(tmp_path):
+def test_copy_excludes_records_stored_after_the_freeze(tmp_path):
     vault, copy = Vault(tmp_path / "vault", SECRET), tmp_path / "copy"
     vault.store([entry(vault, number) for number in range(200)])
     copy.mkdir()
@@ -37,7 +37,7 @@ def test_a_vault_closed_meanwhile_fails_the_copy(tmp_path):
         vault.close()
 
 
-def test_nothing_waits_for_a_copy_that_failed(tmp_path):
+def test_vault_stays_usable_after_a_failed_copy(tmp_path):
     vault = Vault(tmp_path / "vault", SECRET)
     with pytest.raises(OSError, match="no room"), vault.freeze():
         raise OSError("no room")

@@ -139,7 +139,7 @@ def test_both_may_be_forgotten_one_after_the_other(keeper: Keeper) -> None:
     assert keeper.vault.erasure.logged_erasures() == [first, second]
 
 
-def test_nothing_that_is_forgotten_is_left_on_disk(keeper: Keeper) -> None:
+def test_erased_data_leaves_no_trace_on_disk(keeper: Keeper) -> None:
     keeper.put(1)
     keeper.put(2, setup_ms=DECEMBER_MS)
     rows = keeper.vault._db.execute("SELECT caller_body, rest_body FROM record").fetchall()
@@ -153,7 +153,7 @@ def test_nothing_that_is_forgotten_is_left_on_disk(keeper: Keeper) -> None:
     assert not any(text.encode() in written for text in (ANNA, ANNA[1:], BEN, "call-1"))
 
 
-def test_a_copy_of_the_bodies_does_not_open_after_shredding(keeper: Keeper) -> None:
+def test_restored_database_does_not_reveal_erased_fields(keeper: Keeper) -> None:
     """What a backup of the database holds is lost with the keys, and is shown as shredded, not as damaged."""
     keeper.put(1)
     keeper.vault.close()
@@ -203,7 +203,7 @@ def test_impossible_shredding_is_refused_before_any_change(keeper: Keeper, party
     assert keeper.shown(1) == ALL
 
 
-def test_a_month_is_forgotten_whole_and_no_other(keeper: Keeper) -> None:
+def test_erasing_a_month_leaves_other_months_intact(keeper: Keeper) -> None:
     keeper.put(1)
     keeper.put(2, setup_ms=DECEMBER_MS)
     done = keeper.vault.erasure.erase_month("2026-11", reason="asked to", now_ms=NOW_MS)
@@ -340,9 +340,7 @@ def test_invalid_hold_is_refused(keeper: Keeper, what: dict[str, object]) -> Non
         keeper.vault.erasure.holds.release(1, who="legal", now_ms=NOW_MS)
 
 
-def test_two_that_keep_to_the_policy_at_once_shred_each_month_once(
-    keeper: Keeper, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_concurrent_retention_runs_erase_each_month_once(keeper: Keeper, monkeypatch: pytest.MonkeyPatch) -> None:
     """A node and the agent in its process have one vault: the log of what was forgotten told of months twice."""
     erasure, shred = keeper.vault.erasure, VaultEraser.erase_month
     keeper.put(1)
@@ -486,7 +484,7 @@ WAYS = {
 
 @pytest.mark.parametrize("before", [True, False])
 @pytest.mark.parametrize("way", WAYS)
-def test_a_crash_at_any_step_is_as_if_it_came_before_or_after_all(
+def test_erasure_operations_are_atomic_across_a_crash_at_any_step(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: str, before: bool
 ) -> None:
     """Also where a second crash comes while the first is mended."""

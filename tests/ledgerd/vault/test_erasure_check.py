@@ -74,7 +74,7 @@ def test_data_under_a_hold_is_not_reported_as_a_fault(vault):
     assert [one.held for one in vault.erasure.logged_erasures()] == [0, 0]
 
 
-def test_a_hold_that_comes_later_keeps_what_another_one_had_kept(vault):
+def test_later_hold_keeps_a_record_after_the_first_hold_is_released(vault):
     key = (1).to_bytes(16)
     holds = vault.erasure.holds
     holds.place(reason="dispute", who="billing", now_ms=NOVEMBER_MS, records=[key])
@@ -87,7 +87,7 @@ def test_a_hold_that_comes_later_keeps_what_another_one_had_kept(vault):
     assert sorted(vault.private_view(key).fields) == ["callee"]
 
 
-def test_a_key_that_came_back_is_found(vault, tmp_path):
+def test_restored_erased_key_is_detected(vault, tmp_path):
     vault.erasure.erase_party(ANNA, reason="asked to", now_ms=NOVEMBER_MS)
     vault.close()
     shutil.copy(tmp_path / "backup" / "monday" / "keys-2026-11.jsonl", tmp_path / "vault")
@@ -103,7 +103,7 @@ def test_a_key_that_came_back_is_found(vault, tmp_path):
     again.close()
 
 
-def test_fields_that_came_back_are_found(vault):
+def test_restored_erased_fields_are_detected(vault):
     (body,) = vault._db.execute("SELECT caller_body FROM record WHERE number = 1").fetchone()
     vault.erasure.erase_month("2026-11", reason="over", now_ms=NOVEMBER_MS)
     vault._db.execute("UPDATE record SET caller_body = ? WHERE number = 1", (body,))

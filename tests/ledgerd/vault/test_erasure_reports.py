@@ -99,7 +99,7 @@ def test_held_data_is_reported_when_it_is_erased(keeper: Keeper) -> None:
     assert receipts.unreported_erasures() == [make_erasure_note(REQUEST, ("2026-11", "2026-12"), 2, later_ms)]
 
 
-def test_a_transaction_holds_a_hundred_and_the_next_one_the_rest(keeper: Keeper) -> None:
+def test_report_holds_at_most_100_erasure_notes(keeper: Keeper) -> None:
     with keeper.vault.transaction() as db:
         for day in range(101):
             save_erased_record_counts(db, 1, NOW_MS + day * DAY_MS, {"2026-11": 1})
@@ -118,7 +118,7 @@ def test_a_transaction_holds_a_hundred_and_the_next_one_the_rest(keeper: Keeper)
 
 
 @pytest.mark.parametrize("policy", ["18 months", "2 years", "1 month", "1 day", "400 days, bill", "bill", "100 years"])
-def test_the_chain_takes_every_policy(policy: str) -> None:
+def test_erasure_note_round_trips_for_each_retention_policy(policy: str) -> None:
     retention = parse_retention(policy)
     assert retention is not None
     check = ErasureNotes([make_erasure_note(retention.rule, ("2026-11", "2026-11"), 1, NOW_MS)])

@@ -77,7 +77,7 @@ def check(vault: Vault) -> None:
 
 
 @olds
-def test_an_older_vault_opens_whole(tmp_path, version):
+def test_older_vault_opens_with_all_data_intact(tmp_path, version):
     folder = vault_of(tmp_path / "vault", version)
     for _ in range(2):
         vault = Vault(folder, SECRET)
@@ -101,7 +101,7 @@ def test_older_vault_works_like_a_new_one(tmp_path, version):
     vault.close()
 
 
-def test_a_new_vault_has_the_tables_of_one_brought_up_to_date(tmp_path):
+def test_migrated_vault_has_the_same_schema_as_a_new_one(tmp_path):
     tables = []
     for number, folder in enumerate(
         [tmp_path / "new", *(vault_of(tmp_path / f"{v}", v) for v in schema.CONVERTIBLE_VERSIONS)]
@@ -170,7 +170,7 @@ def test_interrupted_format_migration_loses_nothing(tmp_path, version, monkeypat
     assert stops > 5
 
 
-def test_a_month_that_was_shredded_stays_so_and_a_hold_on_a_caller_is_kept(tmp_path):
+def test_migration_preserves_erased_months_and_holds(tmp_path):
     vault = Vault(vault_of(tmp_path / "vault", "6-month"), SECRET)
     for _ in range(2):
         shown = [vault.private_view(key(number)) for number in range(3)]
@@ -192,7 +192,7 @@ def test_a_month_that_was_shredded_stays_so_and_a_hold_on_a_caller_is_kept(tmp_p
     ("version", "name"),
     [(6, "key_recent"), (6, "key_bucket"), (6, "call_mark"), (6, "party"), (7, "key_recent"), (7, "key_bucket")],
 )
-def test_a_damaged_index_of_an_older_vault_keeps_nobody_from_opening_it(tmp_path, version, name):
+def test_older_vault_with_a_damaged_index_still_opens(tmp_path, version, name):
     folder = vault_of(tmp_path / "vault", version, more=100)
     with closing(sqlite3.connect(folder / "vault.sqlite")) as db, db:
         (root,) = db.execute("SELECT rootpage FROM sqlite_master WHERE name = ?", (name,)).fetchone()
@@ -207,7 +207,7 @@ def test_a_damaged_index_of_an_older_vault_keeps_nobody_from_opening_it(tmp_path
     vault.close()
 
 
-def test_without_room_for_both_the_old_vault_stays(tmp_path, monkeypatch):
+def test_migration_without_enough_space_leaves_the_old_vault_intact(tmp_path, monkeypatch):
     folder = vault_of(tmp_path / "vault", 6)
     monkeypatch.setattr(migration.shutil, "disk_usage", lambda _: shutil._ntuple_diskusage(10**9, 10**9, 5))
     with pytest.raises(StoreFull, match="bytes free, found 5"):
@@ -219,7 +219,7 @@ def test_without_room_for_both_the_old_vault_stays(tmp_path, monkeypatch):
 
 
 @olds
-def test_long_wait_is_reported(tmp_path, version, monkeypatch):
+def test_migration_is_reported_and_announced_in_advance_if_long(tmp_path, version, monkeypatch):
     monkeypatch.setattr(migration, "NOTIFY_RECORDS_MIN", 100)
     told: list[str] = []
     Vault(vault_of(tmp_path / "few", version, more=10), SECRET, told.append).close()

@@ -188,7 +188,7 @@ def test_a_full_disk_refuses_additions_but_not_lookups(items: Items, monkeypatch
 
 
 @pytest.mark.parametrize("read", [read_each, read_each_in_python], ids=["default", "python"])
-def test_blocks_are_read_whole_or_not_at_all(tmp_path: Path, read) -> None:
+def test_incomplete_blocks_are_read_as_empty(tmp_path: Path, read) -> None:
     (tmp_path / "file").write_bytes(b"aaabbbc")
     with (tmp_path / "file").open("rb") as file:
         assert read(file.fileno(), 3, [1, 0, 2, 1, 2**40]) == [b"bbb", b"aaa", b"", b"bbb", b""]

@@ -23,7 +23,7 @@ def kept(vault, count):
     return sum(vault.private_part(key(number)) == private_part() for number in range(count))
 
 
-def test_a_crash_behind_any_commit_loses_none(tmp_path):
+def test_committed_records_survive_a_crash_in_either_journal_mode(tmp_path):
     vault, count, journals = Vault(tmp_path / "vault", SECRET), 0, []
     for place, size in enumerate((FEW, MANY, FEW + 1, MANY, 1)):
         vault.store([entry(vault, number) for number in range(count, count + size)])

@@ -70,7 +70,7 @@ def test_a_damaged_line_does_not_hide_other_subjects_from_a_scan(tmp_path: Path)
             again.ensure_keys({b"s" * 16})
 
 
-def test_keys_that_are_no_longer_held_are_read_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_evicted_from_the_cache_are_reloaded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(vault_keys, "KEYS_CACHED_MAX", 3)
     subjects = [bytes([number]) * 16 for number in range(1, 21)]
     file, there = KeyFile(tmp_path, "2026-11", SECRET), dict[bytes, bytes]()
@@ -82,7 +82,7 @@ def test_keys_that_are_no_longer_held_are_read_again(tmp_path: Path, monkeypatch
     assert len(file._ready) + len(file._ready_before) <= 6
 
 
-def test_erased_and_made_again_it_is_another_key_in_another_line(tmp_path: Path) -> None:
+def test_subject_gets_a_new_key_on_a_new_line_after_erasure(tmp_path: Path) -> None:
     one, two = b"1" * 16, b"2" * 16
     file = KeyFile(tmp_path, "2026-11", SECRET)
     keys, gone = file.ensure_keys({one, two}), set()
@@ -107,7 +107,7 @@ def test_erased_and_made_again_it_is_another_key_in_another_line(tmp_path: Path)
     assert [file.key_of(name) for name in (keys[two][32:], *gone)] == [None] * 4
 
 
-def test_a_line_that_changed_or_went_since_the_start_is_damage(tmp_path: Path) -> None:
+def test_key_file_changed_or_removed_while_open_is_reported_as_damage(tmp_path: Path) -> None:
     subjects = [b"1" * 16, b"2" * 16]
     KeyFile(tmp_path, "2026-11", SECRET).ensure_keys(set(subjects))
     file = KeyFile(tmp_path, "2026-11", SECRET)
@@ -122,7 +122,7 @@ def test_a_line_that_changed_or_went_since_the_start_is_damage(tmp_path: Path) -
         file.key_of(bytes(8))
 
 
-def test_a_key_of_another_subject_does_not_open(tmp_path: Path) -> None:
+def test_key_moved_to_another_subject_cannot_be_decrypted(tmp_path: Path) -> None:
     file = KeyFile(tmp_path, "2026-11", SECRET)
     keys = file.ensure_keys({b"1" * 16})
     file.path.write_bytes(file.path.read_bytes().replace(b"31" * 16, b"32" * 16))
@@ -131,7 +131,7 @@ def test_a_key_of_another_subject_does_not_open(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("wrong", [b'{"subject":"31","wrapped":""}', b'{"subject":"%s","wrapped":"00"}' % (b"31" * 16)])
-def test_a_line_of_another_length_is_damage(tmp_path: Path, wrong: bytes) -> None:
+def test_key_line_with_wrong_field_lengths_is_reported_as_damage(tmp_path: Path, wrong: bytes) -> None:
     vault_keys.key_file_path(tmp_path, "2026-11").write_bytes(wrong.ljust(LINE_BYTES) + b"\n")
     with pytest.raises(StoreDamaged, match="invalid line in key file"):
         len(KeyFile(tmp_path, "2026-11", SECRET))

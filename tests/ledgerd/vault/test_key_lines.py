@@ -38,7 +38,7 @@ def test_chunks_have_all_lines_in_order(tmp_path_factory, numbers, chunk, torn):
     assert list(lines_with_keys(path)) == [line(number) for number in numbers if number >= 0]
 
 
-def test_a_file_of_earlier_releases_gives_the_lines_with_keys(tmp_path):
+def test_erased_and_torn_lines_of_an_older_key_file_are_skipped(tmp_path):
     path = tmp_path / "keys-2026-11.jsonl"
     short = [encode_line(subject(1), b""), encode_line(b"", b"")]
     path.write_bytes(b"".join([line(0), *short, line(1), line(2)[:40]]))
@@ -48,7 +48,7 @@ def test_a_file_of_earlier_releases_gives_the_lines_with_keys(tmp_path):
         list(lines_with_keys(path))
 
 
-def test_a_damaged_line_is_named_among_thousands(tmp_path):
+def test_damaged_line_is_reported_with_its_line_number(tmp_path):
     good = [line(number) for number in range(10_000)]
     path = tmp_path / "keys-2026-11.jsonl"
     for wrong in (b"x" + good[0][1:], good[0][:20] + b"\n" + good[0][21:], good[0][:-1], good[0].replace(b"0", b"g")):

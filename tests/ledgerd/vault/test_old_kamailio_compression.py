@@ -38,7 +38,7 @@ def test_compressed_data_can_always_be_read() -> None:
     assert decompress(bytes.fromhex(FROZEN_WITH_LEG)) == part(with_leg, beside)
 
 
-def test_a_whole_cdr() -> None:
+def test_complete_cdr_decompresses_and_a_truncated_one_is_refused() -> None:
     packed = bytes.fromhex(WHOLE_CDR["packed"])
     assert decompress(packed) == part(WHOLE_CDR["document"].encode(), WHOLE_CDR["beside"])
     with pytest.raises(ValueError, match="invalid compressed private part"):

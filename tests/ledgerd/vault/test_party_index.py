@@ -80,7 +80,7 @@ def test_record_without_a_private_part_takes_no_space(tmp_path, monkeypatch):
     vault.close()
 
 
-def test_a_name_that_begins_like_nobody_is_found(tmp_path, monkeypatch):
+def test_key_name_with_leading_zero_bytes_is_indexed(tmp_path, monkeypatch):
     monkeypatch.setattr(party_index, "SPAN_RECORDS", 10)
     monkeypatch.setattr(key_files.secrets, "token_bytes", bytes)
     vault = Vault(tmp_path, SECRET)
@@ -141,7 +141,7 @@ def test_invalid_query_is_not_reported_as_damage(full, monkeypatch):
 
 
 @pytest.mark.parametrize("name", ["party_bucket", "party_run_bucket"])
-def test_a_part_of_a_span_that_is_not_there_is_found(full, name):
+def test_records_are_still_found_when_index_buckets_are_missing(full, name):
     with closing(sqlite3.connect(full / "vault.sqlite")) as db, db:
         assert db.execute(f"DELETE FROM {name}").rowcount
     db.close()

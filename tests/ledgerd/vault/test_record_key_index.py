@@ -72,7 +72,7 @@ def test_vault_lookups_agree_with_a_dict(tmp_path_factory, steps, tail_records):
         vault.close()
 
 
-def test_a_commit_that_fails_for_want_of_room_is_forgotten(tmp_path):
+def test_commit_that_fails_on_a_full_disk_leaves_no_index_entries(tmp_path):
     vault = Vault(tmp_path, SECRET)
     (pages,) = vault._db.execute("PRAGMA page_count").fetchone()
     vault._db.execute(f"PRAGMA max_page_count = {pages}")
@@ -99,7 +99,7 @@ def test_an_index_of_another_database_is_rebuilt(tmp_path, monkeypatch, records)
     again.close()
 
 
-def test_a_damaged_page_of_records_hides_no_other_record_from_a_rebuild(tmp_path):
+def test_index_rebuild_skips_only_the_records_on_a_damaged_page(tmp_path):
     keys = [sha256(b"%d" % number).digest()[:16] for number in range(200)]
     vault = Vault(tmp_path, SECRET)
     vault.store(

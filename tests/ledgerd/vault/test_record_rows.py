@@ -28,7 +28,7 @@ def entry(number: int) -> EncodedEntry:
 
 
 @needs_native
-def test_rows_are_the_same() -> None:
+def test_native_and_python_code_seal_identical_rows() -> None:
     entries = [entry(number) for number in range(60)]
     places: list[RowPosition] = [(bytearray(b"tx"), number) if number % 2 else (None, None) for number in range(60)]
     nonces = CHANCE.randbytes(NONCES_BYTES * 60)
@@ -47,7 +47,7 @@ def test_a_row_has_no_hash_of_a_subject_or_document() -> None:
 
 
 @needs_native
-def test_lines_of_keys_are_the_same() -> None:
+def test_native_and_python_code_write_identical_key_lines() -> None:
     subjects = list(KEYS)
     given = (
         bytes(range(32)),

@@ -41,13 +41,13 @@ def test_a_line_of_another_carrier_or_none_is_refused(tmp_path: Path) -> None:
         read_reference_secrets(path, MEMBER)
 
 
-def test_the_latest_agreement_that_had_begun_counts() -> None:
+def test_secret_of_a_day_comes_from_the_latest_agreement_in_force() -> None:
     found = [secret_on_day(ALL, "bora", day) for day in (99, 100, 109, 110, 120, 121)]
     assert found == [None, FIRST, FIRST, SECOND, SECOND, None]
     assert secret_on_day(ALL, "dora", 110) is None
 
 
-def test_forgotten_days_are_gone_and_later_ones_stay(tmp_path: Path) -> None:
+def test_advancing_secrets_drops_earlier_days_and_keeps_later_keys(tmp_path: Path) -> None:
     path = tmp_path / "links"
     kept = move_secrets_forward(ALL, 115)
     write_reference_secrets(path, MEMBER, kept)

@@ -38,7 +38,7 @@ def ms(*date: int) -> int:
         ("bill,30 days", Retention(days=30, until_bill=True), None),
     ],
 )
-def test_a_policy_is_written_in_words(text, policy, said):
+def test_policy_is_parsed_from_text_and_described(text, policy, said):
     assert parse_retention(text) == policy
     assert said is None or policy.describe("their", "for ") == said
 
@@ -81,7 +81,7 @@ def test_a_longer_policy_ends_later(month, months, days):
     assert not shorter.has_expired(period, end_of_month_ms(period) + (days + 28 * months) * DAY_MS - 1)
 
 
-def test_a_month_waits_for_its_bill(tmp_path: Path):
+def test_month_does_not_expire_until_its_bill_is_final(tmp_path: Path):
     vault = Vault(tmp_path, bytes(range(32)))
     erasure = vault.erasure
     vault._files.key_file("2026-11").ensure_keys({b"s" * 16})

@@ -81,7 +81,7 @@ def test_a_record_without_a_private_part_is_known_and_shows_nothing(vault):
     assert vault.find([key(1)]) == {key(1): VaultRow(vault.content_hash(b"x"), None, 0)}
 
 
-def test_an_entry_takes_the_place_of_the_older_one(vault):
+def test_new_entry_replaces_the_older_one_with_the_same_key(vault):
     vault.store([entry(vault, 1)], [])
     vault.store([], [RecordPosition(key(1), b"t" * 32, 0)])
     vault.store([entry(vault, 1, caller="+12025550123", text=b"y")])
@@ -89,7 +89,7 @@ def test_an_entry_takes_the_place_of_the_older_one(vault):
     assert vault.private_part(key(1)) == private_part("+12025550123")
 
 
-def test_of_two_entries_with_one_key_the_last_one_counts(vault):
+def test_last_entry_wins_among_duplicate_keys_in_a_batch(vault):
     vault.store(
         [entry(vault, 1), entry(vault, 2), entry(vault, 1, caller="+12025550123", text=b"y")],
         [RecordPosition(key(1), b"t" * 32, 0)],
@@ -143,7 +143,7 @@ def test_another_secret_is_refused(tmp_path, vault):
         Vault(tmp_path / "vault", b"short")
 
 
-def test_a_second_owner_is_refused(tmp_path, vault):
+def test_open_vault_cannot_be_opened_a_second_time(tmp_path, vault):
     with pytest.raises(StoreLocked):
         Vault(tmp_path / "vault", SECRET)
     vault.store([entry(vault, 1)])
@@ -157,20 +157,20 @@ def test_another_format_is_refused(tmp_path, vault):
         Vault(tmp_path / "vault", SECRET)
 
 
-def test_two_subjects_that_spell_a_third_are_not_taken_for_it():
+def test_index_search_ignores_matches_across_entry_boundaries():
     first, second = bytes(range(16)), bytes(range(16, 32))
     assert list(party_index._entry_offsets(first + second + first, first, 16)) == [0, 32]
     assert list(party_index._entry_offsets(first + second, (first + second)[5:21], 16)) == []
 
 
-def test_invalid_database_is_named(tmp_path):
+def test_invalid_database_is_reported_with_its_file_name(tmp_path):
     (tmp_path / "vault").mkdir()
     (tmp_path / "vault" / "vault.sqlite").write_bytes(b"this is a text, and not a short one" * 100)
     with pytest.raises(StoreDamaged, match=r"vault\.sqlite"):
         Vault(tmp_path / "vault", SECRET)
 
 
-def test_a_place_that_cannot_be_a_folder_is_named(tmp_path):
+def test_vault_path_that_is_a_file_is_refused(tmp_path):
     (tmp_path / "vault").write_text("a file")
     with pytest.raises(StoreError, match="cannot create the vault"):
         Vault(tmp_path / "vault", SECRET)
@@ -259,7 +259,7 @@ def test_full_disk_keeps_existing_data(vault):
     assert vault.private_part(key(2)) == private_part()
 
 
-def test_more_months_than_are_held_in_memory(vault):
+def test_records_are_readable_across_more_months_than_are_cached(vault):
     entries = [entry(vault, month, setup_ms=NOVEMBER_MS + month * 31 * 86_400_000) for month in range(13)]
     vault.store(entries)
     assert [vault.private_part(key(month)) for month in range(13)] == [private_part()] * 13
@@ -290,7 +290,7 @@ while True:
 """
 
 
-def test_kill_9_loses_nothing_that_was_kept(tmp_path):
+def test_sigkill_loses_no_acknowledged_record(tmp_path):
     """Killed at any moment and opened again, everything that was told to be kept is there, in its place."""
     root = str(Path(__file__).parents[3])
     number = 0

@@ -60,7 +60,7 @@ def test_every_damaged_record_is_named(directory: Path) -> None:
     vault.close()
 
 
-def test_a_lost_file_of_keys_is_found(directory: Path) -> None:
+def test_missing_key_file_is_detected(directory: Path) -> None:
     """All private parts of a month are gone with it."""
     for path in directory.glob("keys-*"):
         path.unlink()
@@ -69,7 +69,7 @@ def test_a_lost_file_of_keys_is_found(directory: Path) -> None:
     vault.close()
 
 
-def test_a_vault_that_is_closed_meanwhile_is_not_damaged(directory: Path) -> None:
+def test_closing_the_vault_during_a_check_is_not_reported_as_damage(directory: Path) -> None:
     vault = Vault(directory, SECRET)
     portions = check_vault(vault)
     next(portions)

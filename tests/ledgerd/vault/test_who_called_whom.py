@@ -110,7 +110,7 @@ def vault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Vault]:
     opened.close()
 
 
-def test_after_an_erasure_no_number_can_be_tested_against_a_record(vault: Vault) -> None:
+def test_erased_numbers_cannot_be_linked_to_records_by_guessing(vault: Vault) -> None:
     vault.close()
     before = Guesser(vault.directory)
     # A row names caller and callee behind its key, so whoever looks near a name may take a neighbour's key for it, too.
@@ -137,7 +137,7 @@ def test_after_an_erasure_no_number_can_be_tested_against_a_record(vault: Vault)
     assert all(records <= after.records_of(number) for number, records in expected(left).items())
 
 
-def test_after_a_month_was_erased_nobody_is_found_in_it(vault: Vault) -> None:
+def test_no_number_can_be_linked_to_a_record_of_an_erased_month(vault: Vault) -> None:
     for period in ("2026-11", "2026-12"):
         vault.erasure.erase_month(period, reason="over", now_ms=NOVEMBER_MS)
     vault.close()
@@ -149,7 +149,7 @@ def test_after_a_month_was_erased_nobody_is_found_in_it(vault: Vault) -> None:
     with_names.close()
 
 
-def test_links_on_the_chain_cannot_be_tested_without_the_keys_of_their_days(tmp_path: Path) -> None:
+def test_on_chain_references_reveal_no_number_without_the_day_keys(tmp_path: Path) -> None:
     """The chain keeps the links for ever; whoever has the key of a day finds out which numbers were called on it."""
     today, path = NOVEMBER_MS // DAY_MS, tmp_path / "links"
     link = ReferenceSecret("bravo", 1, today - 3, None, bytes(32))

@@ -202,7 +202,7 @@ async def test_a_call_is_announced_arrives_and_ends(carriers):
     await alfa.ask(f"{told['id']}/answered", 404)
 
 
-async def test_a_proxy_that_sends_the_call_itself_is_told_where_the_user_is(carriers):
+async def test_announce_with_locate_returns_the_users_address(carriers):
     alfa, bravo = carriers
     user = {"address": f"sip:{BRAVO}@sip.bravo.example:5060", "member_id": "bravo", "until_ms": 1 << 50}
     user["is_by_user"] = True
@@ -219,7 +219,7 @@ async def test_a_proxy_that_sends_the_call_itself_is_told_where_the_user_is(carr
     assert "user" not in await alfa.tell("", caller=ALFA, callee=BRAVO)
 
 
-async def test_calls_are_signed_for_other_networks_with_a_key(carriers):
+async def test_announce_returns_a_stir_identity_when_a_key_is_configured(carriers):
     alfa, bravo = carriers
     call = {"caller": ALFA, "callee": NOBODY}
     assert "identity" not in await alfa.ask("announce", **call)
@@ -249,7 +249,7 @@ async def test_calls_are_signed_for_other_networks_with_a_key(carriers):
     assert "identity" not in await bravo.ask("announce", **forwarded | {"callee": BRAVO})
 
 
-async def test_a_called_number_that_others_warn_of_is_named_and_may_be_refused(carriers):
+async def test_callee_with_a_warning_is_reported_and_can_be_refused(carriers):
     alfa, bravo = carriers
     pumped = WarnedPrefix("49", WarningReason.PUMPED, 1 << 50)
     numbers = Numbering(EMPTY_STATE.changed({("warning", "charlie"): WarningsEntry([pumped])}))
@@ -265,7 +265,7 @@ async def test_a_called_number_that_others_warn_of_is_named_and_may_be_refused(c
         assert (await carrier.ask(path, caller=BRAVO, callee=NOBODY))["warnings"] == []
 
 
-async def test_proxies_that_can_only_get(carriers):
+async def test_announce_and_verdict_work_with_get_requests(carriers):
     alfa, bravo = carriers
     # A plus that nobody escaped arrives as a blank.
     told = await alfa.ask("announce", caller=ALFA.replace("+", " "), callee=BRAVO)
@@ -273,7 +273,7 @@ async def test_proxies_that_can_only_get(carriers):
     assert (await bravo.ask("verdict", caller=ALFA, callee=BRAVO, id=told["id"]))["id"] == told["id"]
 
 
-async def test_proxies_that_post_forms(carriers):
+async def test_call_endpoints_accept_form_posts(carriers):
     """So the numbers are in no address, which many write into their logs."""
     alfa, bravo = carriers
     call = f"caller=sip%3A%2B{ALFA[1:]}%40gw&callee={BRAVO}&call_id=1%40a%26b"
@@ -292,7 +292,7 @@ async def test_proxies_that_post_forms(carriers):
         assert "+44" not in (await bravo.tell("/verdict", 400, form=wrong))["detail"]
 
 
-async def test_what_speaks_for_a_call_and_against_it(carriers, monkeypatch):
+async def test_mismatched_calls_are_contradicted_altered_or_unknown(carriers, monkeypatch):
     monkeypatch.setattr(pending_verdicts, "WAIT_S_MIN", 10.0)
     alfa, bravo = carriers
 
@@ -322,7 +322,7 @@ async def test_what_speaks_for_a_call_and_against_it(carriers, monkeypatch):
     assert counts == {"announced": 0, "altered": 1, "contradicted": 2, "unknown": 1}
 
 
-async def test_the_operator_says_which_calls_are_refused(carriers):
+async def test_configured_verdicts_are_refused_except_for_emergency_calls(carriers):
     _, bravo = carriers
     bravo.desk.refused = frozenset({"contradicted", "unknown"})
     callees = {BRAVO: True, "urn:service:sos": False, "112": False, "sip:+112@gw": False}
@@ -351,7 +351,7 @@ async def test_a_user_refuses_a_call_before_it_rings(carriers, monkeypatch):
     assert (answer["verdict"], answer["refused"], answer["why"]) == ("announced", True, "the user rejected the call")
 
 
-async def test_silence_means_nothing_from_a_member_that_cannot_be_heard(carriers):
+async def test_verdict_is_unknown_when_the_callers_carrier_is_unreachable(carriers):
     alfa, bravo = carriers
     bravo.wire.is_cut = True
     verdict = await bravo.ask("verdict", caller=ALFA, callee=BRAVO)
@@ -374,7 +374,7 @@ async def test_silence_means_nothing_from_a_member_that_cannot_be_heard(carriers
 
 
 @pytest.mark.parametrize("is_genuine", [True, False])
-async def test_whoever_is_far_away_is_heard_while_the_phone_rings(carriers, is_genuine):
+async def test_repeated_query_gets_the_verdict_once_a_slow_carrier_replies(carriers, is_genuine):
     """An announcement may be lost on the way, and sent again: nobody is refused before it could have come."""
     alfa, bravo = carriers
     bravo.wire.is_hanging = True
@@ -416,7 +416,7 @@ async def test_a_call_that_finds_its_way_after_minutes_is_still_announced(carrie
     assert (await bravo.ask("verdict", **call, call_id="another"))["verdict"] == "contradicted"
 
 
-async def test_a_busy_node_knows_that_a_proxy_may_not_have_waited(carriers, monkeypatch):
+async def test_node_may_lack_calls_after_a_pause_close_to_an_announcement(carriers, monkeypatch):
     monkeypatch.setattr(proxy_monitor, "LATE_MS", 40)
     monkeypatch.setattr(proxy_monitor, "NEAR_MS", 60_000)
     alfa, _ = carriers
@@ -427,7 +427,7 @@ async def test_a_busy_node_knows_that_a_proxy_may_not_have_waited(carriers, monk
     assert await alfa.desk.may_lack_calls()
 
 
-async def test_a_proxy_that_does_not_reach_its_node_makes_nobody_a_forger(carriers, monkeypatch):
+async def test_node_may_lack_calls_for_an_hour_after_a_proxy_goes_silent(carriers, monkeypatch):
     alfa, _ = carriers
 
     began_ms = now_ms = proxy_monitor.steady_ms()
@@ -443,7 +443,7 @@ async def test_a_proxy_that_does_not_reach_its_node_makes_nobody_a_forger(carrie
     assert not await alfa.desk.may_lack_calls()
 
 
-async def test_an_invite_may_overtake_its_announcement(carriers, monkeypatch):
+async def test_verdict_waits_for_an_announcement_that_arrives_after_the_invite(carriers, monkeypatch):
     monkeypatch.setattr(pending_verdicts, "WAIT_S", 60.0)
     _, bravo = carriers
     bravo.wire.is_hanging = True
@@ -454,7 +454,7 @@ async def test_an_invite_may_overtake_its_announcement(carriers, monkeypatch):
     assert len(bravo.desk.pending) == 0
 
 
-async def test_an_answer_from_elsewhere_is_an_alarm_that_names_the_way(carriers, monkeypatch):
+async def test_answered_call_that_never_arrived_raises_an_alarm_with_its_route(carriers, monkeypatch):
     alfa, _ = carriers
     events = alfa.api.node.subscribe()
     ids = []
@@ -480,7 +480,7 @@ async def test_an_answer_from_elsewhere_is_an_alarm_that_names_the_way(carriers,
     assert alfa.api.node.calls.actions.alarms.counts == dict.fromkeys(KINDS, 0) | {NOT_ARRIVED: 1}
 
 
-async def test_a_forwarded_call_is_vouched_for_by_its_callers_carrier(carriers, monkeypatch):
+async def test_forwarded_call_is_announced_only_if_the_original_call_exists(carriers, monkeypatch):
     """alfa's customer calls bravo's, who has calls go on to charlie's; without such a call nobody is believed."""
     alfa, bravo = carriers
     charlie = CallVerification(Wire("charlie", alfa.wire.desks), lambda: "charlie", lambda: NUMBERS)
@@ -528,16 +528,14 @@ async def test_invalid_query_is_explained(carriers):
     await alfa.tell(f"/{number}", 400, event="rang")
 
 
-async def test_a_node_that_stops_does_not_say_that_it_knows_all_calls(carriers):
+async def test_stopping_node_reports_that_it_may_lack_calls(carriers):
     alfa, _ = carriers
     assert not await alfa.desk.may_lack_calls()
     alfa.desk.stop_reporting_forged_calls()
     assert await alfa.desk.may_lack_calls()
 
 
-async def test_a_call_to_a_user_who_is_registered_elsewhere_may_still_come_to_the_numbers_carrier(
-    carriers, monkeypatch
-):
+async def test_call_to_a_roaming_user_is_announced_at_both_carriers(carriers, monkeypatch):
     monkeypatch.setattr(pending_verdicts, "WAIT_S", 1.0)
     alfa, bravo = carriers
     charlie = CallVerification(Wire("charlie", alfa.wire.desks), lambda: "charlie", lambda: NUMBERS)
@@ -556,7 +554,7 @@ async def test_a_call_to_a_user_who_is_registered_elsewhere_may_still_come_to_th
 
 
 @pytest.mark.parametrize("has_arrived", [True, False])
-async def test_a_node_that_hung_first_reads_what_it_was_told(carriers, monkeypatch, has_arrived):
+async def test_paused_node_processes_queued_arrivals_before_raising_an_alarm(carriers, monkeypatch, has_arrived):
     alfa, bravo = carriers
     told = await alfa.tell("", caller=ALFA, callee=BRAVO, call_id="1@a")
     await alfa.ask(f"{told['id']}/answered")
@@ -571,7 +569,7 @@ async def test_a_node_that_hung_first_reads_what_it_was_told(carriers, monkeypat
     assert [alarm["kind"] for alarm in await alfa.alarms()] == ([] if has_arrived else [NOT_ARRIVED])
 
 
-async def test_the_name_of_a_route_tells_nobody_who_is_called(carriers):
+async def test_called_number_is_stripped_from_the_route_name(carriers):
     alfa, _ = carriers
     told = await alfa.tell("", caller=ALFA, callee=BRAVO, route=f"sip:{BRAVO}@gw.example.net:5060")
     sent = alfa.desk.sent.get(bytes.fromhex(told["id"]))

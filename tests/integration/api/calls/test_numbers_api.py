@@ -70,7 +70,7 @@ def say(api: Api, tmp_path: Path) -> Say:
     return run
 
 
-async def test_two_members_settle_who_serves_what(api: Api, say: Say) -> None:
+async def test_numbers_commands_grant_delegate_and_release_ranges(api: Api, say: Say) -> None:
     assert await say("list") == "no numbers have been granted"
     said = await say("grant", MEMBER, "+44", "0049", by=MEMBER)
     approved = f"1 of 2 members approved granting +44 (GB), +49 (DE) to {MEMBER}: {MEMBER}"
@@ -116,7 +116,7 @@ async def test_invalid_range_is_refused(say: Say) -> None:
     assert "no such point" in await say("points", "lon-1", "--remove", by=MEMBER, status=1)
 
 
-async def test_many_ranges_come_in_pages(api: Api, say: Say) -> None:
+async def test_ranges_are_paged(api: Api, say: Say) -> None:
     await say("grant", MEMBER, "all", by=MEMBER)
     await say("grant", MEMBER, "all", by="carrier-b")
     await say("grant", "carrier-b", *(f"+44{number}" for number in range(10, 30)), by=MEMBER)

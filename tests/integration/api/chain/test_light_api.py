@@ -61,7 +61,7 @@ async def get(client: TestClient, path: str) -> tuple[int, dict]:
         return response.status, value
 
 
-async def test_answers_are_as_the_document_says(client: TestClient) -> None:
+async def test_light_endpoints_return_headers_set_changes_and_proofs(client: TestClient) -> None:
     status, answer = await get(client, "/v1/light/final")
     assert (status, answer["final"]["header"]["height"], answer["final"]["voting"]["set_id"]) == (200, 59, 4)
     status, answer = await get(client, "/v1/light/set-changes")
@@ -107,12 +107,14 @@ async def test_a_command_finds_unfinal_transactions_in_the_headers(client: TestC
         ("history?height=0&size=9223372036854775807", 404, "size"),
     ],
 )
-async def test_questions_out_of_bounds(path: str, status: int, field: str, client: TestClient) -> None:
+async def test_invalid_parameters_are_refused_with_the_field_name(
+    path: str, status: int, field: str, client: TestClient
+) -> None:
     found, problem = await get(client, f"/v1/light/{path}")
     assert (found, problem["field"]) == (status, field)
 
 
-async def test_before_anything_is_final() -> None:
+async def test_final_and_headers_are_empty_on_a_new_chain() -> None:
     empty = ChainNode(Cluster(make_genesis(name="governed", members=FIVE, seats=4)))
     async with TestClient(TestServer(make_app(empty, ApiParts())), auto_decompress=False) as made:
         assert await get(made, "/v1/light/final") == (200, {"final": None})
@@ -128,7 +130,7 @@ async def test_a_chain_is_followed_over_http(client: TestClient, cluster: Cluste
     assert (len(news), follower.client.point.height, follower.client.trusted.set_id) == (59 + 4, 59, 4)
 
 
-async def test_answers_that_are_none(client: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_malformed_responses_raise_invalid_proof(client: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever comes instead of an answer is a lie that is named, or no answer at all."""
     source = ApiSource(str(client.make_url("")).rstrip("/"))
     bodies = [

@@ -175,7 +175,7 @@ async def test_the_checkpoint_is_the_final_block(log: Log) -> None:
     assert later.size == head.size + 1
 
 
-async def test_tiles_make_up_the_root(log: Log) -> None:
+async def test_tiles_hash_to_the_checkpoint_root(log: Log) -> None:
     head = parse_tree_head(parse_note((await log.get("/checkpoint"))[1]).text)
     tiles = {}
     for tile in tiles_of(head.size):
@@ -206,20 +206,20 @@ async def test_tiles_make_up_the_root(log: Log) -> None:
         ("x/000", 400),
     ],
 )
-async def test_tiles_that_are_not_there(path: str, status: int, log: Log) -> None:
+async def test_missing_tile_is_404_and_malformed_path_is_400(path: str, status: int, log: Log) -> None:
     found, body, kind, _ = await log.get(f"/tile/{path}")
     check_answer("get", "/tile/0/000", found, kind, json.loads(body))
     assert (found, json.loads(body)["field"]) == (status, "tile")
 
 
-async def test_partial_tiles_of_before_are_still_there(log: Log) -> None:
+async def test_older_partial_tiles_stay_available(log: Log) -> None:
     before = await log.get("/tile/0/000.p/13")
     govern(log.cluster, slots=30)
     assert await log.get("/tile/0/000.p/13") == before
     assert parse_tile("0/000.p/13").width * merkle.HASH_BYTES == len(before[1])
 
 
-async def test_tiles_above_the_lowest_level_are_kept_as_far_as_they_go() -> None:
+async def test_upper_level_tiles_are_served_from_the_cache() -> None:
     store = MemoryStore()
     store.write(WriteBatch(puts=[(height_key(height), height.to_bytes(32)) for height in range(1, 3_000)]))
     tree = HistoryTree(store, bytes(32))
@@ -232,7 +232,7 @@ async def test_tiles_above_the_lowest_level_are_kept_as_far_as_they_go() -> None
         await reader.read(Tile(0, 0))
 
 
-async def test_without_a_key_and_before_anything_is_final() -> None:
+async def test_checkpoint_is_503_without_a_key_and_404_before_finality() -> None:
     cluster = Cluster(make_genesis(name="governed", members=FIVE, seats=4))
     for parts, status in ((ApiParts(), 503), (ApiParts(log_key=LogKey.generate()), 404)):
         async with TestClient(TestServer(make_app(ChainNode(cluster), parts)), auto_decompress=False) as client:
@@ -243,7 +243,7 @@ async def test_without_a_key_and_before_anything_is_final() -> None:
                 assert response.status == 404
 
 
-async def test_consistency_over_http(log: Log) -> None:
+async def test_consistency_endpoint_returns_valid_proofs(log: Log) -> None:
     source = ApiSource(log.url)
     engine = log.cluster.peers[0].engine
     history = [engine.chain_id, *(engine.block_id_at(height) for height in range(1, engine.final.height))]
@@ -318,7 +318,7 @@ async def test_a_witness_cosigns_again_and_again(log: Log) -> None:
     assert (log.witness.statuses, log.witness.size) == ([200, 200, 409, 200, 409, 200], 30)
 
 
-async def test_the_checkpoint_carries_the_cosignature_for_a_while(log: Log) -> None:
+async def test_cosigned_checkpoint_is_preferred_for_a_limited_time(log: Log) -> None:
     assert await log.cosign_newest_note() == 20
     govern(log.cluster, slots=24)
     keys = [log.key.note_key(log.witness.origin), log.witness.note_key]
@@ -333,7 +333,7 @@ async def test_the_checkpoint_carries_the_cosignature_for_a_while(log: Log) -> N
     assert (await log.get("/checkpoint"))[1] == newest.to_bytes()
 
 
-async def test_what_a_witness_refuses(log: Log) -> None:
+async def test_witness_failures_raise_witness_refused(log: Log) -> None:
     for field_name, value, status in (("origin", "another", 404), ("log", log.key.note_key("another"), 403)):
         kept = getattr(log.witness, field_name)
         setattr(log.witness, field_name, value)
@@ -356,7 +356,7 @@ async def test_what_a_witness_refuses(log: Log) -> None:
         await log.cosign_newest_note(WitnessClient("http://127.0.0.1:1/x", log.witness.note_key))
 
 
-async def test_cosignatures_that_are_not_taken(log: Log) -> None:
+async def test_invalid_or_unauthenticated_cosignatures_are_rejected(log: Log) -> None:
     note = parse_note((await log.get("/checkpoint"))[1])
     good = note.with_signatures(log.witness.key.cosign(note.text, WITNESS_NAME, TIME_S)).to_bytes()
     other = LogKey.generate()
@@ -428,7 +428,7 @@ async def test_an_older_cosignature_takes_no_newer_ones_place(log: Log) -> None:
     assert parse_tree_head(parse_note((await log.get("/checkpoint"))[1]).text).size == 23
 
 
-async def test_from_the_command_line(log: Log) -> None:
+async def test_witness_push_prints_the_cosigned_height(log: Log) -> None:
     options = ["witness", "push", log.witness_url, "--key", log.witness.note_key.to_text(), "--url", log.url]
     done = await asyncio.to_thread(CliRunner().invoke, ledgerctl, [*options, "--token", TOKEN])
     assert (done.exit_code, done.stdout) == (0, f"height 20 cosigned by {WITNESS_NAME}\n")
@@ -437,7 +437,7 @@ async def test_from_the_command_line(log: Log) -> None:
     assert json.loads(done.stdout) == {"height": 20, "origin": log.witness.origin, "time_s": [TIME_S]}
 
 
-async def test_from_the_command_line_again_and_again(log: Log, tmp_path: Path) -> None:
+async def test_periodic_witness_push_continues_after_a_refusal(log: Log, tmp_path: Path) -> None:
     """A witness that refuses is told of, and asked again."""
     options = ["witness", "push", log.witness_url, "--key", log.witness.note_key.to_text(), "--url", log.url]
     errors = tmp_path / "errors"
@@ -460,7 +460,9 @@ async def test_from_the_command_line_again_and_again(log: Log, tmp_path: Path) -
     assert said == [f"height 20 cosigned by {WITNESS_NAME}\n"] * 2
 
 
-async def test_the_commands_of_the_guide(log: Log, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+async def test_witness_commands_in_the_guide_give_the_documented_output(
+    log: Log, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     """As they stand there, but for what is the reader's own: addresses, the witness's key, the chain's age."""
     _, (node, _), (cosign_newest_note, pushed), (fetch, _), (verify, said) = commands_of("Publish signed notes")
     monkeypatch.chdir(tmp_path)

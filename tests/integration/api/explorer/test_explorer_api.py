@@ -61,7 +61,7 @@ async def api():
         yield Api(client, node, txs)
 
 
-async def test_the_overview_adds_up_what_is_final(api):
+async def test_overview_totals_match_the_final_records(api):
     seen = await api.good("/v1/explore")
     counted = RECORDS[:290]
     totals = totals_of(counted)
@@ -134,7 +134,7 @@ async def test_a_chain_without_blocks_has_an_overview():
         assert seen["counted"]["from_height"] == 0
 
 
-async def test_what_was_final_at_the_start_is_counted_in_the_background(api):
+async def test_blocks_final_before_startup_are_counted_in_the_background(api):
     before = (await api.good("/v1/explore"))["periods"]["all"]
     chain_statistics = ChainStatistics(api.node.store, api.node.genesis, api.node.engine.final.height)
     assert chain_statistics.read(lambda statistics, counted: (statistics.all.records, counted.is_looking_back)) == (
@@ -176,7 +176,7 @@ async def test_of_a_large_block_some_transactions_are_read(api, monkeypatch):
     assert after["read"]["records"] - before["read"]["records"] == read < 310
 
 
-async def test_blocks_go_downwards_in_pages(api):
+async def test_blocks_are_paged_in_descending_order(api):
     head = api.node.engine.head.height
     assert [b["height"] for b in (await api.good("/v1/explore/blocks"))["blocks"]] == list(range(head, 0, -1))
     assert [b["height"] for b in (await api.good("/v1/explore/blocks?before=3&count=1"))["blocks"]] == [2]
@@ -245,7 +245,7 @@ async def test_search_finds_everything_by_its_id(api):
     assert await found(api, "rrier-b") == carriers[1:]
 
 
-async def test_of_a_record_that_came_twice_the_one_that_counts_is_found(api):
+async def test_search_for_a_duplicated_record_finds_the_counted_copy(api):
     places = [result["id"] for result in await found(api, record_key_of(MEMBER, RECORDS[4]).hex())]
     assert places == [f"{api.tx_ids[0]}/4"]
     assert (await api.good(f"/v1/records/{api.tx_ids[2]}/94"))["record"] == to_readable(RECORDS[4])
@@ -260,12 +260,12 @@ async def test_search_finds_nothing_where_nothing_is(api, text):
     assert [r for r in await found(api, text) if r["kind"] != "block"] == []
 
 
-async def test_search_wants_something(api):
+async def test_empty_or_overlong_search_query_is_refused(api):
     for wrong in ("", "?q=", "?q=%20", "?q=" + "x" * 201):
         assert (await api.get("/v1/search" + wrong))[0] == 400
 
 
-async def test_the_page_and_its_files_come_with_the_policy(api):
+async def test_page_files_are_served_with_security_headers_and_etags(api):
     addresses = ["/", *(f"/explorer/{name}" for name in page_files())]
     assert len(addresses) >= 10
     for address in addresses:
@@ -287,12 +287,12 @@ async def test_script_urls_of_release_1_0_redirect_to_their_directory(api, path)
 
 
 @pytest.mark.parametrize("name", ["nothing.js", "lib/app.js", "..%2fapi%2fapp.py", "app.py", "index.html.bak", ""])
-async def test_nothing_else_is_served(api, name):
+async def test_paths_outside_the_page_files_are_404(api, name):
     async with api.client.get(f"/explorer/{name}") as response:
         assert response.status == 404
 
 
-async def test_steps_end_with_the_application():
+async def test_statistics_counting_stops_when_the_application_closes():
     node = ApiNode()
     app = make_app(node, ApiParts(now_ms=node.clock))
     async with TestClient(TestServer(app)):
@@ -300,7 +300,7 @@ async def test_steps_end_with_the_application():
     assert app[CHAIN_STATISTICS].count_next_blocks() is False
 
 
-def test_the_page_leads_nowhere_else():
+def test_page_files_use_no_external_hosts_or_html_injection_apis():
     """No file names another host, but for the name of a format that nobody fetches; none makes markup of text."""
     for name, file in page_files().items():
         text = file.body.decode()

@@ -14,7 +14,7 @@ def figures(node: DevNode) -> Any:
     return node.client.get("/v1/explore")["periods"]["all"]
 
 
-def test_a_node_that_starts_again_counts_what_it_counted_before(tmp_path: Path) -> None:
+def test_overview_figures_are_the_same_after_a_restart(tmp_path: Path) -> None:
     data = tmp_path / "data"
     with running_node(data) as node:
         node.submit_records(500, per_transaction=50)

@@ -44,7 +44,7 @@ class Member:
         return done.exit_code, done.output
 
 
-async def test_proposed_shown_and_withdrawn(api: Api, tmp_path: Path) -> None:
+async def test_decision_can_be_proposed_listed_and_withdrawn(api: Api, tmp_path: Path) -> None:
     member = Member(api, tmp_path)
     assert "No open decisions" in (await member.run("upgrade", "status"))[1]
     status, said = await member.run("upgrade", "propose", "--set", "heartbeat_slots=60", "--json", is_signing=True)
@@ -64,7 +64,7 @@ async def test_proposed_shown_and_withdrawn(api: Api, tmp_path: Path) -> None:
     assert status == 1
 
 
-async def test_whoever_approves_hears_who_cannot_follow(
+async def test_approve_warns_about_nodes_that_may_not_support_the_decision(
     api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A node of an earlier release did not stop: it banned its peers, and went on alone."""
@@ -78,7 +78,7 @@ async def test_whoever_approves_hears_who_cannot_follow(
     assert "or are not connected" in said
 
 
-async def test_a_lie_is_refused(api: Api) -> None:
+async def test_forged_or_malformed_consents_are_refused(api: Api) -> None:
     forged = DecisionConsents(Decision(1, 2, None, None, 0, 9), [KeySignature(KEY.key_id, bytes(64))], [], 0)
     headers = {**AUTH, "Content-Type": "application/msgpack"}
     for body, wanted in ((encode(Decisions([forged])), 422), (b"\x90", 400)):
@@ -87,7 +87,7 @@ async def test_a_lie_is_refused(api: Api) -> None:
         assert status == wanted, problem
 
 
-async def test_the_last_days_records_against_other_rules(api: Api, tmp_path: Path) -> None:
+async def test_upgrade_try_counts_recent_records_that_new_rules_would_refuse(api: Api, tmp_path: Path) -> None:
     """The carbon of these records is of another basis than the new rules take."""
     for call in (1, 2, 4):
         record = make_record(call, end_ms=api.node.now_ms - 5_000)

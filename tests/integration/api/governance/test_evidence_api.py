@@ -67,13 +67,13 @@ async def show(api: Api, *arguments: str) -> tuple[int, str]:
     return done.exit_code, done.output
 
 
-async def test_nobody_is_struck(api: Api) -> None:
+async def test_evidence_list_is_empty_without_faults(api: Api) -> None:
     assert await api.get("/v1/evidence") == (200, {"chain_id": api.node.chain_id.hex(), "evidence": []})
     assert await show(api) == (0, "no evidence: no member has been ejected\n")
     assert await show(api, MEMBER) == (0, f"no evidence against {MEMBER}\n")
 
 
-async def test_evidence_from_a_vote_to_a_final_block(api: Api) -> None:
+async def test_evidence_goes_from_kept_to_pending_included_and_final(api: Api) -> None:
     node = api.node
     await commit_fault(node, fault="double-vote")
     (kept,) = (await api.get("/v1/evidence"))[1]["evidence"]
@@ -113,7 +113,7 @@ async def test_evidence_from_a_vote_to_a_final_block(api: Api) -> None:
         ("double-block", ("first block", "second block"), "sealed two blocks in slot"),
     ],
 )
-async def test_the_two_messages_stand_side_by_side(
+async def test_evidence_command_shows_both_messages_side_by_side(
     api: Api, fault: str, columns: tuple[str, str], sentence: str
 ) -> None:
     await commit_fault(api.node, fault=fault)
@@ -128,7 +128,7 @@ async def test_the_two_messages_stand_side_by_side(
 
 
 @pytest.mark.parametrize("lie", ["signature", "height", "same twice", "other key"])
-async def test_a_node_that_lies_is_found_out(api: Api, lie: str) -> None:
+async def test_evidence_command_rejects_forged_evidence(api: Api, lie: str) -> None:
     """The command believes no node: it checks what it is shown."""
     node = api.node
     await commit_fault(node, fault="double-vote")
@@ -147,7 +147,7 @@ async def test_a_node_that_lies_is_found_out(api: Api, lie: str) -> None:
     assert "Both signatures are valid" not in text
 
 
-async def test_what_is_proven_is_said_in_a_sentence() -> None:
+async def test_surrounding_vote_explanation_names_both_height_ranges() -> None:
     node = ApiNode()
     await commit_fault(node, fault="surrounding-vote")
     (evidence,) = node.engine.faults.kept.values()

@@ -56,7 +56,7 @@ def split_by(key: Callable[[CallRecord], Hashable]) -> dict[Hashable, list[CallR
     return groups
 
 
-async def test_all_that_is_found_is_added_up(api):
+async def test_totals_sum_all_counted_records(api):
     total = (await figures(api))["total"]
     assert total["records"] == 290
     assert total["answered"] == sum(record.answer_ms > 0 for record in COUNTED)
@@ -68,12 +68,12 @@ async def test_all_that_is_found_is_added_up(api):
     )
 
 
-async def test_each_call_is_billed_in_whole_seconds_that_have_begun(api):
+async def test_billed_time_is_rounded_up_to_whole_seconds_per_call(api):
     billed_s = sum(-(-talk_ms(record) // 1000) for record in COUNTED)
     assert (await figures(api))["total"]["billed_s"] == billed_s
 
 
-async def test_scales_of_mos_are_kept_apart(api):
+async def test_mos_figures_are_reported_separately_per_method(api):
     scales = {scale["method"]: scale for scale in (await figures(api))["total"]["mos"]}
     assert set(scales) == {"g107", "rtpengine_10"}
     for name, scale in scales.items():
@@ -85,7 +85,7 @@ async def test_scales_of_mos_are_kept_apart(api):
         assert scale["loss_ppm"] == pytest.approx(sum(r.loss_ppm for r in readings) / len(readings), abs=0.5)
 
 
-async def test_groups_are_what_their_names_say(api):
+async def test_figures_are_grouped_by_route_codec_hour_and_sip_code(api):
     groups = (await figures(api, "by=route,codec,hour,sip"))["groups"]
     legs = split_by(lambda record: record.leg.name.lower())
     assert {row["leg"]: row["records"] for row in groups["route"]["rows"]} == {leg: len(of) for leg, of in legs.items()}
@@ -124,7 +124,7 @@ async def test_invalid_grouping_is_refused(api):
     )
 
 
-async def test_a_chain_without_records_adds_up_to_nothing():
+async def test_empty_chain_gives_zero_totals_and_a_header_only_csv():
     node = ApiNode()
     async with TestClient(TestServer(make_app(node, ApiParts(now_ms=node.clock))), auto_decompress=False) as client:
         api = Api(client, node)
@@ -156,7 +156,7 @@ async def test_a_name_that_looks_like_a_formula_stays_text(api, monkeypatch):
     assert json.loads((await download(api, "calls.jsonl")).partition("\n")[0])["carrier"] == "-1+1"
 
 
-async def test_a_file_that_breaks_off_does_not_look_whole(api, monkeypatch):
+async def test_download_that_fails_midway_raises_a_client_error(api, monkeypatch):
     monkeypatch.setattr(downloads, "PART_RECORDS", 100)
     make_part = downloads.make_part
 
@@ -170,7 +170,7 @@ async def test_a_file_that_breaks_off_does_not_look_whole(api, monkeypatch):
         await download(api, "calls.csv")
 
 
-async def test_a_slow_query_holds_up_no_other(api, monkeypatch):
+async def test_slow_query_does_not_block_other_queries(api, monkeypatch):
     compute_figures, started, released = figures_module.compute_figures, threading.Event(), threading.Event()
 
     def hold(session, filters, by):

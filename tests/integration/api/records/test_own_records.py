@@ -64,7 +64,7 @@ async def test_a_call_is_found_by_its_call_id(api):
     assert (await find(api, call_id="nobody's"))["records"] == []
 
 
-async def test_a_span_of_time_narrows_it_down(api):
+async def test_time_range_narrows_the_results(api):
     newest, *_, oldest = (record["record"]["setup_ms"] for record in (await find(api, number=CALLER))["records"])
     assert len((await find(api, number=CALLER, from_=str(newest)))["records"]) == 1
     assert len((await find(api, number=CALLER, until=str(newest)))["records"]) == 5
@@ -100,7 +100,7 @@ async def test_remaining_data_is_compared_with_the_chain(api):
     assert await ask() == vault_verify.VerificationResult(wrong=wrong)
 
 
-async def test_bounds_are_told(api, monkeypatch):
+async def test_result_limit_sets_has_more_and_scan_limit_gives_an_error(api, monkeypatch):
     monkeypatch.setattr(module, "FOUND_MAX", 4)
     found = await find(api, number=CALLER)
     assert (len(found["records"]), found["has_more"]) == (4, True)
@@ -110,7 +110,7 @@ async def test_bounds_are_told(api, monkeypatch):
     )
 
 
-async def test_a_call_id_that_an_older_release_kept_is_found_behind_any_number_of_newer_calls(api, monkeypatch):
+async def test_call_id_stored_by_an_older_release_is_found_by_paging(api, monkeypatch):
     """Call by call is looked through, some at a time; the command and the client go on until it is found."""
     forget_marks(api.vault)
     monkeypatch.setattr(module, "CALLS_MAX", 2)
@@ -127,7 +127,7 @@ async def test_a_call_id_that_an_older_release_kept_is_found_behind_any_number_o
     assert (len(done.stdout.splitlines()), call_id in done.stdout) == (2, True)
 
 
-async def test_a_call_id_is_found_whatever_came_later(api, monkeypatch):
+async def test_call_id_lookup_is_not_affected_by_the_scan_limit(api, monkeypatch):
     monkeypatch.setattr(module, "CALLS_MAX", 1)
     *_, third, _, _ = (await find(api, number=CALLER))["records"]
     answer = await find(api, call_id=third["private"]["call_id"]["value"])
@@ -169,7 +169,7 @@ async def test_the_command_shows_state_and_receipt_in_one_step(api, tmp_path, mo
     assert refused.exception.where == "--sip"
 
 
-async def test_the_command_shows_them_in_the_order_asked_for(api, monkeypatch):
+async def test_records_command_sorts_calls_in_the_requested_order(api, monkeypatch):
     url = str(api.client.make_url("")).rstrip("/")
 
     async def run(order: str) -> Result:

@@ -119,7 +119,7 @@ async def test_filters_agree_with_a_full_scan(api):
         assert sorted(places(await api.walk(**query))) == sorted((tx, index) for tx, index, _ in api.kept[:290])
 
 
-async def test_a_record_shows_what_the_chain_has_of_it(api):
+async def test_listed_record_has_the_values_stored_on_the_chain(api):
     tx_id, index, record = api.kept[0]
     shown = next(one for one in await api.walk(order="oldest") if (one["tx_id"], one["index"]) == (tx_id, index))
     quality, energy = record.quality, record.energy
@@ -132,7 +132,7 @@ async def test_a_record_shows_what_the_chain_has_of_it(api):
     assert shown["height"] == api.node.transaction_status(bytes.fromhex(tx_id)).height
 
 
-async def test_records_that_came_twice_are_found_when_asked_for(api):
+async def test_void_duplicates_are_listed_on_request(api):
     again = [(tx, index) for tx, index, _ in api.kept[290:]]
     void = await api.walk(counts="no")
     assert sorted(places(void)) == sorted(again)
@@ -140,7 +140,7 @@ async def test_records_that_came_twice_are_found_when_asked_for(api):
     assert len(await api.walk(counts="any")) == 300
 
 
-async def test_orders_are_by_the_time_of_the_call(api):
+async def test_newest_and_oldest_sort_by_setup_time(api):
     newest, oldest = await api.walk(limit=50), await api.walk(limit=50, order="oldest")
     assert newest == oldest[::-1]
     assert [record["setup_ms"] for record in oldest] == sorted(r.setup_ms for _, _, r in api.kept[:290])
@@ -154,7 +154,7 @@ async def test_the_worst_calls_come_first(api):
 
 
 @pytest.mark.parametrize("order", ["newest", "oldest", "worst"])
-async def test_pages_stay_right_while_the_chain_grows(api, order):
+async def test_pagination_is_stable_while_the_chain_grows(api, order):
     """What is recorded meanwhile, of calls before and after the place reached, is in no page of the walk."""
     before = places(await api.walk(order=order))
     first = await api.ask(limit=100, order=order)
@@ -233,7 +233,7 @@ async def test_a_parameter_given_twice_is_refused(api):
         assert (response.status, problem["detail"]) == (400, "leg: duplicate parameter (expected one value)")
 
 
-async def test_a_plus_sign_that_an_address_lost_is_read(api):
+async def test_unescaped_plus_sign_in_a_timestamp_is_accepted(api):
     moment = iso(MIDDLE_MS)
     assert "+" in moment
     async with api.client.get(f"/v1/records?limit=1000&from={moment}") as response:
@@ -270,7 +270,7 @@ async def test_an_export_names_where_the_next_part_begins(api, monkeypatch, tmp_
     assert sum(found for _, found in counts) == sum(record.leg == 1 for _, _, record in api.kept[:290])
 
 
-async def test_an_export_that_makes_no_sense_is_refused(api):
+async def test_export_with_invalid_parameters_is_refused(api):
     for query, detail in (
         ("limit=5", "limit: unknown parameter (expected one of "),
         ("after=-1", "after: invalid height (expected a non-negative integer, found -1)"),

@@ -55,7 +55,7 @@ async def hand_in(api: Api, *parts: ErasureNote) -> str:
     return tx_id_of(made.envelope).hex()
 
 
-async def test_found_once_they_are_final_the_latest_first(api: Api) -> None:
+async def test_final_erasures_are_listed_newest_first(api: Api) -> None:
     assert (await api.get("/v1/erasures"))[1] == {
         "from_height": 1,
         "final_height": 0,
@@ -76,7 +76,7 @@ async def test_found_once_they_are_final_the_latest_first(api: Api) -> None:
     assert (await api.get("/v1/erasures?before=x"))[0] == 400
 
 
-async def test_for_people(api: Api) -> None:
+async def test_erasures_command_prints_a_readable_list(api: Api) -> None:
     url = str(api.client.make_url("")).rstrip("/")
 
     async def say(*arguments: str) -> str:
@@ -98,7 +98,7 @@ async def test_a_damaged_row_is_the_stores_fault(api: Api) -> None:
     assert (status, problem["type"]) == (503, "urn:ledgerd:problem:store-damaged")
 
 
-async def test_an_agent_tells_a_node(api: Api, tmp_path: Path) -> None:
+async def test_agent_reports_erasures_to_the_node_and_verifies_receipts(api: Api, tmp_path: Path) -> None:
     keeper, node = Keeper(tmp_path / "agent"), api.node
     keeper.put(1)
     keeper.vault.erasure.erase_party(ANNA, reason="asked to", now_ms=NOW_MS)

@@ -31,7 +31,7 @@ async def _api(tmp_path: Path) -> Any:
         yield api
 
 
-async def test_the_course_of_a_dispute(api: Api) -> None:
+async def test_dispute_steps_are_listed_in_order(api: Api) -> None:
     _, found = await api.get("/v1/disputes?member_id=alfa")
     assert found["steps"] == [
         {
@@ -66,7 +66,7 @@ async def test_messages_of_one_block_are_never_split(api: Api) -> None:
     assert (await api.get("/v1/disputes?member_id=nobody"))[1]["steps"] == []
 
 
-async def test_who_has_written_to_whom(api: Api) -> None:
+async def test_letters_are_listed_with_sender_and_addressee(api: Api) -> None:
     _, found = await api.get("/v1/letters")
     letter = {"tx_id": OTHER.hex(), "height": 2, "sender": "alfa", "addressee": "bravo"}
     assert found["letters"] == [letter | {"time_ms": None}]

@@ -81,7 +81,7 @@ async def test_the_session_names_the_token_and_the_member(tmp_path: Path, folder
             assert (await ask(api, f"/v1/settlement/{path}"))[0] == 200
 
 
-async def test_all_that_differs_comes_part_by_part(tmp_path: Path, folder: Path) -> None:
+async def test_differences_are_paged(tmp_path: Path, folder: Path) -> None:
     async with serving(tmp_path, tokens=TOKENS, settlement=page_requester(folder)) as api:
         _, whole = await ask(api, DAY)
         _, first = await ask(api, DAY.replace("?", "/differences?") + "&limit=2")
@@ -91,7 +91,9 @@ async def test_all_that_differs_comes_part_by_part(tmp_path: Path, folder: Path)
         assert (second["differences_before"], second["differences_total"]) == (2, len(whole["differences"]))
 
 
-async def test_slow_signing_is_awaited_again(tmp_path: Path, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_slow_signing_returns_a_task_that_can_be_polled(
+    tmp_path: Path, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     is_final = threading.Event()
 
     monkeypatch.setattr(page_signing, "open_dispute", lambda *_, **_more: is_final.wait(30) and OPENED)
@@ -123,7 +125,9 @@ async def test_slow_signing_is_awaited_again(tmp_path: Path, folder: Path, monke
         (f"/v1/settlement/calls/{'ab' * 32}/3", 404, "this record does not belong to any call with a partner"),
     ],
 )
-async def test_questions_without_an_answer(tmp_path: Path, folder: Path, path: str, status: int, said: str) -> None:
+async def test_invalid_queries_get_an_explanatory_error(
+    tmp_path: Path, folder: Path, path: str, status: int, said: str
+) -> None:
     async with serving(tmp_path, tokens=TOKENS, settlement=page_requester(folder)) as api:
         found = await ask(api, path)
         assert (found[0], said in str(found[1]["detail"])) == (status, True), found
@@ -143,7 +147,7 @@ async def test_questions_without_an_answer(tmp_path: Path, folder: Path, path: s
         (f"disputes/{'ab' * 32}", {"step": "decide"}, "decide"),
     ],
 )
-async def test_a_step_that_makes_no_sense_is_not_signed(
+async def test_invalid_dispute_step_is_refused(
     tmp_path: Path, folder: Path, path: str, body: dict[str, object], said: str
 ) -> None:
     async with serving(tmp_path, tokens=TOKENS, settlement=page_requester(folder)) as api:
@@ -164,7 +168,9 @@ async def test_a_step_that_makes_no_sense_is_not_signed(
     ],
     ids=["none", "wrong", "ended", "another role"],
 )
-async def test_nobody_else_sees_any_of_it(tmp_path: Path, folder: Path, token: str, status: int, said: str) -> None:
+async def test_settlement_requires_a_valid_token_with_the_role(
+    tmp_path: Path, folder: Path, token: str, status: int, said: str
+) -> None:
     async with serving(tmp_path, tokens=TOKENS, settlement=page_requester(folder)) as api:
         for path in (DAY, f"/v1/settlement/calls/{'ab' * 32}/3"):
             found = await ask(api, path, token)
@@ -192,7 +198,7 @@ async def test_missing_input_gets_a_readable_error(tmp_path: Path) -> None:
     ],
     ids=["an earlier release", "something else", "a crash"],
 )
-async def test_a_service_that_speaks_otherwise(tmp_path: Path, answer: bytes, said: str) -> None:
+async def test_outdated_or_invalid_service_response_is_503(tmp_path: Path, answer: bytes, said: str) -> None:
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(tmp_path / SOCKET_NAME))
         listener.listen(1)

@@ -56,7 +56,7 @@ def test_call_waits_for_reports_as_its_platform_says():
     assert (parts_of(result), result.postponed) == ([[1, 2]], [])
 
 
-def test_call_of_a_platform_that_does_not_wait_goes_at_once():
+def test_call_without_a_join_wait_is_assembled_immediately():
     assert parts_of(gathered(CALL, report(quality()))) == [[1, 2]]
 
 
@@ -75,7 +75,7 @@ def test_beginning_and_end_wait_for_reports_too():
 
 
 @pytest.mark.parametrize(("source", "reason"), [(begin(), NO_REST), (end(), NO_REST), (report(quality()), NO_CALL)])
-def test_part_alone_is_dead_when_its_time_is_up(source, reason):
+def test_unmatched_part_becomes_a_dead_letter_after_its_timeout(source, reason):
     assert gathered(source, now_ms=1000).postponed == [(1, 1001)]
     assert dead_of(gathered(source, now_ms=1001)) == [(1, reason)]
 
@@ -88,7 +88,7 @@ def test_report_of_another_dialog_waits_for_its_own_call():
     assert [each.samples for each in result.calls[0].call.qualities] == [9]
 
 
-def test_report_of_a_leg_goes_to_the_calls_that_have_it():
+def test_leg_report_is_attached_to_every_call_with_that_leg():
     """A transfer makes two calls of one key and three legs; each report finds its call, and whose ears it is of."""
     first, second = replace(CALL, legs=("1", "2")), replace(CALL, legs=("3", "1"), from_tag="g")
     unknown = quality(Observer.UNKNOWN)
@@ -124,12 +124,12 @@ def test_of_two_ends_of_one_dialog_the_earlier_counts():
         assert [reason for _, reason in dead_of(result)] == [DUPLICATE_EVENT]
 
 
-def test_two_beginnings_of_one_dialog():
+def test_extra_beginning_of_a_dialog_becomes_a_dead_letter():
     result = gathered(begin(answer_ms=2500), begin(), end())
     assert (parts_of(result), dead_of(result)) == ([[2, 3]], [(1, DUPLICATE_EVENT)])
 
 
-def test_dialogs_of_one_call_id_are_calls_of_their_own():
+def test_dialogs_sharing_a_call_id_become_separate_calls():
     """Two branches answered: two beginnings, two ends, told apart by their tags, also where the callee hung up."""
     branch = end(from_tag="u", to_tag="f", end_ms=7000)
     result = gathered(begin(), begin(to_tag="u"), end(), branch)
@@ -148,7 +148,7 @@ def test_parts_that_contradict_each_other_are_dead_with_the_reason():
     assert {reason.split(":")[0] for _, reason in dead_of(result)} == {"end_ms"}
 
 
-def test_end_that_contradicts_does_not_cost_the_call():
+def test_contradictory_end_is_rejected_and_the_valid_end_is_used():
     """An end before the beginning is dead with its reason; the one that fits makes the call."""
     result = gathered(begin(), end(end_ms=1), end())
     assert (parts_of(result), [number for number, _ in dead_of(result)]) == ([[1, 3]], [2])
@@ -200,7 +200,7 @@ def test_order_of_arrival_does_not_matter(sources, random):
     assert calls(mixed) == calls(sources)
 
 
-def test_roles():
+def test_documents_are_classified_as_whole_begin_end_or_quality():
     assert [document_role(source).name for source in (CALL, begin(), end(), report())] == [
         "WHOLE",
         "BEGIN",

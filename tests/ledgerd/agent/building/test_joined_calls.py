@@ -50,9 +50,7 @@ join_wait_s = {WAIT_S}
 """
 
 
-def test_what_waits_is_counted_with_the_commit_or_nothing_has_happened(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_waiting_count_is_updated_atomically_with_the_commit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It was counted behind it: where that failed, nobody looked into the outbox; meanwhile the backlog was none."""
     world = World(tmp_path)
     with opened(world, times=times_of(CONFIGURATION, tmp_path)) as parts, monkeypatch.context() as patched:
@@ -159,7 +157,7 @@ async def test_cdr_and_reports_of_two_kinds_are_one_record(world, times, order):
     assert (record.packets_sent, record.packets_received) == (300, 301)
 
 
-async def test_last_of_very_many_reports_counts(world, times, monkeypatch):
+async def test_last_report_is_used_when_reports_exceed_the_part_limit(world, times, monkeypatch):
     """A phone that reports every few seconds for hours: only so many documents are looked at, and the last is one."""
     monkeypatch.setattr(pending_documents, "PARTS_MAX", 4)
     stretch = PHONE.replace(b"VQSessionReport: CallTerm", b"VQIntervalReport")
@@ -193,7 +191,7 @@ async def test_a_report_does_not_bring_back_the_parties_of_a_sensitive_call(worl
 
 
 @pytest.mark.parametrize("order", [0, 1])
-async def test_cdr_and_answer_of_rtpengine(world, times, order):
+async def test_cdr_and_rtpengine_report_are_joined_in_either_order(world, times, order):
     """What Kamailio's own rtpengine variables would have said, told apart from the CDR."""
     with opened(world, times=times) as parts:
         take(parts, [(DocumentKind.KAMAILIO, CDR), (DocumentKind.RTPENGINE, ANSWER)][order])
@@ -207,7 +205,7 @@ async def test_cdr_and_answer_of_rtpengine(world, times, order):
     assert (record.packets_sent, record.packets_received) == (300, 301)
 
 
-async def test_metrics_of_a_probe_alone(world, times):
+async def test_rtcp_xr_probe_alone_supplies_the_call_quality(world, times):
     """RFC 3611 as JSON, with the tag of the side that it is of."""
     probe = json.dumps({"call-id": CALL_ID, "tag": LAB["cdrs"][0]["to_tag"], "mos_cq": 40, "r_factor": 82}).encode()
     with opened(world, times=times) as parts:
@@ -233,7 +231,7 @@ async def test_cdr_and_cmrs_of_cucm_are_one_record(world, times):
 
 
 @pytest.mark.parametrize("is_backwards", [False, True])
-async def test_accounting_by_transaction(world, times, is_backwards):
+async def test_accounting_lines_in_either_order_give_one_record_per_call(world, times, is_backwards):
     """Five recorded calls, begun and ended in eight lines, in either order: five records."""
     with opened(world, times=times) as parts:
         take(parts, *((DocumentKind.KAMAILIO_ACC, line) for line in (LINES[::-1] if is_backwards else LINES)))
@@ -250,7 +248,7 @@ async def test_accounting_by_transaction(world, times, is_backwards):
     assert [record.answer_ms > 0 for record in records] == [False, False, True, True, True]
 
 
-async def test_report_that_came_in_time_behind_a_backlog(world, times, monkeypatch):
+async def test_timely_report_is_joined_even_when_a_backlog_delays_it(world, times, monkeypatch):
     """An agent that has an hour to catch up: what counts is when documents came in, not when they are read."""
     others = [json.dumps({**json.loads(LINES[3]), "callid": f"c-{number}"}).encode() for number in range(5)]
     monkeypatch.setattr(read_ahead, "BATCH_DOCUMENTS", 3)
@@ -265,7 +263,7 @@ async def test_report_that_came_in_time_behind_a_backlog(world, times, monkeypat
     assert [record.quality is not None for record in records].count(True) == 1
 
 
-async def test_report_for_a_call_told_in_transactions(world, times):
+async def test_report_is_joined_to_a_call_built_from_accounting_lines(world, times):
     begin, end = (line for line in LINES if json.loads(line)["callid"] == "lab-ddd5127819a4@127.0.0.1")
     tags = {name: json.loads(begin)[name] for name in ("from_tag", "to_tag")}
     probe = {"call-id": "lab-ddd5127819a4@127.0.0.1", "tag": tags["to_tag"], "mos_lq": 38}
@@ -300,7 +298,7 @@ async def test_duplicate_documents_count_once(world, times, again_s):
     assert [record.quality is not None for record in records_of(world)].count(True) == 1
 
 
-async def test_cdr_again_after_it_is_forgotten_is_still_known(world, times):
+async def test_cdr_resent_after_its_parts_are_purged_is_a_known_duplicate(world, times):
     """Without the report, which is gone: what counts is whether the call itself is the same."""
     with opened(world, times=times) as parts:
         take(parts, (DocumentKind.KAMAILIO, CDR), (DocumentKind.RTPENGINE, ANSWER))
@@ -326,7 +324,7 @@ async def test_late_report_is_a_dead_letter_and_changes_nothing(world, times):
         assert (before.quality, records_of(world)) == (None, [before])
 
 
-async def test_platform_that_does_not_wait_goes_on_without(world, tmp_path):
+async def test_call_is_recorded_without_its_report_when_join_wait_is_zero(world, tmp_path):
     """join_wait_s is 0 unless it is set: the call is not held back, the report finds it gone."""
     with opened(world, times=times_of(f"incomplete_call_timeout_s = {KEEP_S}", tmp_path)) as parts:
         take(parts, (DocumentKind.RTPENGINE, ANSWER), (DocumentKind.KAMAILIO, CDR))
@@ -346,7 +344,7 @@ async def test_platform_that_does_not_wait_goes_on_without(world, tmp_path):
         (DocumentKind.KAMAILIO_ACC, LINES[-1], NO_REST),
     ],
 )
-async def test_part_whose_rest_never_comes_is_a_whole_dead_letter(world, times, kind, document, reason):
+async def test_unmatched_part_is_kept_intact_as_a_dead_letter_after_timeout(world, times, kind, document, reason):
     """It waits for ``incomplete_call_timeout_s``, also over a restart, and is then where a person finds it."""
     with opened(world, times=times) as parts:
         take(parts, (kind, document))
@@ -361,7 +359,7 @@ async def test_part_whose_rest_never_comes_is_a_whole_dead_letter(world, times, 
         assert parts.waiting.count == 1
 
 
-async def test_bad_report_does_not_cost_the_call_its_good_one(world, times):
+async def test_report_of_another_dialog_does_not_displace_the_matching_one(world, times):
     """A report of another dialog of this Call-ID waits for that dialog; the other one counts."""
     other = json.loads(ANSWER.replace(LAB["cdrs"][0]["to_tag"].encode(), b"another-branch"))
     with opened(world, times=times) as parts:
@@ -376,7 +374,7 @@ async def test_bad_report_does_not_cost_the_call_its_good_one(world, times):
         assert (record.quality is not None, parts.waiting.count) == (True, 1)
 
 
-async def test_killed_anywhere_the_joined_call_is_one_record(tmp_path, times):
+async def test_joined_call_is_recorded_once_after_a_kill_at_any_point(tmp_path, times):
     """At every point where a kill makes a difference, and started again: the same record, with its quality."""
     documents = [
         (DocumentKind.RTPENGINE, ANSWER),

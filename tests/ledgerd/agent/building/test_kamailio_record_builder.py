@@ -123,7 +123,7 @@ def time_of(documents: list[bytes]) -> int:
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_usual_ones_are_the_same_and_nearly_all_are_made_at_once(
+def test_fast_path_matches_python_and_handles_nearly_all_ordinary_cdrs(
     documents: list[bytes], profile: CarrierProfile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     quick, careful = makers(profile, monkeypatch)
@@ -210,7 +210,9 @@ def test_an_unusual_document_leaves_its_neighbours_on_the_fast_path(documents: l
     assert quick.is_mostly_ordinary
 
 
-def test_a_cdr_may_tell_whose_side_of_the_call_it_is(documents: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leg_field_sets_the_record_leg_and_quality_observer(
+    documents: list[bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
     sides = {
         "": Leg.ORIGINATING,
         "originating": Leg.ORIGINATING,
@@ -230,7 +232,9 @@ def test_a_cdr_may_tell_whose_side_of_the_call_it_is(documents: list[bytes], mon
 
 
 @pytest.mark.slow
-def test_whatever_is_odd_about_them_they_are_the_same(documents: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fast_path_matches_python_on_randomly_mutated_cdrs(
+    documents: list[bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
     chance, now_ms = Random(5), time_of(documents)
     odd = []
     for _ in range(3_000):
@@ -250,7 +254,7 @@ def test_whatever_is_odd_about_them_they_are_the_same(documents: list[bytes], mo
     assert 500 < sum(one is not None for one in drafted(PROFILES[1], odd)) < 2_500
 
 
-def test_one_that_no_block_will_hold_costs_no_other() -> None:
+def test_cdr_that_is_too_old_is_refused_without_affecting_others() -> None:
     now_ms = GENESIS.genesis_time_ms + 1_000_000
     maker = RecordBuilder(
         adapters=Adapters().by_kind,
@@ -275,7 +279,7 @@ def test_invalid_document_is_refused() -> None:
     assert make_drafter(PROFILES[0], QualityMethod.RTPENGINE_13) is None
 
 
-def test_ordinary_cdrs_whose_durations_contradict_their_times_put_the_source_in_doubt(documents):
+def test_durations_that_contradict_timestamps_flag_the_source(documents):
     adapter, monitor = Adapters().by_name["kamailio"], FigureMonitor()
     for document in documents:
         monitor.add_ordinary(adapter, document)

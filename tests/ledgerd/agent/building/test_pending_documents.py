@@ -84,7 +84,7 @@ def take_one(parts: Parts) -> None:
 
 
 @pytest.mark.parametrize("work", [idle, take_one])
-def test_regular_queries_read_no_more_rows_where_many_documents_waited(
+def test_routine_query_cost_does_not_grow_with_the_document_count(
     tmp_path: Path, work: Callable[[Parts], None]
 ) -> None:
     """After 300,000 of them, each look for what is due read 2.4 GB a second, and the next CDR waited for it."""
@@ -98,7 +98,7 @@ def test_regular_queries_read_no_more_rows_where_many_documents_waited(
     assert many < few + 200
 
 
-def test_call_with_many_finished_documents_is_found_by_those_that_wait(tmp_path: Path) -> None:
+def test_due_call_lookup_does_not_scan_finished_documents(tmp_path: Path) -> None:
     steps = []
     for count in (20, 2_000):
         with opened(World(tmp_path / str(count))) as parts:
@@ -116,7 +116,7 @@ def test_call_with_many_finished_documents_is_found_by_those_that_wait(tmp_path:
     assert steps[1] < steps[0] + 200
 
 
-def test_count_is_that_of_the_next_start(tmp_path: Path) -> None:
+def test_waiting_count_matches_the_count_after_a_restart(tmp_path: Path) -> None:
     """It is kept up to date by what each commit changes: also where the same document comes again, or is done with."""
     world = World(tmp_path)
     with opened(world) as parts:

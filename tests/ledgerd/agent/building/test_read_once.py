@@ -107,7 +107,7 @@ def frame(number: int, reading: bytes = b"") -> Frame:
     return Frame(number, NOW_MS, 1, b"document", reading)
 
 
-def test_readings_have_their_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_parsed_document_cache_stops_adding_at_its_size_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """What has no place any more is read again; what was kept before stays."""
     monkeypatch.setattr(spool, "READINGS_BYTES_MAX", 1000)
     kept = ParsedDocumentCache()
@@ -127,7 +127,7 @@ def test_readings_have_their_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     assert kept.take([frame(300), frame(301)]) == [frame(300), frame(301, b"y")]
 
 
-def test_a_group_that_the_disk_refuses_leaves_no_readings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_spool_write_leaves_no_cached_parse_results(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its numbers are given to other documents."""
     spool = Spool(tmp_path, reserve_bytes=0)
 

@@ -35,7 +35,7 @@ def frames(*documents: bytes) -> list[Frame]:
     return [Frame(number, NOW_MS, int(DocumentKind.KAMAILIO), document) for number, document in enumerate(documents, 1)]
 
 
-def test_the_vault_has_what_the_record_commits_to(tmp_path: Path) -> None:
+def test_stored_private_part_matches_the_record_commitment(tmp_path: Path) -> None:
     made = MAKER.build_all(frames(cdr(1), cdr(2, to="sip:anna@host.test", src_ip="192.0.2.1")), NOW_MS)
     vault = Vault(tmp_path, SECRET)
     try:
@@ -83,7 +83,7 @@ def test_fields_are_encoded_as_those_of_a_private_part(texts: list[str], salts: 
     assert commitment_of_fields(fields) == party_commitment(part)
 
 
-def test_what_is_no_text_and_what_is_too_long_come_out_as_in_a_private_part() -> None:
+def test_private_field_encoding_keeps_raw_bytes_and_rejects_long_values() -> None:
     call = MAKER.parse(frames(cdr(1))[0])
     assert not isinstance(call, RejectedDocument)
     call.to_tag = "J\udcf6rg"

@@ -125,7 +125,7 @@ def test_documents_of_every_platform_can_be_sent_to_workers(pool: WorkerPool) ->
 
 
 @pytest.mark.slow
-def test_the_secret_is_not_where_other_users_see_it(pool: WorkerPool) -> None:
+def test_secret_is_not_in_the_worker_command_line_or_environment(pool: WorkerPool) -> None:
     pool.start()
     wait_ready(pool)
     for pid in workers():
@@ -146,7 +146,7 @@ def test_workers_end_and_can_be_started_again(pool: WorkerPool) -> None:
     assert workers() == []
 
 
-def test_one_that_cannot_be_started_is_done_without(pool: WorkerPool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batch_is_built_even_if_workers_cannot_start(pool: WorkerPool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "executable", "/no/such/python")
     pool.start()
     assert [type(made) for made in pool.submit(frames(), NOW_MS).result(60)][:4] == [
@@ -159,7 +159,7 @@ def test_one_that_cannot_be_started_is_done_without(pool: WorkerPool, monkeypatc
 
 
 @pytest.mark.slow
-def test_a_batch_that_ends_every_worker_is_made_all_the_same(pool: WorkerPool) -> None:
+def test_batch_is_built_even_if_every_worker_is_killed(pool: WorkerPool) -> None:
     pool.start()
     wait_ready(pool)
     for pid in workers():
@@ -182,7 +182,7 @@ def test_a_batch_that_ends_every_worker_is_made_all_the_same(pool: WorkerPool) -
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kills", [0, 6])
-async def test_killed_workers_lose_nothing_and_double_nothing(
+async def test_killing_workers_loses_and_duplicates_no_records(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kills: int
 ) -> None:
     monkeypatch.setattr(read_ahead, "WORKERS_FROM", 10)

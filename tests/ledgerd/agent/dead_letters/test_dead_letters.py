@@ -38,7 +38,7 @@ def test_a_record_comes_out_as_it_was(data: bytes) -> None:
     assert (shown["id"], shown["kind"]) == (letter(data).id, "freeswitch-json")
 
 
-def test_the_same_record_again_is_the_same_letter(tmp_path: Path) -> None:
+def test_duplicate_document_adds_no_second_dead_letter(tmp_path: Path) -> None:
     letters = DeadLetterQueue(tmp_path)
     assert letters.add([letter(b"a"), letter(b"b"), letter(b"a", 2)]) == 2
     assert letters.add([letter(b"b", 3), letter(b"c")]) == 1
@@ -46,7 +46,7 @@ def test_the_same_record_again_is_the_same_letter(tmp_path: Path) -> None:
     assert len(letters) == 3
 
 
-def test_two_at_the_same_file_see_what_the_other_did(tmp_path: Path) -> None:
+def test_two_queues_on_one_file_see_each_others_changes(tmp_path: Path) -> None:
     agent, person = DeadLetterQueue(tmp_path), DeadLetterQueue(tmp_path)
     agent.add([letter(b"a"), letter(b"b"), letter(b"c")])
     person.refresh()
@@ -60,7 +60,7 @@ def test_two_at_the_same_file_see_what_the_other_did(tmp_path: Path) -> None:
     assert [one.data for one in person] == [b"b"]
 
 
-def test_what_another_took_back_is_forgotten_and_what_came_then_is_read(tmp_path: Path) -> None:
+def test_refresh_drops_truncated_entries_and_reads_later_ones(tmp_path: Path) -> None:
     """Whole lines of a group that the disk refused in the end may have been seen."""
     agent, person = DeadLetterQueue(tmp_path), DeadLetterQueue(tmp_path)
     agent.add([letter(b"a")])
@@ -75,7 +75,7 @@ def test_what_another_took_back_is_forgotten_and_what_came_then_is_read(tmp_path
     assert [one.data for one in person] == [b"a", b"d"]
 
 
-def test_one_that_fails_again_after_a_retry_is_open_again(tmp_path: Path) -> None:
+def test_letter_is_reopened_when_its_retry_fails(tmp_path: Path) -> None:
     letters = DeadLetterQueue(tmp_path)
     letters.add([letter(b"a")])
     letters.add([QueueEvent("retry", letter(b"a").id, 2)])
@@ -84,7 +84,7 @@ def test_one_that_fails_again_after_a_retry_is_open_again(tmp_path: Path) -> Non
     assert (letters.retries(), [one.time_ms for one in letters]) == ([], [3])
 
 
-async def test_one_that_is_refused_again_before_that_is_noted_is_not_lost(tmp_path: Path) -> None:
+async def test_letter_refused_again_before_its_retry_is_recorded_is_kept(tmp_path: Path) -> None:
     """The making of records is as fast as the note that a letter is back in the spool."""
     letters = DeadLetterQueue(tmp_path)
     document = b'{"call_id":"1","from_tag":"1","start_time":"1","end_time":"2","sip_code":"200"}'
@@ -116,7 +116,9 @@ async def test_one_that_is_refused_again_before_that_is_noted_is_not_lost(tmp_pa
     desk.close()
 
 
-async def test_many_are_sent_again_with_the_disk_syncs_of_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_retrying_many_letters_takes_as_many_syncs_as_retrying_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     syncs = list[int]()
     monkeypatch.setattr(os, "fsync", syncs.append)
     monkeypatch.setattr(os, "fdatasync", syncs.append)
@@ -139,7 +141,7 @@ async def test_many_are_sent_again_with_the_disk_syncs_of_one(tmp_path: Path, mo
     spool.close()
 
 
-def test_all_with_one_reason_are_sent_again_once(tmp_path: Path) -> None:
+def test_retry_by_reason_marks_each_matching_letter_once(tmp_path: Path) -> None:
     letters = DeadLetterQueue(tmp_path)
     letters.add([letter(b"a"), dead_letter_event(b"b", kind=KIND, stage="delivery", reason="rules: x", time_ms=1)])
     for _ in range(2):
@@ -198,6 +200,6 @@ def test_dead_letter_without_a_kind_defaults_to_kamailio(tmp_path: Path) -> None
     assert letter_to_json(DeadLetterQueue(tmp_path).get("12ab"))["kind"] == "kamailio"
 
 
-def test_an_id_that_is_not_there_is_named(tmp_path: Path) -> None:
+def test_unknown_dead_letter_id_is_named_in_the_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="12ab: no such dead letter"):
         DeadLetterQueue(tmp_path).get("12ab")

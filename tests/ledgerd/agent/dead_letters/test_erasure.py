@@ -118,7 +118,7 @@ def test_a_subject_is_found_as_a_party_or_in_the_text(document: bytes, expected:
         ("+999123456789", b"x 999123456789", (True, AS_TEXT)),
     ],
 )
-def test_what_is_short_or_no_number_is_doubted_where_nobody_can_read(
+def test_short_or_non_numeric_match_in_unparsable_text_is_uncertain(
     party: str, document: bytes, expected: tuple[bool, str] | None
 ) -> None:
     assert found(document, party) == (ErasureMatch(*expected) if expected else None)
@@ -282,7 +282,7 @@ def test_a_letter_that_a_second_hold_keeps_stays(desk: Desk) -> None:
     assert len(desk.letters) == 1
 
 
-def test_one_that_could_name_anybody_is_kept_by_any_hold_on_a_subject(desk: Desk) -> None:
+def test_letter_with_too_many_numbers_is_kept_by_any_subject_hold(desk: Desk) -> None:
     many = b" ".join(b"%d" % number for number in range(442_071_838_750, 442_071_838_750 + 2_001))
     desk.letters.add([letter(many)])
     desk.hold(subjects=["sip:nobody@host.test"])
@@ -304,7 +304,7 @@ def test_retention_forgets_letters_unless_there_is_no_policy_or_a_hold(desk: Des
     assert [one.time_ms for one in desk.letters] == [DECEMBER_MS]
 
 
-def test_an_agent_takes_what_a_crash_behind_a_release_left(desk: Desk) -> None:
+def test_expiry_pass_erases_letters_left_after_a_hold_is_released(desk: Desk) -> None:
     desk.letters.add([READ, OTHER])
     number = desk.hold(subjects=[ANNA])
     assert desk.shred() == (set(), {READ.id})
@@ -315,7 +315,7 @@ def test_an_agent_takes_what_a_crash_behind_a_release_left(desk: Desk) -> None:
     assert [one.id for one in desk.letters] == [OTHER.id]
 
 
-def test_a_disk_that_refuses_leaves_every_letter_where_it_was(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_erasure_on_a_full_disk_leaves_all_letters_in_place(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     desk.letters.add([READ, OTHER])
 
     def full(*_: object) -> None:

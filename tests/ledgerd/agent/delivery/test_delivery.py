@@ -45,7 +45,7 @@ async def test_each_call_is_final_once_and_then_forgotten(tmp_path: Path) -> Non
     assert sum(world.counted.values()) == 2_501
 
 
-async def test_what_comes_again_when_it_is_too_late_for_new_ones_is_known(tmp_path: Path) -> None:
+async def test_duplicate_is_still_recognised_outside_the_record_window(tmp_path: Path) -> None:
     world = World(tmp_path)
     with opened(world) as parts:
         spooled(parts.spool, cdr(1))
@@ -61,7 +61,7 @@ async def test_what_comes_again_when_it_is_too_late_for_new_ones_is_known(tmp_pa
     ]
 
 
-async def test_no_document_of_a_final_call_is_in_the_spool_and_no_private_field_in_what_nodes_get(
+async def test_submitted_transaction_contains_no_phone_number_or_call_id(
     tmp_path: Path,
 ) -> None:
     world = World(tmp_path)
@@ -73,7 +73,7 @@ async def test_no_document_of_a_final_call_is_in_the_spool_and_no_private_field_
     assert b"call-1" not in raw
 
 
-async def test_other_content_and_what_cannot_be_a_record_are_dead_letters(tmp_path: Path) -> None:
+async def test_conflicting_and_invalid_documents_become_dead_letters(tmp_path: Path) -> None:
     world = World(tmp_path)
     with opened(world) as parts:
         spooled(
@@ -91,7 +91,7 @@ async def test_other_content_and_what_cannot_be_a_record_are_dead_letters(tmp_pa
     ]
 
 
-async def test_a_log_that_comes_after_its_session_was_recorded_is_a_dead_letter_that_says_what_to_set(
+async def test_late_session_log_becomes_a_dead_letter_naming_join_wait_s(
     tmp_path: Path,
 ) -> None:
     world = World(tmp_path)
@@ -126,7 +126,7 @@ async def test_a_record_that_nodes_refuse_does_not_hold_back_the_others(tmp_path
     assert sum(world.counted.values()) == 18
 
 
-async def test_beyond_the_daily_allowance_everything_is_kept_and_goes_on_once_there_is_room(tmp_path: Path) -> None:
+async def test_records_over_the_daily_allowance_are_kept_and_sent_later(tmp_path: Path) -> None:
     """It may take longer than a transaction lives; and nodes are asked once a minute, not all the time."""
     world = World(tmp_path, allowance=150_000)
     with opened(world) as parts:
@@ -259,7 +259,7 @@ async def test_void_record_is_settled_without_another_block(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("status", [401, 403, 404, 429, 500, 503, 507])
-async def test_a_node_that_is_not_able_to_take_them_costs_no_record(tmp_path: Path, status: int) -> None:
+async def test_http_errors_from_a_node_lose_no_records(tmp_path: Path, status: int) -> None:
     """Nor one that answers them with a page of some proxy in between: they are handed in elsewhere, or later."""
     world = World(tmp_path, statuses=[status] * 3, down={NODES[1]})
     with opened(world) as parts:
@@ -279,7 +279,7 @@ async def test_oversized_transaction_is_signed_again_in_halves(tmp_path: Path) -
     assert max(len(decode(raw, Transaction).items) for raw in world.raws.values()) == 3
 
 
-async def test_records_that_grew_too_old_on_the_way_are_dead_letters_and_the_others_go_on(tmp_path: Path) -> None:
+async def test_records_that_age_out_become_dead_letters_and_others_are_sent(tmp_path: Path) -> None:
     world = World(tmp_path)
     with opened(world) as parts:
         hours_ms = 3_600_000
@@ -319,7 +319,7 @@ async def test_many_transactions_are_submitted_and_tracked_with_few_requests(tmp
     assert world.requests == {"POST": 3, "GET": 2}
 
 
-async def test_records_that_another_agent_was_first_with_are_counted_as_void(tmp_path: Path) -> None:
+async def test_records_already_submitted_by_another_agent_count_as_void(tmp_path: Path) -> None:
     world = World(tmp_path / "one")
     other = World(tmp_path / "two")
     with opened(world) as parts:
@@ -355,7 +355,7 @@ async def test_an_outbox_that_cannot_be_read_once_is_read_again(
         assert await parts.delivery.submit_next()
 
 
-async def test_what_is_settled_while_the_builder_counts_is_counted(tmp_path: Path) -> None:
+async def test_outbox_count_is_correct_when_settling_races_with_building(tmp_path: Path) -> None:
     """The builder's thread had read the count when the other one took from it: a backlog stayed that was none."""
     with opened(World(tmp_path)) as parts:
         outbox, lock, put = parts.outbox, parts.vault._lock, parts.outbox.put
@@ -383,7 +383,7 @@ async def test_what_is_settled_while_the_builder_counts_is_counted(tmp_path: Pat
         assert outbox.records == sum(sent.records for sent in outbox.load(0, 10)) == 2
 
 
-async def test_a_disk_that_refuses_at_the_end_makes_nothing_count_twice(
+async def test_failed_outbox_deletion_does_not_count_records_twice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Void records were counted with every try."""
@@ -450,7 +450,7 @@ async def test_a_backlog_beyond_what_may_be_signed_stays_in_the_spool(
     assert sorted(world.counted.values()) == [1] * 500
 
 
-async def test_an_outage_longer_than_signatures_hold_is_signed_anew_and_each_call_counts_once(tmp_path: Path) -> None:
+async def test_transactions_expired_in_an_outage_are_signed_again(tmp_path: Path) -> None:
     """What is built while the ledger is dead waits as whole transactions, some of them expired when it comes back."""
     world = World(tmp_path, down=set(NODES))
     with opened(world) as parts:
@@ -544,7 +544,7 @@ async def test_an_emergency_call_overtakes_everything_that_waits_and_counts_once
         assert parts.builder.counters.known == 1
 
 
-async def test_what_is_no_emergency_call_after_all_waits_for_its_turn(tmp_path: Path) -> None:
+async def test_call_that_only_resembles_an_emergency_gets_no_priority(tmp_path: Path) -> None:
     world = World(tmp_path)
     with opened(world) as parts:
         looks_so = cdr(1, to="sip:+442071838750@a.test", note="urn:service:sos")

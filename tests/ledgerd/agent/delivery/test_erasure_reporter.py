@@ -153,7 +153,7 @@ async def test_nothing_is_reported_to_a_version_1_chain(keeper: Keeper) -> None:
     assert len(keeper.vault.erasure_reports.unreported_erasures()) == 1
 
 
-def test_it_is_signed_as_the_kind_of_its_own(keeper: Keeper) -> None:
+def test_report_is_signed_as_an_erasure_transaction(keeper: Keeper) -> None:
     keeper.vault.erasure_reports.create_report(Teller(keeper.vault, Chain())._sign)
     (one,) = keeper.vault.erasure_reports.pending_reports()
     envelope = decode(one.raw, Transaction).envelope

@@ -30,7 +30,7 @@ def problem(code: str, field: str = "", expected: str = "", *, status: int = 422
     return {"status": status, "problem": document}
 
 
-def test_an_answer_counts_for_each_transaction_by_itself() -> None:
+def test_submit_response_gives_a_separate_outcome_per_transaction() -> None:
     found = parse_submit_answer(
         answer(422, {"status": 201}, problem("rule-violation", "items[7].mos"), {"status": 503}), 3
     )
@@ -84,17 +84,17 @@ def test_an_answer_counts_for_each_transaction_by_itself() -> None:
         ({"status": 422}, TransactionAnswer(SubmitOutcome.AGAIN, "HTTP 422")),
     ],
 )
-def test_what_a_refusal_means(result: Json, expected: TransactionAnswer) -> None:
+def test_each_submit_result_maps_to_the_expected_outcome(result: Json, expected: TransactionAnswer) -> None:
     assert parse_submit_answer(answer(422, result), 1) == [expected]
 
 
 @pytest.mark.parametrize("status", [0, 200, 201, 302, 400, 401, 403, 404, 408, 413, 415, 422, 429, 500, 503, 507])
-def test_an_answer_without_results_says_nothing_of_any(status: int) -> None:
+def test_response_without_results_retries_every_transaction(status: int) -> None:
     """Not even a success: nothing is forgotten for an answer that does not name each transaction."""
     assert [outcome.fate for outcome in parse_submit_answer(NodeAnswer(status, b"?"), 2)] == [SubmitOutcome.AGAIN] * 2
 
 
-def test_results_for_another_number_of_transactions_are_none() -> None:
+def test_response_with_the_wrong_result_count_retries_every_transaction() -> None:
     assert [outcome.fate for outcome in parse_submit_answer(answer(200, {"status": 200}), 2)] == [
         SubmitOutcome.AGAIN
     ] * 2
@@ -124,7 +124,7 @@ def test_answers_of_any_shape_are_survived(found: object) -> None:
     assert parse_status_answer(NodeAnswer(200, json.dumps({"promises": found}).encode())) is None
 
 
-def test_promises_tell_of_each_transaction_and_of_the_time() -> None:
+def test_status_response_gives_the_time_and_each_transaction_state() -> None:
     document = {
         "now_ms": 5,
         "head": {"height": 4},

@@ -17,7 +17,7 @@ def test_the_node_that_answered_is_asked_again() -> None:
     assert targets.failure_counts == {A: 1, B: 0}
 
 
-def test_waits_double_up_to_their_bound_and_half_is_chance() -> None:
+def test_backoff_doubles_up_to_its_limit_with_half_jitter() -> None:
     for chance, share in ((0.0, 1), (0.999999, 2)):
         targets = NodeSelector([A], lambda chance=chance: chance)
         now_ms, waits = 0, []
@@ -31,7 +31,7 @@ def test_waits_double_up_to_their_bound_and_half_is_chance() -> None:
         assert [abs(wait - most * share // 2) <= 1 for wait, most in zip(waits, doubled, strict=True)] == [True] * 10
 
 
-def test_of_nodes_that_all_fail_the_one_with_the_shortest_wait_is_next() -> None:
+def test_shortest_backoff_is_chosen_when_all_nodes_fail() -> None:
     targets = NodeSelector([A, B], lambda: 0.0)
     now_ms = 0
     for _ in range(3):
@@ -43,7 +43,7 @@ def test_of_nodes_that_all_fail_the_one_with_the_shortest_wait_is_next() -> None
     assert targets.choose(now_ms + 15_000) == (A, 0)
 
 
-def test_the_ledger_is_away_when_no_node_has_answered_last() -> None:
+def test_ledger_is_offline_only_while_every_node_is_failing() -> None:
     targets = NodeSelector([A, B], lambda: 0.0)
     assert not targets.is_offline
     assert targets.note_failure(A, 0)
@@ -54,7 +54,7 @@ def test_the_ledger_is_away_when_no_node_has_answered_last() -> None:
     assert not targets.is_offline
 
 
-def test_a_node_that_failed_is_asked_now_and_then_whether_it_is_back() -> None:
+def test_failed_node_is_rechecked_periodically() -> None:
     targets = NodeSelector([A, B], lambda: 0.0)
     assert targets.note_failure(A, 0, is_refusing=True)
     assert targets.nodes_to_check(RECHECK_DELAY_MS) == {}, "not so soon"

@@ -37,7 +37,7 @@ async def test_the_earliest_end_is_that_of_the_calls_that_are_not_final(tmp_path
 
 
 @pytest.mark.parametrize(("waited_ms", "is_read"), [(1_000, False), (2 * HOUR_MS, True)])
-def test_a_moving_queue_is_read_only_if_it_is_slow(tmp_path, waited_ms, is_read):
+def test_queue_is_scanned_only_after_a_long_wait(tmp_path, waited_ms, is_read):
     with opened(World(tmp_path)) as parts:
         scanner = WaitingCallScanner(parts.spool, parts.waiting, parts.outbox, parts.builder.parse)
         spooled(parts.spool, cdr(1, end_ms=NOW_MS - HOUR_MS))

@@ -50,7 +50,7 @@ def answer(decisions: int, *, version: int = 2, **changes: object) -> NodeAnswer
     return NodeAnswer(200, json.dumps(found | changes).encode())
 
 
-def test_what_an_answer_says() -> None:
+def test_rules_response_is_parsed_and_invalid_responses_are_ignored() -> None:
     found = parse_rules_answer(answer(1))
     assert found is not None
     assert (found.decisions, found.terms.written, found.parameters) == (1, [RULE], GENESIS.parameters)
@@ -96,7 +96,7 @@ class Node:
         self.taken.append(in_force)
 
 
-async def test_later_rules_are_taken_up_once_and_known_at_the_next_start(tmp_path: Path) -> None:
+async def test_newer_rules_are_adopted_once_and_survive_a_restart(tmp_path: Path) -> None:
     node = Node(tmp_path)
     following = node.follow()
     assert await following.ask_node_for_rules()
@@ -114,7 +114,7 @@ async def test_later_rules_are_taken_up_once_and_known_at_the_next_start(tmp_pat
     assert node.follow().in_force == genesis_rules(GENESIS)
 
 
-async def test_nothing_is_made_by_rules_that_are_over_where_the_new_ones_are_lacking(tmp_path: Path) -> None:
+async def test_building_is_paused_while_the_new_rules_are_unsupported(tmp_path: Path) -> None:
     node = Node(tmp_path)
     following = node.follow()
     node.says, node.lacks = answer(1), True

@@ -35,7 +35,7 @@ def keys(*roles: str, standing: str = "active", key_id: bytes = KEY.key_id) -> N
         (NodeAnswer(200, b'{"keys": [1]}'), None),
     ],
 )
-def test_what_an_answer_says(answer: NodeAnswer, expected: str | None) -> None:
+def test_key_problem_is_derived_from_the_node_response(answer: NodeAnswer, expected: str | None) -> None:
     assert key_fault_if_known(answer, KEY.key_id) == expected
 
 

@@ -29,7 +29,7 @@ def watch(place: Path) -> dict[str, object]:
     return dict(table)
 
 
-def test_asterisks_files(tmp_path: Path) -> None:
+def test_asterisk_cdr_files_are_discovered_from_its_configuration(tmp_path: Path) -> None:
     (tmp_path / "cdr.conf").write_text(example("asterisk.md", "[general]\nenable"))
     master = find_call_source(str(tmp_path), VIENNA)
     assert master.watch["asterisk"]["follow"] == "/var/log/asterisk/cdr-csv/Master.csv"
@@ -48,7 +48,9 @@ def test_asterisks_files(tmp_path: Path) -> None:
         find_call_source(str(tmp_path), VIENNA)
 
 
-def test_asterisks_databases(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_asterisk_cdr_databases_are_discovered_from_its_configuration(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """By ODBC, as FreePBX has it, the connection is in a file of its own and the server in the system's."""
     monkeypatch.setattr(asterisk_config, "ODBC_CONFIG", tmp_path / "odbc.ini")
     (tmp_path / "odbc.ini").write_text("[MySQL-cdr]\nDriver=MySQL\nServer=db1\nDatabase=asteriskcdrdb\nPort=3307\n")
@@ -62,7 +64,7 @@ def test_asterisks_databases(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     assert watch(tmp_path / "cdr_pgsql.conf") == {"database": "postgresql://a@localhost/pbx?table=calls"}
 
 
-def test_kamailio_counts_only_what_is_defined(tmp_path: Path) -> None:
+def test_kamailio_discovery_honours_preprocessor_conditionals(tmp_path: Path) -> None:
     text = """#!KAMAILIO
         #!ifdef WITH_MYSQL
         #!trydef DBURL "mysql://kamailio:kamailiorw@localhost/kamailio"

@@ -51,7 +51,7 @@ def documents_in(adapter: Adapter, data: bytes, size: int = 1 << 20) -> list[byt
 
 @pytest.mark.parametrize("size", [7, 1 << 20])
 @pytest.mark.parametrize(("name", "file"), FILES)
-def test_a_file_has_the_documents_of_a_post_with_all_of_it(
+def test_streamed_file_yields_the_same_documents_as_a_single_post(
     name: str, file: str, size: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     adapter, data = ADAPTERS[name], (FIXTURES / file).read_bytes()
@@ -70,7 +70,7 @@ def test_a_file_is_the_same_in_every_encoding(name: str, file: str, encoding: st
 
 
 @pytest.mark.parametrize(("name", "file"), FILES)
-def test_what_makes_a_piece_a_post_makes_the_same_documents(
+def test_each_chunk_parses_to_the_same_documents_on_its_own(
     name: str, file: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """``ledger-agent feed`` hands pieces to an agent that knows nothing of the rest."""
@@ -80,7 +80,7 @@ def test_what_makes_a_piece_a_post_makes_the_same_documents(
         assert documents_in(adapter, piece.body) == [one.document for one in piece.found]
 
 
-def test_json_however_it_stands() -> None:
+def test_json_documents_are_found_in_every_supported_layout() -> None:
     documents = [CDR % number for number in range(1200)]
     kamailio = ADAPTERS["kamailio"]
     for text in (
@@ -118,7 +118,7 @@ def test_a_bad_call_in_an_envelope_is_refused_for_its_own_fault() -> None:
     assert documents_in(ADAPTERS["kamailio"], envelope) == [bad]
 
 
-def test_a_document_of_a_mapping_is_no_array_of_documents() -> None:
+def test_mapped_document_is_not_split_as_an_array() -> None:
     document = b'["my-asterisk",{"src":"1"}]'
     assert documents_in(ADAPTERS["mapped"], document) == [document]
     assert documents_in(ADAPTERS["mapped"], b"[" + document + b"," + document + b"]") == [document] * 2
@@ -159,7 +159,7 @@ def test_lines_are_counted_as_an_editor_does(monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.parametrize("source", ["asterisk", "sheet"])
-def test_a_last_row_that_ends_with_its_quotes_is_whole(source: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_quoted_last_row_without_a_newline_is_read_in_full(source: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without a line end behind it, and with one between its quotes, it was cut where a piece ends."""
     monkeypatch.setattr(document_reader, "READ_BYTES", 100)
     adapter = of_spreadsheet("header = false\nragged = true", "123") if source == "sheet" else ADAPTERS[source]
@@ -169,7 +169,7 @@ def test_a_last_row_that_ends_with_its_quotes_is_whole(source: str, monkeypatch:
     assert len(documents_in(adapter, data)) == 100
 
 
-def test_one_bad_row_costs_itself_alone() -> None:
+def test_bad_row_does_not_affect_other_rows() -> None:
     adapter = ADAPTERS["kamailio"]
     found = documents_in(adapter, b"\n".join([CDR % 1, b"{not json", CDR % 2]))
     assert [(one, find_fault(adapter, one) is None) for one in found] == [
@@ -181,14 +181,14 @@ def test_one_bad_row_costs_itself_alone() -> None:
 
 @pytest.mark.parametrize("torn", [b'd":"c0","from_tag":"f"}', b'{"call_id":"c', b'{"a":1,'])
 @pytest.mark.parametrize("name", ["kamailio", "opensips"])
-def test_a_bad_first_line_costs_itself_alone(name: str, torn: bytes) -> None:
+def test_bad_first_line_does_not_affect_the_rest_of_the_file(name: str, torn: bytes) -> None:
     """As a crash or a cut log leaves it: the whole file was refused, for it seemed to be one document."""
     good = [b'{"callid":"%d"}' % number for number in range(1500)]
     assert documents_in(ADAPTERS[name], b"\n".join([torn, *good])) == [torn, *good]
     assert documents_in(ADAPTERS[name], b"\0\0\0\n" + b"\n".join(good)) == good
 
 
-def test_another_kind_of_file_is_no_file_of_bad_rows() -> None:
+def test_file_in_the_wrong_format_is_rejected_as_a_whole() -> None:
     with pytest.raises(EncodingError, match="unrecognised file format"):
         documents_in(ADAPTERS["cucm-cdr"], b"a,b\n1,2\n3,4\n")
     with pytest.raises(EncodingError, match="not valid JSON"):
@@ -202,7 +202,7 @@ def test_non_streamable_input_is_bounded(monkeypatch: pytest.MonkeyPatch) -> Non
         list(read_documents(ADAPTERS["kamailio"], trickle(b"[" + CDR % 1 + b"]" + b" " * 50, 8)))
 
 
-def test_a_line_longer_than_any_document_ends_there() -> None:
+def test_oversized_line_is_consumed_without_waiting_for_its_end() -> None:
     """Waiting for its end would take all the memory."""
     reader = detect_growing_format(ADAPTERS["asterisk"], b"a,b\n").reader
     data = b"x" * (DOCUMENT_BYTES_MAX + 1)
@@ -211,7 +211,7 @@ def test_a_line_longer_than_any_document_ends_there() -> None:
 
 
 @pytest.mark.parametrize("long", [DOCUMENT_BYTES_MAX + 1, 3 * DOCUMENT_BYTES_MAX])
-def test_a_line_longer_than_any_document_is_one_bad_line(long: int) -> None:
+def test_oversized_line_counts_as_one_line_and_spares_its_neighbours(long: int) -> None:
     rows = b"id;at;secs\na;10;1\n" + b"b" * long + b";10;1\nc;10;1\n"
     cdrs = b"\n".join((CDR % 1, CDR.replace(b"%d", b"x" * long), CDR % 3))
     for adapter, data, first in ((of_spreadsheet("", ("id", "at", "secs")), rows, 2), (ADAPTERS["kamailio"], cdrs, 1)):
@@ -221,7 +221,7 @@ def test_a_line_longer_than_any_document_is_one_bad_line(long: int) -> None:
 
 
 @pytest.mark.parametrize("name", ["freeswitch-xml", "vq-report", "mapped"])
-def test_only_files_of_rows_grow(name: str) -> None:
+def test_formats_without_rows_cannot_be_followed(name: str) -> None:
     with pytest.raises(EncodingError, match="cannot be followed"):
         check_supports_growing_files(ADAPTERS[name])
 

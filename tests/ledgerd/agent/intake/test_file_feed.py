@@ -46,7 +46,7 @@ def feed_lines(sink: SpoolSink | HttpSink, *lines: bytes) -> FeedResult:
     return feed(KAMAILIO, io.BytesIO(b"\n".join(lines)).read, sink)
 
 
-def test_all_are_in_the_spool(tmp_path: Path) -> None:
+def test_feed_stores_every_record_in_the_spool(tmp_path: Path) -> None:
     disk = Disk(tmp_path)
     outcome = feed_lines(disk.sink, *(CDR % number for number in range(250)))
     assert (outcome, feed_error(outcome)) == (FeedResult(kept=250), None)
@@ -64,7 +64,9 @@ def test_unreadable_input_becomes_a_dead_letter(tmp_path: Path) -> None:
     assert error.what == "2 of 4 records were stored; 2 are invalid and became dead letters"
 
 
-def test_a_disk_that_fills_up_leaves_the_rest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_stops_the_feed_and_reports_the_unsubmitted_records(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(document_reader, "READ_BYTES", 2 * len(CDR % 1) + 2)
     disk = Disk(tmp_path)
     real_append, calls = disk.spool.append, []
@@ -83,7 +85,7 @@ def test_a_disk_that_fills_up_leaves_the_rest(tmp_path: Path, monkeypatch: pytes
     assert error.what == "2 of 7 records were stored; 5 were not submitted: the disk is full"
 
 
-def test_a_packed_file_that_is_cut_off_is_fed_as_far_as_it_goes(tmp_path: Path) -> None:
+def test_truncated_gzip_file_is_fed_up_to_the_truncation(tmp_path: Path) -> None:
     disk = Disk(tmp_path)
     packed = gzip.compress(b"\n".join(CDR % number for number in range(6_000)))
     assert feed(KAMAILIO, io.BytesIO(packed).read, disk.sink) == FeedResult(kept=6_000)
@@ -96,7 +98,7 @@ def test_a_packed_file_that_is_cut_off_is_fed_as_far_as_it_goes(tmp_path: Path) 
         feed(KAMAILIO, io.BytesIO(packed[:20]).read, disk.sink)
 
 
-def test_another_kind_of_file_leaves_nothing(tmp_path: Path) -> None:
+def test_file_in_the_wrong_format_stores_nothing(tmp_path: Path) -> None:
     disk = Disk(tmp_path)
     with pytest.raises(EncodingError, match="not valid JSON"):
         feed_lines(disk.sink, b"id,begin,end", b"1,2,3")
@@ -127,13 +129,13 @@ def problem(status: int, **members: object) -> AgentAnswer:
     return AgentAnswer(status, json.dumps({"status": status, "detail": "why not", **members}).encode())
 
 
-def test_an_agent_gets_arrays() -> None:
+def test_records_are_posted_to_the_agent_as_a_json_array() -> None:
     agent = Agent()
     assert feed_lines(agent.sink(), CDR % 1, CDR % 2) == FeedResult(kept=2)
     assert agent.bodies == [b"[" + CDR % 1 + b"," + CDR % 2 + b"]"]
 
 
-def test_an_agent_names_the_bad_ones() -> None:
+def test_records_refused_by_the_agent_are_reported_by_file_line() -> None:
     """By their place in the post; their lines are those of the file."""
     refused = [{"entry": 2, "line": 1, "detail": "told"}]
     agent = Agent(problem(422, kept=2, refused_count=1, refused=refused))
@@ -147,12 +149,12 @@ def test_an_agent_that_lists_fewer_than_it_refused_is_believed() -> None:
     assert (outcome.kept, outcome.dead, outcome.faults) == (1, 2, ["line 1: told", "refused"])
 
 
-def test_an_agent_that_takes_nothing_of_a_post_says_so_of_all() -> None:
+def test_rejected_post_counts_all_its_records_as_refused() -> None:
     outcome = feed_lines(Agent(problem(400)).sink(), CDR % 1, CDR % 2)
     assert (outcome.kept, outcome.dead, outcome.faults[1]) == (0, 2, "line 2: HTTP 400: why not")
 
 
-def test_a_row_that_is_none_costs_the_others_nothing() -> None:
+def test_batch_with_invalid_json_is_posted_as_lines() -> None:
     """It breaks an array, so all of them stand in lines."""
     agent = Agent()
     feed_lines(agent.sink(), CDR % 1, b"{x", CDR % 2)
@@ -171,7 +173,7 @@ def test_an_agent_that_is_busy_is_asked_again(status: int) -> None:
 
 
 @pytest.mark.parametrize("status", [301, 401, 403, 404, 415])
-def test_an_agent_that_will_never_take_them_is_asked_once(status: int) -> None:
+def test_permanent_http_error_is_not_retried(status: int) -> None:
     agent = Agent(problem(status))
     outcome = feed_lines(agent.sink(), CDR % 1)
     assert (outcome.left, len(agent.bodies)) == (1, 1)
@@ -179,6 +181,6 @@ def test_an_agent_that_will_never_take_them_is_asked_once(status: int) -> None:
 
 
 @pytest.mark.parametrize("url", ["", "host:80", "ftp://host", "http://h/path", "http://u:p@h", "http://h:99999999"])
-def test_a_wrong_address_is_named(url: str) -> None:
+def test_invalid_agent_url_is_rejected_with_the_expected_format(url: str) -> None:
     with pytest.raises(ConfigError, match="http://HOST:PORT"):
         AgentConnection(url, "kamailio", "")

@@ -137,7 +137,7 @@ def test_a_rotated_file_is_read_to_its_end_first(tmp_path: Path, *, is_copy: boo
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-def test_files_that_came_and_were_rotated_between_two_looks(tmp_path: Path, *, restarts: bool) -> None:
+def test_files_created_and_rotated_between_polls_are_read_in_order(tmp_path: Path, *, restarts: bool) -> None:
     """The agent was killed, or slow: it had noted that there is no file yet, and finds two generations of one."""
     log = Log(tmp_path)
 
@@ -162,7 +162,7 @@ def test_files_that_came_and_were_rotated_between_two_looks(tmp_path: Path, *, r
     asyncio.run(run())
 
 
-def test_a_rotated_file_that_is_still_written_to(tmp_path: Path) -> None:
+def test_late_writes_to_a_rotated_file_are_read(tmp_path: Path) -> None:
     log = Log(tmp_path)
 
     async def run() -> None:
@@ -201,7 +201,7 @@ def test_file_compressed_before_it_was_read_is_reported(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_the_first_look_may_begin_at_the_end(tmp_path: Path) -> None:
+def test_first_poll_can_skip_existing_rows(tmp_path: Path) -> None:
     log = Log(tmp_path, is_from_end=True)
 
     async def run() -> None:
@@ -216,7 +216,7 @@ def test_the_first_look_may_begin_at_the_end(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_moved", [False, True])
-def test_another_file_of_the_same_watch_is_looked_at_for_the_first_time(tmp_path: Path, *, is_moved: bool) -> None:
+def test_new_watch_path_starts_at_the_end_unless_the_file_was_moved(tmp_path: Path, *, is_moved: bool) -> None:
     """Its old calls were taken in although it was to begin at the end, and the first file was said to be lost."""
     log = Log(tmp_path, is_from_end=True)
 
@@ -242,7 +242,7 @@ def test_another_file_of_the_same_watch_is_looked_at_for_the_first_time(tmp_path
     asyncio.run(run())
 
 
-def test_a_file_that_is_not_there_yet_is_read_from_its_begin(tmp_path: Path) -> None:
+def test_file_created_later_is_read_from_the_start(tmp_path: Path) -> None:
     log = Log(tmp_path, is_from_end=True)
 
     async def run() -> None:
@@ -270,7 +270,9 @@ def test_data_refused_by_the_disk_is_read_again(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_a_crash_before_the_offset_is_kept_reads_once_more(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rows_are_reread_after_a_crash_before_the_offset_is_saved(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Rows come twice then, never not at all, and the ledger counts a call once."""
     log = Log(tmp_path)
 
@@ -309,7 +311,7 @@ def test_a_lost_offset_reads_the_file_from_its_begin(tmp_path: Path, state: byte
     asyncio.run(run())
 
 
-def test_names_at_the_begin_go_before_rows_read_later(tmp_path: Path) -> None:
+def test_header_still_applies_to_rows_read_after_a_restart(tmp_path: Path) -> None:
     path = Path(__file__).parents[2] / "fixtures/cucm/cdr_StandAloneCluster_01_202611211506_17"
     lines = path.read_bytes().splitlines(keepends=True)
     log = Log(tmp_path, "cucm-cdr")
@@ -355,7 +357,7 @@ def test_a_followed_file_has_the_documents_of_a_post(tmp_path: Path, source: str
     asyncio.run(run())
 
 
-def test_a_head_of_several_rows_that_come_one_by_one(tmp_path: Path) -> None:
+def test_multi_row_header_written_line_by_line_loses_no_call(tmp_path: Path) -> None:
     """What was left of the head was taken for all of it: the first calls went with it."""
     mapping = tmp_path / "sheet.toml"
     mapping.write_text(

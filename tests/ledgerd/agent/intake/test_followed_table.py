@@ -137,7 +137,7 @@ def test_each_row_is_stored_once(steps: list[tuple[str, int]]) -> None:
     assert len(stored) == len(set(stored))
 
 
-def test_only_new_rows_are_read_from_the_end_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_starting_at_the_end_reads_only_rows_committed_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also one that was being written when the agent began."""
     monkeypatch.setattr(followed_table, "REREAD_BY_NUMBER_S", dict.fromkeys(followed_table.REREAD_BY_NUMBER_S, 0))
     table = Table()

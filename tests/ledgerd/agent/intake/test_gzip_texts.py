@@ -21,7 +21,7 @@ def pour(data: bytes, size: int, bytes_max: int = len(TEXT)) -> bytes:
 
 
 @pytest.mark.parametrize("size", [1000, 1_000_000])
-def test_a_text_is_the_same_packed_or_not(size: int) -> None:
+def test_plain_and_gzipped_input_yield_the_same_text(size: int) -> None:
     for data in (TEXT, gzip.compress(TEXT), gzip.compress(TEXT[:99]) + gzip.compress(TEXT[99:]) + bytes(20)):
         assert pour(data, size) == TEXT
     assert pour(b"", size) == b""
@@ -34,12 +34,12 @@ def test_a_small_file_that_unpacks_to_a_large_one_is_refused() -> None:
 
 
 @pytest.mark.parametrize("change", [lambda data: data[:-3], lambda data: data[:40] + b"!!!!" + data[44:]])
-def test_a_damaged_one_is_called_so(change) -> None:
+def test_damaged_or_truncated_gzip_is_reported(change) -> None:
     with pytest.raises(EncodingError, match="damaged or truncated"):
         pour(change(gzip.compress(TEXT)), 1000)
 
 
-def test_a_disk_that_fails_is_no_damage_of_the_file() -> None:
+def test_read_error_is_not_reported_as_gzip_damage() -> None:
     def fail(_: int) -> bytes:
         raise OSError("input/output error")
 

@@ -122,7 +122,7 @@ def send(receiver: HepReceiver, sent: Sequence[bytes]) -> None:
 
 
 @pytest.mark.parametrize("is_tcp", [False, True], ids=["udp", "tcp"])
-async def test_calls_are_what_the_proxy_itself_recorded(receiver: HepReceiver, store: Store, is_tcp: bool) -> None:
+async def test_calls_match_the_cdrs_recorded_by_the_proxy(receiver: HepReceiver, store: Store, is_tcp: bool) -> None:
     if is_tcp:
         _, writer = await asyncio.open_connection("127.0.0.1", receiver.port)
         for start in range(0, len(STREAM), 1000):

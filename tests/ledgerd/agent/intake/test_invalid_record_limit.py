@@ -31,7 +31,7 @@ def low_limits(monkeypatch):
 
 
 @pytest.mark.parametrize("body", [FLOOD, b"[" + b"{}," * ROWS + b"{}]", b"[" + b"1," * ROWS + b"1]"])
-async def test_post_is_refused_with_a_status_that_keeps_it_with_the_sender(body):
+async def test_post_with_too_many_invalid_records_is_refused_with_413(body):
     desk = Desk()
     reply, answer = await desk.ask(body)
     assert (reply.status, answer["kept"], answer["refused_count"]) == (413, 0, len(desk.dead))
@@ -76,7 +76,7 @@ def test_kafka_message_becomes_a_dead_letter():
     assert "too many invalid records" in str(found[-1].fault)
 
 
-async def test_node_stops_too():
+async def test_node_also_stops_reading_at_the_invalid_record_limit():
     def refuse(_document):
         raise FieldError("missing field", where="record")
 

@@ -62,7 +62,7 @@ def test_unreadable_message_is_located_and_affects_no_other() -> None:
         assert one.fault.sentence().startswith(f"{PLACE}: ")
 
 
-def test_avro_behind_the_number_of_its_schema_is_called_so() -> None:
+def test_schema_registry_message_is_reported_as_avro_or_protobuf() -> None:
     value = b"\0\0\0\0\7" + b"\x0ecall-id\x02"
     (one,) = MessageReader(Adapters().by_name["kamailio"]).read(value, PLACE)
     assert one.document == value
@@ -90,7 +90,9 @@ def pbx(tmp_path: Path) -> Adapter:
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
 @pytest.mark.parametrize(("columns", "text"), [("", f"{NAMES}\n{ROWS}"), (NAMES, ROWS), (NAMES, f"{NAMES}\n{ROWS}")])
-def test_rows_have_names_of_their_own_or_by_option(pbx: Adapter, columns: str, text: str, encoding: str) -> None:
+def test_column_names_come_from_the_header_or_the_columns_option(
+    pbx: Adapter, columns: str, text: str, encoding: str
+) -> None:
     found = list(MessageReader(pbx, columns).read(text.encode(encoding), PLACE))
     assert [one.fault for one in found] == [None, None]
     assert [pbx.parse(one.document).call_id for one in found] == ["a", "b"]  # type: ignore[union-attr]
@@ -102,7 +104,7 @@ def test_the_line_of_a_bad_row_is_that_in_its_message(pbx: Adapter) -> None:
     assert bad.fault.sentence().startswith(f"{PLACE}: line 3: ")
 
 
-def test_names_are_for_tables_that_have_some() -> None:
+def test_columns_option_is_rejected_for_sources_without_a_header() -> None:
     for name in ("kamailio", "asterisk"):
         with pytest.raises(ConfigError, match="this option does not apply to this source"):
             MessageReader(Adapters().by_name[name], NAMES)

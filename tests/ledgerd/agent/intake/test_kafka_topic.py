@@ -103,7 +103,7 @@ async def test_unreadable_message_becomes_a_dead_letter_and_the_partition_contin
     assert list(cluster.committed.values()) == [3]
 
 
-async def test_partitions_leave_behind_what_is_on_disk() -> None:
+async def test_rebalance_hands_over_partitions_without_loss_or_duplicates() -> None:
     """A second agent begins where the first one was, and gets nothing twice."""
     cluster, first, second = Cluster(2), Disk(), Disk()
     cluster.put(0, *map(cdr, range(10)))
@@ -123,7 +123,7 @@ async def test_partitions_leave_behind_what_is_on_disk() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-async def test_nothing_is_lost_whatever_happens(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_no_message_is_lost_under_random_crashes_and_failures(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Agents come, crash, find their disk full and share anew, in any order, while messages come in."""
     if seed % 2:
         # They leave the group at once when their disk is full.
@@ -159,7 +159,7 @@ async def test_nothing_is_lost_whatever_happens(seed: int, monkeypatch: pytest.M
     assert set(disk.kept) == set(map(cdr, range(sent)))
 
 
-async def test_an_agent_with_a_full_disk_makes_way_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_agent_with_a_full_disk_leaves_the_group_and_rejoins_later(monkeypatch: pytest.MonkeyPatch) -> None:
     """After a minute, others get its partitions. It comes back when it has room, and seldom if that does not last."""
     now_s = 1_000_000.0
     monkeypatch.setattr(kafka_topic, "time", SimpleNamespace(monotonic=lambda: now_s, time_ns=time.time_ns))
@@ -220,7 +220,7 @@ async def test_unanswered_commit_is_reported(monkeypatch: pytest.MonkeyPatch) ->
     assert list(cluster.committed.values()) == [2]
 
 
-async def test_all_is_read_where_producers_use_transactions() -> None:
+async def test_transactional_messages_are_read_once_committed() -> None:
     """The end of a transaction has an offset of its own, and an open one is not to be read yet."""
     cluster, disk = Cluster(1), Disk()
     (partition,) = cluster.logs
@@ -250,7 +250,7 @@ async def test_messages_that_the_topic_dropped_are_reported() -> None:
     assert topic.counters.failed == 1
 
 
-async def test_damaged_messages_cost_themselves_alone() -> None:
+async def test_damaged_messages_become_dead_letters_and_others_are_kept() -> None:
     cluster, disk = Cluster(2), Disk()
     cluster.put(0, *map(cdr, range(5)))
     cluster.put(1, cdr("a"), cdr("b"))
@@ -291,7 +291,7 @@ async def test_cluster_refusal_is_reported_and_retried(what: str) -> None:
     assert disk.kept == [cdr("a")]
 
 
-async def test_a_topic_that_is_not_there_is_not_made() -> None:
+async def test_missing_topic_is_reported_and_not_created() -> None:
     cluster = Cluster(topics={"others"})
     with pytest.raises(KafkaRequestFailed, match="the topic does not exist"):
         await agent(cluster, Disk()).poll()
@@ -309,7 +309,7 @@ async def test_brokers_that_fall_silent_are_noticed(monkeypatch: pytest.MonkeyPa
     assert len(cluster.members) == 1, "it still belongs to the group"
 
 
-async def test_the_other_watches_go_on_and_the_error_is_kept_for_people() -> None:
+async def test_broker_failure_is_recorded_and_other_watches_continue() -> None:
     cluster, disk = Cluster(1), Disk()
     broken = agent(Cluster(failure=KafkaConnectionError()), Disk())
     cluster.put(0, cdr("a"))

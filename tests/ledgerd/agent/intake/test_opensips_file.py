@@ -63,7 +63,7 @@ def moved(file: Path) -> None:
         file.rename(f"{file}.1")
 
 
-async def test_an_hour_without_the_agent(tmp_path: Path) -> None:
+async def test_rotation_and_restart_while_the_agent_is_down_lose_no_cdrs(tmp_path: Path) -> None:
     """The file is moved, and OpenSIPS restarted, while nobody reads it."""
     file = tmp_path / "cdrs.jsonl"
     opensips, agent = FlatStore(file), FollowingAgent("opensips", tmp_path, file)
@@ -87,7 +87,7 @@ async def test_an_hour_without_the_agent(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_told", [True, False])
-async def test_a_process_that_rests_finds_the_new_file(tmp_path: Path, *, is_told: bool) -> None:
+async def test_moved_file_loses_no_cdrs_whether_or_not_opensips_reopens_it(tmp_path: Path, *, is_told: bool) -> None:
     """Where OpenSIPS was not told, all go on in the old file, and the agent with them: there is no new one yet."""
     file = tmp_path / "cdrs.jsonl"
     opensips, agent = FlatStore(file), FollowingAgent("opensips", tmp_path, file)

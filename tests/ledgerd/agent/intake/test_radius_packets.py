@@ -21,7 +21,7 @@ def packet(**attributes: object) -> AcctPacket:
     return made
 
 
-def test_the_smallest_network_knows_the_secret(tmp_path: Path) -> None:
+def test_secret_comes_from_the_most_specific_matching_network(tmp_path: Path) -> None:
     file = tmp_path / "clients"
     file.write_text("# ours\n192.0.2.0/24\tone\n192.0.2.7   two words\n2001:db8::/32 three\n")
     clients = read_clients(file)
@@ -38,7 +38,7 @@ def test_the_smallest_network_knows_the_secret(tmp_path: Path) -> None:
             read_clients(file)
 
 
-def test_attributes_have_the_names_of_their_makers() -> None:
+def test_attributes_use_vendor_names_or_else_their_numbers() -> None:
     """Cisco repeats the name before the value; OpenSIPS' numbers are its own; the rest has numbers."""
     sent = packet(h323_setup_time="h323-setup-time=10:00", Cisco_AVPair="call-id=a=b", OpenSIPS_Sip_Method=8)
     sent[9148, 200] = [b"own"]

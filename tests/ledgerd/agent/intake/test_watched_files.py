@@ -133,7 +133,7 @@ async def test_many_small_files_share_their_syncs(tmp_path: Path, monkeypatch: p
     assert synced == [tmp_path / "done", tmp_path] * 2
 
 
-async def test_file_that_fails_keeps_no_other_from_its_place(tmp_path: Path) -> None:
+async def test_failed_file_does_not_stop_others_from_moving_to_done(tmp_path: Path) -> None:
     place = Place(tmp_path, settle_s=0)
     for number in range(3):
         place.write(f"{number}.json", CDR % number)
@@ -151,7 +151,7 @@ async def test_file_that_fails_keeps_no_other_from_its_place(tmp_path: Path) -> 
     assert (place.folder.counters.done, place.folder.counters.waiting) == (2, 1)
 
 
-async def test_a_name_that_comes_again_overwrites_nothing(tmp_path: Path) -> None:
+async def test_repeated_file_name_gets_a_numeric_suffix_in_done(tmp_path: Path) -> None:
     place = Place(tmp_path, settle_s=0)
     for number in range(3):
         place.write("a.json", CDR % number)
@@ -175,7 +175,7 @@ async def test_errors_are_written_beside_the_file(tmp_path: Path) -> None:
     assert (place.folder.counters.failed, place.folder.counters.refused) == (2, 1)
 
 
-async def test_packed_logs_are_unpacked_and_a_damaged_one_gives_what_it_has(tmp_path: Path) -> None:
+async def test_gzip_logs_are_read_and_a_truncated_one_is_read_in_part(tmp_path: Path) -> None:
     place = Place(tmp_path, settle_s=0)
     text = b"\n".join(CDR % number for number in range(6_000))
     place.write("a.gz", gzip.compress(CDR % 1) + gzip.compress(b"\n" + CDR % 2))
@@ -187,7 +187,7 @@ async def test_packed_logs_are_unpacked_and_a_damaged_one_gives_what_it_has(tmp_
     assert "the gzip data is damaged or truncated" in (tmp_path / "failed/b.gz.reason").read_text()
 
 
-async def test_a_later_piece_that_cannot_be_split_is_dead_letters(
+async def test_unparsable_lines_in_a_later_chunk_become_dead_letters(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("ledgerd.agent.intake.document_reader.READ_BYTES", 150)
@@ -197,7 +197,7 @@ async def test_a_later_piece_that_cannot_be_split_is_dead_letters(
     assert (place.desk.kept, place.desk.dead) == ([CDR % 1, CDR % 2, CDR % 3], [b"{x", b"{y"])
 
 
-async def test_a_disk_that_refuses_leaves_the_file_where_it_is(tmp_path: Path) -> None:
+async def test_file_stays_in_place_while_the_disk_is_full(tmp_path: Path) -> None:
     place = Place(tmp_path, settle_s=0)
     place.write("a.json", CDR % 1)
     place.desk.failure = StoreFull("the disk is full")
@@ -209,7 +209,7 @@ async def test_a_disk_that_refuses_leaves_the_file_where_it_is(tmp_path: Path) -
     assert (place.names(), place.desk.kept) == (["done/a.json"], [CDR % 1])
 
 
-async def test_a_crash_before_the_move_reads_once_more(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_file_is_reread_after_a_crash_before_it_is_moved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     place = Place(tmp_path, settle_s=0)
     place.write("a.json", CDR % 1)
     with monkeypatch.context() as patch:
@@ -293,7 +293,7 @@ async def test_cucm_leaves_cdrs_and_cmrs_in_one_folder(tmp_path: Path) -> None:
     assert places[0].names() == sorted(f"done/{path.name}" for path in fixtures.iterdir())
 
 
-async def test_one_watch_that_fails_ends_no_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failing_watch_does_not_stop_other_watches(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.agent.intake.watches.POLL_INTERVAL_S", 0.001)
     monkeypatch.setattr("ledgerd.agent.intake.watches.RETRY_S", 0.001)
     (tmp_path / "good").mkdir()
@@ -309,7 +309,7 @@ async def test_one_watch_that_fails_ends_no_other(tmp_path: Path, monkeypatch: p
     await watches.stop()
 
 
-def test_tables_of_the_configuration() -> None:
+def test_watch_tables_are_parsed_into_folder_and_file_settings() -> None:
     table: dict[str, Any] = {"source": "freeswitch", "directory": "/var/cdr", "pattern": "*.json", "then": "delete"}
     assert parse_file_watch_settings("a", table) == FolderSettings(
         "a", "freeswitch", Path("/var/cdr"), "*.json", 5, is_deleted=True
@@ -340,7 +340,7 @@ def test_tables_of_the_configuration() -> None:
         ("a", "text", "wrong type"),
     ],
 )
-def test_wrong_tables_are_named(name: str, table: Any, words: str) -> None:
+def test_invalid_watch_table_is_rejected_with_the_reason(name: str, table: Any, words: str) -> None:
     with pytest.raises(ConfigError, match=words.replace("|", r"\|")):
         parse_file_watch_settings(name, table)
 
@@ -358,7 +358,7 @@ def test_the_document_shows_tables_that_work_and_names_every_option() -> None:
     assert sorted(named) == sorted(watched_files._FOLDER_OPTIONS | watched_files._FOLLOW_OPTIONS)
 
 
-def test_a_watch_needs_a_platform_that_fits() -> None:
+def test_watch_rejects_an_unknown_or_unsuitable_platform() -> None:
     with pytest.raises(ConfigError, match="unknown platform"):
         adapter_for(FolderSettings("a", "nobody", Path()), ADAPTERS)
     with pytest.raises(ConfigError, match="cannot be followed"):

@@ -12,7 +12,7 @@ DOCUMENTS = [(1, b""), (255, b"\xffCDR"), *((number, bytes(range(number * 7))) f
 FROZEN = "ff434452" + "0000000000000005" + "0000000000000007" + "00000003" + "02" + "352441c2" + "328fa264" + "616263"
 
 
-def test_a_frame_stands_as_it_always_did() -> None:
+def test_frame_encoding_matches_the_frozen_bytes() -> None:
     data, end = encode_frames([(2, b"abc")], START, 7)
     assert (data.hex(), end) == (FROZEN, SpoolPosition(1, 70 + len(data), 6))
 
@@ -29,7 +29,7 @@ def test_written_frames_are_read_up_to_each_bound() -> None:
     assert decode_frames(data, START._replace(offset=71), 1_000, 10_000, 0)[0] == []
 
 
-def test_of_damaged_bytes_only_whole_frames_are_read() -> None:
+def test_damaged_data_yields_only_the_intact_leading_frames() -> None:
     chance, whole = Random(3), encode_frames(DOCUMENTS, START, 7)[0]
     written = decode_frames(whole, START, 1_000, 10_000, 0)[0]
     counts = set()

@@ -90,7 +90,7 @@ def test_a_frame_is_laid_out_as_documented(tmp_path: Path) -> None:
     assert (tmp_path / "FORMAT").read_text() == "ledger-agent spool 1\n"
 
 
-def test_the_cursor_is_kept_and_what_is_before_it_not_read_again(tmp_path: Path) -> None:
+def test_reading_resumes_at_the_saved_cursor_after_reopening(tmp_path: Path) -> None:
     spool = open_spool(tmp_path)
     put(spool, b"a", b"b", b"c")
     spool.advance(spool.read(spool.cursor, count_max=2).end)
@@ -101,7 +101,7 @@ def test_the_cursor_is_kept_and_what_is_before_it_not_read_again(tmp_path: Path)
 
 
 @pytest.mark.usefixtures("small_segments")
-def test_segments_roll_and_go_when_delivered(tmp_path: Path) -> None:
+def test_segments_roll_over_and_are_deleted_once_delivered(tmp_path: Path) -> None:
     spool = open_spool(tmp_path)
     for number in range(10):
         put(spool, b"%050d" % number)
@@ -117,7 +117,7 @@ def test_segments_roll_and_go_when_delivered(tmp_path: Path) -> None:
     assert sorted(int(path.stem) for path in tmp_path.glob("*.seg")) == [9]
 
 
-def test_a_spool_at_rest_keeps_nothing_that_was_delivered(tmp_path: Path) -> None:
+def test_idle_spool_deletes_all_delivered_segments(tmp_path: Path) -> None:
     spool = open_spool(tmp_path)
     put(spool, b"a", b"b")
     middle = spool.read(spool.cursor, count_max=1).end
@@ -144,7 +144,7 @@ def test_a_spool_at_rest_keeps_nothing_that_was_delivered(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("call", ["unlink", "replace", "rename"])
-def test_a_spool_that_cannot_be_brought_to_rest_is_later(
+def test_failed_idle_cleanup_loses_nothing_and_completes_later(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
     spool = open_spool(tmp_path)
@@ -164,7 +164,7 @@ def test_a_spool_that_cannot_be_brought_to_rest_is_later(
 
 
 @pytest.mark.parametrize("call", ["unlink", "replace", "rename"])
-def test_a_spool_is_brought_to_rest_by_the_next_try_without_another_document(
+def test_failed_idle_cleanup_succeeds_on_retry_without_a_new_document(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
     """It took itself for one at rest: what was delivered stayed in the clear until something else came."""
@@ -184,7 +184,9 @@ def test_a_spool_is_brought_to_rest_by_the_next_try_without_another_document(
 
 
 @pytest.mark.usefixtures("small_segments")
-def test_a_crash_before_segments_are_deleted_is_made_good(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_delivered_segments_left_by_a_crash_are_deleted_on_reopening(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     spool = open_spool(tmp_path)
     for number in range(6):
         put(spool, b"%050d" % number)
@@ -297,7 +299,7 @@ def test_a_missing_segment_is_reported_with_how_many_records_it_had(tmp_path: Pa
         assert "records 3 to 4" in batch.damages[0].error.sentence()
 
 
-def test_a_lost_cursor_means_everything_once_more(tmp_path: Path) -> None:
+def test_damaged_cursor_replays_all_documents(tmp_path: Path) -> None:
     spool = open_spool(tmp_path)
     put(spool, b"a", b"b")
     spool.advance(spool.end)
@@ -322,7 +324,7 @@ def test_a_segment_shorter_than_what_was_delivered_is_never_grown_with_zeros(tmp
     assert batch.frames[0].sequence == 3
 
 
-def test_one_process_at_a_time(tmp_path: Path) -> None:
+def test_spool_cannot_be_opened_twice(tmp_path: Path) -> None:
     spool = open_spool(tmp_path)
     with pytest.raises(StoreLocked, match=f"process {os.getpid()} has this spool open"):
         open_spool(tmp_path)
@@ -384,7 +386,7 @@ def test_a_failed_write_keeps_nothing_and_harms_nothing(
     assert documents_of(read_all(open_spool(tmp_path))) == [b"before", b"after"]
 
 
-def test_a_disk_that_fills_in_the_middle_of_a_group(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_group_partly_written_to_a_full_disk_is_discarded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """pwrite writes part of it, then has no room; and the cut fails as well: the next open cuts it."""
     spool = open_spool(tmp_path)
     put(spool, b"before")
@@ -425,7 +427,7 @@ def test_a_new_segment_that_cannot_be_made_loses_nothing(tmp_path: Path, monkeyp
 
 
 @pytest.mark.usefixtures("small_segments")
-def test_a_spool_at_rest_deletes_what_it_has_also_after_a_group_that_the_disk_refused(
+def test_idle_cleanup_deletes_delivered_data_after_a_failed_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """That group had begun a segment of its own."""
@@ -442,7 +444,7 @@ def test_a_spool_at_rest_deletes_what_it_has_also_after_a_group_that_the_disk_re
     assert documents_of(read_all(spool)) == [b"more"]
 
 
-def test_a_cursor_that_cannot_be_written_is_the_old_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_cursor_write_keeps_the_previous_cursor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     spool = open_spool(tmp_path)
     put(spool, b"a", b"b")
     spool.advance(spool.read(spool.cursor, count_max=1).end)

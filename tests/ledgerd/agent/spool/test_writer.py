@@ -83,7 +83,9 @@ async def test_a_slow_disk_does_not_fill_the_memory(tmp_path: Path, monkeypatch:
     spool.close()
 
 
-async def test_senders_that_come_again_at_once_are_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_writer_waits_for_returning_senders_to_group_their_writes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(spool_writer, "GATHER_S", 0.5)
     spool = Spool(tmp_path, reserve_bytes=0)
     writer = SpoolWriter(spool, lambda: 7)
@@ -100,7 +102,7 @@ async def test_senders_that_come_again_at_once_are_waited_for(tmp_path: Path, mo
     spool.close()
 
 
-async def test_a_sender_alone_is_never_kept_waiting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_single_sender_is_never_delayed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody comes again but itself: a wait of an hour would be seen."""
     monkeypatch.setattr(spool_writer, "GATHER_S", 3600.0)
     spool = Spool(tmp_path, reserve_bytes=0)
@@ -112,7 +114,9 @@ async def test_a_sender_alone_is_never_kept_waiting(tmp_path: Path, monkeypatch:
     spool.close()
 
 
-async def test_who_does_not_come_again_is_waited_for_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_writer_waits_only_once_for_senders_that_do_not_return(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     spool = Spool(tmp_path, reserve_bytes=0)
     writer = SpoolWriter(spool, lambda: 7)
     await asyncio.gather(*(writer.append(documents(number)) for number in range(30)))

@@ -152,7 +152,7 @@ def test_stored_checkpoint_is_verified_again(home: Home) -> None:
 
 
 @pytest.mark.parametrize(("old", "new"), [(b"\n20\n", b"\n21\n"), (b"ledgerd/", b"ledgerd-")])
-def test_a_row_that_was_changed_is_taken_for_nothing(old: bytes, new: bytes, home: Home) -> None:
+def test_tampered_checkpoint_row_fails_signature_verification(old: bytes, new: bytes, home: Home) -> None:
     home.cosign(20)
     kept = decode(home.rows[NOTES_ROW], SavedCheckpoints)
     assert old in kept.cosigned
@@ -161,7 +161,7 @@ def test_a_row_that_was_changed_is_taken_for_nothing(old: bytes, new: bytes, hom
         home.start()
 
 
-def test_a_row_that_cannot_be_read(home: Home) -> None:
+def test_malformed_checkpoint_row_raises_an_encoding_error_at_start(home: Home) -> None:
     home.cosign(20)
     good = home.rows[NOTES_ROW]
     other = Note(home.show(20).text, (finality_signature(View.at(21).voting_proof()),))
@@ -187,7 +187,7 @@ def test_unsaved_checkpoint_is_not_served(home: Home) -> None:
     assert size_of(home.show(21)) == 21
 
 
-def test_a_newer_note_that_was_shown_stays_until_one_as_large_is_cosigned(home: Home) -> None:
+def test_served_checkpoint_is_kept_until_one_as_large_is_cosigned(home: Home) -> None:
     home.show(22)
     home.cosign(20, final=22)
     assert [size_of(home.show(height)) for height in (22, 25, 30)] == [22, 22, 22]

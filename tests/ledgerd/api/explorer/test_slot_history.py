@@ -56,7 +56,7 @@ def test_unobserved_slots_are_not_counted_as_missed(look_every: int) -> None:
     assert seen(history)[DOWN].missed > 0
 
 
-def test_slots_of_epochs_that_are_over_have_their_owners() -> None:
+def test_slot_owners_are_remembered_for_past_epochs() -> None:
     bench = Bench(4)
     history = SlotHistory(bench.world.genesis, bench.observer)
     owners = []

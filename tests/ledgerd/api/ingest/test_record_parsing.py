@@ -15,7 +15,7 @@ from ledgerd.api.ingest.record_parsing import parse_json_record
 from tests.ledger.record_samples import good_record
 
 
-def test_a_method_that_the_chain_does_not_have_yet_is_named_by_its_place_in_the_document() -> None:
+def test_quality_method_of_a_later_protocol_is_rejected_with_its_path() -> None:
     node = cast("Any", SimpleNamespace(rules=SimpleNamespace(version=2)))
     document = {"record": to_readable(good_record(Random(1), QualityMethod.SIMPLIFIED))}
     with pytest.raises(FieldError) as caught:

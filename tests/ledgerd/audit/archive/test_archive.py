@@ -59,7 +59,7 @@ def refused(data: bytes, genesis: Genesis) -> str:
     return caught.value.where
 
 
-def test_files_are_cut_at_whole_parts_of_the_history() -> None:
+def test_archive_files_are_aligned_to_multiples_of_1024_blocks() -> None:
     chain_id = bytes(32)
     assert [count_complete_files(height) for height in (0, 1_023, 1_024, 2_047, 2_048)] == [0, 0, 1, 1, 2]
     assert archive_name(span_of_file(chain_id, 0)) == "000000000001-000000001023.archive"
@@ -67,7 +67,9 @@ def test_files_are_cut_at_whole_parts_of_the_history() -> None:
 
 
 @pytest.mark.parametrize("number", [0, 1, 2])
-def test_a_file_proves_itself(store: Store, genesis: Genesis, original: Parts, number: int) -> None:
+def test_archive_file_verifies_with_only_the_genesis(
+    store: Store, genesis: Genesis, original: Parts, number: int
+) -> None:
     data = archive_of(store, genesis, number)
     report = verify_archive(opened(data), genesis)
     blocks = original.blocks[max(0, number * HEIGHTS - 1) : (number + 1) * HEIGHTS - 1]
@@ -178,7 +180,7 @@ class TestForgeries:
     def pieces(self, second: bytes) -> Pieces:
         return Pieces.of(second)
 
-    def test_a_record_changed(self, pieces: Pieces, genesis: Genesis) -> None:
+    def test_altered_record_is_detected(self, pieces: Pieces, genesis: Genesis) -> None:
         def change(block: ArchivedBlock) -> ArchivedBlock:
             first = decode(block.transactions[0], Transaction)
             items = [first.items[0][:-1] + b"\x01", *first.items[1:]]
@@ -188,7 +190,7 @@ class TestForgeries:
         found = refused(pieces.with_block(1, change).to_file(), genesis)
         assert found == "height 5, field transactions[0].envelope.items_root"
 
-    def test_a_transaction_signed_anew(self, pieces: Pieces, genesis: Genesis) -> None:
+    def test_forged_transaction_signature_is_detected(self, pieces: Pieces, genesis: Genesis) -> None:
         def change(block: ArchivedBlock) -> ArchivedBlock:
             first = decode(block.transactions[0], Transaction)
             forged = msgspec.structs.replace(first, signature=SUBMIT_KEYS["bravo"].sign(bytes(32)))
@@ -196,18 +198,18 @@ class TestForgeries:
 
         assert refused(pieces.with_block(0, change).to_file(), genesis) == "height 4, field transactions[0].signature"
 
-    def test_a_transaction_left_out(self, pieces: Pieces, genesis: Genesis) -> None:
+    def test_omitted_transaction_is_detected(self, pieces: Pieces, genesis: Genesis) -> None:
         found = pieces.with_block(2, lambda block: msgspec.structs.replace(block, transactions=[]))
         assert refused(found.to_file(), genesis) == "height 6, field transactions"
 
-    def test_a_record_said_to_be_void(self, pieces: Pieces, genesis: Genesis) -> None:
+    def test_forged_void_bitmap_is_detected(self, pieces: Pieces, genesis: Genesis) -> None:
         def change(block: ArchivedBlock) -> ArchivedBlock:
             items = decode(block.body, list[BodyItem])
             return msgspec.structs.replace(block, body=encode([BodyItem(items[0].tx_id, b"\x7f"), *items[1:]]))
 
         assert refused(pieces.with_block(0, change).to_file(), genesis) == "height 4, field tx_root"
 
-    def test_a_block_of_a_producers_own(self, pieces: Pieces, genesis: Genesis) -> None:
+    def test_validly_signed_block_outside_the_final_chain_is_detected(self, pieces: Pieces, genesis: Genesis) -> None:
         """Sealed rightly, and never final: the history of the final block does not have it."""
         from ledger.block import block_id_of
         from tests.ledgerd.audit.chains import NODE_KEYS
@@ -222,28 +224,28 @@ class TestForgeries:
         assert refused(pieces.with_block(3, change).to_file(), genesis) == "path"
         assert refused(pieces.with_block(0, change).to_file(), genesis) == "height 5, field parent_id"
 
-    def test_a_key_that_the_chain_never_had(self, pieces: Pieces, genesis: Genesis) -> None:
+    def test_forged_key_entry_is_detected(self, pieces: Pieces, genesis: Genesis) -> None:
         key = pieces.proof.keys[0]
         entry = msgspec.structs.replace(key.entry, member_id="delta")
         keys = [msgspec.structs.replace(key, entry=entry), *pieces.proof.keys[1:]]
         forged = replace(pieces, proof=msgspec.structs.replace(pieces.proof, keys=keys))
         assert refused(forged.to_file(), genesis).startswith("keys[0]")
 
-    def test_a_key_left_out(self, pieces: Pieces, genesis: Genesis) -> None:
+    def test_omitted_key_is_detected(self, pieces: Pieces, genesis: Genesis) -> None:
         forged = replace(pieces, proof=msgspec.structs.replace(pieces.proof, keys=[]))
         assert refused(forged.to_file(), genesis) == "height 4, field signature"
 
-    def test_blocks_that_are_no_whole_part(self, pieces: Pieces, genesis: Genesis) -> None:
+    def test_incomplete_block_span_is_detected(self, pieces: Pieces, genesis: Genesis) -> None:
         span = msgspec.structs.replace(pieces.span, last_height=6)
         forged = replace(pieces, span=span, blocks=pieces.blocks[:3])
         assert refused(forged.to_file(), genesis) == "span"
 
-    def test_other_heights(self, pieces: Pieces, genesis: Genesis) -> None:
+    def test_span_with_the_wrong_heights_is_detected(self, pieces: Pieces, genesis: Genesis) -> None:
         span = msgspec.structs.replace(pieces.span, first_height=8, last_height=11)
         assert refused(replace(pieces, span=span).to_file(), genesis) == "height 8, field height"
 
 
-def test_a_quick_check_finds_other_records_too(second: bytes, genesis: Genesis) -> None:
+def test_quick_check_detects_swapped_transactions(second: bytes, genesis: Genesis) -> None:
     report = verify_archive(opened(second), genesis, is_quick=True)
     assert report.records == verify_archive(opened(second), genesis).records
     pieces = Pieces.of(second)

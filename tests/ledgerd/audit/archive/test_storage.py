@@ -33,7 +33,7 @@ def put(place: ArchiveStorage, name: str, data: bytes, work: Path) -> Path:
     return draft
 
 
-def test_a_file_is_there_whole_under_its_name(place: ArchiveStorage, tmp_path: Path) -> None:
+def test_stored_file_is_listed_readable_and_replaceable(place: ArchiveStorage, tmp_path: Path) -> None:
     assert (place.names(), place.exists("a.archive")) == ([], False)
     draft = put(place, "a.archive", b"12345", tmp_path)
     assert (place.names(), place.exists("a.archive"), draft.exists()) == (["a.archive"], True, False)
@@ -50,7 +50,7 @@ def test_missing_object_is_reported(place: ArchiveStorage) -> None:
         pass
 
 
-def test_a_store_that_keeps_other_bytes_is_found_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_corrupted_upload_is_detected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     place = open_storage(f"memory://{tmp_path.name}")
     kind: Any = fsspec.get_filesystem_class("memory")
     monkeypatch.setattr(kind, "put_file", lambda self, source, target, **_: self.pipe_file(target, b"half"))
@@ -70,7 +70,7 @@ def test_unreachable_store_is_reported_in_one_sentence(tmp_path: Path, monkeypat
     assert not place.exists("a.archive")
 
 
-def test_object_stores_get_each_file_once_and_no_bucket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_object_store_upload_is_one_put_and_creates_no_bucket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The user may write and read, but not delete."""
     kind: Any = fsspec.get_filesystem_class("memory")
     buckets, uploads = {f"/{tmp_path.name}"}, []
@@ -121,7 +121,7 @@ def test_a_file_that_another_node_added_is_seen(tmp_path: Path, monkeypatch: pyt
     assert place.exists("a.archive")
 
 
-def test_nodes_that_share_a_folder_do_not_write_to_one_draft(tmp_path: Path) -> None:
+def test_nodes_sharing_a_folder_use_separate_draft_files(tmp_path: Path) -> None:
     place = open_storage(str(tmp_path / "archive"))
     first, second = (place.draft_path("a.archive", tmp_path) for _ in range(2))
     first.write_bytes(b"whole")
@@ -150,7 +150,7 @@ def test_directory_on_a_failing_disk_is_reported(tmp_path: Path, monkeypatch: py
         place.exists("a.archive")
 
 
-def test_a_place_that_will_not_do_is_refused_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unusable_storage_location_is_rejected_on_opening(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(ConfigError, match="not a directory"):
         open_storage(str(tmp_path / "file"))

@@ -207,7 +207,7 @@ def test_an_altered_row_is_found(name: str, copy: Path, original: Parts, genesis
     assert (difference.height, "damaged" if difference.is_damage else difference.field) == (height, field)
 
 
-def test_best_certificate_stands_in(copy: Path, genesis: Genesis, rules: RuleSet) -> None:
+def test_audit_passes_without_the_final_certificate_row(copy: Path, genesis: Genesis, rules: RuleSet) -> None:
     """Directories of earlier versions lack the row of the final certificate."""
     store = LevelStore(copy)
     store.write(WriteBatch(puts=[(FINAL_CERTIFICATE, None)]))
@@ -215,7 +215,7 @@ def test_best_certificate_stands_in(copy: Path, genesis: Genesis, rules: RuleSet
     assert audit(copy, genesis, rules).ok
 
 
-def test_what_a_node_keeps_of_its_notes_is_no_matter_of_an_audit(copy: Path, genesis: Genesis, rules: RuleSet) -> None:
+def test_audit_ignores_the_saved_checkpoints_row(copy: Path, genesis: Genesis, rules: RuleSet) -> None:
     before = audit(copy, genesis, rules)
     store = LevelStore(copy)
     store.write(WriteBatch(puts=[(NOTES_ROW, b"anything")]))
@@ -269,13 +269,13 @@ def test_a_flipped_byte_in_a_segment(copy: Path, original: Parts, genesis: Genes
     assert (height, where.startswith(f"{segment} at ")) == (H, True)
 
 
-def test_a_segment_cut_short(copy: Path, genesis: Genesis, rules: RuleSet) -> None:
+def test_truncated_segment_is_reported_as_damage(copy: Path, genesis: Genesis, rules: RuleSet) -> None:
     segment = copy / "segments" / "00000000.seg"
     segment.write_bytes(segment.read_bytes()[:-10])
     assert damage(copy, genesis, rules) == (1, str(segment))
 
 
-def test_a_segment_missing(copy: Path, genesis: Genesis, rules: RuleSet) -> None:
+def test_missing_segment_is_reported_as_damage(copy: Path, genesis: Genesis, rules: RuleSet) -> None:
     (copy / "segments" / "00000000.seg").unlink()
     assert damage(copy, genesis, rules) == (1, str(copy / "segments" / "00000000.seg"))
 

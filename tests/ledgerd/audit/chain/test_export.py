@@ -61,7 +61,7 @@ def test_export_round_trips(data_dir: Path, original: Parts, genesis: Genesis, t
     assert reader.finality == original.finality
 
 
-def test_it_may_begin_later(data_dir: Path, original: Parts, genesis: Genesis) -> None:
+def test_export_can_start_at_a_later_height(data_dir: Path, original: Parts, genesis: Genesis) -> None:
     store = LevelStore(data_dir)
     data = b"".join(export_chain(store, genesis, first_height=12))
     store.close()
@@ -70,7 +70,7 @@ def test_it_may_begin_later(data_dir: Path, original: Parts, genesis: Genesis) -
     assert [(b.height, b.sealed) for b in reader.blocks()] == [(h, original.blocks[h - 1].sealed) for h in (12, 13, 14)]
 
 
-def test_it_may_begin_beyond_the_end(data_dir: Path, genesis: Genesis) -> None:
+def test_export_starting_past_the_head_has_no_blocks(data_dir: Path, genesis: Genesis) -> None:
     store = LevelStore(data_dir)
     assert (
         list(ExportReader(io.BytesIO(b"".join(export_chain(store, genesis, first_height=15))), name="x").blocks()) == []
@@ -78,13 +78,13 @@ def test_it_may_begin_beyond_the_end(data_dir: Path, genesis: Genesis) -> None:
     store.close()
 
 
-def test_an_empty_chain(genesis: Genesis) -> None:
+def test_empty_chain_exports_an_empty_block_range(genesis: Genesis) -> None:
     reader = read(take_apart(MemoryStore(), genesis).to_export())
     assert (reader.head, reader.finality.child) == (FinalBlockRange(1, 0, chain_id_of(genesis)), None)
     assert read_finality(MemoryStore(), reader.head) == reader.finality
 
 
-def test_a_missing_transaction_ends_the_export_without_its_end(
+def test_missing_transaction_aborts_the_export_and_leaves_it_truncated(
     data_dir: Path, original: Parts, genesis: Genesis, tmp_path: Path
 ) -> None:
     path = original.to_directory(data_dir, original, tmp_path / "data")
@@ -98,7 +98,7 @@ def test_a_missing_transaction_ends_the_export_without_its_end(
     assert refused(b"".join(pieces)).what == "the export is truncated"
 
 
-def test_cut_anywhere_it_is_refused(original: Parts) -> None:
+def test_export_truncated_at_any_point_is_rejected(original: Parts) -> None:
     data = original.to_export()
     for length in [0, 5, len(MAGIC), len(MAGIC) + 3, 100, *range(1_000, len(data), 997), len(data) - 9, len(data) - 1]:
         assert refused(data[:length]).what == "the export is truncated"
@@ -116,16 +116,16 @@ def test_any_flipped_byte_is_found(original: Parts, genesis: Genesis) -> None:
     assert verify_chain(original.to_source(), genesis, rules=rules).ok
 
 
-def test_bytes_after_the_end(original: Parts) -> None:
+def test_data_after_the_end_frame_is_rejected(original: Parts) -> None:
     assert refused(original.to_export() + b"\x00").what == "unexpected data after the END frame"
 
 
-def test_another_version() -> None:
+def test_unsupported_export_version_is_rejected() -> None:
     with pytest.raises(StoreVersion):
         read(MAGIC + b"\x00\x02")
 
 
-def test_no_export() -> None:
+def test_file_that_is_not_an_export_is_rejected() -> None:
     assert refused(b"PK\x03\x04" + bytes(100)).what == "invalid export"
 
 
@@ -154,7 +154,7 @@ def test_a_frame_too_long_is_refused_unread(genesis: Genesis) -> None:
     assert refused(beginning(genesis) + frame).what == "a frame is too long"
 
 
-def test_a_head_that_is_none(genesis: Genesis) -> None:
+def test_malformed_head_frame_is_rejected(genesis: Genesis) -> None:
     data = make_preamble() + make_frame(FrameType.GENESIS, b"") + make_frame(FrameType.HEAD, b"\x93\x01\x02\x03")
     assert "HEAD" in refused(data).what
 

@@ -80,7 +80,9 @@ def field_of(source: ChainSource, genesis: Genesis, rules: RuleSet) -> tuple[int
 
 
 @pytest.mark.slow
-def test_the_good_chain_passes_both(good: Forgery, governed: Genesis, rules: RuleSet, directory: Path) -> None:
+def test_genuine_chain_passes_the_audit_and_the_light_client(
+    good: Forgery, governed: Genesis, rules: RuleSet, directory: Path
+) -> None:
     assert field_of(good.parts.to_source(), governed, rules) is None
     with closing(DirectorySource(directory)) as source:
         report = verify_chain(source, governed, rules=rules)
@@ -92,7 +94,7 @@ def test_the_good_chain_passes_both(good: Forgery, governed: Genesis, rules: Rul
     assert (follower.client.point.height, follower.client.trusted.set_id) == (59, 4)
 
 
-def test_there_are_enough_of_them() -> None:
+def test_audit_and_light_client_each_have_at_least_35_forgery_cases() -> None:
     assert (len(AUDITED) >= 35, len(SEEN_BY_LIGHT) >= 35) == (True, True)
 
 
@@ -115,7 +117,7 @@ def test_the_audit_refuses_a_data_directory(
 
 
 @pytest.mark.parametrize("name", SEEN_BY_LIGHT)
-def test_the_light_client_refuses_it(name: str, good: Forgery, governed: Genesis) -> None:
+def test_light_client_rejects_a_forged_chain(name: str, good: Forgery, governed: Genesis) -> None:
     forged = good.copy()
     VARIANTS[name].forge(forged)
     with pytest.raises(InvalidProof) as caught:
@@ -125,14 +127,14 @@ def test_the_light_client_refuses_it(name: str, good: Forgery, governed: Genesis
 
 
 @pytest.mark.parametrize("name", [name for name in SEEN_BY_LIGHT if name not in HEADERS_FORGED])
-def test_a_forger_is_found_beside_a_good_node(name: str, good: Forgery, governed: Genesis) -> None:
+def test_comparison_with_an_honest_node_identifies_the_forger(name: str, good: Forgery, governed: Genesis) -> None:
     forged = good.copy()
     VARIANTS[name].forge(forged)
     status, line, report = compare([ForgedSource(good, name="good"), ForgedSource(forged)], governed)
     assert (status, line.startswith("NOT OK: forger: "), report["ok"]) == (1, True, False)
 
 
-def test_a_forger_does_not_extend_what_was_seen(good: Forgery, governed: Genesis) -> None:
+def test_extension_check_rejects_all_but_intermediate_header_forgeries(good: Forgery, governed: Genesis) -> None:
     """But where it forges headers in between, which nobody asks for here."""
     client = check_chain_extends(governed, ForgedSource(good), [])
     assert client.final is not None

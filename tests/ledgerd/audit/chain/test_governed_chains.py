@@ -159,7 +159,7 @@ def test_set_changes_missing_or_in_another_order(order: list[int], where: str, c
     assert caught.value.where == where
 
 
-def test_a_record_whose_key_was_revoked_since() -> None:
+def test_receipt_still_verifies_after_its_key_is_revoked() -> None:
     cluster = Cluster(make_genesis(name="revoked"))
     genesis = cluster.genesis
     cluster.submit(make_raw(genesis, range(3), now_ms=cluster.now_ms))

@@ -104,7 +104,7 @@ def place(report: AuditReport) -> tuple[int, str] | None:
 
 
 @pytest.mark.parametrize("name", CHANGES)
-def test_a_tampered_export_has_the_same_report(name: str, parts: Parts) -> None:
+def test_parallel_audit_of_a_tampered_export_matches_the_serial_report(name: str, parts: Parts) -> None:
     change, height, field = CHANGES[name]
     change(parts)
     report = audit(parts.to_source(), parts.genesis)
@@ -114,7 +114,7 @@ def test_a_tampered_export_has_the_same_report(name: str, parts: Parts) -> None:
 
 @pytest.mark.skipif(not record_checks_in_c.IS_NATIVE, reason="no C compiler, or no headers of OpenSSL")
 @pytest.mark.parametrize("name", list(CHANGES)[::4])
-def test_other_cores_of_the_same_process_find_the_same(
+def test_audit_with_native_threads_matches_the_serial_report(
     name: str, parts: Parts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They check transactions of many records; here, all that they can."""
@@ -131,7 +131,7 @@ def test_other_cores_of_the_same_process_find_the_same(
 
 
 @pytest.mark.skipif(not record_checks_in_c.IS_NATIVE, reason="no C compiler, or no headers of OpenSSL")
-def test_signatures_of_what_other_cores_check_are_verified_with_a_batch(
+def test_signatures_of_natively_checked_transactions_are_batch_verified(
     parts: Parts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They are not left to the audit, which has enough to do in order."""
@@ -152,7 +152,7 @@ def test_signatures_of_what_other_cores_check_are_verified_with_a_batch(
 
 
 @pytest.mark.parametrize("name", list(CONTENTS)[::4])
-def test_a_tampered_directory_has_the_same_place(
+def test_parallel_audit_locates_tampering_in_a_directory(
     name: str, parts: Parts, original: Parts, data_dir: Path, tmp_path: Path
 ) -> None:
     change, height, field = CONTENTS[name]
@@ -164,7 +164,7 @@ def test_a_tampered_directory_has_the_same_place(
 
 
 @pytest.mark.parametrize("share", [0.03, 0.4, 0.55, 0.7, 0.99])
-def test_a_damaged_file_of_transactions_has_the_same_report(
+def test_parallel_audit_of_a_damaged_segment_matches_the_serial_report(
     share: float, data_dir: Path, genesis: Genesis, tmp_path: Path
 ) -> None:
     """Blocks are read ahead by threads; what they cannot read is told at its turn."""
@@ -189,7 +189,7 @@ def good() -> Forgery:
 
 
 @pytest.mark.parametrize("name", AUDITED)
-def test_a_forged_chain_that_governs_has_the_same_place(name: str, good: Forgery) -> None:
+def test_parallel_audit_locates_forgeries_in_a_governed_chain(name: str, good: Forgery) -> None:
     forged = good.copy()
     height = VARIANTS[name].forge(forged)
     found = place(audit(forged.parts.to_source(), forged.parts.genesis))
@@ -220,7 +220,7 @@ def test_any_byte_changed_has_the_same_report(good: Forgery, height: int, piece:
     assert two.to_json() == one.to_json()
 
 
-def test_a_good_chain_that_governs_has_the_same_report(good: Forgery) -> None:
+def test_parallel_audit_of_a_governed_chain_matches_the_serial_report(good: Forgery) -> None:
     one, two = (audit(good.parts.to_source(), good.parts.genesis, jobs=jobs) for jobs in (1, 2))
     assert (two.ok, two.to_json()) == (True, one.to_json())
 
@@ -252,7 +252,7 @@ def test_what_is_vouched_for_is_not_checked_again(parts: Parts, monkeypatch: pyt
 
 
 @pytest.mark.parametrize("ahead_bytes", [0, 2_000, 1 << 20])
-def test_a_worker_that_vouches_for_nothing_changes_nothing(
+def test_empty_precheck_results_do_not_change_the_report(
     ahead_bytes: int, parts: Parts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(read_ahead, "AHEAD_BYTES", ahead_bytes)
@@ -260,7 +260,9 @@ def test_a_worker_that_vouches_for_nothing_changes_nothing(
     assert audit(parts.to_source(), parts.genesis).to_json() == audit(parts.to_source(), parts.genesis, 1).to_json()
 
 
-def test_a_key_that_is_another_one_here_is_looked_at_again(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_transaction_prechecked_with_other_key_roles_is_checked_again(
+    parts: Parts, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A summary under a key with other roles than those of the chain is no summary."""
     check_ahead = Prechecker.check
 
@@ -323,7 +325,7 @@ def test_lost_worker_gives_no_verdict(parts: Parts, monkeypatch: pytest.MonkeyPa
         audit(parts.to_source(), parts.genesis)
 
 
-def test_workers_begin_when_the_chain_is_worth_it(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_workers_start_only_for_a_large_chain_on_multiple_cores(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
     begun: list[int] = []
     start: Callable[..., None] = Inline.start
     monkeypatch.setattr(

@@ -44,7 +44,7 @@ def audit(path: Path, *known: KnownBlock) -> AuditReport:
         source.close()
 
 
-def test_what_it_has_seen_is_audited(joined: tuple[Path, int]) -> None:
+def test_joined_node_is_audited_from_its_snapshot(joined: tuple[Path, int]) -> None:
     path, height = joined
     report = audit(path)
     assert report.sentence().startswith(f"OK: audited from the snapshot at block {height}: ")
@@ -53,7 +53,7 @@ def test_what_it_has_seen_is_audited(joined: tuple[Path, int]) -> None:
     assert report.final_height == report.height
 
 
-def test_a_node_that_has_only_joined_is_right(tmp_path: Path) -> None:
+def test_newly_joined_node_passes_the_audit(tmp_path: Path) -> None:
     net = Net({b"alfa" * 5: governed(23).peers[0].store}, store=LevelStore(tmp_path / "data"))
     net.connect()
     assert net.run()
@@ -93,7 +93,7 @@ def alter_certificate(store: LevelStore) -> None:
 
 
 @pytest.mark.parametrize("tamper", [alter_record, drop_record, alter_state, alter_certificate])
-def test_what_it_began_with_is_not_believed(tmp_path: Path, joined: tuple[Path, int], tamper) -> None:
+def test_tampered_snapshot_fails_the_audit(tmp_path: Path, joined: tuple[Path, int], tamper) -> None:
     shutil.copytree(joined[0], tmp_path / "data")
     store = LevelStore(tmp_path / "data")
     tamper(store)
@@ -103,7 +103,7 @@ def test_what_it_began_with_is_not_believed(tmp_path: Path, joined: tuple[Path, 
     assert report.blocks == 0
 
 
-def test_what_was_seen_elsewhere_is_looked_for_where_it_can_be(joined: tuple[Path, int]) -> None:
+def test_known_block_is_checked_unless_it_precedes_the_snapshot(joined: tuple[Path, int]) -> None:
     path, height = joined
     store = LevelStore(path)
     right = read_final_id(store, height)

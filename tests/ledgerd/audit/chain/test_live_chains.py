@@ -92,7 +92,7 @@ class BusyStore(MemoryStore):
         return value
 
 
-def test_an_export_of_a_running_node_has_a_head_with_its_own_proof() -> None:
+def test_export_of_a_running_node_verifies_up_to_its_final_height() -> None:
     store = BusyStore()
     cluster = Cluster(GENESIS, [store, *(MemoryStore() for _ in range(3))])
     steps = iter(range(4))

@@ -22,7 +22,7 @@ def test_results_are_in_the_order_asked_for() -> None:
     assert not readers
 
 
-def test_whoever_wants_the_results_reads_what_nobody_has_begun() -> None:
+def test_caller_runs_the_reads_that_no_thread_has_started() -> None:
     """From the end, while the threads come from the beginning."""
     readers, is_begun, may_end = ReaderThreads(), threading.Event(), threading.Event()
     by_whom = []

@@ -89,7 +89,9 @@ def test_a_tampered_chain_has_the_same_report(name: str, parts: Parts, tmp_path:
     assert audit(parts.to_source(), parts.genesis, file).to_json() == whole.to_json()
 
 
-def test_a_directory_with_all_its_rows(data_dir: Path, genesis: Genesis, tmp_path: Path) -> None:
+def test_resumed_audit_of_a_data_directory_gives_the_same_report(
+    data_dir: Path, genesis: Genesis, tmp_path: Path
+) -> None:
     file = tmp_path / "audit.state"
     with closing(DirectorySource(data_dir)) as source:
         stop_after(source, genesis, file, 6)
@@ -118,7 +120,7 @@ def governed() -> tuple[Parts, AuditReport]:
     return parts, verify_chain(parts.to_source(), cluster.genesis, rules=rules_of(cluster.genesis))
 
 
-def test_a_chain_that_grew_is_gone_on_with(parts: Parts, tmp_path: Path) -> None:
+def test_resumed_audit_follows_a_grown_chain_and_detects_a_truncated_one(parts: Parts, tmp_path: Path) -> None:
     file = tmp_path / "audit.state"
     longer = parts.copy()
     # What made height 11 final lies in the blocks above it.
@@ -137,7 +139,7 @@ def test_a_chain_that_grew_is_gone_on_with(parts: Parts, tmp_path: Path) -> None
     assert longer.blocks[13].stated_id.hex() in found.expected
 
 
-def test_other_blocks_below_are_no_parents(parts: Parts, tmp_path: Path) -> None:
+def test_resumed_audit_detects_a_resealed_block_by_the_next_parent_id(parts: Parts, tmp_path: Path) -> None:
     """A chain that differs below the saved height does not fit above it."""
     file = tmp_path / "audit.state"
     stop_after(parts.to_source(), parts.genesis, file, 8)
@@ -160,7 +162,7 @@ def test_audit_does_not_resume_from_a_non_final_block(parts: Parts, tmp_path: Pa
     )
 
 
-def test_what_is_known_must_have_been_looked_for(parts: Parts, tmp_path: Path) -> None:
+def test_known_block_below_the_resume_point_must_have_been_checked_before(parts: Parts, tmp_path: Path) -> None:
     file = tmp_path / "audit.state"
     known = [KnownBlock(3, parts.blocks[2].stated_id)]
     stop_after(parts.to_source(), parts.genesis, file, 8, known=known)
@@ -210,7 +212,9 @@ def test_a_crash_while_saving_leaves_the_state_before(parts: Parts, tmp_path: Pa
         assert audit(parts.to_source(), parts.genesis, file).to_json() == whole
 
 
-def test_damage_is_no_verdict(parts: Parts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_corrupt_state_falls_back_and_corrupt_keys_abort_the_audit(
+    parts: Parts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Keys that come back wrong end the audit without a verdict; a state that does goes back to the one before."""
     file = tmp_path / "audit.state"
     genesis = parts.genesis
@@ -231,7 +235,7 @@ def test_damage_is_no_verdict(parts: Parts, tmp_path: Path, monkeypatch: pytest.
     assert type(caught.value) is StoreError
 
 
-def test_a_frame_of_keys_under_another_minute_is_damage(parts: Parts, tmp_path: Path) -> None:
+def test_key_frame_with_a_changed_minute_is_reported_as_corrupt(parts: Parts, tmp_path: Path) -> None:
     """Keys that lie under another minute are not asked for: nobody would miss them, and a void record would count."""
     file = tmp_path / "audit.state"
     stop_after(parts.to_source(), parts.genesis, file, 8)
@@ -285,7 +289,7 @@ def test_the_index_is_found_again(chain: list[dict[int, set[bytes]]], resident_m
         index.close()
 
 
-def test_an_export_is_read_past(parts: Parts, tmp_path: Path) -> None:
+def test_export_source_skips_to_the_requested_height(parts: Parts, tmp_path: Path) -> None:
     file = tmp_path / "chain.export"
     file.write_bytes(parts.to_export())
     with file.open("rb") as opened, closing(ExportSource(opened, name="chain.export")) as source:

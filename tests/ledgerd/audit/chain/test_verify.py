@@ -76,7 +76,7 @@ def test_a_good_chain_passes(original: Parts, data_dir: Path, genesis: Genesis, 
     )
 
 
-def test_the_evidence_is_not_touched(data_dir: Path, genesis: Genesis, rules: RuleSet) -> None:
+def test_audit_does_not_modify_the_data_directory(data_dir: Path, genesis: Genesis, rules: RuleSet) -> None:
     def everything() -> dict[str, tuple[int, bytes]]:
         files = [path for path in sorted(data_dir.rglob("*")) if path.is_file()]
         return {str(path): (path.stat().st_mtime_ns, path.read_bytes()) for path in files}
@@ -104,7 +104,7 @@ def test_progress_is_reported_after_each_block(original: Parts, genesis: Genesis
     assert told[-1] == (14, 14, 110)
 
 
-def test_known_blocks_are_found_again(original: Parts, genesis: Genesis, rules: RuleSet) -> None:
+def test_known_blocks_are_checked_against_the_chain(original: Parts, genesis: Genesis, rules: RuleSet) -> None:
     known = [KnownBlock(0, chain_id_of(genesis)), KnownBlock(5, original.blocks[4].stated_id)]
     assert verify_chain(original.to_source(), genesis, rules=rules, known=known).ok
     wrong = verify_chain(original.to_source(), genesis, rules=rules, known=[KnownBlock(5, bytes(32))])
@@ -525,14 +525,16 @@ def test_a_change_is_found_in_a_data_directory(
     shutil.rmtree(path)
 
 
-def test_there_are_many_changes() -> None:
+def test_tampering_catalogue_has_at_least_60_cases() -> None:
     assert len(CONTENTS) >= 60
 
 
 # -- genesis ---------------------------------------------------------------------------------------------------------
 
 
-def test_another_weight_in_genesis_is_another_chain(original: Parts, genesis: Genesis, rules: RuleSet) -> None:
+def test_genesis_with_a_changed_weight_fails_the_chain_id_check(
+    original: Parts, genesis: Genesis, rules: RuleSet
+) -> None:
     members = [msgspec.structs.replace(genesis.members[0], weight=101), *genesis.members[1:]]
     other = msgspec.structs.replace(genesis, members=members)
     report = verify_chain(original.to_source(), other, rules=rules)
@@ -701,7 +703,7 @@ def test_a_change_at_the_end_is_found(name: str, parts: Parts, rules: RuleSet) -
     assert found(verify_chain(parts.to_source(), parts.genesis, rules=rules)) == (height, field)
 
 
-def test_a_well_made_shorter_chain_is_found_by_a_known_head(parts: Parts, rules: RuleSet) -> None:
+def test_cleanly_truncated_chain_is_detected_only_with_a_known_head(parts: Parts, rules: RuleSet) -> None:
     """Height 11 was final once, and what proved it is in the blocks above it: only a later head tells."""
     known = KnownBlock(14, parts.head.final_id)
     child, carrier = parts.sealed(12), parts.sealed(13)

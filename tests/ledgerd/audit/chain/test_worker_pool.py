@@ -24,7 +24,7 @@ def waiting_in(pipe: Connection) -> int:
     return int(count)
 
 
-def test_all_answers_that_are_there_are_taken_at_once(parts: Parts) -> None:
+def test_collect_takes_all_available_results_at_once(parts: Parts) -> None:
     """Else those left behind count as work that the worker has at hand, and it is given no more."""
     batches = [PrecheckBatch() for _ in range(5)]
     with WorkerProcesses(parts.genesis) as workers:

@@ -86,7 +86,7 @@ def test_each_final_block_comes_once_as_the_chain_grows() -> None:
     assert live.client.trusted == cluster.peers[0].engine.final.next_voting[0]
 
 
-def test_all_of_it_at_once(source: PeerSource, cluster: Cluster) -> None:
+def test_one_poll_reports_all_voting_set_changes_and_headers(source: PeerSource, cluster: Cluster) -> None:
     one = follower(source, cluster.genesis)
     news = list(one.poll())
     assert [type(each) for each in news] == [VotingSetChange] * 4 + [FinalHeader] * 59
@@ -97,7 +97,7 @@ def test_all_of_it_at_once(source: PeerSource, cluster: Cluster) -> None:
     assert one.client.member_of(bytes(20)) is None
 
 
-def test_a_long_gap_is_crossed_by_one_path(
+def test_long_gap_is_skipped_without_fetching_its_headers(
     source: PeerSource, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(follow, "HEADERS_SHOWN_MAX", 20)
@@ -114,14 +114,14 @@ def test_every_header_of_a_long_gap(source: PeerSource, cluster: Cluster, monkey
     assert source.asked.count("headers") == 9
 
 
-def test_genesis_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_stays_at_genesis_on_a_chain_without_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(governed_genesis())
     one = follower(PeerSource(cluster.peers[0], cluster.genesis), cluster.genesis)
     assert (list(one.poll()), one.is_behind) == ([], False)
     assert (one.client.point, one.client.checkpoint()) == ((0, chain_id_of(cluster.genesis)), None)
 
 
-def test_a_node_that_answers_while_it_goes_on(cluster: Cluster) -> None:
+def test_set_change_beyond_the_reported_final_block_is_tolerated(cluster: Cluster) -> None:
     """Set changes may lead beyond the final block of a moment ago."""
     growing = Cluster(cluster.genesis)
     govern(growing, slots=19)
@@ -162,7 +162,7 @@ def test_it_resumes_from_every_height() -> None:
         assert (one.client.point, one.client.trusted) == (live.client.point, live.client.trusted)
 
 
-def test_a_checkpoint_of_which_anything_was_changed_is_refused(source: PeerSource, cluster: Cluster) -> None:
+def test_checkpoint_with_any_field_changed_is_refused(source: PeerSource, cluster: Cluster) -> None:
     one = follower(source, cluster.genesis)
     list(one.poll())
     document = json.loads(checkpoint_to_json(one.client.checkpoint()))
@@ -223,7 +223,7 @@ def check_conflict(error: ConflictingHistories, height: int, voters: set[str]) -
     assert len(document["headers"]) == 2
 
 
-def test_a_node_whose_history_contradicts_what_it_proved_before() -> None:
+def test_history_that_contradicts_an_earlier_proof_is_a_conflict() -> None:
     a, b = twins(6, 12)
     a.source = b.source
     with pytest.raises(ConflictingHistories) as caught:
@@ -241,14 +241,14 @@ def test_two_final_blocks_at_one_height() -> None:
 
 
 @pytest.mark.parametrize(("a_slots", "b_slots"), [(6, 12), (8, 8), (6, 7)])
-def test_two_nodes_are_compared(a_slots: int, b_slots: int) -> None:
+def test_comparing_two_forked_nodes_reports_the_conflict(a_slots: int, b_slots: int) -> None:
     a, b = twins(a_slots, b_slots)
     with pytest.raises(ConflictingHistories) as caught:
         a.check_history_in(b)
     check_conflict(caught.value, a_slots - 1, set(MEMBERS))
 
 
-def test_votes_around_others_are_found() -> None:
+def test_surround_votes_are_detected() -> None:
     """The other history leaps over the final block: no vote there is for a height at which the first has one."""
     a, b = twins(6, 16, deliver=lambda slot, message: not (isinstance(message, Vote) and 3 <= slot < 9))
     certificates = [sealed.certificate for sealed in b.source.headers(1, 16) if sealed.certificate]
@@ -261,7 +261,7 @@ def test_votes_around_others_are_found() -> None:
 
 
 @pytest.mark.slow
-def test_a_fork_by_producers_of_old() -> None:
+def test_fork_by_former_producers_is_detected_and_they_are_accused() -> None:
     """Those of genesis never gave way in it; who has come further believes them nothing, and finds them out."""
     old = run(Cluster(governed_genesis()), slots=70)
     new = Cluster(governed_genesis())
@@ -287,7 +287,7 @@ def losing(begun: int, slots: int) -> Deliver:
 
 @pytest.mark.parametrize("parted", [0, 7, 17, 18, 33, 41])
 @pytest.mark.parametrize(("lost", "extra"), [(0, 2), (3, 9)])
-def test_wherever_two_histories_part_more_are_named_than_are_borne(parted: int, lost: int, extra: int) -> None:
+def test_fork_at_any_height_accuses_more_producers_than_are_tolerated(parted: int, lost: int, extra: int) -> None:
     """Around elections, rotations and changes of the voting set; on one side votes are lost for a while at first."""
     genesis = governed_genesis()
     sides = []
@@ -313,7 +313,7 @@ def test_wherever_two_histories_part_more_are_named_than_are_borne(parted: int, 
             check_history(point_of(side.header), side.final, side.path)
 
 
-def test_a_path_that_proves_nothing_is_no_second_history() -> None:
+def test_invalid_history_path_is_not_reported_as_a_conflict() -> None:
     a, b = twins(6, 12)
     honest = follower(a.source, make_genesis(name="twins"))
     list(honest.poll())
@@ -338,7 +338,7 @@ def test_the_same_history_with_a_wrong_path_is_a_lie_and_no_more(cluster: Cluste
     assert one.client.point.height == 5
 
 
-def test_a_node_that_proves_another_block_below() -> None:
+def test_proof_of_a_different_lower_final_block_is_a_conflict() -> None:
     a, b = twins(12, 6)
     assert a.client.point.height == 11
     a.source = b.source
@@ -348,7 +348,7 @@ def test_a_node_that_proves_another_block_below() -> None:
     check_conflict(caught.value, 5, set(MEMBERS))
 
 
-def test_a_node_that_only_says_that_another_block_is_final_below() -> None:
+def test_unproven_lower_final_block_is_invalid_but_not_a_conflict() -> None:
     a, b = twins(12, 6)
     a.source = b.source
     b.source.forge = lambda _question, answer: replace(answer, siblings=[])
@@ -366,7 +366,7 @@ def test_a_node_that_is_behind_is_waited_for(cluster: Cluster, source: PeerSourc
     assert (list(one.poll()), one.is_behind) == ([], True)
 
 
-def test_nodes_of_one_history_agree(cluster: Cluster, source: PeerSource) -> None:
+def test_nodes_with_the_same_history_have_no_conflict(cluster: Cluster, source: PeerSource) -> None:
     young = Cluster(cluster.genesis)
     lower = follower(PeerSource(young.peers[0], young.genesis), young.genesis)
     higher = follower(source, cluster.genesis)
@@ -378,7 +378,7 @@ def test_nodes_of_one_history_agree(cluster: Cluster, source: PeerSource) -> Non
         lower.check_history_in(higher)
 
 
-def test_nobody_is_accused_of_votes_that_others_made(source: PeerSource, cluster: Cluster) -> None:
+def test_forged_certificates_accuse_no_producer(source: PeerSource, cluster: Cluster) -> None:
     """Certificates from a stranger may hold anything: signatures of nobody, bits for nobody, sets of nobody."""
     one = follower(source, cluster.genesis)
     list(one.poll())

@@ -67,7 +67,7 @@ def check_proofs(store: MemoryStore) -> None:
     assert tree.subtree_roots(1, 2, 16) == [merkle.root(LEAVES[16:32]), merkle.root(LEAVES[32:48])]
 
 
-def test_roots_are_gathered_in_steps_and_each_once() -> None:
+def test_missing_roots_are_computed_in_steps_and_only_once() -> None:
     tree = HistoryTree(CountingStore(), CHAIN_ID)
     assert (tree.count_missing_roots(SIZE), tree.count_missing_roots(CHUNK - 1), tree.count_missing_roots(0)) == (
         SIZE // CHUNK,
@@ -91,7 +91,7 @@ def test_restart_reads_only_the_last_blocks() -> None:
     check_proofs(store)
 
 
-def test_rows_that_lack_are_gathered_again() -> None:
+def test_roots_are_recomputed_from_the_first_missing_row() -> None:
     store = kept()
     store.write(WriteBatch(puts=[(history_root_key(2), None)]))
     tree = HistoryTree(store, CHAIN_ID)
@@ -100,7 +100,7 @@ def test_rows_that_lack_are_gathered_again() -> None:
     check_proofs(store)
 
 
-def test_a_disk_that_fails_meanwhile_costs_one_question(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_transient_read_error_fails_only_one_request(monkeypatch: pytest.MonkeyPatch) -> None:
     """Later ones took for gathered, and for true, what had been read until then."""
     store, get, left = kept(), MemoryStore.get, [2]
 
@@ -119,7 +119,7 @@ def test_a_disk_that_fails_meanwhile_costs_one_question(monkeypatch: pytest.Monk
     check_proofs(store)
 
 
-def test_without_the_header_that_says_the_root_none_is_believed() -> None:
+def test_stored_roots_are_discarded_without_the_header_that_confirms_them() -> None:
     store = kept()
     store.write(WriteBatch(puts=[(height_key(SIZE // CHUNK * CHUNK), bytes(32))]))
     assert HistoryTree(store, CHAIN_ID).count_missing_roots(SIZE) == SIZE // CHUNK

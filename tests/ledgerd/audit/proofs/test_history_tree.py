@@ -39,7 +39,9 @@ def ids_store() -> MemoryStore:
 
 
 @pytest.mark.parametrize("chunk", [2, 8, 64])
-def test_paths_are_those_of_the_whole_tree(chunk: int, ids_store: MemoryStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_inclusion_paths_match_a_full_merkle_tree(
+    chunk: int, ids_store: MemoryStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(history_tree, "CHUNK_LEAVES", chunk)
     tree = HistoryTree(ids_store, CHAIN_ID)
     leaves = [merkle.leaf_hash(CHAIN_ID), *(merkle.leaf_hash(block_id(height)) for height in range(1, BLOCKS))]
@@ -80,7 +82,7 @@ def test_concurrent_first_requests_share_one_pass(monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.parametrize("chunk", [2, 64])
-def test_consistency_is_that_of_the_whole_tree(
+def test_consistency_proofs_match_a_full_merkle_tree(
     chunk: int, ids_store: MemoryStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(history_tree, "CHUNK_LEAVES", chunk)
@@ -95,7 +97,7 @@ def test_consistency_is_that_of_the_whole_tree(
 
 
 @pytest.mark.parametrize("size", [1, 4, 16])
-def test_subtrees_side_by_side(size: int, ids_store: MemoryStore) -> None:
+def test_roots_of_adjacent_subtrees_match_their_leaves(size: int, ids_store: MemoryStore) -> None:
     tree = HistoryTree(ids_store, CHAIN_ID)
     leaves = [merkle.leaf_hash(CHAIN_ID), *(merkle.leaf_hash(block_id(height)) for height in range(1, BLOCKS))]
     expected = [merkle.root(leaves[first : first + size]) for first in range(2 * size, 9 * size, size)]
@@ -153,11 +155,11 @@ def test_the_view_follows_the_final_block(cluster: Cluster) -> None:
     assert reader.final_block().entry(KeyEntry, "key", bytes(20)) is None
 
 
-def test_genesis_alone_has_no_view(genesis: Genesis) -> None:
+def test_chain_without_blocks_has_no_final_block_view(genesis: Genesis) -> None:
     assert ProofReader(MemoryStore(), genesis).final_block() is None
 
 
-def test_a_node_that_writes_meanwhile_is_looked_at_again(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_final_block_is_read_again_after_a_concurrent_write(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     peer = cluster.peers[0]
     steps = iter(range(2))
     get = peer.store.get

@@ -18,7 +18,7 @@ from ledgerd.audit.receipts.receipt import make_receipt, verify_receipt
 from ledgerd.audit.receipts.revealed_fields import RevealedField, revealed_to_json
 
 
-def test_all_records_that_count_have_the_receipt_that_each_would_have(data_dir: Path, genesis: Genesis) -> None:
+def test_bulk_receipts_equal_the_single_receipts_of_non_void_records(data_dir: Path, genesis: Genesis) -> None:
     store = LevelStore(data_dir)
     reader = ProofReader(store, genesis)
     view = reader.final_block()

@@ -29,14 +29,14 @@ def test_unforged_originals_are_valid(kit: Kit) -> None:
     assert (verdict.set_id, verdict.void, [field.name for field in verdict.revealed]) == (2, False, ["caller"])
 
 
-def test_there_are_enough_of_them(kit: Kit) -> None:
+def test_catalogue_has_at_least_40_distinct_forgeries(kit: Kit) -> None:
     texts = {one.text(kit) for one in FORGERIES.values()}
     assert (len(FORGERIES) >= 40, len(texts)) == (True, len(FORGERIES))
     assert all(one.about.endswith(".") for one in FORGERIES.values())
 
 
 @pytest.mark.parametrize("name", FORGERIES)
-def test_the_command_says_no_and_names_the_step(
+def test_command_refuses_a_forgery_and_names_the_failed_step(
     name: str, kit: Kit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """With the genesis file alone, and no network."""
@@ -56,7 +56,7 @@ def test_the_command_says_no_and_names_the_step(
     assert (found["ok"], found["field"]) == (False, FORGERIES[name].where)
 
 
-def test_the_published_ones_are_refused_where_they_say() -> None:
+def test_published_forgeries_are_refused_at_the_stated_step() -> None:
     vectors = json.loads((Path(__file__).parents[3] / "vectors" / "receipt_forgeries.json").read_text())
     genesis = genesis_from_json(vectors["genesis"].encode(), where="genesis")
     good = json.loads(vectors["good"])

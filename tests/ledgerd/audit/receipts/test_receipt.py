@@ -48,7 +48,7 @@ def newest(store: Store, original: Parts, genesis: Genesis) -> bytes:
     return make_receipt(store, genesis, original.body(14)[0].tx_id, 2)
 
 
-def test_a_good_receipt(receipt: bytes, original: Parts, genesis: Genesis) -> None:
+def test_valid_receipt_proves_its_record_and_block(receipt: bytes, original: Parts, genesis: Genesis) -> None:
     verdict = verify_receipt(receipt, genesis)
     transaction = original.transaction(H)
     assert verdict.record == decode(transaction.items[5], CallRecord)
@@ -76,14 +76,14 @@ def test_every_record_of_the_chain_has_one(store: Store, original: Parts, genesi
                 assert (verdict.void, verdict.final_height) == (is_void, 14)
 
 
-def test_a_receipt_of_the_final_block(newest: bytes, genesis: Genesis) -> None:
+def test_receipt_from_the_final_block_needs_no_history_path(newest: bytes, genesis: Genesis) -> None:
     verdict = verify_receipt(newest, genesis)
     assert (verdict.height, verdict.final_height) == (14, 14)
     document = json.loads(newest)
     assert (document["header"], document["history_path"]) == (None, "")
 
 
-def test_another_genesis_refuses_it(receipt: bytes) -> None:
+def test_receipt_is_refused_with_another_genesis(receipt: bytes) -> None:
     with pytest.raises(InvalidProof) as caught:
         verify_receipt(receipt, make_genesis(name="another"))
     assert caught.value.where == "chain_id"
@@ -248,7 +248,7 @@ LARGE = {
 
 
 @pytest.mark.parametrize(("producers", "change_bytes_max"), [(4, 4 << 10), (7, 4 << 10), (21, 10 << 10)])
-def test_the_size_has_its_bound(producers: int, change_bytes_max: int) -> None:
+def test_receipt_size_is_bounded(producers: int, change_bytes_max: int) -> None:
     """Each change replaces every producer; the last one is under way in the final block."""
     sets = [LONGEST_NAMES[:producers], LONGEST_NAMES[21 : 21 + producers]]
     for changes in range(3):
@@ -268,7 +268,7 @@ VECTORS = json.loads((Path(__file__).parents[3] / "vectors" / "receipts.json").r
 
 
 @pytest.mark.parametrize("case", VECTORS["receipts"], ids=lambda case: case["name"])
-def test_the_published_receipts_hold(case: dict[str, Any]) -> None:
+def test_published_receipts_verify_as_expected(case: dict[str, Any]) -> None:
     genesis = genesis_from_json(VECTORS["genesis"][case["genesis"]].encode(), where="genesis")
     found = verify_receipt(case["file"].encode(), genesis).to_json()
     expected = case["expected"]
@@ -279,7 +279,9 @@ def test_the_published_receipts_hold(case: dict[str, Any]) -> None:
 # -- making ----------------------------------------------------------------------------------------------------------
 
 
-def test_no_receipt_of_what_is_not_there(store: Store, original: Parts, genesis: Genesis) -> None:
+def test_receipt_for_an_unknown_transaction_or_record_is_refused(
+    store: Store, original: Parts, genesis: Genesis
+) -> None:
     with pytest.raises(StoreError, match="not final on this node"):
         make_receipt(store, genesis, bytes(32), 0)
     with pytest.raises(StoreError, match="no such record"):
@@ -288,7 +290,7 @@ def test_no_receipt_of_what_is_not_there(store: Store, original: Parts, genesis:
         make_receipt(store, genesis, original.body(H)[0].tx_id, -1)
 
 
-def test_a_damaged_store_gives_none(genesis: Genesis) -> None:
+def test_making_a_receipt_reports_a_damaged_store(genesis: Genesis) -> None:
     store = MemoryStore()
     store.write(WriteBatch(puts=[(KeySpace.LOCATION.value + bytes(32), (4).to_bytes(8))]))
     with pytest.raises(StoreDamaged, match="height 4"):

@@ -106,7 +106,7 @@ def test_anything_else_in_a_field_is_refused(name: str, value: Any) -> None:
     assert caught.value.where.startswith("revealed[0]")
 
 
-def test_names_on_a_command_line() -> None:
+def test_private_field_list_is_parsed_and_invalid_names_are_refused() -> None:
     assert parse_private_fields("all") == PRIVATE_FIELDS
     assert parse_private_fields("raw,caller,raw") == ("caller", "raw")
     for wrong in ("", "caller,", "all,caller", "Caller", "number"):
@@ -123,7 +123,7 @@ def test_a_value_cannot_move_a_terminals_cursor() -> None:
 
 
 @pytest.mark.parametrize("pending", [None, ("echo",), ("alfa", "echo")])
-def test_a_proof_without_what_its_reader_knows_is_shorter(pending: tuple[str, ...] | None) -> None:
+def test_packed_final_proof_is_at_least_a_quarter_smaller(pending: tuple[str, ...] | None) -> None:
     world = World()
     proof = world.proof(7, world.founders, pending)
     packed = unpack(pack_final_proof(proof), FinalProof, where="")

@@ -44,7 +44,7 @@ def any_payload(random: Random, member: str, now_ms: int) -> tuple[Kind, Any]:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_both_come_to_one_state(seed: int) -> None:
+def test_implementations_agree_on_the_state_after_random_agreements(seed: int) -> None:
     random, both = Random(seed), SideBySide(GENESIS)
     outcomes = set()
     with signatures_remembered():

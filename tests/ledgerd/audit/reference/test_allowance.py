@@ -42,7 +42,7 @@ def limited_chain() -> tuple[Cluster, list[bytes]]:
     return cluster, letters
 
 
-def test_both_stop_at_the_same_letter() -> None:
+def test_implementations_refuse_the_same_letter_over_the_allowance() -> None:
     cluster, letters = limited_chain()
     engine = cluster.peers[0].engine
     assert {tx.tx_id for tx in engine.pool} == {tx_id_of(decode(raw, Transaction).envelope) for raw in letters[7:]}

@@ -195,7 +195,7 @@ CASES: dict[str, tuple[Deeds, tuple[str, str]]] = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_what_members_do(name: str) -> None:
+def test_member_actions_get_the_expected_verdict(name: str) -> None:
     deeds, expected = CASES[name]
     w = world("governed")
     raws = [make_payload(w.genesis, kind, payload, now_ms=now_ms(w, H), member=who) for who, kind, payload in deeds(w)]
@@ -203,13 +203,13 @@ def test_what_members_do(name: str) -> None:
     assert (verdict, height, where) == (expected[0], H, expected[1])
 
 
-def test_who_is_left_alone() -> None:
+def test_proposal_to_remove_the_last_member_is_refused() -> None:
     w = world("alone")
     raw = make_payload(w.genesis, Kind.PROPOSE, proposed(REMOVE, "alfa"), now_ms=now_ms(w, 2), member="alfa")
     assert verdict_on(w, 2, [raw]) == ("not ok", 2, "body[0].proposal.member_id")
 
 
-def test_as_many_payloads_as_five_members_may_have() -> None:
+def test_five_members_may_each_send_the_maximum_number_of_payloads() -> None:
     """Eight of each of five members: each has as many as it may."""
     w = world("governed")
     raws = [
@@ -225,7 +225,7 @@ def records_of(w: World, count: int) -> list[bytes]:
 
 
 @pytest.mark.parametrize(("sizes", "expected"), [([4], "body[0]"), ([2, 2], "body[1]"), ([3], "")])
-def test_more_records_than_a_member_may_have(sizes: list[int], expected: str) -> None:
+def test_records_over_the_member_limit_are_refused(sizes: list[int], expected: str) -> None:
     """Three records of a member in blocks of five, in one transaction or in two."""
     w = world("tight")
     items = iter(records_of(w, sum(sizes)))
@@ -233,14 +233,14 @@ def test_more_records_than_a_member_may_have(sizes: list[int], expected: str) ->
     assert verdict_on(w, H, raws) == ("not ok" if expected else "ok", H, expected)
 
 
-def test_a_transaction_that_is_too_large() -> None:
+def test_oversized_transaction_is_refused() -> None:
     w = world("plain")
     # Items may be longer than any record is: the bound of the whole is met first.
     raw = sign_items(w.genesis, [bytes(1_000)] * 530, now_ms(w, H))
     assert verdict_on(w, H, [raw]) == ("not ok", H, "transactions[0].transaction")
 
 
-def test_a_thousand_records_and_one_more() -> None:
+def test_transaction_with_more_than_1000_records_is_refused() -> None:
     w = world("plain")
     assert verdict_on(w, H, [calls_of(w.genesis, range(9_000, 9_300), now_ms(w, H))]) == ("ok", H, "")
     items = [encode(make_record(call, end_ms=now_ms(w, H) - 1_000)) for call in range(5_000, 6_001)]

@@ -58,13 +58,13 @@ def test_both_agree_on_mutants_of_receipts() -> None:
     assert sum(count for (_kind, verdict), count in tally.verdicts.items() if verdict == "ok") > 20
 
 
-def test_a_mutant_follows_from_its_seed() -> None:
+def test_mutant_is_determined_by_its_seed() -> None:
     for seed in range(40):
         assert mutant(seed)[::2] == mutant(seed)[::2]
         assert receipt_mutant(seed) == receipt_mutant(seed)
 
 
-def test_a_quorum_of_one_less_one_signs_nothing() -> None:
+def test_seed_that_forges_an_unsigned_certificate_yields_a_mutant() -> None:
     """Seed 905729 once forged such a certificate, and then could not read it."""
     assert mutant(905_729)
 
@@ -104,7 +104,7 @@ def chain_named_by_reference(data: bytes) -> str | None:
 
 
 @pytest.mark.parametrize(("name", "shown"), [("", "''"), ("[ath", "[ath"), ("[0]", "[0]")])
-def test_an_unknown_field_is_named_alike(name: str, shown: str) -> None:
+def test_implementations_name_an_unknown_field_identically(name: str, shown: str) -> None:
     """Without a name, or with one like an index, its place was spelled differently until the two disagreed."""
     text, genesis_json = good_receipts()[0]
     data = text.replace('"record":{', f'"record":{{"{name}":1,').encode()
@@ -125,7 +125,7 @@ FAULTS = {
 
 
 @pytest.mark.parametrize("name", FAULTS)
-def test_a_fault_of_the_reference_is_found(name: str) -> None:
+def test_fault_injected_into_the_reference_causes_a_disagreement(name: str) -> None:
     place, attribute, wrong, kind = FAULTS[name]
     w = world("governed")
     with patch.object(place, attribute, wrong):
@@ -133,7 +133,7 @@ def test_a_fault_of_the_reference_is_found(name: str) -> None:
         assert any(outcome(audited, data, w.genesis, w.rules) != outcome(referred, data, w.genesis) for data in mutants)
 
 
-def test_the_command(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_command_exits_zero_and_reports_no_disagreements(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     assert (
         main(["--count", "4", "--receipts", "2", "--seed", "7", "--jobs", "1", "--keep", str(tmp_path / "m.export")])
         == 0

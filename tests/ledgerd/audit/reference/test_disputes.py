@@ -55,7 +55,7 @@ def any_step(random: Random, other: str, disputes: list[Any]) -> DisputeStep:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_both_come_to_one_state(seed: int) -> None:
+def test_implementations_agree_on_the_state_after_random_disputes(seed: int) -> None:
     random, both, now_ms = Random(seed), SideBySide(GENESIS), GENESIS.genesis_time_ms
     outcomes, stages = set(), set()
     with signatures_remembered():

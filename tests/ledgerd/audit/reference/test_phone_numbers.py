@@ -38,7 +38,7 @@ def any_payload(random: Random, now_ms: int) -> tuple[Kind, Any]:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_both_come_to_one_state(seed: int) -> None:
+def test_implementations_agree_on_the_state_after_random_number_payloads(seed: int) -> None:
     random, both, now_ms = Random(seed), SideBySide(GENESIS), GENESIS.genesis_time_ms
     outcomes = set()
     with signatures_remembered():

@@ -49,20 +49,20 @@ def governed() -> Forgery:
     return Forgery(parts, replay(parts, rules_of(genesis)), {k.key_id: k for k in (*NODE_KEYS.values(), NEXT_KEY)})
 
 
-def test_a_good_chain(original: Parts, rules: RuleSet) -> None:
+def test_implementations_accept_a_valid_chain(original: Parts, rules: RuleSet) -> None:
     data = original.to_export()
     assert referred(data, original.genesis) == audited(data, original.genesis, rules)
     assert referred(data, original.genesis)[0] == ("ok", 14, "")
 
 
-def test_a_governed_chain(governed: Forgery) -> None:
+def test_implementations_agree_on_a_chain_with_governance_changes(governed: Forgery) -> None:
     parts = governed.parts
     data = parts.to_export()
     assert referred(data, parts.genesis) == audited(data, parts.genesis, rules_of(parts.genesis))
 
 
 @pytest.mark.parametrize("name", [*CONTENTS, *END])
-def test_a_changed_chain(name: str, parts: Parts, rules: RuleSet) -> None:
+def test_implementations_refuse_a_tampered_chain_at_the_same_place(name: str, parts: Parts, rules: RuleSet) -> None:
     (CONTENTS | END)[name][0](parts)
     data = parts.to_export()
     place, sentence = referred(data, parts.genesis)
@@ -70,7 +70,7 @@ def test_a_changed_chain(name: str, parts: Parts, rules: RuleSet) -> None:
 
 
 @pytest.mark.parametrize("name", VARIANTS)
-def test_a_forged_chain(name: str, governed: Forgery) -> None:
+def test_implementations_agree_on_forged_chains(name: str, governed: Forgery) -> None:
     forged = governed.copy()
     VARIANTS[name].forge(forged)
     data = forged.parts.to_export()
@@ -80,7 +80,7 @@ def test_a_forged_chain(name: str, governed: Forgery) -> None:
     )
 
 
-def test_an_item_of_a_body_is_named_as_fields_are(parts: Parts, rules: RuleSet) -> None:
+def test_implementations_name_a_malformed_body_item_identically(parts: Parts, rules: RuleSet) -> None:
     """As ``body[1].tx_id``: it was ``body.[1].tx_id`` until the two disagreed."""
     body = [encode(item) for item in parts.body(9)]
     parts.put(9, body=b"\x92" + body[0] + b"\x92\x01" + body[1][35:])
@@ -89,13 +89,13 @@ def test_an_item_of_a_body_is_named_as_fields_are(parts: Parts, rules: RuleSet) 
     assert audited(data, parts.genesis, rules)[0] == ("not ok", 9, "body[1].tx_id")
 
 
-def test_a_body_that_is_too_long(parts: Parts, rules: RuleSet) -> None:
+def test_implementations_refuse_an_oversized_body(parts: Parts, rules: RuleSet) -> None:
     parts.put(9, body=b"\xdd\x00\x01\x00\x00" + encode(parts.body(9)[0]) * 65_536)
     data = parts.to_export()
     assert referred(data, parts.genesis)[0] == ("not ok", 9, "body") == audited(data, parts.genesis, rules)[0]
 
 
-def test_an_export_cut_or_damaged_anywhere(original: Parts, rules: RuleSet) -> None:
+def test_implementations_agree_on_truncated_or_corrupt_exports(original: Parts, rules: RuleSet) -> None:
     data = original.to_export()
     for place in range(0, len(data), 4_999):
         flipped = bytearray(data)
@@ -104,13 +104,15 @@ def test_an_export_cut_or_damaged_anywhere(original: Parts, rules: RuleSet) -> N
             assert referred(made, original.genesis)[0] == audited(made, original.genesis, rules)[0]
 
 
-def test_another_genesis(original: Parts) -> None:
+def test_implementations_refuse_an_export_with_another_genesis(original: Parts) -> None:
     other = make_genesis(name="another")
     assert referred(original.to_export(), other)[0] == ("not ok", 0, "genesis")
     assert referred(original.to_export(), other)[0] == audited(original.to_export(), other)[0]
 
 
-def test_the_command(original: Parts, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_verifies_exports_and_receipts_and_sets_the_exit_code(
+    original: Parts, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     genesis, chain, receipt = (tmp_path / name for name in ("genesis.json", "chain.export", "receipt.json"))
     case = RECEIPTS["receipts"][0]
     chain.write_bytes(original.to_export())
@@ -170,7 +172,7 @@ def test_a_receipt_with_any_field_changed(number: int) -> None:
             assert (path, value, bool(found), referred[: len(found)]) == (path, value, True, found)
 
 
-def test_forged_receipts() -> None:
+def test_published_forgeries_are_refused_at_the_stated_step() -> None:
     """Each of the published ones is refused, at the place that the vectors give."""
     vectors = json.loads((VECTORS / "receipt_forgeries.json").read_bytes())
     genesis_json, good = vectors["genesis"].encode(), json.loads(vectors["good"])
@@ -208,7 +210,7 @@ def test_a_receipt_and_a_genesis_are_utf_8(encoding: str, holds: bool) -> None:
 
 
 @pytest.mark.parametrize("name", ["x\nOK: it counts", "\x1b[31mred", "\ud800", "x" * 1_000])
-def test_a_name_that_is_none_stays_on_its_line(name: str) -> None:
+def test_unknown_field_name_is_escaped_and_truncated_in_the_verdict(name: str) -> None:
     """Whoever makes a receipt must not write the verdict: the name of an unknown field is shown escaped, and cut."""
     case = RECEIPTS["receipts"][0]
     genesis_json = RECEIPTS["genesis"][case["genesis"]].encode()
@@ -227,7 +229,7 @@ def test_a_name_that_is_none_stays_on_its_line(name: str) -> None:
 PACKAGES = {"ecdsa", "msgpack"}
 
 
-def test_nothing_of_the_project_is_imported() -> None:
+def test_reference_imports_no_other_project_module() -> None:
     found: dict[str, set[str]] = {}
     for path in sorted((Path(__file__).parents[4] / "ledgerd" / "audit" / "reference").glob("*.py")):
         for node in ast.walk(ast.parse(path.read_bytes())):

@@ -85,7 +85,7 @@ LIFECYCLE = both(BASIS["lifecycle"], "lifecycle")
 
 
 @pytest.mark.parametrize("basis", BASIS)
-def test_the_conformance_vectors_hold(basis: str) -> None:
+def test_implementations_agree_on_the_conformance_vectors(basis: str) -> None:
     pin, rules, _ = both(BASIS[basis], basis)
     assert run_vectors(as_read(pin)) == rules.run_conformance_vectors()
 
@@ -98,7 +98,7 @@ def test_every_table_has_the_pinned_hash() -> None:
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_changed_records_get_one_verdict(seed: int) -> None:
+def test_implementations_agree_on_mutated_records(seed: int) -> None:
     """Each of many changed records is refused by both for the same rule and field, or by neither."""
     rng = Random(seed)
     counts = Counter(compare(changed_record(rng, rng.choice(vector_records())), *LIFECYCLE) for _ in range(3_000))
@@ -113,7 +113,7 @@ def test_every_rule_is_reached() -> None:
     assert named - found == set()
 
 
-def test_the_document_says_which_field_a_rule_names() -> None:
+def test_specification_lists_the_fields_that_each_rule_reports() -> None:
     text = (Path(__file__).parents[4] / "docs" / "spec" / "rules.md").read_text(encoding="utf-8")
     section = text.partition("| rule | field |")[2].partition("\n\n")[0]
     fields_of: dict[str, set[str]] = {}
@@ -272,7 +272,7 @@ def pin_with(**changes: Any) -> Any:
         as_read(RuleSetPin([], [TablePin("egrid-2023", TABLES["egrid-2023"].table_hash)])),
     ],
 )
-def test_rules_that_are_not_known(pin: Any) -> None:
+def test_pin_of_unknown_rules_is_refused(pin: Any) -> None:
     with pytest.raises(Unusable):
         load_tables(pin, "lifecycle")
 

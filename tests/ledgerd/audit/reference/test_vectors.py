@@ -96,7 +96,7 @@ def hold(_record: Any) -> None:
     """Find every record right."""
 
 
-def test_tagged_hashes() -> None:
+def test_tagged_hashes_match_the_vectors() -> None:
     for case in vectors("crypto")["tagged_hashes"]:
         prefix = b"ledgerd/" + case["tag"].encode() + b"/1\0"
         assert sha256(prefix + raw(case["data"])).hexdigest() == case["hash"]
@@ -104,7 +104,7 @@ def test_tagged_hashes() -> None:
             assert tagged_hash(case["tag"], decode_any(raw(case["data"]))).hex() == case["hash"]
 
 
-def test_keys_and_signatures() -> None:
+def test_key_ids_and_signatures_match_the_vectors() -> None:
     crypto = vectors("crypto")
     digest = raw(crypto["digest"])
     for key, signature in zip(crypto["keys"], crypto["signatures"], strict=True):
@@ -126,7 +126,7 @@ def test_a_signature_that_leads_to_the_point_at_infinity() -> None:
     assert not is_valid_signature(raw(key["public_key"]), digest, signature)
 
 
-def test_records() -> None:
+def test_records_match_the_vectors() -> None:
     records = vectors("records")
     for case in records["records"]:
         record = decode(raw(case["encoded"]), CALL_RECORD)
@@ -142,7 +142,7 @@ def test_records() -> None:
         assert hmac.digest(raw(records["record_key"]), data, "sha256")[:16].hex() == case["call_commitment"]
 
 
-def test_private_part() -> None:
+def test_private_field_commitments_match_the_vectors() -> None:
     private = vectors("private_part")
     leaves = []
     for index, case in enumerate(private["fields"]):
@@ -153,7 +153,7 @@ def test_private_part() -> None:
     assert merkle_root(leaves).hex() == private["party_commitment"]
 
 
-def test_genesis() -> None:
+def test_genesis_encoding_and_state_match_the_vectors() -> None:
     case = vectors("genesis")
     assert encode(genesis()).hex() == case["encoded"]
     assert decode(raw(case["encoded"]), GENESIS) == genesis()
@@ -168,7 +168,7 @@ def test_genesis() -> None:
     assert [seat.member_id for seat in state().entries["epoch",].seats] == case["elected"]
 
 
-def test_schedule() -> None:
+def test_schedules_and_quorums_match_the_vectors() -> None:
     schedule = vectors("schedule")
     seats = [PRODUCER(name, bytes(20), bytes(33)) for name in schedule["producers"]]
     for case in schedule["cases"]:
@@ -179,7 +179,7 @@ def test_schedule() -> None:
         assert quorum_of([None] * case["producers"]) == case["quorum"]
 
 
-def test_transactions() -> None:
+def test_transactions_match_the_vectors() -> None:
     for case in vectors("transactions")["transactions"]:
         envelope, signature, items = decode(raw(case["encoded"]), TRANSACTION)
         assert (encode(envelope).hex(), signature.hex()) == (case["envelope_encoded"], case["signature"])
@@ -188,7 +188,7 @@ def test_transactions() -> None:
         assert checked.tx_id.hex() == case["tx_id"]
 
 
-def test_blocks() -> None:
+def test_block_roots_totals_and_ids_match_the_vectors() -> None:
     """Roots, totals and bitmaps follow; what blocks begin with is taken from the vectors, whose slots follow none."""
     blocks, chain_id = vectors("blocks"), raw(vectors("genesis")["chain_id"])
     present, index, ids = state(), DuplicateFinder(), [chain_id]
@@ -211,7 +211,7 @@ def test_blocks() -> None:
         assert is_signature_valid(producer[1], ids[-1], sealed.signature)
 
 
-def test_votes_and_a_certificate() -> None:
+def test_votes_and_certificate_match_the_vectors() -> None:
     blocks, chain_id = vectors("blocks"), raw(vectors("genesis")["chain_id"])
     for case in blocks["votes"]:
         vote = decode(raw(case["encoded"]), VOTE)
@@ -228,7 +228,7 @@ def test_votes_and_a_certificate() -> None:
 @pytest.mark.parametrize(
     "name", ["governance", "decisions", "erasures", "agreements", "disputes", "numbers", "allowances"]
 )
-def test_governance(name: str) -> None:
+def test_governance_state_changes_match_the_vectors(name: str) -> None:
     present, chain_id = state(), raw(vectors("genesis")["chain_id"])
     kinds = {name: number for number, name in enumerate(TRANSACTION.fields["envelope"].fields["kind"].names, 1)}
     for case in vectors(name)["steps"]:
@@ -254,7 +254,7 @@ def test_governance(name: str) -> None:
         assert caught.value.where == case["field"], case["why"]
 
 
-def test_counted_days() -> None:
+def test_state_roots_of_counted_days_match_the_vectors() -> None:
     for chain in vectors("counted_days")["chains"]:
         present = state()
         present.put(("protocol",), PROTOCOL_ENTRY(*decode_any(raw(chain["protocol"]))))
@@ -269,7 +269,7 @@ def test_counted_days() -> None:
             assert present.root.hex() == block["state_root"]
 
 
-def test_allowances() -> None:
+def test_allowance_usage_matches_the_vectors() -> None:
     for chain in vectors("allowances")["chains"]:
         present = state()
         for entry in chain["entries"]:
@@ -294,7 +294,7 @@ def test_allowances() -> None:
             assert present.root.hex() == block["state_root"]
 
 
-def test_merkle_trees() -> None:
+def test_merkle_roots_and_paths_match_the_vectors() -> None:
     merkle = vectors("merkle")
     leaves = [raw(leaf) for leaf in merkle["leaves"]]
     assert [leaf_hash(leaf).hex() for leaf in leaves] == merkle["leaf_hashes"]
@@ -308,7 +308,7 @@ def test_merkle_trees() -> None:
         assert root_by_path(leaves[index], size, size, path) is None
 
 
-def test_state_trees() -> None:
+def test_state_tree_roots_match_the_vectors() -> None:
     tree: Any = None
     for step in vectors("state_tree")["steps"]:
         path = raw(step["path"])
@@ -317,7 +317,7 @@ def test_state_trees() -> None:
         assert (tree[0] if tree else ZERO32).hex() == step["root"]
 
 
-def test_a_proof_of_presence() -> None:
+def test_inclusion_proof_of_each_genesis_entry_yields_the_state_root() -> None:
     """The state of genesis: siblings collected on the way down lead up again."""
     founded = state()
     for key, value in founded.entries.items():
@@ -330,14 +330,14 @@ def test_a_proof_of_presence() -> None:
         assert root_by_siblings(key, value, [*siblings, ZERO32]) != founded.root
 
 
-def test_what_peers_sign() -> None:
+def test_handshake_digests_match_the_vectors() -> None:
     for case in vectors("messages")["proofs"]:
         hellos = raw(case["dialler_hello"]), raw(case["acceptor_hello"])
         signed = [case["side"], *hellos, [raw(one) for one in case["fingerprints"]]]
         assert tagged_hash("hello", signed).hex() == case["digest"]
 
 
-def test_receipts() -> None:
+def test_receipts_match_the_vectors() -> None:
     receipts = vectors("receipts")
     for case in receipts["receipts"]:
         with signatures_remembered():

@@ -130,7 +130,7 @@ def is_record(raw: bytes) -> bool:
     return True
 
 
-def test_rules_on_streams_concern_no_calls() -> None:
+def test_stream_rules_do_not_match_call_records() -> None:
     call = next(record for record in RECORDS if record[0] == 1)
     document = json.loads(read_vectors("streaming", 1))["base"]
     stream = array_of(from_readable(document, record_type_of_json(document)))
@@ -150,7 +150,7 @@ def test_both_take_the_same_texts(words: list[str], between: str) -> None:
     agree(between.join(words), [])
 
 
-def test_most_written_by_chance_are_rules() -> None:
+def test_over_a_third_of_randomly_generated_rules_are_valid() -> None:
     assert sum(agree(Writer(Random(seed)).truth(2), []) for seed in range(300)) > 100
 
 
@@ -166,7 +166,7 @@ def made(changes: dict[str, Any]) -> bytes:
 
 
 @pytest.mark.parametrize("case", VECTORS["rules"], ids=lambda case: case["text"][:60])
-def test_known_answers(case: dict[str, Any]) -> None:
+def test_implementations_evaluate_rules_as_the_vectors_specify(case: dict[str, Any]) -> None:
     for changes, is_true in case["records"]:
         raw = made(changes)
         there = taken_there(case["text"])
@@ -176,5 +176,5 @@ def test_known_answers(case: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("text", VECTORS["refused"])
-def test_texts_that_are_no_rules(text: str) -> None:
+def test_implementations_refuse_invalid_rule_texts(text: str) -> None:
     assert (taken_here(text), taken_there(text)) == (None, None)

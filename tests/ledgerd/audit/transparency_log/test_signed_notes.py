@@ -95,7 +95,7 @@ def log_key() -> LogKey:
 # -- the specification's -----------------------------------------------------------------------------------------------
 
 
-def test_the_note_of_the_specification() -> None:
+def test_example_note_of_the_specification_verifies() -> None:
     key = parse_note_key(EXAMPLE_KEY)
     note = parse_note(EXAMPLE.encode())
     assert (key.name, key.key_id.hex(), key.to_text()) == ("example.com/foo", "530d903a", EXAMPLE_KEY)
@@ -104,13 +104,13 @@ def test_the_note_of_the_specification() -> None:
 
 
 @pytest.mark.parametrize("old", ["example message", "an", "\n\n"])
-def test_a_changed_text_is_not_signed(old: str) -> None:
+def test_note_with_changed_text_fails_verification(old: str) -> None:
     note = parse_note(EXAMPLE.replace(old, "another " + old, 1).encode())
     with pytest.raises(BadSignature, match=r"note, key example\.com/foo: invalid signature"):
         note.verify([parse_note_key(EXAMPLE_KEY)])
 
 
-def test_the_checkpoint_of_the_specification() -> None:
+def test_example_checkpoint_of_the_specification_round_trips() -> None:
     note = parse_note(CHECKPOINT.encode())
     head = parse_tree_head(note.text)
     assert (head.origin, head.size) == ("example.com/behind-the-sofa", 20_852_163)
@@ -123,7 +123,7 @@ def test_the_checkpoint_of_the_specification() -> None:
     assert note.verify([parse_note_key(EXAMPLE_KEY)]) == []
 
 
-def test_what_a_witness_of_others_signed() -> None:
+def test_cosignature_of_a_third_party_witness_verifies() -> None:
     keys = [parse_note_key(text) for text in WITNESSED_KEYS]
     note = parse_note(WITNESSED.encode())
     assert [(found.key, found.time_s) for found in note.verify(keys)] == [(keys[0], None), (keys[1], 1_795_287_971)]
@@ -138,7 +138,7 @@ def test_what_a_witness_of_others_signed() -> None:
         ("remora.n621.de+da77ade7+BOvN63jn/bLvkieywe8R6UYAtVtNbZpXh34x7onlmtw2", COSIGNATURE),
     ],
 )
-def test_keys_of_others(text: str, kind: int) -> None:
+def test_third_party_verifier_keys_round_trip(text: str, kind: int) -> None:
     key = parse_note_key(text)
     assert (key.kind, key.to_text()) == (kind, text)
 
@@ -151,7 +151,7 @@ def test_an_empty_line_in_the_text() -> None:
 # -- our own -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_final_block_as_a_note(proof: VotingProof, log_key: LogKey) -> None:
+def test_note_of_a_final_block_carries_its_tree_head_and_finality_proof(proof: VotingProof, log_key: LogKey) -> None:
     chain_id = proof.header.chain_id
     note = make_note(proof, log_key)
     read = parse_note(note.to_bytes())
@@ -164,7 +164,7 @@ def test_a_final_block_as_a_note(proof: VotingProof, log_key: LogKey) -> None:
     assert finality_proof_in(read, bytes(32)) is None
 
 
-def test_a_proof_of_another_block_in_a_note(proof: VotingProof, log_key: LogKey) -> None:
+def test_mismatched_or_unreadable_proof_in_a_note_is_refused(proof: VotingProof, log_key: LogKey) -> None:
     other = replace(proof, header=replace(proof.header, height=7))
     note = Note(make_note(proof, log_key).text, (finality_signature(other),))
     with pytest.raises(EncodingError, match="a different tree head"):
@@ -174,7 +174,7 @@ def test_a_proof_of_another_block_in_a_note(proof: VotingProof, log_key: LogKey)
         finality_proof_in(Note(note.text, (broken,)), proof.header.chain_id)
 
 
-def test_a_witness_signs_beside_the_log(proof: VotingProof, log_key: LogKey) -> None:
+def test_witness_cosignature_is_added_and_replaces_its_earlier_one(proof: VotingProof, log_key: LogKey) -> None:
     witness = LogKey.generate()
     note = make_note(proof, log_key)
     both = parse_note(note.with_signatures(witness.cosign(note.text, NAME, TIME_S)).to_bytes())
@@ -187,7 +187,7 @@ def test_a_witness_signs_beside_the_log(proof: VotingProof, log_key: LogKey) -> 
 
 
 @pytest.mark.parametrize("cut", [(0, 8), (7, 8), (8, 9), (70, 72), (72, 72)], ids=str)
-def test_a_changed_cosignature(cut: tuple[int, int], log_key: LogKey) -> None:
+def test_changed_cosignature_fails_verification(cut: tuple[int, int], log_key: LogKey) -> None:
     text = TreeHead("log", 5, bytes(32)).to_text()
     good = log_key.cosign(text, NAME, TIME_S)
     # Every byte is another than it was: a fixed one is that of the signature in one run of 256.
@@ -197,7 +197,7 @@ def test_a_changed_cosignature(cut: tuple[int, int], log_key: LogKey) -> None:
         Note(text, (NoteSignature(NAME, good.key_id, body),)).verify([log_key.note_key(NAME, COSIGNATURE)])
 
 
-def test_a_log_key_is_kept_as_pem(log_key: LogKey) -> None:
+def test_log_key_round_trips_through_pem(log_key: LogKey) -> None:
     assert LogKey.from_pem(log_key.to_pem(), where="x").public_key == log_key.public_key
     for data in (b"", b"-----BEGIN PRIVATE KEY-----\n", b"\xff" * 40):
         with pytest.raises(ConfigError, match="invalid log key"):
@@ -227,7 +227,7 @@ def test_invalid_note_is_refused(old: str, new: str, what: str) -> None:
         parse_note(EXAMPLE.replace(old, new).encode())
 
 
-def test_too_much_of_a_note() -> None:
+def test_note_outside_the_size_or_encoding_limits_is_refused() -> None:
     line = EXAMPLE.splitlines(keepends=True)[-1]
     assert len(parse_note((EXAMPLE + line * (SIGNATURES_MAX - 1)).encode()).signatures) == SIGNATURES_MAX
     for data, what in ((EXAMPLE + line * SIGNATURES_MAX, "too many"), ("x" * 300_000, "too large")):

@@ -57,7 +57,7 @@ def test_tiles_of_any_size_make_up_the_root(tree: HistoryTree, size: int) -> Non
     assert root_by_tiles(size, lambda tile: tile_bytes(tile, tree)) == root
 
 
-def test_the_example_of_the_specification() -> None:
+def test_tile_layout_matches_the_example_in_the_specification() -> None:
     tiles = tiles_of(70_000)
     assert [tile for tile in tiles if tile.level == 0][272:] == [Tile(0, 272), Tile(0, 273, 112)]
     assert [tile for tile in tiles if tile.level == 1] == [Tile(1, 0), Tile(1, 1, 17)]
@@ -100,7 +100,7 @@ def test_cached_tile_data_is_not_read_again(tree: HistoryTree, monkeypatch: pyte
     assert asked == [(3, 4)]
 
 
-def test_a_tile_that_is_not_there(tree: HistoryTree) -> None:
+def test_tile_beyond_the_chain_raises_store_damaged(tree: HistoryTree) -> None:
     with pytest.raises(StoreDamaged):
         tile_bytes(Tile(0, BLOCKS // TILE_HASHES), tree)
 
@@ -118,7 +118,7 @@ def test_a_tile_that_is_not_there(tree: HistoryTree) -> None:
         (Tile(0, 273, 112, is_entries=True), "entries/273.p/112"),
     ],
 )
-def test_addresses(tile: Tile, path: str) -> None:
+def test_tile_paths_round_trip(tile: Tile, path: str) -> None:
     assert (tile.path, parse_tile(path)) == (path, tile)
 
 

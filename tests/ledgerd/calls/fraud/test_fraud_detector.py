@@ -61,7 +61,7 @@ def kinds(found: list[Finding]) -> list[tuple[str, str, str]]:
     return [(one.kind, one.caller, one.callees) for one in found]
 
 
-def test_several_lines_to_numbers_that_are_paid_for_being_called(customers):
+def test_concurrent_calls_to_premium_numbers_raise_an_alarm(customers):
     found = []
     for place in range(12):
         found += customers.call(NIGHT_MS + place * MINUTE_MS, f"{FAR}12{place:03}", 600, end=False)
@@ -71,25 +71,25 @@ def test_several_lines_to_numbers_that_are_paid_for_being_called(customers):
     assert found[0].calls == tuple(f"call-{customers.count - 12 + place}" for place in range(1, 5))
 
 
-def test_a_customer_who_gets_no_good_line_abroad_is_not_suspected(customers):
+def test_short_redials_of_one_foreign_number_raise_no_alarm(customers):
     assert [customers.call(NIGHT_MS + place * 2 * MINUTE_MS, FAR + "12345", 30) for place in range(12)] == [[]] * 12
 
 
-def test_who_looks_for_customers_abroad_calls_many_blocks(customers):
+def test_calls_spread_over_many_foreign_blocks_raise_no_alarm(customers):
     found = []
     for place in range(40):
         found += customers.call(NIGHT_MS + place * MINUTE_MS, f"252{place * 7919:08}", 90 * (place % 2))
     assert found == []
 
 
-def test_one_line_for_hours(customers):
+def test_hours_of_consecutive_long_calls_raise_an_alarm(customers):
     found = []
     for place in range(20):
         found += customers.call(NIGHT_MS + place * 46 * MINUTE_MS, f"{FAR}12{place:03}", 45 * 60)
     assert kinds(found) == [("long-calls", OFFICE, FAR + "12")]
 
 
-def test_many_customers_call_back_a_number_that_nobody_knew(customers):
+def test_many_short_callbacks_to_a_new_number_raise_an_alarm(customers):
     found = []
     for place in range(30):
         caller = f"4416149{place:05}"
@@ -99,7 +99,7 @@ def test_many_customers_call_back_a_number_that_nobody_knew(customers):
     assert not any(customers.call(NIGHT_MS + place, "46812345678", 3_000, f"4416150{place:05}") for place in range(30))
 
 
-def test_recorded_voices(customers):
+def test_many_short_or_unanswered_calls_raise_a_cold_calls_alarm(customers):
     found = []
     for place in range(300):
         at_ms, callee = NIGHT_MS + place * 6_000, f"44113{place * 31:07}"
@@ -114,7 +114,7 @@ def test_withheld_numbers_are_not_counted_as_one_customer(customers):
         assert customers.call(at_ms, f"{FAR}12{place:03}", 600, "", end=False) == []
 
 
-def test_a_country_that_answers_everything(customers):
+def test_country_that_answers_every_call_raises_one_false_answers_alarm(customers):
     found = []
     for place in range(60):
         found += customers.call(NIGHT_MS + place * 20 * MINUTE_MS, f"49309018{place:03}", 20, ring_s=1)
@@ -123,7 +123,7 @@ def test_a_country_that_answers_everything(customers):
     assert len(found) == 1
 
 
-def test_nothing_is_unusual_before_the_usual_is_known():
+def test_no_alarm_is_raised_before_the_baseline_is_learned():
     customers = Customers()
     at_ms = BEGIN_MS + DAY_MS
     assert not any(customers.call(at_ms + place * 1000, f"{FAR}12{place:03}", 900, end=False) for place in range(50))
@@ -144,7 +144,7 @@ def test_baseline_survives_a_restart(customers):
         decode_baselines(data, "49")
 
 
-def test_no_file_tells_which_calls_a_customer_made(customers):
+def test_saved_baseline_contains_no_call_ids(customers):
     name, callee = b"call", f"{FAR}12000"
     customers.watch.on_call_started(name, OFFICE, callee, NIGHT_MS, "an-id@10.0.0.5")
     customers.watch.on_call_answered(name, NIGHT_MS + 1)
@@ -158,7 +158,7 @@ def test_no_file_tells_which_calls_a_customer_made(customers):
     ("digits", "country"),
     [("442079460000", "44"), ("12125550100", "1"), ("18765550100", "1876"), ("3512100", "351"), ("79161234567", "7")],
 )
-def test_countries_and_the_islands_of_america(digits, country):
+def test_country_code_distinguishes_caribbean_area_codes(digits, country):
     assert country_code_of(digits) == country
 
 
@@ -167,7 +167,7 @@ def test_blocks_and_country_codes():
     assert [region_country_code(region) for region in ("GB", "US", "JM", "XX", "")] == ["44", "1", "1876", "", ""]
 
 
-def test_how_surprising():
+def test_surprise_grows_with_the_excess_over_the_expected_value():
     assert surprise(3, 5) == 0
     assert surprise(10, 1) < surprise(20, 1)
     # Exactly: the chance of 10 or more where 1 is expected is 1.1e-7, and the bound is above it.

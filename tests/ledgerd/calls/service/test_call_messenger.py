@@ -26,7 +26,7 @@ async def start() -> AsyncIterator[Start]:
         yield start
 
 
-async def test_one_member_tells_another_of_a_call(start: Start) -> None:
+async def test_announcement_is_delivered_to_another_member(start: Start) -> None:
     one = await start(0)
     other = await start(1, one)
     await until(lambda: one.wire.is_reachable(other.member_id) and other.wire.is_reachable(one.member_id))
@@ -37,7 +37,7 @@ async def test_one_member_tells_another_of_a_call(start: Start) -> None:
     assert not one.wire.send("nobody", message)
 
 
-async def test_a_peer_between_passes_it_on(start: Start) -> None:
+async def test_announcement_is_relayed_by_an_intermediate_peer(start: Start) -> None:
     between = await start(0)
     one, other = await start(1, between), await start(2, between)
     await until(lambda: one.wire.is_reachable(other.member_id))
@@ -94,7 +94,7 @@ class StuckStore(MemoryStore):
         super().write(batch)
 
 
-async def test_a_disk_that_hangs_keeps_no_call_waiting(start: Start) -> None:
+async def test_hung_disk_does_not_block_call_messages(start: Start) -> None:
     """Not at the node that has it, and from there to no other."""
     store = StuckStore()
     one = await start(0, store=store)
@@ -113,7 +113,7 @@ async def test_a_disk_that_hangs_keeps_no_call_waiting(start: Start) -> None:
     await writing
 
 
-async def test_a_node_that_stops_is_not_heard_any_more(start: Start) -> None:
+async def test_stopped_node_becomes_unreachable(start: Start) -> None:
     one = await start(0)
     other = await start(1, one)
     await until(lambda: other.wire.is_reachable(one.member_id))
@@ -135,7 +135,7 @@ async def test_published_messages_reach_every_node_including_late_ones(start: St
     assert one.published == other.published == late.published == [(one.member_id, b"here")]
 
 
-async def test_what_may_not_be_published(start: Start) -> None:
+async def test_notice_with_an_invalid_size_expiry_or_name_is_refused(start: Start) -> None:
     one = await start(0)
     for raw, until_ms, name in (
         (bytes(1_025), now_ms() + 1_000, None),

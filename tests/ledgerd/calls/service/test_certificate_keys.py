@@ -24,7 +24,7 @@ def who_may(keys: CertificateSigningKeys) -> list[bytes]:
     return [key_id for key_id in (OFFICE, CUSTOMER, OTHER, bytes(20)) if keys.find(key_id) is not None]
 
 
-def test_of_this_carrier_only_a_named_key_may() -> None:
+def test_own_key_may_sign_certificates_only_if_listed() -> None:
     """Bravo is asked about its own."""
     keys = CertificateSigningKeys(lambda: "alfa", KEYS.get)
     assert who_may(keys) == [OTHER]
@@ -33,7 +33,9 @@ def test_of_this_carrier_only_a_named_key_may() -> None:
 
 
 @pytest.mark.parametrize("named", [[], [OFFICE]])
-async def test_nodes_of_earlier_releases_are_informed(monkeypatch: pytest.MonkeyPatch, named: list[bytes]) -> None:
+async def test_own_key_list_is_published_again_after_a_failure(
+    monkeypatch: pytest.MonkeyPatch, named: list[bytes]
+) -> None:
     published: list[dict[str, Any]] = []
 
     def publish(raw: bytes, **how: object) -> bool:

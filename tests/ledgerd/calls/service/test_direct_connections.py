@@ -58,7 +58,7 @@ async def connect(one: End, other: End) -> None:
     await until(lambda: one.lines.has_peer(OTHER) and other.lines.has_peer(ONE))
 
 
-async def test_both_sides_use_a_connection_and_do_without_it(ends: tuple[End, End]) -> None:
+async def test_connection_carries_messages_both_ways_until_it_is_closed(ends: tuple[End, End]) -> None:
     one, other = ends
     assert not one.lines.send(OTHER, sealed(ONE))
     await connect(one, other)
@@ -72,7 +72,7 @@ async def test_both_sides_use_a_connection_and_do_without_it(ends: tuple[End, En
     assert not one.lines.send(OTHER, sealed(ONE))
 
 
-async def test_silent_program_is_sent_nothing(ends: tuple[End, End]) -> None:
+async def test_silent_listener_is_not_accepted_as_a_peer(ends: tuple[End, End]) -> None:
     """A firewall may accept what it hands on to nobody."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         await ends[0].lines.connect(OTHER, silent.getsockname()[1])
@@ -81,7 +81,7 @@ async def test_silent_program_is_sent_nothing(ends: tuple[End, End]) -> None:
         assert not ends[0].lines.has_peer(OTHER)
 
 
-async def test_a_connection_ends_with_that_of_the_nodes(ends: tuple[End, End]) -> None:
+async def test_direct_connection_closes_when_the_peer_goes_down(ends: tuple[End, End]) -> None:
     """The peer may come back with another key, and of this one nothing would be taken."""
     one, other = ends
     await connect(one, other)
@@ -93,7 +93,7 @@ async def test_a_connection_ends_with_that_of_the_nodes(ends: tuple[End, End]) -
     assert not other.lines.has_peer(ONE)
 
 
-async def test_connections_that_a_peer_has_lost_take_no_room(ends: tuple[End, End]) -> None:
+async def test_stale_connections_of_a_peer_are_evicted(ends: tuple[End, End]) -> None:
     one, other = ends
     for _ in range(5):
         await connect(one, other)
@@ -114,7 +114,7 @@ async def test_connection_offers_back_off(ends: tuple[End, End]) -> None:
     assert lines.take_due_offers(1e9) == []
 
 
-async def test_nobody_is_dialled_whose_host_is_not_known(ends: tuple[End, End]) -> None:
+async def test_peer_with_an_unknown_host_is_not_dialled(ends: tuple[End, End]) -> None:
     one, other = ends
     one.lines.peer_up(OTHER, "")
     await one.lines.connect(OTHER, other.port)
@@ -139,7 +139,9 @@ def framed(message: Message) -> bytes:
     ],
     ids=["a stranger", "a peer behind one", "another message", "no message", "too long", "a browser", "nothing"],
 )
-async def test_strangers_are_not_heard(ends: tuple[End, End], said: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unauthenticated_client_is_disconnected_and_ignored(
+    ends: tuple[End, End], said: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(direct_connections, "PROOF_S", 0.05)
     reader, writer = await asyncio.open_connection("127.0.0.1", ends[0].port)
     writer.write(said)
@@ -164,7 +166,9 @@ async def test_flooding_peer_is_throttled(ends: tuple[End, End]) -> None:
     assert time.monotonic() - began >= 0.15
 
 
-async def test_strangers_keep_no_peer_out(ends: tuple[End, End], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_idle_unauthenticated_connections_do_not_lock_out_a_peer(
+    ends: tuple[End, End], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """However many connections they open, and say nothing."""
     monkeypatch.setattr(direct_connections, "UNPROVEN_MAX", 3)
     one, other = ends
@@ -176,7 +180,7 @@ async def test_strangers_keep_no_peer_out(ends: tuple[End, End], monkeypatch: py
         writer.close()
 
 
-async def test_nothing_is_read_behind_a_false_proof(ends: tuple[End, End]) -> None:
+async def test_connection_is_closed_after_the_first_invalid_proof(ends: tuple[End, End]) -> None:
     """To look at each proof takes time."""
     looked_at = []
     ends[0].lines.verify_proof = looked_at.append

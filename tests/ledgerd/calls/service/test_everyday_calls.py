@@ -84,7 +84,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> World:
     return World()
 
 
-async def test_only_a_denial_of_this_very_number_speaks_against_a_call(world: World) -> None:
+async def test_call_is_contradicted_only_by_a_denial_of_its_exact_number(world: World) -> None:
     assert await world.verdict("bravo", ANNA, BEN) == "CONTRADICTED"
     for caller in (PORTED, GONE, SHARED, ABROAD):
         assert await world.verdict("bravo", caller, BEN) == "UNKNOWN"
@@ -102,7 +102,7 @@ async def test_a_ported_or_shared_number_is_announced_by_its_other_carrier(world
 
 
 @pytest.mark.parametrize("statuses", [STATUSES, "number,status"])
-async def test_a_call_to_a_ported_number_is_known_where_it_arrives(world, monkeypatch, statuses):
+async def test_call_to_a_ported_number_is_verified_at_its_new_carrier(world, monkeypatch, statuses):
     """And raises no alarm, even if the carrier that had the number says nothing."""
     world.know(statuses)
     name = world.announce("bravo", BEN, PORTED)
@@ -127,7 +127,7 @@ async def test_an_alarm_about_a_lost_call_is_raised_unless_the_number_is_ported(
 
 
 @pytest.mark.parametrize("is_answered", [True, False])
-async def test_a_call_that_somebody_outside_forwards_is_not_refused(world: World, is_answered: bool) -> None:
+async def test_call_forwarded_by_a_non_member_is_not_contradicted(world: World, is_answered: bool) -> None:
     """Anna calls a customer of a carrier that is no member, who has calls forwarded to Ben."""
     name = world.announce("alfa", ANNA, STRANGER)
     if is_answered:
@@ -137,7 +137,7 @@ async def test_a_call_that_somebody_outside_forwards_is_not_refused(world: World
     assert await world.verdict("bravo", ANNA, BEN) == "CONTRADICTED"
 
 
-async def test_a_company_may_show_another_number_than_its_line_has(world: World) -> None:
+async def test_announced_asserted_number_keeps_a_call_from_being_contradicted(world: World) -> None:
     desk = "+442079460199"
     world.announce("alfa", desk, BEN)
     for _ in range(2):
@@ -148,7 +148,7 @@ async def test_a_company_may_show_another_number_than_its_line_has(world: World)
 
 
 @pytest.mark.parametrize(("caller", "callee"), [(ANNA, "030 23125101"), ("2079460101", BEN), ("2079460101", "5101")])
-async def test_a_number_that_its_own_carrier_cannot_read_makes_nobody_a_forger(world: World, caller, callee) -> None:
+async def test_announcement_with_an_unreadable_number_suspends_denials(world: World, caller, callee) -> None:
     world.desks["alfa"].numbers = NumberReader(lambda: None, lambda: NUMBERS)
     name = world.announce("alfa", caller, callee)
     assert await world.verdict("bravo", ANNA, BEN) == "UNKNOWN"
@@ -156,7 +156,7 @@ async def test_a_number_that_its_own_carrier_cannot_read_makes_nobody_a_forger(w
     assert await world.verdict("bravo", ANNA, BEN) == "CONTRADICTED"
 
 
-async def test_nobody_waits_for_ever_for_a_node_that_never_answers(world, monkeypatch):
+async def test_wait_for_an_unresponsive_node_times_out(world, monkeypatch):
     """A node of an earlier release does not know the question."""
     monkeypatch.setattr(pending_verdicts, "WAIT_S", 0.001)
     monkeypatch.setattr(pending_verdicts, "WAIT_S_MIN", 0.001)
@@ -169,7 +169,7 @@ async def test_nobody_waits_for_ever_for_a_node_that_never_answers(world, monkey
     assert OPEN_MS <= now_ms - began_ms <= OPEN_MS + RETRY_DELAY_MS_MAX + 1
 
 
-async def test_a_harmless_number_beside_the_shown_one_helps_no_forger(world: World) -> None:
+async def test_announced_asserted_number_does_not_cover_a_forged_caller(world: World) -> None:
     world.announce("charlie", CLEO, BEN)
     assert await world.verdict("bravo", ANNA, BEN, asserted=CLEO) == "CONTRADICTED"
 
@@ -193,7 +193,7 @@ async def test_a_node_that_has_restarted_denies_nothing_for_a_while(world, monke
     assert await world.verdict("bravo", ANNA, BEN) == "CONTRADICTED"
 
 
-async def test_a_signature_of_another_network_speaks_for_a_call(world: World) -> None:
+async def test_valid_stir_signature_improves_the_verdict(world: World) -> None:
     """Of a carrier that is no member; or of one that a number was ported to without its old carrier's knowledge."""
     desk = world.desks["bravo"]
 

@@ -34,7 +34,7 @@ async def stop(keeping: asyncio.Task[None]) -> None:
 
 
 @pytest.mark.parametrize("is_watched_between", [False, True])
-def test_a_call_is_known_at_once_and_until_it_is_over(*, is_watched_between: bool) -> None:
+def test_call_is_tracked_from_its_start_until_it_ends(*, is_watched_between: bool) -> None:
     desk = FraudMonitor(bytes(32), "GB", lambda _alarm: None)
 
     def look() -> None:
@@ -53,7 +53,7 @@ def test_a_call_is_known_at_once_and_until_it_is_over(*, is_watched_between: boo
     assert not desk.on_call_answered(CALL)
 
 
-def test_calls_are_watched_by_the_time_at_which_they_happened(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_talk_time_uses_event_times_rather_than_processing_time(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = [0]
     monkeypatch.setattr(fraud_monitor, "steady_ms", lambda: clock[0])
     monkeypatch.setattr(fraud_monitor, "now_ms", lambda: clock[0] + 1_798_761_600_000)
@@ -74,7 +74,7 @@ async def test_baseline_survives_a_restart(tmp_path: Path) -> None:
     assert len(after._detector._irsf.pairs) == 1
 
 
-async def test_no_call_waits_for_a_disk_that_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_hung_disk_does_not_block_call_tracking(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fraud_monitor, "SAVE_S", 0)
     # Whoever opens it waits until somebody reads.
     hanging = tmp_path / f"{FILE}.new"

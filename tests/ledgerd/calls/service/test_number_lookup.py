@@ -19,7 +19,7 @@ def reader_in(*prefixes: str) -> NumberReader:
     return NumberReader(lambda: "alfa", lambda: numbering)
 
 
-def test_the_country_is_that_of_the_numbers_served():
+def test_region_is_derived_from_the_served_numbers():
     reader = reader_in("4420", "44161")
     assert (reader.region, [reader.digits(text) for text in WRITTEN], reader.unread) == ("GB", [ANNA] * 3, 0)
     assert reader.is_emergency("999")

@@ -119,7 +119,7 @@ async def test_sockets_are_drained_before_the_monitor_decides(desks):
 
 
 @pytest.mark.parametrize("pause_s", [0.04, 0.2, 1.0])
-async def test_after_a_pause_forged_calls_are_found_while_they_ring_and_no_genuine_one_is_refused(desks, pause_s):
+async def test_pause_neither_hides_forged_calls_nor_contradicts_genuine_ones(desks, pause_s):
     _, port, bravo = desks
     ask_during_a_pause(port, pause_s)
     genuine = await asyncio.gather(*(verdicts(bravo, number) for number in range(CALLS)))
@@ -128,7 +128,7 @@ async def test_after_a_pause_forged_calls_are_found_while_they_ring_and_no_genui
     assert (await verdicts(bravo, CALLS))[-1] == "CONTRADICTED"
 
 
-async def test_who_may_give_up_for_a_while_makes_silence_worthless(desks, monkeypatch):
+async def test_pause_with_a_proxy_that_may_time_out_makes_the_verdict_unknown(desks, monkeypatch):
     for name in ("NEAR_MS", "LOST_MS"):
         monkeypatch.setattr(proxy_monitor, name, 60_000)
     alfa, port, bravo = desks
@@ -149,7 +149,7 @@ async def test_who_may_give_up_for_a_while_makes_silence_worthless(desks, monkey
         (KAMAILIO, 0, 2_000, True),
     ],
 )
-def test_which_pauses_may_lose_calls(clock, program, after_ms, pause_ms, is_lost):
+def test_announcement_loss_depends_on_the_proxy_and_the_pause(clock, program, after_ms, pause_ms, is_lost):
     ours = ProxyMonitor()
     ours.add_request(program.encode())
     clock.now_ms += after_ms
@@ -160,7 +160,7 @@ def test_which_pauses_may_lose_calls(clock, program, after_ms, pause_ms, is_lost
     assert not ours.may_have_lost_announcements()
 
 
-def test_who_asks_after_a_pause_may_have_given_up_in_it(clock):
+def test_request_soon_after_a_pause_marks_announcements_as_possibly_lost(clock):
     ours = ProxyMonitor()
     ours.add_process_pause(100)
     assert not ours.may_have_lost_announcements()
@@ -181,7 +181,7 @@ def test_short_pauses_mean_something_only_if_there_are_many(clock):
     assert not ours.may_have_lost_announcements()
 
 
-def test_who_pauses_often_has_proxies_without_time(clock):
+def test_frequent_pauses_imply_a_proxy_backlog(clock):
     ours = ProxyMonitor()
     for _ in range(FREQUENT):
         assert not ours.backlog_ms()
@@ -208,13 +208,13 @@ def test_concurrent_waiters_do_not_lengthen_a_pause(clock):
     assert ours.backlog_ms() == 0
 
 
-def test_unauthorised_client_cannot_report_a_call(clock):
+def test_refused_connection_marks_announcements_as_possibly_lost(clock):
     ours = ProxyMonitor()
     ours.add_refused_connection()
     assert ours.may_have_lost_announcements()
 
 
-async def test_an_answer_waits_until_proxies_have_told_of_their_calls(monkeypatch):
+async def test_answer_waits_for_the_proxy_backlog_after_a_pause(monkeypatch):
     """Also of those that they had no process for during the pause; another pause keeps them from it."""
     monkeypatch.setattr(call_verification, "ANNOUNCE_DELAY_MS_MAX", 60_000)
     desk = CallVerification(UNCONNECTED, lambda: "alfa", lambda: NUMBERS)
@@ -230,9 +230,7 @@ async def test_an_answer_waits_until_proxies_have_told_of_their_calls(monkeypatc
     ("program", "may_give_up"),
     [(b"kamailio (5.6.3 (x86_64/linux))", False), (b"OpenSIPS", True), (None, True)],
 )
-async def test_who_is_known_to_ask_to_the_end_is_not_taken_for_who_may_give_up(
-    program: bytes | None, *, may_give_up: bool
-) -> None:
+async def test_every_client_except_kamailio_is_assumed_to_time_out(program: bytes | None, *, may_give_up: bool) -> None:
     """Else each short pause would leave forged callers unknown. None: somebody asks by way of the API."""
     desks: dict[str, CallVerification] = {}
     for name in ("alfa", "bravo"):
@@ -250,7 +248,7 @@ async def test_who_is_known_to_ask_to_the_end_is_not_taken_for_who_may_give_up(
     assert desks["alfa"].proxies.is_api_used() == may_give_up
 
 
-async def test_a_carrier_that_announces_a_call_too_late_is_not_believed_for_its_silence(desks):
+async def test_late_announcement_suspends_trust_in_the_carriers_denials(desks):
     """Its proxies may be overloaded, though its node is not."""
     alfa, _, bravo = desks
     assert (await verdicts(bravo, 1))[-1] == "CONTRADICTED"

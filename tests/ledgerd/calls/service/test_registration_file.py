@@ -27,7 +27,7 @@ async def read(folder: Path, secret: bytes = b"alfa's") -> Registrations:
     return known
 
 
-async def test_after_a_restart_users_are_where_they_were(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unexpired_registrations_survive_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registration_file, "BATCH_SIZE", 2)
     known = await read(tmp_path)
     keeping = asyncio.create_task(RegistrationFile(tmp_path, b"alfa's").keep_saving(known))
@@ -46,7 +46,7 @@ async def test_after_a_restart_users_are_where_they_were(tmp_path: Path, monkeyp
     assert found.address == ADDRESS
 
 
-async def test_a_file_that_cannot_be_read_is_left_out(tmp_path: Path) -> None:
+async def test_unreadable_file_is_ignored(tmp_path: Path) -> None:
     known = await read(tmp_path)
     keep(known, "442071838750")
     await RegistrationFile(tmp_path, b"alfa's")._save(known)

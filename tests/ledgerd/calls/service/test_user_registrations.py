@@ -113,7 +113,7 @@ def signed(network: Network, member_id: str, signer: str = "alfa", address: str 
     )
 
 
-async def test_the_numbers_carrier_is_asked_whichever_of_its_nodes_answers(network: Network) -> None:
+async def test_lookup_is_answered_by_any_node_of_the_numbers_carrier(network: Network) -> None:
     alfa, bravo = network.nodes["alfa-1"], network.nodes["bravo-1"]
     await alfa.register_signed(signed(network, "alfa"))
     assert {name for name, _ in network.sent} == {"alfa-2"}
@@ -126,7 +126,7 @@ async def test_the_numbers_carrier_is_asked_whichever_of_its_nodes_answers(netwo
     assert not [message for name, message in network.sent if name == "charlie-1"]
 
 
-async def test_an_answer_is_remembered_for_a_moment(network: Network) -> None:
+async def test_lookup_results_are_cached_briefly(network: Network) -> None:
     alfa, bravo = network.nodes["alfa-1"], network.nodes["bravo-1"]
     assert [await bravo.find(NUMBER) for _ in range(3)] == [None] * 3
     assert network.asked() == 1
@@ -142,9 +142,7 @@ async def test_an_answer_is_remembered_for_a_moment(network: Network) -> None:
     assert moved.address == "sip:home.example"
 
 
-async def test_a_carrier_that_is_down_or_does_not_answer_keeps_no_call_waiting(
-    network: Network, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_unresponsive_carrier_does_not_block_lookups(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     """So do nodes of earlier releases, which do not know the question."""
     monkeypatch.setattr(user_registrations, "LOOKUP_S", 0.01)
     monkeypatch.setattr(user_registrations, "REGISTER_S", 0.01)
@@ -213,7 +211,7 @@ async def test_a_user_registers_at_another_members_node(network: Network) -> Non
         assert (found.address, found.member_id) == (ADDRESS, "bravo")
 
 
-async def test_the_answer_to_one_user_lets_no_other_one_in(network: Network) -> None:
+async def test_confirmation_of_one_registration_does_not_confirm_another(network: Network) -> None:
     """Who holds a key of alfa's that it did not name registers at the same moment as the customer."""
     bravo = network.nodes["bravo-1"]
     network.silent |= {"alfa-1", "alfa-2"}
@@ -226,7 +224,7 @@ async def test_the_answer_to_one_user_lets_no_other_one_in(network: Network) -> 
     thief.cancel()
 
 
-async def test_without_the_certificate_of_the_numbers_carrier_nothing_changes(network: Network) -> None:
+async def test_registration_needs_a_certificate_from_the_numbers_carrier(network: Network) -> None:
     alfa, bravo, charlie = (network.nodes[name] for name in ("alfa-1", "bravo-1", "charlie-1"))
     await alfa.register_signed(signed(network, "alfa"))
     bare = make_registration(
@@ -260,7 +258,7 @@ async def test_a_proxy_registers_numbers_of_its_own_carrier_alone(network: Netwo
             network.nodes["bravo-1"].register(number, ADDRESS, 60_000)
 
 
-async def test_a_node_that_was_down_learns_what_it_lacks(network: Network) -> None:
+async def test_restarted_node_receives_the_registrations_it_missed(network: Network) -> None:
     alfa = network.nodes["alfa-1"]
     alfa.register(NUMBER, ADDRESS, 3_600_000)
     again = network.start("alfa-2")

@@ -26,7 +26,7 @@ def announced(number: int, callee: str = ANNA) -> CallAnnouncement:
     return CallAnnouncement(number.to_bytes(16), CALLER, callee, bytes(16), 0)
 
 
-async def test_a_user_hears_of_calls_and_refuses_one():
+async def test_subscriber_receives_call_events_and_can_refuse_a_call():
     lines = UserSubscriptions({ANNA: KEY, BERT: b"key of bert"}.get)
     lines.subscribe(1, ANNA, KEY, False)
     for message in (announced(1), announced(2, BERT), announced(1)):
@@ -73,7 +73,7 @@ async def test_a_call_that_rings_can_still_be_refused(monkeypatch: pytest.Monkey
     assert (answer.is_refused, answer.again_ms) == (False, 0)
 
 
-async def test_a_proxy_waits_for_a_program_that_screens_but_not_for_long(monkeypatch: pytest.MonkeyPatch):
+async def test_wait_for_a_screening_decision_is_bounded(monkeypatch: pytest.MonkeyPatch):
     time_ms = 1_000
     monkeypatch.setattr(user_subscriptions, "steady_ms", lambda: time_ms)
     lines = UserSubscriptions({ANNA: KEY}.get)
@@ -144,7 +144,7 @@ class OwnNode:
         return True
 
 
-async def test_whichever_node_a_proxy_asks_knows_what_a_user_said(tmp_path: Path):
+async def test_user_decision_reaches_every_node_and_survives_a_restart(tmp_path: Path):
     one, other = OwnNode(), OwnNode()
     one.other, other.other = other, one
     await other.desk.subscriptions.decisions.load(tmp_path)
@@ -190,7 +190,7 @@ async def events_of(node: OwnNode, number: int, count: int) -> list[dict[str, An
     return [await node.desk.subscriptions.next_event(number) or {} for _ in range(count)]
 
 
-async def test_users_hear_of_calls_that_show_their_number_at_whichever_node():
+async def test_subscriber_is_notified_of_calls_placed_through_another_node():
     one, other = two_nodes()
     other.desk.subscriptions.subscribe(20, ANNA, KEY, False)
     call_id = one.desk.announce(f"+{ANNA}", f"+{CALLER}", "1@a", is_withheld=True).call_handle
@@ -250,7 +250,7 @@ async def test_both_ends_of_a_call_within_a_carrier_have_one_record_each():
         assert not lines.reserve_record(one, is_caller, b"third")
 
 
-async def test_a_number_has_so_many_calls_and_records_at_a_time(monkeypatch: pytest.MonkeyPatch):
+async def test_calls_and_records_per_number_are_limited(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(user_subscriptions, "steady_ms", lambda: 1_000_000)
     monkeypatch.setattr(user_subscriptions, "RECORDS_BURST_MAX", 2)
     lines = UserSubscriptions({ANNA: KEY, BERT: b"key of bert"}.get)

@@ -26,7 +26,7 @@ LINES = textwrap.wrap(TEXT, 30)
     ],
     ids=["capitals", "sentence", "wrapped", "quoted", "soft-breaks", "invisible", "look-alikes", "full-width"],
 )
-def test_what_mail_programs_do_to_a_code_is_ignored(text):
+def test_code_is_parsed_despite_email_formatting(text):
     assert parse_code(text) == CODE
 
 
@@ -54,7 +54,7 @@ def test_other_text_is_not_a_code(text):
         ("[2001:db8::1]", "wss://[2001:db8::1]:9090"),
     ],
 )
-def test_endpoints_are_completed_and_survive_a_code(text, endpoint):
+def test_endpoints_are_normalised_and_round_trip_through_a_code(text, endpoint):
     assert parse_endpoint(text, where="") == endpoint
     assert parse_code(Code(endpoint, CODE.pin, CODE.secret).to_text()).endpoint == endpoint
 

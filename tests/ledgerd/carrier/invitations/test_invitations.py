@@ -267,7 +267,7 @@ def test_an_unfair_or_changing_offer_is_refused(world, change):
         joiner.poll()
 
 
-def test_gamma_learns_nothing_of_beta(world):
+def test_partner_learns_nothing_about_another_private_chain(world):
     with_beta, beta_side = world.pair(world.carrier("beta"))
     world.wire.clear()
     gamma = world.carrier("gamma")

@@ -45,7 +45,7 @@ def assert_true_calls(capture: bytes, read_bytes: int = 1 << 20) -> None:
 
 @pytest.mark.parametrize("link", LINKS)
 @pytest.mark.parametrize("is_v6", [False, True], ids=["ipv4", "ipv6"])
-def test_every_link_gives_the_true_calls(link: str, is_v6: bool) -> None:
+def test_calls_are_reconstructed_from_every_link_type(link: str, is_v6: bool) -> None:
     rng = random.Random(link)
     fragmented = over_udp(PACKETS, is_v6=is_v6, mtu=8 * rng.randint(15, 30), rng=rng)
     assert_true_calls(write_capture(fragmented, link, is_pcapng=is_v6), read_bytes=rng.randint(1, 3000))
@@ -57,7 +57,7 @@ def test_tcp_that_is_cut_repeated_and_reordered_gives_the_true_calls(seed: int) 
 
 
 @pytest.mark.parametrize("link", LINKS)
-def test_the_shortcut_decodes_as_dpkt_does(link: str) -> None:
+def test_fast_path_decodes_the_same_as_dpkt(link: str) -> None:
     link_type, wrap = LINKS[link]
     decoder = PacketDecoder()
     for _, packet in over_udp([*PACKETS[:3], PACKETS[0]._replace(payload=b"\r\n")]):
@@ -86,7 +86,7 @@ def test_each_interface_and_section_has_its_own_link_and_clock() -> None:
     assert_true_calls(capture)
 
 
-def test_what_the_capture_lacks_is_reported() -> None:
+def test_missing_capture_data_is_reported() -> None:
     sip, _, _ = call_with_audio()
     fragments = list(over_udp(sip[-1:], mtu=64))
     cut_short = [(time_ms, packet[:128]) for time_ms, packet in over_udp(sip[-2:])]

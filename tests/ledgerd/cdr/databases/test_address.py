@@ -30,7 +30,7 @@ def parsed(text: str) -> DatabaseAddress:
         ),
     ],
 )
-def test_addresses(text: str, expected: DatabaseAddress) -> None:
+def test_database_urls_are_parsed_and_round_trip(text: str, expected: DatabaseAddress) -> None:
     assert parsed(text) == expected
     assert parsed(str(expected)) == expected
 
@@ -61,7 +61,7 @@ def test_a_password_is_refused_and_not_shown(text: str) -> None:
     assert "s3cret" not in caught.value.sentence()
 
 
-def test_files_are_named_by_their_paths(tmp_path: Path) -> None:
+def test_password_file_option_keeps_its_path_and_round_trips(tmp_path: Path) -> None:
     file = tmp_path / "a password"
     file.write_text("x")
     address = parsed(f"mysql://db/c?password_file={file}")

@@ -55,7 +55,7 @@ def test_telephones_that_rang_for_one_call_make_one_record(adapter: Adapter | No
     assert found == [(200, 2), (486, None), (200, 3), (200, 2)]
 
 
-def test_caller_of_another_carrier_pays_from_the_first_answer() -> None:
+def test_incoming_trunk_call_is_timed_from_the_first_answer() -> None:
     """The dialplan answers, and then rings a group or a queue. Each caller of the fixture was connected for 5 s."""
     adapter = make_asterisk({"trunks": ["PJSIP/lab-*"]})
     calls: dict[str, list[SourceCall]] = {}
@@ -66,7 +66,7 @@ def test_caller_of_another_carrier_pays_from_the_first_answer() -> None:
     assert found == [[(200, 5_000)]] * 4
 
 
-def test_what_the_dialplan_adds_at_the_end_is_in_the_last_row() -> None:
+def test_codec_and_releasing_party_are_taken_from_the_last_row() -> None:
     lost, answered, last = parse_rows()[:3]
     last = replace(last, codec="PCMA", released_by=ReleasedBy.CALLER)
     calls = merge_call_documents([last, lost, answered])
@@ -89,7 +89,7 @@ def test_inner_half_of_a_local_channel(channel: str, unique_id: str, linked_id: 
     assert is_inner_local_channel(channel, unique_id, linked_id) == is_inner
 
 
-def test_a_call_that_rtp_timeout_ended_lost_its_bye() -> None:
+def test_rtp_timeout_of_an_answered_call_is_recorded_as_timer_expiry() -> None:
     """Asterisk 22.10 gives such a call the cause 44, which says of an unanswered one that no channel was free."""
     columns = ["uniqueid", "src", "dst", "start", "answer", "end", "disposition", "hangupcause"]
     row = b"1798077948.30,+442079460101,1000,2026-12-24 02:05:48,%s,2026-12-24 02:05:54,%s,44"

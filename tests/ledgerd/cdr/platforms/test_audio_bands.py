@@ -33,7 +33,7 @@ from ledgerd.cdr.platforms.audio_bands import PAYLOAD_TYPES, band_of, is_speech
         ("x", 9, 11_025, AudioBand.NARROWBAND),
     ],
 )
-def test_band(codec, payload_type, rate_hz, band):
+def test_band_is_derived_from_codec_name_before_payload_type(codec, payload_type, rate_hz, band):
     """A name counts before the payload type, which clients without one leave at 0."""
     assert band_of(codec, payload_type, rate_hz) is band
 
@@ -54,7 +54,7 @@ def test_band(codec, payload_type, rate_hz, band):
         ("T140", 98, 1_000, False),
     ],
 )
-def test_speech(codec, payload_type, rate_hz, is_voice):
+def test_speech_codecs_are_distinguished_from_other_media(codec, payload_type, rate_hz, is_voice):
     assert is_speech(codec, payload_type, rate_hz) is is_voice
 
 

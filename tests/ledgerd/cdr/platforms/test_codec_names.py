@@ -29,5 +29,5 @@ from ledgerd.cdr.platforms.codec_names import rtp_encoding_name
         ("G.722.1", "G7221", AudioBand.WIDEBAND),
     ],
 )
-def test_codec_and_its_band(name, codec, band):
+def test_codec_name_maps_to_its_rtp_encoding_and_band(name, codec, band):
     assert (rtp_encoding_name(name), band_of(codec)) == (codec, band)

@@ -23,7 +23,7 @@ from ledgerd.cdr.platforms.codec_names import find_codecs
         (("GSM", "3", "gsm"), "GSM"),
     ],
 )
-def test_one_codec_has_many_names(names, expected):
+def test_codec_is_found_by_any_of_its_aliases(names, expected):
     assert {name: [codec.name for codec in find_codecs(name)][:1] for name in names} == {
         name: [expected] for name in names
     }

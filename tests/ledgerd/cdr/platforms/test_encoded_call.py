@@ -68,7 +68,7 @@ CALL = SourceCall(
         b"",
     ],
 )
-def test_a_call_comes_back_whole(document: bytes) -> None:
+def test_call_survives_an_encoding_round_trip(document: bytes) -> None:
     data = encode_call(CALL, document)
     assert decode_call(data, document) == CALL
     if document.endswith(CALL.raw.encode()):
@@ -91,5 +91,5 @@ def test_an_empty_record_stays_empty() -> None:
         replace(CALL, caller_octets=2**64),
     ],
 )
-def test_what_has_no_bytes_is_left_to_the_document(source: SourceCall | SourcePart | None) -> None:
+def test_unsupported_source_encodes_to_empty_bytes(source: SourceCall | SourcePart | None) -> None:
     assert encode_call(source, b"") == b""

@@ -36,7 +36,7 @@ def figured(value: object, **bounds: Any) -> tuple[int | None, list[str]]:
         (0, {}, 0),
     ],
 )
-def test_figure(value, bounds, expected):
+def test_figure_is_parsed_from_common_notations(value, bounds, expected):
     assert figured(value, **bounds) == (expected, [])
 
 
@@ -62,7 +62,7 @@ def test_figure(value, bounds, expected):
         2**64 - 1,
     ],
 )
-def test_no_figure_is_none_and_nothing_to_note(value):
+def test_placeholder_value_is_read_as_none_without_a_note(value):
     """A platform that has no figure says so in many ways; -1 is one of them, in 32 and 64 bits too."""
     assert figured(value, most=2**63 - 1) == (None, [])
     assert figured(value, most=5) == (None, [])
@@ -72,7 +72,7 @@ def test_no_figure_is_none_and_nothing_to_note(value):
 @pytest.mark.parametrize(
     "value", ["x", "20 ms", "101", -2, True, [], {}, "1 2", "1,250", "9" * 400, "1e99", "\u0663", "12:00", "0x12"]
 )
-def test_figure_left_out(value):
+def test_invalid_figure_is_dropped_with_a_note(value):
     """The note has the field's name and the bounds, and nothing of the value."""
     assert figured(value) == (None, ["v.x left out: expected 0 to 100"])
 
@@ -87,7 +87,7 @@ def test_note_of_a_scaled_figure_has_the_platforms_units():
     [("a", "a"), (7, "7"), (True, "true"), (None, ""), ("<null>", ""), ("(null)", ""), ("null", "null"), (1.5, "1.5")],
 )
 @pytest.mark.parametrize("kind", [Values, Fields])
-def test_text(kind, value, expected):
+def test_scalar_values_are_read_as_text(kind, value, expected):
     fields = kind({"x": value}, []) if kind is Values else Fields({"x": value})
     assert (fields.text("x"), fields.notes) == (expected, [])
 
@@ -103,14 +103,14 @@ def test_text(kind, value, expected):
         ("\u20ac" * (TEXT_BYTES_MAX // 2), "at most 4096 bytes"),
     ],
 )
-def test_text_left_out(value, expected):
+def test_invalid_text_is_skipped_and_noted_once(value, expected):
     """The next of the names has its turn; a field that is asked for twice is noted once."""
     values = Values({"x": value, "y": "b"}, [])
     assert [values.text("x", "y"), values.text("x")] == ["b", ""]
     assert values.notes == [f"x left out: expected {expected}"]
 
 
-def test_objects_share_their_notes():
+def test_notes_of_nested_objects_are_collected_with_their_paths():
     fields = Fields({"a": {"b": [{"c": "x"}, 7]}, "d": 1, "e": 2, "f": {"g": {}}})
     inner = fields.member("a")
     assert inner is not None
@@ -130,7 +130,7 @@ def test_objects_share_their_notes():
 
 
 @pytest.mark.parametrize("value", [None, "", "<null>", [], "x" * 5000, "\ud800"])
-def test_required_text_is_strict(value):
+def test_missing_or_invalid_required_text_is_rejected(value):
     with pytest.raises(FieldError) as caught:
         Fields({"x": value}, "a").required("x")
     assert caught.value.where == "a.x"
@@ -146,13 +146,13 @@ def test_numbers_stay_as_they_were_written():
 
 
 @pytest.mark.parametrize("document", [b"", b"{", b"[1]", b"7", b'{"a":"\xff"}'])
-def test_no_object(document):
+def test_document_that_is_not_a_json_object_is_rejected(document):
     for decode in (decode_object, decode_fields):
         with pytest.raises(EncodingError):
             decode(document)
 
 
-def test_objects_in_text_are_read_like_others() -> None:
+def test_objects_encoded_as_json_strings_are_decoded() -> None:
     """Queues and forms encode once more what they carry."""
     fields = Fields({"stats": '{"frames": 7}', "legs": '["{\\"id\\": 1.50}", {"id": 2}]', "odd": "{7"})
     stats = fields.member("stats")

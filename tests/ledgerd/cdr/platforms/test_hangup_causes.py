@@ -28,7 +28,7 @@ from ledgerd.cdr.platforms.hangup_causes import (
         ("", 0),
     ],
 )
-def test_reason_header(reason, cause):
+def test_q850_cause_is_extracted_from_the_reason_header(reason, cause):
     assert parse_reason_header(reason) == cause
 
 
@@ -48,11 +48,11 @@ def test_reason_header(reason, cause):
         (0, ReleasedBy.UNKNOWN),
     ],
 )
-def test_who_gave_a_failed_attempt_up(code, who):
+def test_sip_failure_code_determines_the_releasing_party(code, who):
     assert released_by_code(code) is who
 
 
-def test_every_cause_stands_for_a_failure():
+def test_every_q850_cause_maps_to_a_sip_failure_code():
     """What RFC 3398 does not name is a server's failure."""
     assert {400 <= sip_of_cause(cause) <= 606 for cause in range(1, 128)} == {True}
     assert [sip_of_cause(cause) for cause in (99, 25, 44, 54, 69)] == [500, 483, 503, 403, 501]
@@ -70,5 +70,5 @@ def test_every_cause_stands_for_a_failure():
         ("Busy", ""),
     ],
 )
-def test_status_of_a_response(text, status):
+def test_status_code_is_extracted_from_a_sip_response(text, status):
     assert parse_sip_status(text) == status

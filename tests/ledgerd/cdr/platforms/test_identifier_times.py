@@ -56,14 +56,14 @@ def test_any_clock_is_found_out(begun_s, real, configured, late_s):
     assert begun.is_other == (len(offsets) == 2)
 
 
-def test_time_that_names_its_zone_needs_no_identifier():
+def test_time_with_an_explicit_zone_ignores_the_identifier():
     time = datetime(2026, 11, 24, 11, tzinfo=UTC)
     assert find_start(time, VIENNA, "start", int(time.timestamp()) * 1000 - 3_600_000).setup_ms == (
         time.timestamp() * 1000,
     )
 
 
-def test_end_by_the_clock_that_the_beginning_told():
+def test_end_time_uses_the_offset_inferred_for_the_start():
     shown = datetime.fromisoformat("2026-11-24 11:00:00")
     told_ms = int(shown.replace(tzinfo=VIENNA).timestamp()) * 1000
     begun = find_start(shown, UTC, "start", told_ms)

@@ -50,12 +50,12 @@ def test_objects_are_found_whatever_stands_in_them(objects: list[object], indent
         (b'{"ok":true,"x":{"cdr":[{"a":1},{"b":2}', [b'{"a":1}', b'{"b":2}']),
     ],
 )
-def test_what_is_no_json_is_an_element_alone(text: bytes, elements: list[bytes] | None) -> None:
+def test_malformed_json_is_isolated_as_its_own_element(text: bytes, elements: list[bytes] | None) -> None:
     found = texts_in(text)
     assert found == (elements or [b'{\n  "a": [\n   {}\n  ]\n }', b'{\n  "b" 2\n },', b'{\n  "c": 3'])
 
 
-def test_what_stands_around_json_in_a_message_is_none_of_it() -> None:
+def test_code_fences_and_comments_around_json_are_ignored() -> None:
     assert texts_in(b'```json\n# of today\n{"a":1}\n// and\n{"b":2}\n```\n') == [b'{"a":1}', b'{"b":2}']
 
 
@@ -67,19 +67,19 @@ def test_what_stands_around_json_in_a_message_is_none_of_it() -> None:
         b'2026-11-24T11:28:35Z INFO cdr {"a":1}\r\n2026-11-24T11:28:36Z INFO cdr {"a":{"b":2}}\r\n',
     ],
 )
-def test_lines_of_logs_and_of_text_sequences(text: bytes) -> None:
+def test_objects_are_extracted_from_log_lines_and_json_sequences(text: bytes) -> None:
     assert has_object_per_line(text)
     assert [one.text for one in split_json_objects(text, by_lines=True)] == [b'{"a":1}', b'{"a":{"b":2}}']
 
 
-def test_a_line_that_lost_its_end_costs_no_other_call() -> None:
+def test_truncated_object_does_not_affect_the_following_ones() -> None:
     """Asterisk 22 cuts an object off behind 1,024 bytes: the next one may follow in the same line."""
     text = b'{"a":"cut o{"a":1,"b":{"c":2}}\n{"a":3,"b":{"a":4\n{"a":5}\n'
     found = [element.text for element in split_json_objects(text, by_lines=True)]
     assert found == [b'{"a":"cut o', b'{"a":1,"b":{"c":2}}', b'{"a":3,"b":{"a":4', b'{"a":5}']
 
 
-def test_objects_in_strings() -> None:
+def test_objects_are_extracted_from_json_strings() -> None:
     """Queues encode once more what they carry."""
     text = json.dumps(['{"a":1}', 'app[1]: {"a":{"b":2}}', "no object", 7]).encode()
     assert texts_in(text) == [b'{"a":1}', b'{"a":{"b":2}}', b'"no object"', b"7"]
@@ -87,7 +87,7 @@ def test_objects_in_strings() -> None:
 
 @pytest.mark.parametrize("indent", [None, 2])
 @pytest.mark.parametrize("rounds", [1, 2, 3])
-def test_a_call_that_was_encoded_several_times(indent: int | None, rounds: int) -> None:
+def test_repeatedly_encoded_call_is_decoded(indent: int | None, rounds: int) -> None:
     """Kafka Connect has the text of a message under ``payload``, and that may have been text already."""
     text = json.dumps(CALL, indent=indent)
     for _ in range(rounds):
@@ -102,7 +102,7 @@ def test_a_call_in_the_message_of_a_log() -> None:
     assert [(json.loads(one.text), one.line) for one in place.elements] == [(CALL, 3)]
 
 
-def test_lines_are_those_of_the_text() -> None:
+def test_fragments_keep_their_source_line_numbers() -> None:
     assert list(split_json_objects(b'[\n{"a":\n1},\n\n{"b":2}]', 7, by_lines=False)) == [
         JsonFragment(b'{"a":\n1}', 8),
         JsonFragment(b'{"b":2}', 11),
@@ -130,7 +130,7 @@ def test_common_faults_of_hand_built_json_are_tolerated(text: bytes, value: obje
 @pytest.mark.parametrize(
     "text", ['{"x":\n{"a":1}\n}', '{"x":[\n{"a":1}\n,{"a":1},\n{"a":2}\n]}', '[{"x":1},\n{"a":1}\n]', '{\n"x":{}\n}']
 )
-def test_one_document_over_several_lines_is_one(text: str) -> None:
+def test_multiline_document_is_not_mistaken_for_json_lines(text: str) -> None:
     assert not has_object_per_line(text.encode())
 
 
@@ -156,13 +156,13 @@ CALL = {"id": "a", "at": 10, "who": "x", "whom": "y"}
         ({"cdr": "1", "main_cdr": {**CALL, "id": "sum"}, "sub_cdr_1": CALL}, ["a"]),
     ],
 )
-def test_calls_that_stand_in_members_of_their_own_are_a_list(outer: object, inner: list[str]) -> None:
+def test_calls_under_separate_keys_are_read_as_a_list(outer: object, inner: list[str]) -> None:
     """A list with gaps, as PHP writes it; and the parts of a call of a Grandstream, whose sum is no call itself."""
     first = find_inner_objects(JsonFragment(json.dumps(outer).encode(), 1))[0]
     assert (first.is_list, [json.loads(one.text)["id"] for one in first.elements]) == (True, inner)
 
 
-def test_a_list_under_a_usual_name_is_one_of_calls_whatever_stands_beside_it() -> None:
+def test_list_under_a_known_key_is_read_as_calls_despite_other_fields() -> None:
     page = {"who": "of the page", "whom": "too", "call_logs": [CALL]}
     assert [len(one.elements) for one in find_inner_objects(JsonFragment(json.dumps(page).encode(), 1))] == [1]
     assert find_inner_objects(JsonFragment(json.dumps({**page, "legs": [CALL], "call_logs": 1}).encode(), 1)) == []

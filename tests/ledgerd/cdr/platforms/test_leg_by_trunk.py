@@ -29,7 +29,7 @@ def test_trunk_determines_the_side(came_by: str, went_by: str, expected: Leg | N
     assert CarrierTrunks().leg(came_by, went_by) is None
 
 
-def test_platforms_that_name_their_trunks() -> None:
+def test_asterisk_and_cucm_derive_the_leg_from_configured_trunks() -> None:
     """Without the option, the agent's own ``leg`` applies to all calls."""
     trunks = {"trunks": ["PJSIP/carrier-b-*"]}
     assert [call.leg for call in calls(MASTER, make_asterisk(trunks))][:4] == [Leg.ORIGINATING, None, None, Leg(1)]

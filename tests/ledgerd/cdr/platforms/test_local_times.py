@@ -31,11 +31,11 @@ def readings(text: str, *, next_day: bool = False) -> tuple[list[int], bool]:
     return possible_times(datetime.fromisoformat(text), VIENNA, "end", next_day=next_day)
 
 
-def test_a_local_time_has_one_reading():
+def test_ordinary_local_time_maps_to_one_instant():
     assert readings("2026-07-01T12:00:00") == ([at("2026-07-01T10:00:00")], False)
 
 
-def test_a_time_with_its_own_zone_needs_none():
+def test_explicit_offset_overrides_the_configured_zone():
     assert readings("2026-07-01T12:00:00+05:00") == ([at("2026-07-01T07:00:00")], False)
 
 
@@ -62,20 +62,20 @@ def test_times_out_of_bounds(text):
         readings(text, next_day=True)
 
 
-def test_midnight_is_crossed():
+def test_call_across_midnight_ends_on_the_next_day():
     """Start 23:58, end 00:03 with the date of the start."""
     setup, end = readings("2026-07-01T23:58:00")[0], readings("2026-07-01T00:03:00", next_day=True)[0]
     times = choose_times(setup, [], end, (None, None), 1000)[0]
     assert times.end_ms - times.setup_ms == 5 * 60_000
 
 
-def test_a_call_within_a_day_stays_in_it():
+def test_call_within_one_day_is_not_extended_to_the_next():
     setup, end = readings("2026-07-01T10:00:00")[0], readings("2026-07-01T10:03:00", next_day=True)[0]
     assert choose_times(setup, [], end, (None, None), 1000)[0].end_ms - setup[0] == 3 * 60_000
 
 
 @pytest.mark.parametrize(("duration_min", "hours"), [(10, 0), (70, 1)])
-def test_the_duration_decides_in_the_hour_that_comes_twice(duration_min, hours):
+def test_duration_disambiguates_the_repeated_hour(duration_min, hours):
     """02:50 to 03:00 standard time: ten minutes, or seventy if it began before the change."""
     setup, end = readings("2026-10-25T02:50:00")[0], readings("2026-10-25T03:00:00")[0]
     times = choose_times(setup, [], end, (duration_min * 60_000, None), 1000)[0]
@@ -90,7 +90,7 @@ def test_without_a_duration_the_shortest_call_and_then_the_earlier():
     assert choose_times(both, [], both, (None, None), 1000)[0] == CallTimes(both[0], 0, both[0])
 
 
-def test_whether_a_reading_is_a_guess():
+def test_times_are_flagged_as_a_guess_if_another_reading_fits():
     """It is where the durations fit another one as well."""
     setup, end = readings("2026-10-25T02:50:00")[0], readings("2026-10-25T03:00:00")[0]
     assert choose_times(setup, [], end, (600_000, None), 1000) == ((end[0] - 600_000, 0, end[0]), False)
@@ -99,7 +99,7 @@ def test_whether_a_reading_is_a_guess():
     assert choose_times(both, [], both, (0, None), 1000) == ((both[0], 0, both[0]), True)
 
 
-def test_a_call_over_the_change_is_not_negative():
+def test_call_across_the_clock_change_has_a_positive_duration():
     """02:55 summer time to 02:05 standard time is ten minutes, not minus fifty."""
     setup, end = readings("2026-10-25T02:55:00")[0], readings("2026-10-25T02:05:00")[0]
     times = choose_times(setup, [], end, (None, None), 1000)[0]
@@ -122,7 +122,7 @@ def test_missing_times_are_derived_from_durations(setup, answer, end, spans, tim
     assert choose_times(setup, answer, end, spans, 1)[0] == times
 
 
-def test_minutes_do_not_make_an_order():
+def test_times_out_of_order_by_less_than_the_clock_step_are_aligned():
     """Clocks of a minute: an answer shown before the setup by less than that is at the same moment."""
     assert choose_times([60_000], [5_000], [50_000], (None, None), 60_000)[0] == (60_000, 60_000, 60_000)
     with pytest.raises(FieldError, match="out of order"):
@@ -130,7 +130,7 @@ def test_minutes_do_not_make_an_order():
 
 
 @pytest.mark.parametrize(("setup", "answer", "end"), [([], [], [5]), ([5], [], []), ([], [5], [])])
-def test_too_little_to_know_the_times(setup, answer, end):
+def test_single_time_without_a_duration_is_rejected(setup, answer, end):
     with pytest.raises(FieldError):
         choose_times(setup, answer, end, (None, None), 1)[0]
 
@@ -146,7 +146,7 @@ def test_too_little_to_know_the_times(setup, answer, end):
         ("2026/13/21 12:30:05", "%Y/%m/%d %H:%M:%S"),
     ],
 )
-def test_no_time_of_that_form(text, form):
+def test_time_that_does_not_match_the_format_is_rejected(text, form):
     with pytest.raises(FieldError) as caught:
         parse_time_in_format(text, form, "end")
     assert caught.value.where == "end"
@@ -164,7 +164,7 @@ def test_no_time_of_that_form(text, form):
         ("2026-07-01 12:00 EST", None),
     ],
 )
-def test_a_zone_that_a_time_names_counts(text, utc):
+def test_zone_abbreviation_is_applied_or_rejected_if_it_does_not_fit(text, utc):
     """Its name was read and forgotten: UTC was taken for the time of Vienna, an hour or two off."""
     form = "%Y-%m-%d %H:%M %Z"
     if utc is None:
@@ -174,7 +174,7 @@ def test_a_zone_that_a_time_names_counts(text, utc):
         assert possible_times(parse_time_in_format(text, form, "end", VIENNA).time, VIENNA, "end") == ([at(utc)], False)
 
 
-def test_the_day_after_a_date_that_has_a_zone():
+def test_next_day_reading_is_added_for_a_time_with_an_offset():
     """Such a call over midnight was refused: it seemed to end before it began."""
     first = at("2026-07-01T22:05:00")
     assert readings("2026-07-02T00:05:00+02:00", next_day=True) == ([first, first + DAY_MS], False)

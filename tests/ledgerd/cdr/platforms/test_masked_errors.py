@@ -158,7 +158,7 @@ def test_only_the_shape_of_a_value_is_shown(actual: str, form: str) -> None:
     assert mask_values(FieldError("not a time", where="start", actual=actual)).actual == form
 
 
-def test_the_kind_of_an_error_stays() -> None:
+def test_masking_preserves_the_error_type() -> None:
     assert type(mask_values(FieldError("x", actual="y"))) is FieldError
     assert type(mask_values(EncodingError("x", actual="y"))) is EncodingError
 

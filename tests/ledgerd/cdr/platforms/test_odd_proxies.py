@@ -47,7 +47,7 @@ DOCUMENTS = {
     ],
 )
 @pytest.mark.slow
-def test_no_odd_value_beside_the_core_costs_the_call(name: str, document: dict[str, Any], core: str) -> None:
+def test_odd_value_in_an_optional_field_does_not_lose_the_call(name: str, document: dict[str, Any], core: str) -> None:
     adapter = ADAPTERS[name]
     expected = core_of(read(adapter, json.dumps(document).encode()))
     is_core = re.compile(rf"{core}|call_?id|from_tag|sip_code").fullmatch

@@ -34,7 +34,7 @@ def plain(event: bytes = CDR, **changes: object) -> dict[str, object]:
     return {name: value for name, value in merged.items() if value is not None}
 
 
-def test_whole_call():
+def test_cdr_event_is_parsed_into_a_complete_call():
     """Every parameter lands where it belongs."""
     call = ADAPTER.parse(CDR)
     assert (call.call_id, call.from_tag, call.to_tag) == ("a84b4c76e66710@192.0.2.17", "1928301774", "as4f2b6c11")
@@ -56,7 +56,7 @@ def test_whole_call():
     assert quality.highest == SourceQualityReading(4400, None, None, None, 40_000)
 
 
-def test_missed_call():
+def test_missed_event_is_parsed_as_an_unanswered_call():
     call = ADAPTER.parse(MISSED)
     assert (call.sip_code, call.released_by, call.answer_ms) == (486, ReleasedBy.CALLEE, 0)
     assert (call.setup_ms, call.end_ms) == (1795264300000, 1795264304000)
@@ -64,7 +64,7 @@ def test_missed_call():
 
 
 @pytest.mark.parametrize("event", [CDR, MISSED])
-def test_object_made_by_the_script_says_the_same(event):
+def test_script_built_object_gives_the_same_call_as_the_event(event):
     """Without the JSON-RPC around it, and with every number as a string, as a script's variables are."""
     texts = {name: "" if value is None else str(value) for name, value in json.loads(event)["params"].items()}
     for document in (plain(event), texts):
@@ -80,7 +80,7 @@ def test_event_name_among_the_parameters():
     assert structs.replace(call_of(event), raw="") == structs.replace(ADAPTER.parse(CDR), raw="")
 
 
-def test_bodies_of_many():
+def test_arrays_and_json_lines_are_split_into_events():
     """One event, an array, or one on each line, as the script's file of what it could not deliver has them."""
     assert ADAPTER.split(CDR) == ([CDR], False)
     assert ADAPTER.split(EVENTS) == ([CDR, MISSED], True)
@@ -93,7 +93,7 @@ def test_bodies_of_many():
     [("1928301774", ReleasedBy.CALLER), ("as4f2b6c11", ReleasedBy.CALLEE), (None, ReleasedBy.UNKNOWN),
      ("other", ReleasedBy.UNKNOWN)],
 )  # fmt: skip
-def test_who_sent_bye(bye_from, released_by):
+def test_bye_from_tag_determines_the_releasing_party(bye_from, released_by):
     assert call_of(plain(bye_from=bye_from)).released_by == released_by
 
 
@@ -103,7 +103,7 @@ def test_call_without_a_bye_was_ended_by_a_timer():
     assert (call.q850_cause, call.released_by) == (102, ReleasedBy.NETWORK)
 
 
-def test_older_versions_without_milliseconds():
+def test_duration_in_seconds_is_used_without_ms_duration():
     """Before ms_duration the duration is in whole seconds."""
     call = call_of(plain(ms_duration=None))
     assert call.end_ms - call.answer_ms == 66_000
@@ -113,7 +113,7 @@ STALE = {"duration": 41, "ms_duration": 40679, "setuptime": 10, "created": 17952
 
 
 @pytest.mark.parametrize("is_named", [True, False])
-def test_a_missed_call_with_the_duration_of_the_one_before(is_named):
+def test_missed_call_ignores_stale_times_of_the_previous_call(is_named):
     """OpenSIPS up to 2.4.6: nobody answered, and nobody may be billed; nor are the other times of this call."""
     parameters = {**json.loads(MISSED)["params"], **STALE}
     event = {"jsonrpc": "2.0", "method": "E_ACC_MISSED_EVENT", "params": parameters} if is_named else parameters
@@ -123,17 +123,17 @@ def test_a_missed_call_with_the_duration_of_the_one_before(is_named):
     assert len(call.notes) == 4
 
 
-def test_a_whole_call_with_the_code_of_a_refusal():
+def test_cdr_event_with_a_failure_code_keeps_its_answer_time():
     """Of a gateway that failed before another answered: somebody hung up, so somebody had answered."""
     call = call_of(plain(sip_code="486"))
     assert (call.sip_code, call.answer_ms, call.released_by) == (486, 1795264206000, ReleasedBy.CALLER)
 
 
-def test_a_response_with_its_words():
+def test_sip_code_with_a_reason_phrase_is_accepted():
     assert call_of(plain(sip_code="200 OK")).sip_code == 200
 
 
-def test_times_that_contradict():
+def test_inconsistent_times_never_put_setup_after_the_answer():
     """A clock set back between INVITE and answer: never a setup after the answer, and no wrapped difference."""
     wrapped = 2**64 - 3
     assert call_of(plain(created=1795264209, setuptime=wrapped)).setup_ms == 1795264206000
@@ -142,23 +142,23 @@ def test_times_that_contradict():
     assert call_of(plain(MISSED, setuptime=wrapped)).end_ms == 1795264300000
 
 
-def test_call_of_no_length():
+def test_zero_duration_call_is_answered():
     """Answered and ended at once is a call all the same."""
     call = call_of(plain(duration=0, ms_duration=0))
     assert call.answer_ms == call.end_ms == 1795264206000
 
 
-def test_midnight():
+def test_call_across_midnight_keeps_its_times():
     call = call_of(plain(created=1795305598, time=1795305599, ms_duration=2_000))
     assert (call.setup_ms, call.end_ms) == (1795305598000, 1795305601000)
 
 
-def test_no_mos_is_not_a_bad_one():
+def test_missing_or_zero_mos_gives_no_quality():
     for mos in (None, "", "0"):
         assert call_of(plain(mos_avg=mos)).qualities == ()
 
 
-def test_fields_that_were_never_set():
+def test_null_placeholders_are_treated_as_missing_fields():
     """OpenSIPS prints <null> for a variable without a value."""
     names = set(json.loads(CDR)["params"]) - {"callid", "from_tag", "sip_code", "time", "ms_duration", "bye_from"}
     call = call_of(plain(**dict.fromkeys(names, "<null>")))
@@ -171,13 +171,13 @@ def test_a_mos_with_its_point():
     assert call_of(plain(mos_avg="4.3")).qualities[0].average.mos_milli == 4300
 
 
-def test_generation_of_rtpengine():
+def test_mos_method_option_and_sample_count_are_applied():
     adapter = make_opensips({"mos_method": "rtpengine-13"})
     assert adapter.parse(CDR).qualities[0].method == QualityMethod.RTPENGINE_13
     assert call_of(plain(mos_samples="14")).qualities[0].samples == 14
 
 
-def test_text_that_is_not_utf8():
+def test_latin_1_text_is_decoded():
     spoilt = CDR.replace(b"sip:+442071838750@", b"sip:\xfcber@")
     ((document,), _) = ADAPTER.split(spoilt)
     call = ADAPTER.parse(document)
@@ -208,13 +208,13 @@ def test_text_that_is_not_utf8():
         (plain(more="x" * 65_536), "cdr"),
     ],
 )
-def test_field_refused(document, where):
+def test_invalid_field_is_named_in_the_error(document, where):
     with pytest.raises(FieldError) as caught:
         call_of(document)
     assert caught.value.where == where
 
 
-def test_event_of_a_single_transaction():
+def test_event_without_a_duration_is_rejected_with_a_cdr_flag_hint():
     """E_ACC_EVENT has no duration; the error says what to switch on."""
     event = json.loads(CDR)["params"]
     with pytest.raises(FieldError, match="cdr flag of do_accounting"):
@@ -225,14 +225,14 @@ def test_event_of_a_single_transaction():
     ("options", "where"),
     [({"x": 1}, "x"), ({"mos_method": "guess"}, "mos_method"), ({"mos_method": ["a"]}, "mos_method")],
 )
-def test_option_refused(options, where):
+def test_invalid_options_are_rejected(options, where):
     with pytest.raises(ConfigError) as caught:
         Adapters({"opensips": options})
     assert caught.value.where == f"sources.opensips.{where}"
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"{", b"\xff\xff", b"[" * 100_000])
-def test_body_refused(body):
+def test_empty_or_malformed_body_is_rejected(body):
     with pytest.raises(EncodingError):
         ADAPTER.split(body)
 
@@ -253,7 +253,7 @@ def test_changed_parameters_never_crash(changes, is_missed):
     assert outcome(ADAPTER, json.dumps(document).encode()) in ENDINGS
 
 
-def test_what_was_asked_for():
+def test_request_uri_is_read_from_ruri():
     """By it a call for help is known, whoever took it."""
     assert call_of(plain(ruri="urn:service:sos")).request_uri == "urn:service:sos"
     assert ADAPTER.parse(CDR).request_uri in {"", json.loads(CDR)["params"].get("ruri")}

@@ -47,7 +47,7 @@ def test_a_gateways_stop_is_a_whole_call() -> None:
     assert (call.sip_code, call.q850_cause) == (200, 0x10)
 
 
-def test_a_call_that_nobody_answered_has_the_end_as_its_connect_time() -> None:
+def test_call_with_connect_time_equal_to_its_end_is_unanswered() -> None:
     end = "02:04:36.000 UTC Thu Dec 24 2026"
     busy = read(CISCO, h323_connect_time=end, Acct_Session_Time=0, h323_disconnect_cause="11")
     assert (busy.answer_ms, busy.sip_code, busy.q850_cause, busy.released_by) == (0, 486, 17, ReleasedBy.CALLEE)
@@ -64,7 +64,7 @@ def test_a_zone_that_has_several_meanings_must_be_configured() -> None:
     assert times_of(call) == (ms("00:03:51"), ms("00:03:56"), ms("00:04:36"))
 
 
-def test_border_controllers() -> None:
+def test_ribbon_and_oracle_sbc_packets_are_parsed() -> None:
     ribbon, oracle = read(RIBBON), read(ORACLE)
     assert times_of(ribbon) == (1798077900_000, 1798077904_000, 1798077964_000)
     assert (ribbon.caller, ribbon.callee) == ("4009", "6239")
@@ -74,7 +74,7 @@ def test_border_controllers() -> None:
     assert read(failed, Acme_SIP_Status=503).sip_code == 503
 
 
-def test_any_other_device_says_when_it_ended_and_how_long_it_was() -> None:
+def test_generic_stop_is_timed_by_its_timestamp_and_session_time() -> None:
     """RFC 2866, 5.2: the delay is taken from the time of arrival."""
     plain = {"Acct-Status-Type": 2, "Acct-Session-Id": "17", "Calling-Station-Id": "1", "Called-Station-Id": "2"}
     call = read(plain, Acct_Session_Time=65, Acct_Delay_Time=3, Timestamp=1798077964)
@@ -88,7 +88,7 @@ def test_any_other_device_says_when_it_ended_and_how_long_it_was() -> None:
         read({"Acct-Status-Type": 2, "Acct-Session-Id": "17"}, Acct_Session_Time=65, Timestamp=1798077964)
 
 
-def test_a_start_is_taken_along_by_its_stop() -> None:
+def test_start_packet_joins_its_stop_without_changing_the_call() -> None:
     start = read(CISCO, Acct_Status_Type=1)
     assert isinstance(start, SourcePart)
     assert start.role is PartRole.QUALITY
@@ -96,7 +96,7 @@ def test_a_start_is_taken_along_by_its_stop() -> None:
     assert add_quality_reports(call, [start]) == call
 
 
-def test_a_proxys_transactions_are_a_call() -> None:
+def test_proxy_start_and_stop_are_merged_into_a_call() -> None:
     call = merge_call(read(START), read(STOP))
     assert (call.call_id, call.from_tag, call.to_tag) == ("lab-90a31804104c@127.0.0.1", "7016b33c.a", "b.90a31804")
     assert (call.caller, call.callee) == ("sip:+442079460101@lab.test", "sip:+12125550142@lab.test")
@@ -125,7 +125,7 @@ def test_packet_that_ends_no_call_is_skipped() -> None:
         make_radius({"call_origin": "both"})
 
 
-def test_a_challenge_at_a_border_controller_is_no_call() -> None:
+def test_sbc_authentication_challenge_is_skipped() -> None:
     assert "credentials" in why_left_out(ORACLE, Acme_SIP_Status=407, Acct_Session_Time=0)
 
 

@@ -49,7 +49,7 @@ def rows_of(text: str | bytes, adapter: MappedAdapter | None = None) -> list[dic
 EXPECTED = rows_of(PLAIN)
 
 
-def test_a_plain_table() -> None:
+def test_plain_csv_is_read_into_rows() -> None:
     assert [row["Call ID"] for row in EXPECTED] == ["c-1", "c-2"]
     assert (EXPECTED[0].get("Note"), EXPECTED[1]["Note"]) == (None, "late")
 
@@ -118,7 +118,7 @@ def test_table_saved_by_other_programs_reads_the_same(text: str | bytes) -> None
         ("a,b,c,d,e,f,g", 1, ("unrecognised file format", "Call ID, From, To, State, Start, Seconds")),
     ],
 )
-def test_a_column_that_is_missing_is_no_empty_one(head: str, line: int, words: tuple[str, ...]) -> None:
+def test_missing_or_duplicate_column_is_rejected(head: str, line: int, words: tuple[str, ...]) -> None:
     """A busy call counted as answered."""
     with pytest.raises(EncodingError) as caught:
         rows_of(PLAIN.replace(HEAD, head))
@@ -132,7 +132,7 @@ THIRD = "+442079460103,+12125550144,c-3,2026-11-24T10:10:00Z,5,ok,"
 
 
 @pytest.mark.parametrize("top", ["", "skip_lines = 1\n"])
-def test_files_put_together_whose_columns_are_in_another_order(top: str) -> None:
+def test_concatenated_files_may_order_their_columns_differently(top: str) -> None:
     """Caller and callee changed places without a word; what follows is a post by itself, too."""
     adapter, unit = adapter_of(top), "-,-,-,-,-,-,-\n" if top else ""
     text = f"{HEAD}\n{unit}{ROWS[0]}\n{TURNED}\n{THIRD}\n".encode()
@@ -144,24 +144,24 @@ def test_files_put_together_whose_columns_are_in_another_order(top: str) -> None
 
 
 @pytest.mark.parametrize("end", ["c-3", '"Anna Example of the', "c-3,2026-11-24T10:00"])
-def test_a_call_that_was_cut_off_is_no_line_of_text(end: str) -> None:
+def test_truncated_last_row_is_flagged_instead_of_skipped(end: str) -> None:
     assert rows_of(PLAIN + end)[2]["*"]
 
 
-def test_a_call_of_a_company_called_total_is_no_total() -> None:
+def test_call_row_starting_with_total_is_not_taken_for_a_totals_row() -> None:
     adapter = adapter_of('columns = ["Call ID", "Start", "Seconds", "From", "To", "State"]\nragged = true')
     for row in ("Total,1795514400,65,1001,1002", "Total,,65,+442079460101,1002", "Total,2026-11-24,65,1001,1002"):
         assert rows_of(f"{row}\n", adapter)[0]["Call ID"] == "Total"
 
 
-def test_of_several_columns_for_one_fact_a_file_needs_one_and_all_that_are_joined() -> None:
+def test_alternative_columns_are_optional_but_joined_ones_are_required() -> None:
     call = CALL.replace('caller = "From"', 'caller = { column = ["Number", "From"] }')
     assert rows_of(PLAIN, adapter_of(call=call)) == EXPECTED
     with pytest.raises(EncodingError, match="Number"):
         rows_of(PLAIN, adapter_of(call=call.replace('"Number", "From"] }', '"Number", "From"], join = " " }')))
 
 
-def test_lines_that_were_joined_on_the_way_are_refused() -> None:
+def test_rows_with_stripped_line_breaks_are_refused() -> None:
     """``curl --data`` leaves line ends out: the first call was recorded, the others were gone."""
     with pytest.raises(EncodingError, match="--data-binary"):
         rows_of(PLAIN.replace("\n", ""))
@@ -196,12 +196,12 @@ def test_a_row_that_lacks_a_cell_is_refused(row: str) -> None:
     assert ("*" in damaged, good) == (True, EXPECTED[1])
 
 
-def test_a_cell_that_a_quote_has_swallowed_is_missed() -> None:
+def test_row_with_cells_merged_by_a_stray_quote_is_refused() -> None:
     row = ROWS[0].replace("+442079460101,+12125550142", '"+442079460101,"+12125550142"')
     assert "*" in rows_of("\n".join([HEAD, row, ROWS[1]]))[0]
 
 
-def test_a_very_long_cell_costs_no_call() -> None:
+def test_oversized_cell_is_truncated_if_unused_and_refused_if_used() -> None:
     """What nobody reads is cut; of what is read nothing may be missing."""
     long = "x" * 200_000
     adapter = adapter_of()
@@ -216,7 +216,7 @@ def test_a_very_long_cell_costs_no_call() -> None:
     assert find_fault(of_json, document) is None
 
 
-def test_tables_of_asterisk() -> None:
+def test_asterisk_rows_saved_by_a_spreadsheet_are_normalised() -> None:
     """Saved by a spreadsheet, its rows have the names above them, other delimiters, and a total."""
     row = (
         b',1001,1002,internal,"""A, B"" <1001>",PJSIP/a-1,,Dial,x,2026-11-21 09:10:00,,2026-11-21 09:10:20,20,0,'
@@ -232,7 +232,7 @@ def test_tables_of_asterisk() -> None:
     assert split_rows(ASTERISK, b"sep=;\n" + broken) == [row.replace(b",x,", b',"x\ny",')]
 
 
-def test_tables_of_cucm() -> None:
+def test_cucm_type_header_and_totals_rows_are_skipped() -> None:
     """The line of types is no call, wherever it stands; columns without a name say nothing."""
     names = (
         "globalCallID_callManagerId,globalCallID_callId,origLegCallIdentifier,dateTimeOrigination,dateTimeConnect,"
@@ -247,7 +247,7 @@ def test_tables_of_cucm() -> None:
         split_rows(CUCM_CDR, text.replace("dateTimeConnect", "answered").encode())
 
 
-def test_types_with_blanks_behind_the_commas_and_a_comment_are_no_calls() -> None:
+def test_type_row_with_spaces_and_comment_line_are_skipped() -> None:
     names = "cdrRecordType, globalCallID_callManagerId, globalCallID_callId, origLegCallIdentifier, dateTimeOrigination"
     names += ", dateTimeConnect, dateTimeDisconnect, callingPartyNumber, finalCalledPartyNumber"
     types = ", ".join(["INTEGER"] * 7 + ["VARCHAR(50)"] * 2)
@@ -262,20 +262,20 @@ def test_non_table_input_is_named() -> None:
             split_documents(adapter, body)
 
 
-def test_json_is_no_table() -> None:
+def test_json_input_is_rejected_with_a_format_hint() -> None:
     with pytest.raises(EncodingError, match="contains JSON") as caught:
         split_documents(adapter_of(), b'\n[{"Call ID": "c-1"},\n{"Call ID": "c-2"}]')
     assert (caught.value.where, "format" in caught.value.hint) == ("line 2", True)
 
 
-def test_some_rows_of_a_table_are_one_with_its_head() -> None:
+def test_table_head_records_the_delimiter_and_skipped_rows() -> None:
     """What parts the cells of a few rows is told by those that came first."""
     table = TableFormat(has_names=False, rows_left_out=1)
     opened = open_table(table, b"November;;\n\na;b;c\n")
     assert (opened.start, opened.line, opened.head) == (11, 2, b"sep=;\nNovember;;\n")
 
 
-def test_a_row_of_any_length_is_judged_at_once() -> None:
+def test_very_wide_row_is_checked_for_joined_calls_quickly() -> None:
     """Whether it is several calls took a time that grew with the square of its cells."""
     begin_s = time.process_time()
     assert not has_several_calls(["10:00", *["1"] * 30_000])

@@ -52,7 +52,7 @@ def test_connect_watches_the_directory_of_a_capture(capture: Path) -> None:
     assert tomllib.loads(config.read_text())["watch"] == {"pcap": watch}
 
 
-async def test_a_watched_directory_records_no_call_that_damage_has_cut_short(capture: Path) -> None:
+async def test_watched_directory_skips_calls_truncated_by_a_damaged_capture(capture: Path) -> None:
     sip, _, _ = call_with_audio(START_MS + 60_000)
     capture.with_name("damaged.pcap").write_bytes(
         capture_of(call_with_audio(START_MS + 30_000)[0], sip[:-2]) + b"\xff" * 99

@@ -66,7 +66,7 @@ def table(tmp_path):
 
 
 @pytest.mark.slow
-def test_what_becomes_of_each_row(run, table):
+def test_check_reports_the_outcome_of_each_row(run, table):
     status, output, _ = run(table / "calls.csv", "--source", table / "our-pbx.toml", "--rows", 2)
     assert (status, output.splitlines()) == (
         1,
@@ -91,7 +91,7 @@ def test_what_becomes_of_each_row(run, table):
     )
 
 
-def test_where_each_mos_comes_from_or_why_there_is_none(run, table):
+def test_check_explains_the_source_or_absence_of_each_mos(run, table):
     (table / "calls.csv").write_text(
         """Call;Start;Seconds;Talk;From;To;MOS;Codec;RTT;Jitter;Loss
 1;2026-11-24T10:00:00Z;65;60;+442079460101;+12125550142;4.2;PCMA;;;
@@ -125,13 +125,13 @@ def test_where_each_mos_comes_from_or_why_there_is_none(run, table):
     assert "MOS: line 3, 5: calculated by the simplified formula from latency, jitter and loss" in output
 
 
-def test_on_a_terminal_its_owner_sees_what_stands_there(run, table):
+def test_values_are_shown_unmasked_on_a_terminal(run, table):
     _, output, _ = run(table / "calls.csv", "--source", table / "our-pbx.toml", is_terminal=True)
     assert "+442079460101" in output
     assert '"yesterday"' in output
 
 
-def test_json_has_every_call_whole(run, table):
+def test_json_output_has_every_row_unmasked(run, table):
     status, output, _ = run(table / "calls.csv", "--source", table / "our-pbx.toml", "--json")
     told = [json.loads(line) for line in output.splitlines()]
     assert (status, [one["line"] for one in told]) == (1, [8, 3, 4, 5, 6, 7])
@@ -161,7 +161,7 @@ def test_json_has_every_call_whole(run, table):
         ("vq-reports/rfc6035-session.txt", "vq-report"),
     ],
 )
-def test_whose_calls_they_are_is_told_by_the_file(run, file, platform):
+def test_platform_is_detected_from_the_file(run, file, platform):
     _, output, _ = run(FIXTURES / file)
     assert output.splitlines()[0] == f"read as {platform}, detected automatically (override with --source NAME)"
 
@@ -204,19 +204,19 @@ def test_a_line_of_a_log_is_refused_for_the_reason_that_a_post_gets(run, tmp_pat
     assert why in output
 
 
-def test_a_table_of_nobody_known_shows_its_columns(run, table):
+def test_unrecognised_table_error_lists_its_columns(run, table):
     status, _, error = run(table / "calls.csv")
     assert (status, "Its columns are Call, Start, Seconds, Talk, From, To, MOS" in error) == (1, True)
 
 
-def test_what_is_wrong_with_all_of_it_is_an_error(run, table, tmp_path):
+def test_missing_column_unknown_source_or_unreadable_file_is_an_error(run, table, tmp_path):
     (tmp_path / "renamed.csv").write_text(TABLE.replace("Seconds", "Length"))
     assert "expected: Seconds" in run(tmp_path / "renamed.csv", "--source", table / "our-pbx.toml")[2]
     assert "unknown platform" in run(table / "calls.csv", "--source", "nobody")[2]
     assert "cannot be read" in run(table / "none.csv")[2]
 
 
-def test_standard_input_and_the_names_of_the_configuration(run, table, monkeypatch):
+def test_stdin_is_read_with_the_configured_source_and_region(run, table, monkeypatch):
     (table / "agent.toml").write_text(f'region = "GB"\n[sources.mapped.our-pbx]\nfile = "{table / "our-pbx.toml"}"')
     data = TABLE.replace("+442079460101", "020 7946 0101").encode()
     monkeypatch.setattr(sys, "stdin", SimpleNamespace(buffer=io.BytesIO(data)))
@@ -224,6 +224,6 @@ def test_standard_input_and_the_names_of_the_configuration(run, table, monkeypat
     assert json.loads(output.splitlines()[1])["record"]["caller"] == "+442079460101"
 
 
-def test_a_call_that_the_chain_does_not_take_is_refused(run, table):
+def test_call_before_the_record_window_is_refused(run, table):
     (table / "calls.csv").write_text(TABLE.replace("2026-11", "2026-01"))
     assert "before the chain's record window" in run(table / "calls.csv", "--source", table / "our-pbx.toml")[1]

@@ -27,7 +27,7 @@ def run(monkeypatch, capsys):
     return call
 
 
-def test_calls_are_shown_without_what_is_private(run):
+def test_calls_are_shown_with_numbers_masked(run):
     status, output, _ = run("asterisk", SAMPLE, "--timezone", "Europe/Vienna", "--rows", "1")
     assert (status, output.splitlines()[2:6]) == (
         0,
@@ -57,7 +57,7 @@ def test_all_fields_and_notes_are_shown_as_json(run, tmp_path):
     ]
 
 
-def test_refused_rows_and_calls_that_count_once(run, tmp_path):
+def test_refused_and_duplicate_rows_are_reported(run, tmp_path):
     sample = tmp_path / "Master.csv"
     line = SAMPLE.read_text().splitlines()[0]
     sample.write_text("\n".join([line, line, line.replace('"ANSWERED"', '"LOST"')]))
@@ -70,14 +70,14 @@ def test_refused_rows_and_calls_that_count_once(run, tmp_path):
     assert lines[-1] == "3 rows: 1 calls, 1 refused, 1 repeated"
 
 
-def test_mapping_alone(run, tmp_path):
+def test_mapping_is_validated_without_a_sample(run, tmp_path):
     assert run("3cx")[:2] == (0, "the mapping is valid; pass a CDR file to test it\n")
     (tmp_path / "m.toml").write_text("[call]\nwho = 1\n")
     status, _, error = run(tmp_path / "m.toml")
     assert (status, "m.toml: call.who" in error, "unknown key" in error) == (1, True, True)
 
 
-def test_neither_file_nor_preset(run):
+def test_unknown_mapping_name_error_lists_the_presets(run):
     status, _, error = run("4cx")
     assert (status, "4cx" in error, "one of 3cx, " in error) == (1, True, True)
 
@@ -121,7 +121,7 @@ def test_a_sample_without_rows_is_no_success(run, tmp_path):
 
 
 @pytest.mark.parametrize("column", ["id", "from", "at", "s", "mos", "way", "to"])
-def test_nothing_private_is_shown_wherever_it_stands(run, tmp_path, column):
+def test_private_values_are_masked_in_every_column(run, tmp_path, column):
     """A mapping that is wrong takes a number for a codec, a time, a MOS; what is shown has its form only."""
     (tmp_path / "m.toml").write_text(
         f"{SMALL}callee = 'to'\nleg = {{ column = 'way', map = {{ out = 'originating' }} }}\n"

@@ -83,12 +83,12 @@ def commands(tmp_path: Path) -> Commands:
     return Commands(tmp_path)
 
 
-def test_a_record_says_where_the_ledger_has_it(commands: Commands) -> None:
+def test_show_includes_the_ledger_position_if_known(commands: Commands) -> None:
     assert json.loads(commands.said("show", key(1).hex(), "--json"))["record"] == f"{'74' * 32}/1"
     assert json.loads(commands.said("show", key(2).hex(), "--json"))["record"] is None
 
 
-def test_a_disclosed_field_convinces_a_counterparty_and_shows_nothing_else(commands: Commands, tmp_path: Path) -> None:
+def test_disclosed_field_is_verifiable_and_reveals_no_other_field(commands: Commands, tmp_path: Path) -> None:
     said = commands.said("disclose", key(1).hex(), "--field", "caller")
     assert BEN not in said
     assert "call-1" not in said
@@ -113,7 +113,7 @@ def test_a_disclosed_field_convinces_a_counterparty_and_shows_nothing_else(comma
     assert isinstance(commands.refused("disclose", key(1).hex(), "--field", "name"), FieldError)
 
 
-def test_a_value_that_is_no_text_is_disclosed_as_it_is(commands: Commands, tmp_path: Path) -> None:
+def test_non_utf8_value_is_disclosed_unchanged(commands: Commands, tmp_path: Path) -> None:
     part = make_private_part({"caller": "J\udcf6rg"}, [bytes([i]) * 32 for i in range(7)])
     vault = Vault(commands.folder, SECRET)
     vault.store([VaultEntry(key(4), NOVEMBER_MS, b"c" * 32, part)])
@@ -210,7 +210,7 @@ def test_a_number_stored_in_national_form_is_found_and_forgotten(commands: Comma
     assert commands.said("find", "--subject", ANNA, "--region", "GB").startswith("no records found for this subject")
 
 
-def test_holds_and_retention(commands: Commands) -> None:
+def test_hold_defers_shredding_until_it_is_released(commands: Commands) -> None:
     assert commands.said("holds") == "no holds\n"
     commands.said("hold", "--record", key(1).hex(), "--subject", ANNA, "--reason", "dispute 17", "--by", "billing")
     assert json.loads(commands.said("show", key(2).hex(), "--json"))["held"] is True
@@ -360,9 +360,7 @@ def test_holds_and_retention_are_for_dead_letters_too(
     assert b"+12025550123" not in bytes_in(tmp_path)
 
 
-def test_the_spool_is_named_or_in_the_configuration_where_the_vault_is_elsewhere(
-    agents: Commands, tmp_path: Path
-) -> None:
+def test_spool_of_a_relocated_vault_comes_from_option_or_config(agents: Commands, tmp_path: Path) -> None:
     elsewhere = tmp_path / "elsewhere"
     elsewhere.mkdir()
     agents.folder = (tmp_path / "vault").rename(elsewhere / "vault")
@@ -410,7 +408,7 @@ def test_locked_or_missing_vault_is_reported(commands: Commands, tmp_path: Path)
     assert not commands.folder.exists()
 
 
-def test_months() -> None:
+def test_month_ranges_are_expanded_and_invalid_ones_rejected() -> None:
     assert parse_months("2026-11", "--period") == ["2026-11"]
     assert parse_months("2026-11..2027-02", "--period") == ["2026-11", "2026-12", "2027-01", "2027-02"]
     every = parse_months("1970-01..2099-12", "--period")
@@ -493,7 +491,7 @@ def test_cdrs_in_a_backup_are_found_without_changing_it(
     assert bytes_in(backup) == before
 
 
-def test_documents_of_what_was_forgotten_are_found(agents: Commands, tmp_path: Path) -> None:
+def test_verify_reports_only_documents_received_before_the_erasure(agents: Commands, tmp_path: Path) -> None:
     """Those that were there before; whoever calls later is new."""
     agents.said("shred", "--subject", ANNA, "--region", "GB", "--reason", "letter 9")
     later_ms = now_ms() + 60_000

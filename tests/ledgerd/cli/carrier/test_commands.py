@@ -63,7 +63,7 @@ def test_a_mistake_is_refused_before_an_invitation_exists(tmp_path, command, err
 @pytest.mark.parametrize(
     "words", ["beta 203.0.113.7", "beta channel=beta-*", "beta outgoing:trunk=beta-*", "alpha trunk=customer-*"]
 )
-def test_a_trunk_that_leaves_no_doubt_about_who_pays_gets_no_warning(tmp_path, words):
+def test_trunk_with_an_unambiguous_direction_gets_no_warning(tmp_path, words):
     result = run(f"trunks assign {words}", two_carriers(tmp_path)[0].carrier.path)
     assert (result.exit_code, result.stderr) == (0, "")
 

@@ -22,7 +22,7 @@ GROUPS = [
 
 
 @pytest.mark.parametrize(("app", "group"), GROUPS, ids=lambda each: "-".join(each) if isinstance(each, list) else "")
-def test_no_command_is_described_by_half_a_sentence(app, group: list[str]) -> None:  # type: ignore[no-untyped-def]
+def test_command_summaries_in_help_are_not_truncated(app, group: list[str]) -> None:  # type: ignore[no-untyped-def]
     done = CliRunner().invoke(app, [*group, "--help"], env={"COLUMNS": "80"})
     before, _, after = done.output.partition("Show this message and exit.\n")
     # ledgerd lists its commands before its options.

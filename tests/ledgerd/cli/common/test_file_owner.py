@@ -35,7 +35,7 @@ def of_others(directory: Path) -> list[str]:
     return [path.name for path in directory.rglob("*") if path.lstat().st_uid != SERVICE]
 
 
-def test_a_service_can_read_what_is_left_of_its_files(tmp_path: Path) -> None:
+def test_spool_files_keep_their_owner_after_a_command_run_as_root(tmp_path: Path) -> None:
     """After the letter of a subscriber the agent did not start again: the month's keys were root's."""
     spool, secret = tmp_path / "spool", tmp_path / "secret"
     secret.write_text(SECRET.hex())
@@ -60,7 +60,7 @@ def test_a_service_can_read_what_is_left_of_its_files(tmp_path: Path) -> None:
     assert of_others(spool) == []
 
 
-def test_the_keys_of_settlement_stay_with_its_service(tmp_path: Path) -> None:
+def test_settlement_key_files_keep_the_service_as_owner(tmp_path: Path) -> None:
     folder, secret = tmp_path / "ledger-settle", tmp_path / "secret"
     secret.write_text(SECRET.hex())
     folder.mkdir()
@@ -71,7 +71,7 @@ def test_the_keys_of_settlement_stay_with_its_service(tmp_path: Path) -> None:
     assert of_others(folder) == []
 
 
-def test_nothing_behind_a_link_is_given_away(tmp_path: Path) -> None:
+def test_link_targets_keep_their_owner(tmp_path: Path) -> None:
     directory, secret, folder = tmp_path / "spool", tmp_path / "secret", tmp_path / "folder"
     directory.mkdir()
     folder.mkdir()

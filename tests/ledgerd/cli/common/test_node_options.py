@@ -30,7 +30,7 @@ def test_node_and_trust_options_have_the_same_names_everywhere() -> None:
     assert [name for name in asking if not {"--url", "--node", "--ca-file"} <= COMMANDS[name]] == []
 
 
-def test_whoever_is_named_is_asked_and_the_environment_only_where_nobody_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_urls_come_from_options_then_environment_then_default(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LEDGERCTL_URL", "http://c http://d")
     assert choose_urls(["http://a"], ["http://b"]) == ["http://a", "http://b"]
     assert choose_urls(None, None) == ["http://c", "http://d"]

@@ -15,7 +15,7 @@ STEERING = "a\x1b]0;title\x07\x9b31m\r\x7f\u202e"
 """It names the window, writes in red, begins the line anew, and turns what follows around."""
 
 
-def test_nothing_that_is_printed_steers_a_terminal(capsys: pytest.CaptureFixture[str]) -> None:
+def test_terminal_control_characters_are_never_printed(capsys: pytest.CaptureFixture[str]) -> None:
     print_line(f"{STEERING}\tb\nc \u00e9")
     print_error(ConfigError(STEERING, where=STEERING, expected=STEERING, actual=STEERING, hint=STEERING))
     print_facts({"name": STEERING})
@@ -25,7 +25,7 @@ def test_nothing_that_is_printed_steers_a_terminal(capsys: pytest.CaptureFixture
     assert "\tb\nc \u00e9\n" in shown
 
 
-def test_json_says_the_same_as_before(capsys: pytest.CaptureFixture[str]) -> None:
+def test_escaping_control_characters_preserves_json_values(capsys: pytest.CaptureFixture[str]) -> None:
     print_line(json.dumps({"name": STEERING}, ensure_ascii=False))
     assert json.loads(capsys.readouterr().out) == {"name": STEERING}
 

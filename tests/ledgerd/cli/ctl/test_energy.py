@@ -26,7 +26,7 @@ def run(*arguments: str) -> str:
     return done.stdout
 
 
-def test_the_commands_of_the_guide_print_what_it_says() -> None:
+def test_command_output_matches_the_guide() -> None:
     blocks = [block.split("\n\n")[0] for block in GUIDE.split("    $ ledgerctl ")[1:]]
     assert len(blocks) == 5
     for block in blocks:
@@ -43,7 +43,7 @@ def test_the_commands_of_the_guide_print_what_it_says() -> None:
         ("--server-mw 850000 --duration 3600", ["MJ", "g", "CO2e"], ["6.120", "47.787"], ["6.120", "1000.622"]),
     ],
 )
-def test_places_are_compared_in_units_that_show_digits(
+def test_pops_table_scales_its_units_to_the_values(
     options: str, units: list[str], oslo: list[str], warsaw: list[str]
 ) -> None:
     printed = run("energy", "pops", "--pop", "oslo=NO", "--pop", "warsaw=PL", *options.split())
@@ -69,7 +69,7 @@ def test_defaults_and_zones_as_json() -> None:
     assert [row["mg_per_kwh"] for row in zones] == sorted(row["mg_per_kwh"] for row in zones)
 
 
-def test_two_fields_make_a_profile() -> None:
+def test_device_class_and_grid_zone_are_enough_for_a_profile() -> None:
     profile = parse_energy_profile({"device_class": "smartphone", "grid_zone": "GB"}, carbon_basis="direct")
     assert profile is not None
     assert (profile.device_mw, profile.server_mw, profile.intensity_table) == (1_000, 0, "desnz-2025")
@@ -87,7 +87,7 @@ def test_two_fields_make_a_profile() -> None:
         (2, "direct", ("US-TX", "egrid-2023")),
     ],
 )
-def test_a_state_has_the_table_of_the_chain_or_counts_as_its_country(
+def test_us_state_falls_back_to_its_country_without_a_pinned_table(
     version: int, basis: str, found: tuple[str, str]
 ) -> None:
     rules = default_rule_set_pin(basis, version)
@@ -96,7 +96,7 @@ def test_a_state_has_the_table_of_the_chain_or_counts_as_its_country(
     assert (profile.grid_zone, profile.intensity_table) == found
 
 
-def test_a_conference_sends_by_its_topology() -> None:
+def test_conference_network_energy_depends_on_the_topology() -> None:
     """An hour of 1 Mbit/s a stream between four: at 50 nJ a bit 180 J for each stream on each line."""
     found = json.loads(run("energy", "conference", "--participants", "4", "--kbps", "1000", "--json"))
     assert {one["topology"]: one["network_mj"] for one in found} == {
@@ -106,7 +106,7 @@ def test_a_conference_sends_by_its_topology() -> None:
     }
 
 
-def test_a_telephone_counts_with_its_energy_star_allowance() -> None:
+def test_phone_power_includes_energy_star_feature_allowances() -> None:
     """Version 3.0: 2.0 W, 2.5 W for a conference telephone; a port 1.0 W, a handset 0.3 W, a proxy 0.3 or 0.5 W."""
     for device_class, features, power_mw in (
         ("phone", [], 2_000),

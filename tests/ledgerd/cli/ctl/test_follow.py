@@ -55,7 +55,7 @@ def no_answer(_question: str, _answer: Any) -> Any:
     raise ApiFault("no response from the node: refused", status=0)
 
 
-def test_once(run: Run, cluster: Cluster) -> None:
+def test_once_prints_voting_sets_and_final_blocks_then_exits(run: Run, cluster: Cluster) -> None:
     status, lines, err = run("http://a", "--once")
     assert (status, len(lines)) == (0, 4 + 59 + 1)
     assert lines[0] == "voters set 1 takes over at height 17: +echo -delta; 4 voting"
@@ -68,7 +68,7 @@ def test_once(run: Run, cluster: Cluster) -> None:
     assert err.endswith("from genesis\n")
 
 
-def test_json_lines(run: Run) -> None:
+def test_json_option_prints_one_event_per_line(run: Run) -> None:
     status, lines, _ = run("http://a", "--once", "--json")
     events = [json.loads(line) for line in lines]
     assert (status, [event["event"] for event in events]) == (0, ["voters"] * 4 + ["final"] * 59 + ["ok"])
@@ -97,12 +97,12 @@ def test_a_damaged_checkpoint_is_not_written_over(run: Run, tmp_path: Path) -> N
         assert (caught.value.where, file.read_text()) == (str(file), text)
 
 
-def test_several_nodes(run: Run) -> None:
+def test_agreeing_nodes_are_counted_in_the_verdict(run: Run) -> None:
     status, lines, _ = run("http://a", "http://b", "--once")
     assert (status, len(lines), lines[-1].endswith("; 2 of 2 nodes agree")) == (0, 4 + 59 + 1, True)
 
 
-def test_one_that_does_not_answer(run: Run, sources: dict[str, PeerSource]) -> None:
+def test_unresponsive_node_exits_with_status_3(run: Run, sources: dict[str, PeerSource]) -> None:
     sources["http://b"].forge = no_answer
     status, lines, err = run("http://a", "http://b", "--once")
     assert (status, lines[-1].endswith("; 1 of 2 nodes agree")) == (3, True)

@@ -114,7 +114,7 @@ COMMANDS: dict[str, tuple[list[object], str, dict[str, Any]]] = {
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_what_a_command_signs(ctl: Ctl, tmp_path: Path, name: str) -> None:
+def test_each_command_signs_the_expected_transaction(ctl: Ctl, tmp_path: Path, name: str) -> None:
     arguments, kind, payload = COMMANDS[name]
     status, said, _ = ctl(*arguments, *offline(), "--out", tmp_path / "tx", "--json")
     assert status == 0
@@ -165,7 +165,7 @@ PROPOSALS: dict[str, tuple[list[object], dict[str, Any]]] = {
 
 
 @pytest.mark.parametrize("name", PROPOSALS)
-def test_what_is_proposed(ctl: Ctl, tmp_path: Path, name: str) -> None:
+def test_propose_signs_the_expected_proposal_and_expiry(ctl: Ctl, tmp_path: Path, name: str) -> None:
     arguments, proposal = PROPOSALS[name]
     assert ctl("propose", *arguments, "--days", "30", *offline(), "--out", tmp_path / "tx")[0] == 0
     checked = check((tmp_path / "tx").read_bytes())
@@ -187,7 +187,7 @@ def test_what_is_proposed(ctl: Ctl, tmp_path: Path, name: str) -> None:
         (21, "With 21 seats the chain tolerates 6 failures\n"),
     ],
 )
-def test_who_proposes_seats_is_told_what_the_number_costs(ctl: Ctl, count: int, said: str) -> None:
+def test_seats_proposal_states_the_resulting_fault_tolerance(ctl: Ctl, count: int, said: str) -> None:
     status, shown, warned = ctl("propose", "seats", count, *offline(), "--dry-run", "--json")
     assert (status, json.loads(shown)["payload"]["seats"]) == (0, count)
     assert warned.startswith(said)
@@ -214,7 +214,7 @@ def test_a_file_is_never_written_over(ctl: Ctl, tmp_path: Path) -> None:
     assert (tmp_path / "tx").read_text() == "mine"
 
 
-def test_its_lifetime_is_as_asked_for(ctl: Ctl, tmp_path: Path) -> None:
+def test_valid_minutes_sets_the_transaction_lifetime(ctl: Ctl, tmp_path: Path) -> None:
     assert ctl("delegate", "--none", *offline(), "--out", tmp_path / "tx", "--valid-minutes", "5")[0] == 0
     envelope = decode((tmp_path / "tx").read_bytes(), Transaction).envelope
     assert envelope.expires_ms - envelope.created_ms == 300_000
@@ -236,7 +236,9 @@ def test_its_lifetime_is_as_asked_for(ctl: Ctl, tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_cannot_be_signed(ctl: Ctl, tmp_path: Path, arguments: list[object], words: str) -> None:
+def test_invalid_arguments_are_rejected_and_no_file_is_written(
+    ctl: Ctl, tmp_path: Path, arguments: list[object], words: str
+) -> None:
     status, said, error = ctl(*arguments, *offline(), "--out", tmp_path / "tx")
     assert (status, said, words in error) == (1, "", True), error
     assert list(tmp_path.iterdir()) == []
@@ -247,13 +249,13 @@ def test_without_a_node_the_member_must_be_named(ctl: Ctl, tmp_path: Path) -> No
     assert "--member: this option is required" in ctl("delegate", "--none", *options)[2]
 
 
-def test_a_file_that_is_no_transaction(ctl: Ctl, tmp_path: Path) -> None:
+def test_invalid_or_missing_transaction_file_is_rejected(ctl: Ctl, tmp_path: Path) -> None:
     (tmp_path / "tx").write_bytes(b"\x93\x01\x02\x03")
     assert ctl("submit-transaction", tmp_path / "tx")[0] == 1
     assert "cannot be read" in ctl("submit-transaction", tmp_path / "none")[2]
 
 
-def test_nobody_answers(ctl: Ctl) -> None:
+def test_unreachable_node_is_reported(ctl: Ctl) -> None:
     status, said, error = ctl("delegate", "--none", "--key", KEY, "--node", "http://127.0.0.1:1")
     assert (status, said, "no response from the node" in error) == (1, "", True)
 
@@ -342,7 +344,7 @@ def test_weakening_the_chain_needs_confirmation(
         confirm_weaker_chain(signer, change)
 
 
-def test_who_ends_the_only_delegation_to_a_candidate_takes_its_seat() -> None:
+def test_ending_the_only_delegation_unseats_the_candidate() -> None:
     weights = {"alpha": {"alpha": 1}, "beta": {"alpha": 1, "beta": 1}, "gamma": {"gamma": 1}}
     candidates = [{"member_id": name, "delegated_by": by} for name, by in weights.items()]
     signer = TransactionSubmitter(
@@ -352,7 +354,7 @@ def test_who_ends_the_only_delegation_to_a_candidate_takes_its_seat() -> None:
         assert effect_of_delegation(signer, weights_after) == EffectOnElection(lost)
 
 
-def test_what_is_said_of_an_open_proposal() -> None:
+def test_open_proposal_status_shows_the_missing_approvals() -> None:
     entry = {
         "proposal_id": "ab" * 32,
         "proposal": {"expires_ms": 1_795_250_000_000},
@@ -371,7 +373,7 @@ def test_what_is_said_of_an_open_proposal() -> None:
     assert second.endswith(f"ledgerctl approve {'ab' * 32}")
 
 
-def test_what_is_said_of_a_proposal_that_was_carried_out() -> None:
+def test_applied_proposal_status_shows_height_and_next_election() -> None:
     answers = {"/v1/proposals": {"proposals": []}, "/v1/producers": {"next_epoch_ms": 3_600_000, "next_epoch_slot": 9}}
     first, second = proposal_status_lines(
         TransactionSubmitter([FakeClient(answers)], PrivateKey.from_seed(b"x")), "ab" * 32, 7
@@ -380,7 +382,7 @@ def test_what_is_said_of_a_proposal_that_was_carried_out() -> None:
     assert second.startswith("Changes to weights or seats take effect at the next election, in the first block from")
 
 
-def test_what_is_said_of_a_transaction_that_was_not_final() -> None:
+def test_not_final_error_distinguishes_expiry_from_timeout() -> None:
     assert "the transaction expired" in not_final_error(TransactionProgress("expired", None), "ab", "then").what
     error = not_final_error(TransactionProgress("stored", None), "ab", "then")
     assert (error.what, error.actual) == ("timed out waiting for finality", "stored")
@@ -391,7 +393,7 @@ def test_keys_by_id_or_by_file() -> None:
     assert parse_key_id(str(NODE)) == STATE.candidates["alpha"].key_id
 
 
-def test_the_guide_shows_every_command_that_governs() -> None:
+def test_guide_shows_the_key_candidate_and_admission_commands() -> None:
     shown = {" ".join(words[1:3]) for words in commands_of("".join(read_page(page) for page in ("keys", "members")))}
     wanted = {"key add", "key rotate", "key revoke", "candidate stand", "candidate withdraw", "propose admit"}
     assert wanted - shown == set()

@@ -35,7 +35,7 @@ def refused(*arguments: str) -> ConfigError:
     return done.exception
 
 
-def test_the_commands_of_the_guide_print_what_it_says() -> None:
+def test_command_output_matches_the_guide() -> None:
     examples = re.findall(r"^    \$ ledgerctl mos (.+)\n((?:    .*\n|\n)+)", GUIDE, flags=re.MULTILINE)
     assert len(examples) == 2
     for arguments, expected in examples:

@@ -14,7 +14,7 @@ from ledgerd.remote.decision_text import rule_text
 GUIDE = (Path(__file__).parents[4] / "docs" / "operate" / "members.md").read_text(encoding="utf-8")
 
 
-def test_the_guide_shows_what_is_printed(ctl: Any) -> None:
+def test_rule_command_output_matches_the_guide(ctl: Any) -> None:
     (block,) = [block.split("\n\n")[0] for block in GUIDE.split("    $ ledgerctl ")[1:] if block.startswith("rule")]
     command, said = block.splitlines()
     done = ctl(*shlex.split(command))
@@ -33,7 +33,7 @@ def test_the_guide_shows_what_is_printed(ctl: Any) -> None:
         ('energy.grid_zone == "GB"', 'energy.grid_zone is "GB"'),
     ],
 )
-def test_in_words(rule: str, words: str) -> None:
+def test_rule_is_rendered_in_plain_english(rule: str, words: str) -> None:
     assert rule_text(parse_rule(rule)) == words
 
 
@@ -45,7 +45,7 @@ def test_in_words(rule: str, words: str) -> None:
         ("end_ms", "must be a condition", 1),
     ],
 )
-def test_a_mistake_and_its_place(ctl: Any, rule: str, what: str, place: int) -> None:
+def test_rule_error_gives_the_character_position(ctl: Any, rule: str, what: str, place: int) -> None:
     done = ctl("rule", "check", rule)
     assert done.status == 1
     assert what in done.err
@@ -64,7 +64,7 @@ def test_a_mistake_and_its_place(ctl: Any, rule: str, what: str, place: int) -> 
         ('service == "a = b"', 'For the syntax and fields, see docs/spec/rules.md, "Written rules"'),
     ],
 )
-def test_what_to_do_about_a_mistake(ctl: Any, rule: str, advice: str) -> None:
+def test_rule_error_suggests_a_correction(ctl: Any, rule: str, advice: str) -> None:
     done = ctl("rule", "check", rule)
     assert (done.status, done.out) == (1, "")
     assert "  where: RULE\n" in done.err
@@ -80,7 +80,7 @@ def test_what_to_do_about_a_mistake(ctl: Any, rule: str, advice: str) -> None:
         ("end_ms - setup_ms > 14_400_000", False),
     ],
 )
-def test_calls_that_nobody_answered_are_not_forgotten(ctl: Any, rule: str, is_noted: bool) -> None:
+def test_check_warns_if_a_rule_overlooks_unanswered_calls(ctl: Any, rule: str, is_noted: bool) -> None:
     """They would seem to have lasted since 1970."""
     done = ctl("rule", "check", rule)
     assert done.status == 0

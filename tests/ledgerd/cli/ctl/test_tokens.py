@@ -24,7 +24,7 @@ def file(ctl, tmp_path: Path) -> Path:
     return path
 
 
-def test_the_list_says_who_has_one_for_what_and_until_when(ctl, file: Path) -> None:
+def test_list_shows_name_roles_and_expiry_of_each_token(ctl, file: Path) -> None:
     assert [line.split() for line in ctl("token", "list", "--file", file).out.splitlines()] == [
         ["name", "roles", "ends"],
         ["kamailio-1", "submit", "never"],
@@ -39,7 +39,7 @@ def test_the_list_says_who_has_one_for_what_and_until_when(ctl, file: Path) -> N
     assert not any(token.sha256 in json.dumps(listed) for token in read_tokens(file))
 
 
-def test_an_end_is_given_changed_and_taken_back(ctl, file: Path) -> None:
+def test_token_expiry_can_be_set_and_removed(ctl, file: Path) -> None:
     assert ctl("token", "until", "kamailio-1", f"{LATER}T12:00", "--file", file).out == (
         f"kamailio-1 expires {LATER} 12:00:00 UTC\n"
     )

@@ -23,7 +23,7 @@ def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def test_the_development_chain_is_never_taken_silently(capsys: pytest.CaptureFixture[str]) -> None:
+def test_implicit_use_of_the_development_genesis_is_announced(capsys: pytest.CaptureFixture[str]) -> None:
     shutil.copy(DEVELOPMENT, "genesis.json")
     chain_id = chain_id_of(trusted_genesis(None)).hex()
     told = f"genesis: genesis.json; chain {chain_id}, a development chain with publicly known keys\n"
@@ -48,7 +48,7 @@ def test_node_of_another_chain_is_not_reported_as_dishonest(monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("begin", ['{"version": 3, "chain_id": "%s"}', "ledgerd/%s\n20\n"], ids=["receipt", "note"])
-def test_a_receipt_or_note_of_another_chain_is_not_false(begin: str) -> None:
+def test_target_of_another_chain_asks_for_a_genesis_file(begin: str) -> None:
     shutil.copy(DEVELOPMENT, "genesis.json")
     target, own = Path("target"), chain_id_of(trusted_genesis(None)).hex()
     target.write_text(begin % own)
@@ -61,6 +61,6 @@ def test_a_receipt_or_note_of_another_chain_is_not_false(begin: str) -> None:
     load_genesis(None, "target", Path("genesis.json"))
 
 
-def test_without_a_file_there_is_nothing_to_trust() -> None:
+def test_missing_genesis_file_is_an_error() -> None:
     with pytest.raises(ConfigError, match="a genesis file is required"):
         trusted_genesis(None)

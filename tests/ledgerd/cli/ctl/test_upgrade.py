@@ -40,14 +40,14 @@ def state_of(genesis: Genesis = WORLD.genesis, *, version: int = 1, decisions: i
     }
 
 
-def test_the_newest_version_from_now_on() -> None:
+def test_decision_defaults_to_the_newest_version_and_current_epoch() -> None:
     """Epochs are ten seconds here."""
     assert make_decision(state_of(), NOTHING) == Decision(1, VERSION_NEWEST, None, None, 40, 40 + 8_640)
     later = NOTHING._replace(after_ms=15_000, open_ms=10_000)
     assert make_decision(state_of(), later) == Decision(1, VERSION_NEWEST, None, None, 42, 43)
 
 
-def test_other_rules_and_parameters() -> None:
+def test_decision_includes_the_requested_rules_and_parameters() -> None:
     wish = RuleChangeRequest(0, "newest", ("heartbeat_slots=60", "carbon_basis=direct"), 0, DAY_MS)
     decision = make_decision(state_of(version=2, decisions=3), wish)
     assert decision.parameters is not None
@@ -71,7 +71,7 @@ def test_other_rules_and_parameters() -> None:
         (NOTHING._replace(parameters=("carbon_basis=direct",)), "--set carbon_basis"),
     ],
 )
-def test_wishes_that_make_no_sense(wish: RuleChangeRequest, where: str) -> None:
+def test_invalid_upgrade_request_is_rejected(wish: RuleChangeRequest, where: str) -> None:
     with pytest.raises(ConfigError) as caught:
         make_decision(state_of(version=VERSION_NEWEST), wish)
     assert caught.value.where == where
@@ -87,7 +87,7 @@ def test_wishes_that_make_no_sense(wish: RuleChangeRequest, where: str) -> None:
         ("heartbeat_slots=-1", "--set heartbeat_slots: Expected int >= 1"),
     ],
 )
-def test_what_is_said_of_a_parameter_that_cannot_be(text: str, sentence: str) -> None:
+def test_invalid_parameter_error_states_the_expected_value(text: str, sentence: str) -> None:
     with pytest.raises(ConfigError) as caught:
         make_decision(state_of(version=VERSION_NEWEST), NOTHING._replace(parameters=(text,)))
     assert caught.value.sentence() == sentence
@@ -101,7 +101,7 @@ def test_parameters_can_be_set_by_the_names_of_the_genesis_options() -> None:
     assert (parameters.block_bytes_max, parameters.member_share_milli, parameters.producer_count) == (2 << 20, 500, 7)
 
 
-def test_written_rules_come_and_go() -> None:
+def test_written_rules_can_be_added_replaced_and_dropped() -> None:
     short, long = (
         WrittenRule("short", RuleEffect.FLAG, "end_ms < 9"),
         WrittenRule("long", RuleEffect.FLAG, "end_ms > 9"),
@@ -147,7 +147,7 @@ class Desk:
         return {"decisions": self.known}
 
 
-def test_what_is_signed() -> None:
+def test_consent_and_withdrawal_are_signed_and_posted() -> None:
     signer: Any = Desk()
     decision = Decision(1, 2, None, None, 0, 9)
     decision_id = decision_id_of(WORLD.chain_id, decision)
@@ -170,7 +170,7 @@ def test_a_consent_that_is_not_counted() -> None:
     submit_signature(signer, decision)
 
 
-def test_another_node_is_told_where_the_first_is_down() -> None:
+def test_signature_goes_to_the_next_node_if_the_first_is_down() -> None:
     class Down:
         def post(self, *_: object, **__: object) -> None:
             raise ApiFault("no answer", status=0, where="http://127.0.0.1:1")
@@ -181,7 +181,7 @@ def test_another_node_is_told_where_the_first_is_down() -> None:
     assert len(signer.posted) == 1
 
 
-def test_what_people_see_of_what_is_in_force() -> None:
+def test_status_shows_the_protocol_version_and_rules_in_force() -> None:
     written = [
         WrittenRule("long", RuleEffect.REFUSE, "end_ms > 9"),
         WrittenRule("short", RuleEffect.FLAG, "end_ms < 9"),
@@ -194,7 +194,7 @@ def test_what_people_see_of_what_is_in_force() -> None:
     ]
 
 
-def test_what_people_see() -> None:
+def test_open_decision_shows_changes_approvals_and_readiness() -> None:
     parameters = replace(WORLD.genesis.parameters, heartbeat_slots=77)
     one = {
         "decision_id": "5d01",
@@ -252,7 +252,7 @@ def test_signer_sees_the_change_to_each_rule() -> None:
     assert changes(rules=replace(pin, tables=[*pin.tables, added_table])) == ["table a-later-one: added"]
 
 
-def test_a_token_file_that_is_named_goes_before_the_environment(tmp_path: Path, monkeypatch: Any) -> None:
+def test_token_file_takes_precedence_over_the_environment(tmp_path: Path, monkeypatch: Any) -> None:
     (tmp_path / "token").write_text("lt_file\n")
     monkeypatch.setenv("LEDGERCTL_TOKEN", "lt_environment")
     assert read_token("lt_environment", str(tmp_path / "token")) == "lt_file"

@@ -21,7 +21,7 @@ RULES = DisputeRules(30, OverdueOutcome.DROPPED, None)
 AGREED = AgreementEntry(2, 20_000, None, b"\x02" * 32, [b"\x02" * 33] * 2, RULES)
 
 
-def test_a_program_is_told_what_was_done(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mailbox_and_end_commands_support_json_output(monkeypatch: pytest.MonkeyPatch) -> None:
     """Commands that change something take ``--json`` as those that show something do."""
     ended = replace(AGREED, last_day=20_100)
     member = SimpleNamespace(member_id="alfa", publish_mailbox_key=lambda: True, end_agreement=lambda _other: ended)
@@ -37,7 +37,7 @@ def test_a_program_is_told_what_was_done(monkeypatch: pytest.MonkeyPatch) -> Non
     assert run("end", "bravo") == "Agreement 2 with bravo ended; its last day is 2025-01-12.\n"
 
 
-def test_keys_of_coming_days_stay_while_an_agreement_goes_on(tmp_path: Path) -> None:
+def test_forget_refuses_to_delete_future_keys_of_an_active_agreement(tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("00" * 32)
     book = KeyStore(tmp_path, bytes(32))

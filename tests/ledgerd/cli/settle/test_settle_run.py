@@ -16,20 +16,20 @@ from ledgerd.settlement.service.database_socket import DatabaseRequest, request_
 
 
 @pytest.mark.parametrize("is_first", [True, False])
-def test_no_name_steers_a_terminal(capsys: pytest.CaptureFixture[str], is_first: bool) -> None:
+def test_control_characters_in_differences_are_escaped(capsys: pytest.CaptureFixture[str], is_first: bool) -> None:
     names = ("why", "direction", "prefix", "seconds_ours", "seconds_theirs", "worth", "currency")
     row = dict.fromkeys(names) | {"start": "2027-01-04T09:12:41Z", "partner": "bravo", "outcome": "only-ours"}
     _print_differences([{**row, "destination": "France\x9b2J"}], as_json=False, is_first=is_first)
     assert "France\\x9b2J" in capsys.readouterr().out
 
 
-def test_a_file_without_tables_is_an_error_in_words(tmp_path: Path) -> None:
+def test_database_without_tables_gets_a_readable_error(tmp_path: Path) -> None:
     duckdb.connect(str(tmp_path / FILE_NAME)).close()
     with pytest.raises(StoreError, match="cannot open the settlement database"):
         request_database(tmp_path, DatabaseRequest())
 
 
-def test_only_levels_that_there_are_can_be_logged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unknown_log_level_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     levels: list[str] = []
     monkeypatch.setattr("ledgerd.runtime.logs.set_up_logs", lambda level, _form: levels.append(level))
     # Without keys it ends before it asks a node.
@@ -59,7 +59,7 @@ def test_alert_options_are_validated(
     assert said in str(found.exception)
 
 
-def test_options_that_mean_nothing_are_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_options_without_effect_get_a_warning(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.runtime.logs.set_up_logs", lambda *_: None)
     token = tmp_path / "token"
     token.write_text("lt_x")

@@ -32,7 +32,7 @@ __all__ = ["data_dir", "export", "genesis", "genesis_file", "original", "receipt
         ("EXPORT --help", "--help"),
     ],
 )
-def test_the_subcommand_is_recognised(
+def test_earlier_command_line_behaves_like_its_subcommand(
     released: str, today: str, run: Run, data_dir: Path, export: Path, receipt: Path, genesis_file: Path
 ) -> None:
     places = {"DATA": data_dir, "EXPORT": export, "RECEIPT": receipt, "GENESIS": genesis_file}
@@ -64,9 +64,7 @@ def test_the_subcommand_is_recognised(
         ("http://127.0.0.1:1 --since 1:00 --resume state", "--resume: this option has no effect: only proofs"),
     ],
 )
-def test_options_that_mean_nothing_together_are_refused(
-    line: str, said: str, run: Run, export: Path, receipt: Path
-) -> None:
+def test_incompatible_options_are_refused(line: str, said: str, run: Run, export: Path, receipt: Path) -> None:
     status, _, err = run(*({"EXPORT": export, "RECEIPT": receipt}.get(word, word) for word in line.split()))
     assert (status, said in " ".join(err.split())) == (2, True)
 

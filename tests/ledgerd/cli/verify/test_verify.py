@@ -80,18 +80,22 @@ def ok(original: Parts) -> str:
     return f"OK: 14 blocks, 110 records (26 void), 1 election, final at height 14 id {original.head.final_id.hex()}\n"
 
 
-def test_a_directory(run: Run, data_dir: Path, genesis_file: Path, ok: str) -> None:
+def test_valid_data_directory_passes(run: Run, data_dir: Path, genesis_file: Path, ok: str) -> None:
     assert run("chain", data_dir, "--genesis", genesis_file)[:2] == (0, ok)
 
 
-def test_an_export(run: Run, export: Path, genesis_file: Path, genesis: Genesis, ok: str) -> None:
+def test_valid_export_passes_with_a_given_or_embedded_genesis(
+    run: Run, export: Path, genesis_file: Path, genesis: Genesis, ok: str
+) -> None:
     assert run("chain", export, "--genesis", genesis_file)[:2] == (0, ok)
     status, out, err = run("chain", export)
     assert (status, out) == (0, ok)
     assert f"embedded in {export}; chain {chain_id_of(genesis).hex()}" in err
 
 
-def test_a_receipt(run: Run, receipt: Path, genesis_file: Path, tmp_path: Path) -> None:
+def test_valid_receipt_passes_and_its_call_is_shown(
+    run: Run, receipt: Path, genesis_file: Path, tmp_path: Path
+) -> None:
     report = tmp_path / "report.json"
     status, out, err = run("receipt", receipt, "--genesis", genesis_file, "--json", report)
     assert (status, out.startswith("OK: record 5 of transaction "), out.count("\n")) == (0, True, 1)
@@ -111,7 +115,7 @@ def test_a_receipt_of_another_chain(run: Run, receipt: Path, genesis: Genesis, t
     assert (status, out.startswith(verdict)) == (1, True)
 
 
-def test_a_receipt_that_another_program_saved(run: Run, receipt: Path, genesis_file: Path) -> None:
+def test_receipt_with_bom_and_crlf_passes_but_utf16_is_refused(run: Run, receipt: Path, genesis_file: Path) -> None:
     """With a byte order mark and other ends of lines; in UTF-16 it is named as what it is."""
     text = receipt.read_text().replace("\n", "\r\n")
     receipt.write_bytes(text.encode("utf-8-sig"))
@@ -125,7 +129,7 @@ def test_a_receipt_that_another_program_saved(run: Run, receipt: Path, genesis_f
     assert (status, err.endswith(". The file is encoded as UTF-16. Save it as UTF-8\n")) == (2, True)
 
 
-def test_a_forged_receipt(run: Run, receipt: Path, genesis_file: Path, tmp_path: Path) -> None:
+def test_forged_receipt_fails(run: Run, receipt: Path, genesis_file: Path, tmp_path: Path) -> None:
     document = json.loads(receipt.read_bytes())
     document["record"]["end_ms"] += 60_000
     receipt.write_text(json.dumps(document))
@@ -154,7 +158,9 @@ def test_the_first_difference_is_named(run: Run, parts: Parts, export: Path, tmp
     assert (document["ok"], document["height"], document["first_difference"]["field"]) == (False, 8, "totals.talk_ms")
 
 
-def test_damage_is_named_as_such(run: Run, data_dir: Path, genesis_file: Path, tmp_path: Path) -> None:
+def test_truncated_segment_is_reported_as_a_damaged_store(
+    run: Run, data_dir: Path, genesis_file: Path, tmp_path: Path
+) -> None:
     copy = Path(shutil.copytree(data_dir, tmp_path / "data"))
     segment = copy / "segments" / "00000000.seg"
     segment.write_bytes(segment.read_bytes()[:-1])
@@ -162,7 +168,7 @@ def test_damage_is_named_as_such(run: Run, data_dir: Path, genesis_file: Path, t
     assert (status, out.startswith(f"NOT OK: damaged store at height 1, {segment}: ")) == (1, True)
 
 
-def test_a_cut_export(run: Run, export: Path) -> None:
+def test_truncated_export_is_reported_as_damaged(run: Run, export: Path) -> None:
     data = export.read_bytes()
     for size, begin in ((len(data) // 2, "NOT OK: damaged store at height "), (40, "NOT OK: damaged: ")):
         export.write_bytes(data[:size])
@@ -170,20 +176,22 @@ def test_a_cut_export(run: Run, export: Path) -> None:
         assert (status, out.startswith(begin), "is truncated" in out) == (1, True, True)
 
 
-def test_another_genesis(run: Run, export: Path, genesis: Genesis, tmp_path: Path) -> None:
+def test_export_fails_against_a_different_genesis(run: Run, export: Path, genesis: Genesis, tmp_path: Path) -> None:
     other = tmp_path / "other.json"
     other.write_bytes(genesis_to_json(msgspec.structs.replace(genesis, name="another")))
     status, out, _ = run("chain", export, "--genesis", other)
     assert (status, out.startswith("NOT OK: height 0, field genesis: ")) == (1, True)
 
 
-def test_an_export_with_a_broken_genesis(run: Run, parts: Parts, export: Path) -> None:
+def test_export_with_a_malformed_genesis_is_reported_as_damaged(run: Run, parts: Parts, export: Path) -> None:
     export.write_bytes(longer_spelling(parts.to_export()))
     status, out, _ = run("chain", export)
     assert (status, out.startswith("NOT OK: damaged: ")) == (1, True)
 
 
-def test_known_heads(run: Run, export: Path, original: Parts, tmp_path: Path, ok: str) -> None:
+def test_chain_must_contain_the_blocks_given_with_since(
+    run: Run, export: Path, original: Parts, tmp_path: Path, ok: str
+) -> None:
     head = f"14:{original.head.final_id.hex()}"
     report = tmp_path / "report.json"
     assert (
@@ -201,7 +209,7 @@ def test_known_heads(run: Run, export: Path, original: Parts, tmp_path: Path, ok
     )
 
 
-def test_what_did_not_hold_was_not_seen(run: Run, parts: Parts, export: Path, tmp_path: Path) -> None:
+def test_report_of_a_failed_audit_is_refused_as_since(run: Run, parts: Parts, export: Path, tmp_path: Path) -> None:
     """Its last block may be one that nobody made final: an honest node would be blamed for not having it."""
     forged, report = tmp_path / "forged.export", tmp_path / "report.json"
     parts.put_header(H, tx_count=7)
@@ -211,7 +219,7 @@ def test_what_did_not_hold_was_not_seen(run: Run, parts: Parts, export: Path, tm
     assert (status, out, "the report is from a failed audit" in err) == (2, "", True)
 
 
-def test_what_an_audit_keeps_is_what_the_next_one_needs(
+def test_checkpoint_receipt_or_note_anchors_the_next_audit(
     run: Run, export: Path, receipt: Path, original: Parts, genesis_file: Path, tmp_path: Path, ok: str
 ) -> None:
     """The checkpoint is the one of ``ledgerctl follow``: the proof of the last block, a few kilobytes."""
@@ -325,7 +333,7 @@ def test_no_verdict_exits_with_status_2(
     assert (status, said in " ".join(err.split())) == (2, True), err
 
 
-def test_a_genesis_file_that_may_not_be_read(
+def test_unreadable_genesis_file_is_reported_in_one_line(
     run: Run, export: Path, genesis_file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The words are ours, not a box about parameters; root may read anything, so the refusal is made here."""
@@ -376,7 +384,9 @@ def test_progress_in_plain_lines(run: Run, export: Path, monkeypatch: pytest.Mon
         "ledgerd.audit.chain.verify._add_to_report",
     ],
 )
-def test_an_interruption_is_no_verdict(run: Run, export: Path, monkeypatch: pytest.MonkeyPatch, where: str) -> None:
+def test_interrupted_audit_exits_with_status_2_and_no_verdict(
+    run: Run, export: Path, monkeypatch: pytest.MonkeyPatch, where: str
+) -> None:
     def interrupt(*_: object, **__: object) -> None:
         raise KeyboardInterrupt
 
@@ -386,7 +396,7 @@ def test_an_interruption_is_no_verdict(run: Run, export: Path, monkeypatch: pyte
     assert (status, out, err.splitlines()[-1]) == (2, "", f"ledger-verify: interrupted{hint}")
 
 
-def test_an_audit_is_gone_on_with(run: Run, export: Path, genesis_file: Path, tmp_path: Path, ok: str) -> None:
+def test_audit_resumes_from_its_state_file(run: Run, export: Path, genesis_file: Path, tmp_path: Path, ok: str) -> None:
     state = tmp_path / "audit.state"
     for _ in range(2):
         status, out, err = run("chain", export, "--genesis", genesis_file, "--resume", state)
@@ -397,7 +407,7 @@ def test_an_audit_is_gone_on_with(run: Run, export: Path, genesis_file: Path, tm
     assert (status, err.splitlines()[-1].startswith(f"ledger-verify: {state}: invalid resume file")) == (2, True)
 
 
-def test_the_report_of_a_receipt_that_shows_private_fields_is_its_owners_alone(run: Run, tmp_path: Path) -> None:
+def test_report_with_private_fields_is_readable_only_by_its_owner(run: Run, tmp_path: Path) -> None:
     known = json.loads((Path(__file__).parents[3] / "vectors" / "receipts.json").read_text())
     report = tmp_path / "report.json"
     modes = {}

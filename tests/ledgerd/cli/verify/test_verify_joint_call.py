@@ -42,7 +42,7 @@ def lines(genesis: Genesis, text: str, call: dict[str, Any], keys: Sequence[KeyE
     return describe_signatures(verdict, genesis)
 
 
-def test_both_signed_or_only_one(genesis: Genesis) -> None:
+def test_output_states_which_parties_signed_the_call(genesis: Genesis) -> None:
     numbers = {"caller": f"+{CALLER}", "callee": f"+{CALLEE}"}
     assert lines(genesis, BOTH["text"], BOTH["call"], **numbers) == [
         f"the caller signed the call; a key of alba certified +{CALLER}",
@@ -55,7 +55,7 @@ def test_both_signed_or_only_one(genesis: Genesis) -> None:
     assert lines(genesis, "INVITE sip:anna@192.0.2.7 SIP/2.0", ONE["call"]) == []
 
 
-def test_a_carrier_that_genesis_does_not_know(genesis: Genesis) -> None:
+def test_carrier_missing_from_genesis_needs_a_submit_key_to_verify(genesis: Genesis) -> None:
     later = replace(genesis, members=[replace(member, keys=member.keys[:1]) for member in genesis.members])
     said = lines(later, ONE["text"], ONE["call"])
     assert said[1] == f"the callee signed the call; no carrier key is available to verify the certificate for +{CALLEE}"
@@ -67,7 +67,7 @@ def test_a_carrier_that_genesis_does_not_know(genesis: Genesis) -> None:
         assert said[1] == f"the callee signed the call; {by} +{CALLEE}"
 
 
-def test_signatures_of_another_call_or_number(genesis: Genesis) -> None:
+def test_mismatched_or_forged_signatures_are_rejected(genesis: Genesis) -> None:
     for text, call, shown, where in [
         (BOTH["text"], ONE["call"], {}, "call.answer_ms"),
         (BOTH["text"], BOTH["call"], {"caller": "+442079460000"}, "call.caller"),

@@ -113,7 +113,7 @@ def block_at(source: PeerSource, height: int) -> str:
 # -- since the last time -----------------------------------------------------------------------------------------------
 
 
-def test_a_checkpoint_is_all_that_the_next_time_needs(
+def test_saved_checkpoint_is_enough_for_the_next_consistency_check(
     run: Run, sources: dict[str, PeerSource], young: Cluster, genesis: Genesis
 ) -> None:
     sources[A] = PeerSource(young.peers[0], genesis, name=A)
@@ -143,7 +143,9 @@ def test_a_checkpoint_is_all_that_the_next_time_needs(
         )
 
 
-def test_a_note_was_seen(run: Run, sources: dict[str, PeerSource], young: Cluster, genesis: Genesis) -> None:
+def test_signed_note_is_accepted_as_since(
+    run: Run, sources: dict[str, PeerSource], young: Cluster, genesis: Genesis
+) -> None:
     note = make_note(PeerSource(young.peers[0], genesis).final(), LogKey.generate())
     Path("note").write_bytes(note.to_bytes())
     assert run("consistency", A, "--since", "note")[0] == 0
@@ -154,7 +156,7 @@ def test_a_note_was_seen(run: Run, sources: dict[str, PeerSource], young: Cluste
 
 
 @pytest.mark.parametrize("seen", ["checkpoint", "report", "block", "note", "plain note"])
-def test_another_history_than_the_one_seen(
+def test_history_that_differs_from_the_one_seen_fails(
     seen: str, run: Run, sources: dict[str, PeerSource], forked: Cluster, genesis: Genesis
 ) -> None:
     sources[B] = PeerSource(forked.peers[0], genesis, name=B)
@@ -187,7 +189,7 @@ def test_another_history_than_the_one_seen(
     assert what in out
 
 
-def test_another_genesis_than_the_one_seen(run: Run) -> None:
+def test_genesis_that_differs_from_the_one_seen_fails(run: Run) -> None:
     """No node is asked for a header of it: there is none, and its refusal would be no verdict."""
     status, out, _ = run("consistency", A, "--since", f"0:{'11' * 32}")
     assert (status, "height 0, field block_id: the final block differs from the one seen earlier" in out) == (1, True)
@@ -203,7 +205,9 @@ def test_a_checkpoint_before_the_fork_is_extended_by_both(
     assert (status, "the final block differs from the one seen earlier" in out) == (1, True)
 
 
-def test_two_histories_of_one_voting_set_are_blamed(run: Run, sources: dict[str, PeerSource], genesis: Genesis) -> None:
+def test_producers_that_voted_for_both_histories_are_accused(
+    run: Run, sources: dict[str, PeerSource], genesis: Genesis
+) -> None:
     for url, calls, slots in ((A, 0, 14), (B, 7_000, 9)):
         made = Cluster(genesis)
         while made.slot < slots:
@@ -232,7 +236,7 @@ def test_a_node_that_is_behind_is_no_verdict(
     assert not Path("other").exists()
 
 
-def test_a_lie_and_no_answer(run: Run, sources: dict[str, PeerSource]) -> None:
+def test_false_proof_fails_and_no_response_gives_no_verdict(run: Run, sources: dict[str, PeerSource]) -> None:
     sources[A].forge = lambda question, answer: [bytes(32), *answer[1:]] if question == "consistency" else answer
     assert run("consistency", B, "--since", block_at(sources[B], 5), "--save-checkpoint", "far")[0] == 0
     sources[B].forge = no_answer
@@ -245,7 +249,7 @@ def test_a_lie_and_no_answer(run: Run, sources: dict[str, PeerSource]) -> None:
 
 
 @pytest.mark.parametrize("change", ["other chain", "damaged", "cut", "no receipt", "other log"])
-def test_what_was_not_seen_of_this_chain(change: str, run: Run, sources: dict[str, PeerSource]) -> None:
+def test_damaged_or_foreign_since_file_is_refused(change: str, run: Run, sources: dict[str, PeerSource]) -> None:
     assert (
         run("consistency", A, "--since", block_at(sources[A], 5), "--save-checkpoint", "far", "--json", "report")[0]
         == 0
@@ -282,7 +286,9 @@ def accused(report: dict[str, Any]) -> list[str]:
     return [one["member_id"] for one in found]
 
 
-def test_nodes_of_one_history(run: Run, sources: dict[str, PeerSource], young: Cluster, genesis: Genesis) -> None:
+def test_compare_passes_for_nodes_with_the_same_history(
+    run: Run, sources: dict[str, PeerSource], young: Cluster, genesis: Genesis
+) -> None:
     sources[B] = PeerSource(young.peers[0], genesis, name=B)
     status, out, _ = run("compare", A, B, "--json", "report")
     assert (status, out.startswith("OK: one history (http://b 24, http://a 59); final at height 59 id ")) == (0, True)
@@ -290,7 +296,9 @@ def test_nodes_of_one_history(run: Run, sources: dict[str, PeerSource], young: C
     assert (report["ok"], [one["height"] for one in report["nodes"]]) == (True, [59, 24])
 
 
-def test_where_two_histories_part(run: Run, sources: dict[str, PeerSource], forked: Cluster, genesis: Genesis) -> None:
+def test_compare_reports_the_height_where_histories_diverge(
+    run: Run, sources: dict[str, PeerSource], forked: Cluster, genesis: Genesis
+) -> None:
     sources["http://c"] = PeerSource(forked.peers[0], genesis, name="http://c")
     status, out, _ = run("compare", A, "http://c", B, "--json", "report")
     lines = out.splitlines()
@@ -310,7 +318,9 @@ def test_where_two_histories_part(run: Run, sources: dict[str, PeerSource], fork
     assert accused(report) == ["alfa", "bravo", "charlie", "echo"]
 
 
-def test_a_node_that_lies_or_does_not_answer(run: Run, sources: dict[str, PeerSource]) -> None:
+def test_compare_fails_a_lying_node_and_has_no_verdict_on_a_silent_one(
+    run: Run, sources: dict[str, PeerSource]
+) -> None:
     sources[B].forge = no_answer
     status, out, err = run("compare", A, B, "--json", "report")
     genesis, *silent = err.splitlines()
@@ -335,7 +345,7 @@ def test_a_node_of_another_chain(run: Run, sources: dict[str, PeerSource]) -> No
     assert (status, "field header.chain_id: the proof is for a different chain" in out) == (1, True)
 
 
-def test_a_node_that_will_not_show_where_it_parted(
+def test_fork_is_reported_even_if_a_node_withholds_headers(
     run: Run, sources: dict[str, PeerSource], forked: Cluster, genesis: Genesis
 ) -> None:
     """What is proven by then is told all the same."""
@@ -372,7 +382,7 @@ def as_in_the_guide(line: str) -> str:
     return re.sub(r"[0-9a-f]{4,}(\.\.\.)?(?![0-9a-z])", "ID", line)
 
 
-def test_the_commands_of_the_guide(
+def test_consistency_and_compare_output_matches_the_guide(
     run: Run, sources: dict[str, PeerSource], young: Cluster, forked: Cluster, genesis: Genesis
 ) -> None:
     urls = {name: f"http://{name}:8080" for name in "ac"}
@@ -396,7 +406,7 @@ def test_the_commands_of_the_guide(
     assert set(json.loads(Path("evidence.json").read_bytes())["conflict"]) >= {"proofs", "first_difference", "accused"}
 
 
-def test_the_note_of_the_guide(run: Run, sources: dict[str, PeerSource], genesis: Genesis) -> None:
+def test_signed_note_example_matches_the_guide(run: Run, sources: dict[str, PeerSource], genesis: Genesis) -> None:
     keygen, node, _, _, (verify, said) = commands_of("Publish signed notes")
     assert CliRunner().invoke(ledgerctl, keygen[0][1:]).exit_code == 0
     name = verify[-1].partition("+")[0]
@@ -445,7 +455,9 @@ def test_a_note_by_its_certificate_and_by_keys(
     assert (status, out.endswith("; final by voting set 0\n")) == (0, True)
 
 
-def test_a_note_of_another_block_than_the_one_seen(run: Run, sources: dict[str, PeerSource], genesis: Genesis) -> None:
+def test_note_that_conflicts_with_the_checkpoint_fails(
+    run: Run, sources: dict[str, PeerSource], genesis: Genesis
+) -> None:
     """Whoever signed it: at the height of the checkpoint there is one block."""
     assert run("consistency", A, "--since", block_at(sources[A], 5), "--save-checkpoint", "far")[0] == 0
     log, origin = LogKey.generate(), log_name_of(chain_id_of(genesis))
@@ -458,7 +470,7 @@ def test_a_note_of_another_block_than_the_one_seen(run: Run, sources: dict[str, 
         check_same_block(note, [seen])
 
 
-def test_a_note_is_held_against_checkpoints_alone(run: Run, sources: dict[str, PeerSource]) -> None:
+def test_note_cannot_be_checked_against_a_bare_block_id(run: Run, sources: dict[str, PeerSource]) -> None:
     """It cannot show that a block is below its own."""
     Path("note").write_bytes(make_note(sources[A].set_changes(0)[0], LogKey.generate()).to_bytes())
     assert run("note", "note")[0] == 0
@@ -466,7 +478,7 @@ def test_a_note_is_held_against_checkpoints_alone(run: Run, sources: dict[str, P
     assert (status, out, "--since: a signed note can only be checked against" in err) == (2, "", True)
 
 
-def test_a_note_whose_certificate_was_changed(run: Run, young: Cluster, genesis: Genesis) -> None:
+def test_note_with_a_tampered_certificate_fails(run: Run, young: Cluster, genesis: Genesis) -> None:
     proof = PeerSource(young.peers[0], genesis).set_changes(0)[0]
     good = make_note(proof, LogKey.generate())
     line = good.signatures[1]

@@ -29,7 +29,7 @@ def _quick() -> Iterator[None]:
         yield
 
 
-def test_a_directory_and_an_export(run: Run, data_dir: Path, export: Path, genesis_file: Path, ok: str) -> None:
+def test_valid_directory_and_export_pass(run: Run, data_dir: Path, export: Path, genesis_file: Path, ok: str) -> None:
     assert run("reference", data_dir, "--genesis", genesis_file)[:2] == (0, ok)
     assert run("reference", export, "--genesis", genesis_file)[:2] == (0, ok)
 
@@ -40,7 +40,7 @@ def test_an_export_with_the_genesis_it_carries(run: Run, export: Path, ok: str) 
     assert "compare the chain id with one that you trust" in err
 
 
-def test_what_can_be_read_once(run: Run, export: Path, genesis_file: Path, ok: str) -> None:
+def test_export_and_genesis_can_be_read_from_pipes(run: Run, export: Path, genesis_file: Path, ok: str) -> None:
     """As the shell gives it by ``<(cat FILE)``."""
     with Popen(["cat", export], stdout=PIPE) as chain, Popen(["cat", genesis_file], stdout=PIPE) as trusted:
         assert chain.stdout is not None
@@ -49,7 +49,7 @@ def test_what_can_be_read_once(run: Run, export: Path, genesis_file: Path, ok: s
         assert run("reference", pipes[0], "--genesis", pipes[1])[:2] == (0, ok)
 
 
-def test_a_receipt(run: Run, receipt: Path, genesis_file: Path) -> None:
+def test_valid_receipt_passes_and_a_tampered_one_fails(run: Run, receipt: Path, genesis_file: Path) -> None:
     status, out, _ = run("reference", receipt, "--genesis", genesis_file)
     assert (status, out) == run("receipt", receipt, "--genesis", genesis_file)[:2]
     assert out.startswith("OK: record 5 of transaction ")
@@ -58,7 +58,9 @@ def test_a_receipt(run: Run, receipt: Path, genesis_file: Path) -> None:
     assert (status, out.startswith("NOT OK: receipt, field item_path.root: ")) == (1, True)
 
 
-def test_a_difference(run: Run, parts: Parts, genesis_file: Path, tmp_path: Path, data_dir: Path) -> None:
+def test_difference_is_reported_with_its_height_and_field(
+    run: Run, parts: Parts, genesis_file: Path, tmp_path: Path, data_dir: Path
+) -> None:
     original = parts.copy()
     parts.put_header(H, tx_count=7)
     path, report = tmp_path / "changed.export", tmp_path / "report.json"
@@ -81,7 +83,7 @@ def test_a_difference(run: Run, parts: Parts, genesis_file: Path, tmp_path: Path
     assert run("reference", changed, "--genesis", genesis_file)[:2] == (status, out)
 
 
-def test_another_genesis(run: Run, export: Path, tmp_path: Path, genesis: Genesis) -> None:
+def test_export_fails_against_a_different_genesis(run: Run, export: Path, tmp_path: Path, genesis: Genesis) -> None:
     path = tmp_path / "another.json"
     path.write_bytes(genesis_to_json(replace(genesis, name="another")))
     status, out, _ = run("reference", export, "--genesis", path)
@@ -91,7 +93,9 @@ def test_another_genesis(run: Run, export: Path, tmp_path: Path, genesis: Genesi
     )
 
 
-def test_damage(run: Run, export: Path, genesis_file: Path, data_dir: Path, tmp_path: Path) -> None:
+def test_truncated_or_corrupted_data_is_reported_as_damaged(
+    run: Run, export: Path, genesis_file: Path, data_dir: Path, tmp_path: Path
+) -> None:
     export.write_bytes(export.read_bytes()[:-1])
     status, out, _ = run("reference", export, "--genesis", genesis_file)
     assert (status, out.startswith(f"NOT OK: damaged store at height 15, {export} at ")) == (1, True)
@@ -106,12 +110,12 @@ def test_damage(run: Run, export: Path, genesis_file: Path, data_dir: Path, tmp_
     assert (status, out.startswith("NOT OK: damaged: ")) == (1, True)
 
 
-def test_what_cannot_be_read(run: Run, tmp_path: Path, genesis_file: Path) -> None:
+def test_missing_file_exits_with_status_2(run: Run, tmp_path: Path, genesis_file: Path) -> None:
     assert run("reference", tmp_path / "none", "--genesis", genesis_file)[0] == 2
     assert run("reference", genesis_file, "--genesis", tmp_path / "none")[0] == 2
 
 
-def test_the_commands_of_the_document(
+def test_documented_commands_succeed(
     run: Run, export: Path, receipt: Path, genesis_file: Path, ok: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """As audit-checks.md has them, in a folder with these files; scripts of the project have their own tests."""

@@ -78,7 +78,7 @@ def test_reading_in_parts_and_adding_up_is_reading_at_once(sizes):
     assert total == read([record for part in parts for record in part])
 
 
-def test_zones_of_a_sum_agree_with_the_totals_of_headers():
+def test_zone_and_mos_figures_add_up_to_the_header_totals():
     found, totals = read(RECORDS), totals_of(RECORDS)
     assert sum(zone.co2_ug for zone in found.zones.values()) == totals.co2_ug
     assert sum(z.energy_mj for z in found.zones.values()) == totals.device_mj + totals.network_mj + totals.server_mj
@@ -98,7 +98,7 @@ def block(records: list[CallRecord]) -> BlockFigures:
     return block_figures_of(totals_of(records), 1, read(records))
 
 
-def test_blocks_may_be_added_upwards_and_downwards():
+def test_statistics_do_not_depend_on_the_order_of_adding_blocks():
     tallies = [block(RECORDS[i : i + 40]) for i in range(0, 400, 40)]
     times = [NOW_MS - (10 - i) * 17_000 for i in range(10)]
     upwards, around = BlockStatistics(), BlockStatistics()
@@ -135,7 +135,7 @@ def test_expired_entries_remain_only_in_the_total(width_ms, kept, name):
     assert len(statistics._hours) <= HOURS_KEPT + 1
 
 
-def test_an_old_block_does_not_come_back():
+def test_block_older_than_the_window_counts_only_in_the_total():
     statistics = BlockStatistics()
     statistics.add(9, NOW_MS, block(RECORDS[:10]))
     statistics.add(8, NOW_MS - 25 * HOUR_MS, block(RECORDS[10:20]))

@@ -36,7 +36,7 @@ def counted(chain_statistics: ChainStatistics) -> tuple[int, int, int]:
     )
 
 
-async def test_records_of_old_blocks_are_read_up_to_a_bound_the_newest_first(monkeypatch):
+async def test_look_back_reads_a_limited_number_of_records(monkeypatch):
     node = await chain_of(5)
     monkeypatch.setattr(module, "LOOK_BACK_RECORDS", 30)
     chain_statistics = ChainStatistics(node.store, node.genesis, node.engine.final.height)
@@ -45,7 +45,7 @@ async def test_records_of_old_blocks_are_read_up_to_a_bound_the_newest_first(mon
     assert counted(chain_statistics) == (50, 30, 1)
 
 
-async def test_of_a_block_with_many_transactions_some_are_read(monkeypatch):
+async def test_only_a_limited_number_of_transactions_per_block_is_read(monkeypatch):
     node = ApiNode()
     await node.submit_transactions([encode(sign([encode(record)])) for record in RECORDS])
     await node.tick(4)
@@ -56,7 +56,7 @@ async def test_of_a_block_with_many_transactions_some_are_read(monkeypatch):
     assert counted(chain_statistics)[:2] == (60, 20)
 
 
-async def test_blocks_are_counted_back_to_a_bound(monkeypatch):
+async def test_look_back_counts_a_limited_number_of_blocks(monkeypatch):
     node = await chain_of(5)
     final = node.engine.final.height
     monkeypatch.setattr(module, "LOOK_BACK_BLOCKS", 4)
@@ -66,7 +66,7 @@ async def test_blocks_are_counted_back_to_a_bound(monkeypatch):
     assert counted(chain_statistics)[2] == final - 3
 
 
-async def test_a_step_is_short_and_new_blocks_come_first(monkeypatch):
+async def test_new_blocks_are_counted_before_old_ones(monkeypatch):
     node = await chain_of(4)
     monkeypatch.setattr(module, "STEP_BLOCKS", 1)
     chain_statistics = ChainStatistics(node.store, node.genesis, node.engine.final.height)
@@ -80,7 +80,7 @@ async def test_a_step_is_short_and_new_blocks_come_first(monkeypatch):
     assert counted(chain_statistics) == (50, 50, 1)
 
 
-async def test_damage_is_named():
+async def test_damaged_transaction_is_reported_with_its_id():
     node = await chain_of(1)
     tx_id = tx_id_of(sign([encode(record) for record in RECORDS[:10]]).envelope)
     assert node.store.has_body(tx_id)

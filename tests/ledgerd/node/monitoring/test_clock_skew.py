@@ -65,7 +65,7 @@ def test_one_late_status_is_not_clock_skew() -> None:
     assert log.lines == []
 
 
-def test_being_in_step_again_is_said_and_the_next_time_it_is_off_as_well() -> None:
+def test_recovery_and_renewed_skew_are_both_logged() -> None:
     log = Lines()
     watch = ClockMonitor(SLOT_MS, log)
     run(watch, [5_000], 0, 12)
@@ -78,7 +78,7 @@ def test_being_in_step_again_is_said_and_the_next_time_it_is_off_as_well() -> No
     ]
 
 
-def test_a_clock_set_back_stops_nothing() -> None:
+def test_skew_is_still_logged_after_the_clock_is_set_back() -> None:
     log = Lines()
     watch = ClockMonitor(SLOT_MS, log)
     run(watch, [5_000], 1_000, 1_012)
@@ -97,7 +97,7 @@ def test_beyond_half_a_slot_it_is_not_to_seal_until_it_is_back_within_a_quarter(
     assert said == [(False, False), (False, True), (True, True), (True, True), (False, False), (False, True)]
 
 
-def test_one_late_word_does_not_stop_it() -> None:
+def test_intermittent_skew_does_not_mark_the_clock_as_off() -> None:
     watch = ClockMonitor(SLOT_MS, Lines())
     for begin_s in range(0, 200, 10):
         run(watch, [-900, -900, -900], begin_s, begin_s + 9)
@@ -105,7 +105,7 @@ def test_one_late_word_does_not_stop_it() -> None:
     assert not watch.is_off
 
 
-def test_after_a_start_the_word_of_the_second_peer_is_heard_at_once() -> None:
+def test_skew_is_detected_at_startup_as_soon_as_two_peers_report() -> None:
     """With it a key may sign, and the next slot may be its own and begin in a moment."""
     watch = ClockMonitor(SLOT_MS, Lines())
     for after_ms, skews_ms in enumerate(([], [-3_600_000], [-3_600_000] * 2)):
@@ -115,7 +115,7 @@ def test_after_a_start_the_word_of_the_second_peer_is_heard_at_once() -> None:
     assert not watch.is_due(now_ms=START_MS + 3)
 
 
-def test_having_no_peers_changes_nothing() -> None:
+def test_clock_stays_marked_as_off_while_there_are_no_peers() -> None:
     watch = ClockMonitor(SLOT_MS, Lines())
     run(watch, [900, 900], 0, 15)
     run(watch, [], 15, 30)
@@ -137,7 +137,7 @@ def test_having_no_peers_changes_nothing() -> None:
         ([-9_000, -9_000, -9_000, -9_000, 0, 0], True),
     ],
 )
-def test_a_majority_of_clocks_must_be_on_one_side(skews_ms: list[int], is_off: bool) -> None:
+def test_clock_is_off_only_if_a_majority_differs_in_the_same_direction(skews_ms: list[int], is_off: bool) -> None:
     """With its own clock among them: of two that differ, one must go on."""
     watch = ClockMonitor(SLOT_MS, Lines())
     run(watch, sorted(skews_ms), 0, 30)

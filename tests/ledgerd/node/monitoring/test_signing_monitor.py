@@ -71,14 +71,14 @@ def make_engine(number: int = 0) -> Engine:
     ],
     ids=str,
 )
-def test_what_is_waited_for(wait: SigningWait, waits_for: str) -> None:
+def test_signing_status_describes_what_the_node_is_waiting_for(wait: SigningWait, waits_for: str) -> None:
     said = describe_signing(make_engine(), wait, is_clock_off=False)
     until_ms = None if wait.until_slot is None else GENESIS_MS + 90 * SLOT_MS
     assert (said.state, said.waits_for, said.until_ms) == (wait.status.value, waits_for, until_ms)
     assert said.reason != ""
 
 
-def test_a_clock_that_is_off_is_told_where_nothing_else_is_waited_for() -> None:
+def test_clock_off_is_reported_only_if_nothing_else_blocks_signing() -> None:
     engine = make_engine()
     off = describe_signing(engine, SigningWait(SigningStatus.ALLOWED), is_clock_off=True)
     assert (off.state, off.waits_for) == ("clock-off", f"its clock to be within {SLOT_MS // 4} ms of its peers'")
@@ -89,7 +89,7 @@ def test_a_clock_that_is_off_is_told_where_nothing_else_is_waited_for() -> None:
     assert {"clear", "asking", "new", "lost", "old", "clock-off"} == set(STATES)
 
 
-def test_the_log_says_it_at_every_change_and_at_growing_distances_while_it_lasts() -> None:
+def test_suspension_is_logged_at_growing_intervals_and_its_end_once() -> None:
     engine, log = make_engine(), Lines()
     engine.signing.restart_guard.add_key(producer_key(0).key_id, SigningStatus.RECORD_LOST)
     watch = SigningMonitor(engine, list, log)

@@ -242,7 +242,7 @@ def test_release_1_0_0_reads_the_same_balance_from_a_statement_with_adjustments(
         ("call_id,cost\na,2\n", "seconds"),
     ],
 )
-def test_a_file_of_corrections_is_read_or_refused(tmp_path: Path, text: str, expected: Any) -> None:
+def test_corrections_file_is_parsed_and_invalid_ones_are_refused(tmp_path: Path, text: str, expected: Any) -> None:
     (path := tmp_path / "corrected.csv").write_text(text)
     if isinstance(expected, str):
         with pytest.raises(ConfigError, match=expected):

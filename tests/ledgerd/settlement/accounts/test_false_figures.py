@@ -159,7 +159,7 @@ def test_a_report_of_deleted_keys_does_not_freeze_later_periods(pair: Carriers) 
 
 
 @pytest.mark.slow
-def test_the_account_shows_calls_that_deleted_keys_keep_from_a_backdated_rate(pair: Carriers) -> None:
+def test_account_lists_calls_that_cannot_be_repriced_after_key_deletion(pair: Carriers) -> None:
     pair.start(deck("1.00"))
     pair.call("a", at(30), 600)
     settle(pair, pair.beta, DAY)

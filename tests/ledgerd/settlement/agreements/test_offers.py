@@ -80,7 +80,7 @@ def test_the_partner_sees_what_the_preview_showed(carriers, deck):
     assert export_deck(carriers.beta.client, "alpha", offer_id, "beta") is None
 
 
-def test_a_preview_names_no_option(carriers, deck):
+def test_preview_notes_do_not_mention_command_line_options(carriers, deck):
     deck.write_text("prefix,peak rate,off-peak rate,weekend rate\n44,0.03,0.02,0.01\n")
     offer = draft(deck)
     preview = describe_draft(carriers.alpha.client, offer)
@@ -107,7 +107,7 @@ def test_the_arbiter_is_never_read_from_a_file(deck):
         draft(deck, arbiter=str(deck.with_name("key")))
 
 
-def test_days_are_those_that_an_offer_can_name():
+def test_offer_dates_must_be_between_1970_and_2099():
     assert (parse_day("1970-01-01", "--from"), parse_day("2099-12-31", "--from")) == (0, 47_481)
     for wrong in ("1969-12-31", "2100-01-01", "tomorrow"):
         with pytest.raises(ConfigError, match="invalid date"):

@@ -33,7 +33,7 @@ def report(folder, ours, theirs, deck=DECK, **choices):
 LONDON = [f"+44207946010{at}" for at in range(6)]
 
 
-def test_every_row_is_under_one_heading(tmp_path):
+def test_every_row_is_counted_in_exactly_one_category(tmp_path):
     def row(minute, called, seconds=60, direction="out", trunk="alpha", day=10):
         return f"2026-11-{day} 10:{minute:02}:00.5,+442079460900,{called},{seconds},{direction},{trunk}"
 
@@ -54,7 +54,7 @@ def test_every_row_is_under_one_heading(tmp_path):
     assert subjects == {"time zone", "unreadable rows", "calls without a rate"}
 
 
-def test_the_other_amount_is_what_the_option_gives(tmp_path):
+def test_alternative_amount_matches_the_result_of_the_suggested_option(tmp_path):
     """These are numbers in New York, but also national numbers in other countries."""
     rows = [HEADER, *calls(f"917555010{at}" for at in range(6))]
     guessed = report(tmp_path, rows, rows)
@@ -125,7 +125,7 @@ def test_times_in_another_format_far_down_the_file_are_read(tmp_path):
         assert files.reconciliations()[0].part("rated").rows == 666
 
 
-def test_an_answer_time_that_the_duration_contradicts_is_doubted(tmp_path):
+def test_answer_time_contradicted_by_the_duration_is_flagged(tmp_path):
     """This platform writes a connect time for failed calls too."""
     rows = [f"2026-11-10 10:0{at}:05,2026-11-10 10:0{at}:35,{LONDON[at]},{30 * (at % 2)}" for at in range(6)]
     with rate_calls(*write(tmp_path, ours=["connect,end,called,seconds", *rows], deck=DECK), Choices()) as files:
@@ -133,20 +133,20 @@ def test_an_answer_time_that_the_duration_contradicts_is_doubted(tmp_path):
     assert guess.alternatives[0].options == {"ours_columns": {"talk": "seconds"}}
 
 
-def test_the_lrn_of_one_file_serves_both_and_an_unknown_one_is_doubted(tmp_path):
+def test_lrn_from_one_file_applies_to_both_and_a_missing_one_is_flagged(tmp_path):
     numbers, deck = [f"+1212555010{at}" for at in range(4)], "LRN prefix,rate,increment\n1212,0.01,1/1\n1605,0.20,1/1\n"
     result = report(tmp_path, [f"{HEADER},lrn", *calls(numbers[:3], ",6055550100")], [HEADER, *calls(numbers)], deck)
     assert (result["amount_ours"], result["amount_theirs"], result["provisional"]) == ("0.60", "0.61", True)
     assert result["notes"][0].startswith("the LRN is unknown for 1 call found only in theirs.csv")
 
 
-def test_a_charge_without_a_known_name_is_zero_for_unanswered_calls(tmp_path):
+def test_charge_column_with_an_unknown_name_is_detected(tmp_path):
     unanswered = calls(LONDON[:1], ",0.00", "2026-11-10 12:{:02}:00", seconds=0)
     result = report(tmp_path, [HEADER, *calls(LONDON)], [f"{HEADER},hinta", *calls(LONDON, ",0.12"), *unanswered])
     assert (result["amount_theirs"], result["amount_charged"]) == ("0.36", "0.72")
 
 
-def test_attempts_are_no_difference_if_the_other_file_lists_only_answered_calls(tmp_path):
+def test_unanswered_calls_are_ignored_if_the_other_file_lists_none(tmp_path):
     theirs = [HEADER, *calls(LONDON)]
     ours = [*theirs, *calls(LONDON, time="2026-11-10 12:{:02}:00", seconds=0)]
     assert report(tmp_path, ours, theirs)["verdict"].endswith("every answered call matches.")

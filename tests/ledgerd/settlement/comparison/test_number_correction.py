@@ -39,13 +39,13 @@ def calls(spelled: Callable[[str], str], day: str, *, ids: str = "", more: str =
     ],
     ids=["national", "without code", "a code of their own"],
 )
-def test_the_other_file_has_the_whole_number(spelled: Callable[[str], str], tmp_path: Path) -> None:
+def test_number_formats_are_corrected_from_the_other_file(spelled: Callable[[str], str], tmp_path: Path) -> None:
     summary = compared(tmp_path, calls(spelled, "2026-12-{:02}"))
     assert summary[:6] == (4, 0, 0, 0, 0, 0)
     assert (summary.amount_ours, summary.amount_theirs) == ("0.07", "0.07")
 
 
-def test_a_national_number_that_only_one_side_has_is_of_the_same_country(tmp_path: Path) -> None:
+def test_unmatched_national_number_gets_the_country_of_matched_calls(tmp_path: Path) -> None:
     alone = "2026-12-10 12:00:00,6000,02079460009,"
     summary = compared(tmp_path, calls(lambda number: number.replace("44", "0", 1), "2026-12-{:02}", more=alone))
     assert summary.only_theirs == 1
@@ -67,7 +67,7 @@ def test_row_counter_is_not_taken_for_a_call_id(tmp_path: Path) -> None:
     assert summary[:6] == (4, 0, 0, 0, 0, 0)
 
 
-def test_the_other_file_tells_which_of_two_days_it_was(tmp_path: Path) -> None:
+def test_ambiguous_date_order_is_resolved_from_the_other_file(tmp_path: Path) -> None:
     theirs = calls(lambda number: f"+{number}", "{}/12/2026")
     assert compared(tmp_path, theirs)[:6] == (4, 0, 0, 0, 0, 0)
     american = compared(tmp_path, calls(lambda number: f"+{number}", "12/{}/2026"))

@@ -67,7 +67,7 @@ def test_the_pdf_has_the_amount_its_lines_the_gaps_and_the_signatures() -> None:
     assert "0.10 EUR" in text_of(pdf)
 
 
-def test_a_statement_that_is_not_in_force_says_so() -> None:
+def test_draft_or_superseded_statement_is_marked_in_the_pdf() -> None:
     assert "Draft: not sent" in text_of(render({}, replace(REVIEW, state="draft")))
     assert "Do not pay: superseded" in text_of(
         render({}, replace(REVIEW, obstacles=[Obstacle("overlap", "superseded")]))
@@ -121,7 +121,7 @@ def test_fonts_are_found_by_their_glyphs(cyrillic: Path) -> None:
     assert caught.value.actual == "信電"
 
 
-def test_names_of_any_script_are_written(cyrillic: Path) -> None:
+def test_font_is_embedded_for_a_non_latin_name(cyrillic: Path) -> None:
     page = render({"alfa": "Связь"}, fonts=[cyrillic / "test.ttf"])
     assert b"/FontFile2" in page
     assert "bravo" in text_of(page)

@@ -51,7 +51,7 @@ def name_records(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Carrier, "seen", named)
 
 
-def test_what_a_call_is_worth_to_whom_its_record_counts_for() -> None:
+def test_gain_of_a_call_depends_on_the_records_and_on_who_charges() -> None:
     assert (CALL.gain_for(0), CALL.gain_for(1)) == (215, 215)
     other = msgspec.structs.replace(CALL, charged_by=0)
     assert (other.gain_for(0), other.gain_for(1)) == (-215, -215)
@@ -59,7 +59,7 @@ def test_what_a_call_is_worth_to_whom_its_record_counts_for() -> None:
     assert (alone.gain_for(0), alone.gain_for(1)) == (430, 430)
 
 
-def test_reasons_find_their_calls(sides: list[Carrier]) -> None:
+def test_each_dispute_reason_selects_the_matching_calls(sides: list[Carrier]) -> None:
     ours, _ = sides
     ((talk, only_ours, only_theirs),) = ours.tables.db.execute(
         """SELECT count(*) FILTER (why = 'talk'), count(*) FILTER (outcome = 'only-ours' AND seconds_ours > 0),
@@ -93,7 +93,7 @@ def test_reasons_find_their_calls(sides: list[Carrier]) -> None:
     assert found(DisputeReason.DURATION, without=(first.sides[1].record_place,)) == (talk - 1, 0)
 
 
-def test_a_claim_is_what_the_other_sides_records_cost(sides: list[Carrier]) -> None:
+def test_both_sides_select_the_same_calls_with_the_same_gain(sides: list[Carrier]) -> None:
     """Both find the same calls, with the same money: what one may gain by them, the other may."""
     found = [
         select_calls(side.tables, partner, AROUND, own=own, reason=DisputeReason.DURATION).calls  # type: ignore[arg-type]
@@ -105,7 +105,7 @@ def test_a_claim_is_what_the_other_sides_records_cost(sides: list[Carrier]) -> N
     assert gains == sorted(gains, reverse=True)
 
 
-def test_a_partner_is_told_what_it_cannot_know(sides: list[Carrier]) -> None:
+def test_calls_unknown_to_the_partner_are_listed(sides: list[Carrier]) -> None:
     _, theirs = sides
     calls = list(iter_calls_unknown_to_partner(theirs.tables, "alfa", AROUND, own=1))
     assert calls
@@ -120,7 +120,7 @@ def charged_by_bravo(carrier: Carrier) -> list[tuple[str, int, int]]:
     return sorted((record, seconds, amount) for _, record, _, seconds, amount in calls)
 
 
-def test_partner_reports_complete_the_tables(sides: list[Carrier]) -> None:
+def test_prices_reported_by_the_partner_fill_in_unpriced_calls(sides: list[Carrier]) -> None:
     """By both sides' tables, the partner's records then come to the same."""
     ours, theirs = sides
     calls = list(iter_calls_unknown_to_partner(theirs.tables, "alfa", AROUND, own=1))
@@ -141,7 +141,7 @@ def test_partner_reports_complete_the_tables(sides: list[Carrier]) -> None:
 
 
 @pytest.mark.slow
-def test_earlier_partner_reports_complete_later_records(sides: list[Carrier]) -> None:
+def test_reported_prices_apply_to_records_that_are_read_later(sides: list[Carrier]) -> None:
     """A service that makes its tables anew has read all letters before the first block."""
     ours, theirs = sides
     calls = list(iter_calls_unknown_to_partner(theirs.tables, "alfa", AROUND, own=1))
@@ -178,7 +178,7 @@ def test_many_calls_are_split_into_several_messages() -> None:
         "x" * 501,
     ],
 )
-def test_words_have_no_room_for_a_telephone_number(text: str) -> None:
+def test_comment_with_a_phone_number_or_invalid_text_is_refused(text: str) -> None:
     with pytest.raises(msgspec.ValidationError):
         msgspec.convert(text, Comment)
 
@@ -186,5 +186,5 @@ def test_words_have_no_room_for_a_telephone_number(text: str) -> None:
 @pytest.mark.parametrize(
     "text", ["", "On 4 Jan 2027, 09:12 to 10:45, 123,456 calls", "Grüße\nüber 3 Anrufe", "a 1 b 2 c 3 4 5 6 7"]
 )
-def test_words_are_what_people_write(text: str) -> None:
+def test_ordinary_comments_are_accepted(text: str) -> None:
     assert msgspec.convert(text, Comment) == text

@@ -174,7 +174,7 @@ def test_no_field_of_a_letter_has_room_for_a_telephone_number(tmp_path: Path) ->
             decode(encode(msgspec.structs.replace(given, **change)), PriceConditions)
 
 
-def test_prices_that_depend_on_the_call(tmp_path: Path) -> None:
+def test_conditional_prices_survive_conversion_and_encryption(tmp_path: Path) -> None:
     """They are sent, and what they mean does not change with a later release's idea of a region."""
     deck = tmp_path / "deck.csv"
     deck.write_text("prefix,destination,rate EEA,rate non-EEA,minimum charge\n4915,Germany Mobile,0.02,0.25,0.01\n")
@@ -201,7 +201,7 @@ def test_prices_that_depend_on_the_call(tmp_path: Path) -> None:
             price_rows_for_terms(db, "deck.csv", has_conditions=True)
 
 
-def test_a_price_list_as_terms_have_it(tmp_path: Path) -> None:
+def test_price_list_is_converted_to_rows_without_telephone_numbers(tmp_path: Path) -> None:
     deck = tmp_path / "deck.csv"
     deck.write_text("prefix,rate,destination,increment\n44,0.0042,UK 02071838750,30/6\n1,0.01,USA,60/1\n")
     with duckdb.connect() as db:

@@ -101,7 +101,7 @@ def test_unchanged_rates_add_no_rows():
     assert apply(deck, deck, 12, is_complete=True) == (deck, deck, [], "")
 
 
-def test_a_rate_for_some_hours_is_compared_with_the_rate_that_these_calls_had():
+def test_time_of_day_rate_is_compared_with_the_old_rate_for_those_hours():
     def hourly(prefix, rate, condition):
         return ConditionalPriceRow(prefix, 0, None, rate, 0, 1, 1, "", rate, 0, condition)
 

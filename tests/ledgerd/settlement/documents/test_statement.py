@@ -186,7 +186,7 @@ def test_leaves_that_do_not_fit_into_memory_give_the_same_statement(monkeypatch,
     check_digest_and_proofs([calls[:96], [], calls[96:97], calls[97:]])
 
 
-def test_a_directory_that_cannot_be_written_is_named(tmp_path) -> None:
+def test_unwritable_temporary_directory_is_reported(tmp_path) -> None:
     with pytest.raises(StoreError, match="cannot write a temporary file"):
         prove_calls(stated(CALLS), rows_of(CALLS), SECRET, (), tmp_path / "missing")
 
@@ -227,7 +227,7 @@ def test_an_invalid_row_is_refused(row) -> None:
         sum_tree.call_leaves([SECRET, SECRET], [row])
 
 
-def test_no_call_can_be_shown_otherwise_than_it_is() -> None:
+def test_tampered_call_proof_is_refused() -> None:
     statement = stated(CALLS)
     shown = prove_call(CALLS[1], CALLS)
     verify_call_proof(shown, statement)
@@ -248,7 +248,7 @@ def test_no_call_can_be_shown_otherwise_than_it_is() -> None:
             verify_call_proof(wrong, statement)
 
 
-def test_a_path_shows_no_other_call() -> None:
+def test_proof_path_does_not_reveal_the_figures_of_other_calls() -> None:
     calls = [rated(number, talk_ms=1_000_000 + 1_000 * number) for number in range(200)]
     whole = {(call.seconds, call.amount) for call in calls}
     for call in calls[:8]:
@@ -256,7 +256,7 @@ def test_a_path_shows_no_other_call() -> None:
         assert not {(node.seconds, node.amount) for node in beside} & whole
 
 
-def test_sums_cannot_run_over() -> None:
+def test_proof_with_an_overflowing_sum_is_refused() -> None:
     step = PathStep(0, SumNode(bytes(32), 1, INT_MAX, 0))
     with pytest.raises(InvalidProof, match="too large"):
         root_from_path(SumNode(bytes(32), 1, 1, 0), [step])

@@ -99,7 +99,7 @@ def letter(claim: Claim, sender: str = "alfa") -> tuple[str, MessageContents]:
     return sender, MessageContents(claim=claim)
 
 
-def test_silence_settles_a_dispute_as_the_agreement_says() -> None:
+def test_unanswered_claim_is_accepted_if_the_agreement_says_so() -> None:
     told = FakeClient(replace(STATE, due_ms=NOW_MS - 1), {OPENED: letter(CLAIM)})
     case = told.case()
     assert (case.state.stage, case.result) == (DisputeStage.ACCEPTED, 215)
@@ -109,7 +109,7 @@ def test_silence_settles_a_dispute_as_the_agreement_says() -> None:
     assert disputed_records([case], told.mail) == ({f"{'01' * 32}/3", f"{'02' * 32}/4"}, 0)
 
 
-def test_an_offer_takes_the_place_of_a_claim() -> None:
+def test_counter_offer_replaces_the_claimed_amount() -> None:
     state = replace(STATE, said_by=1, document=COUNTERED)
     letters = {OPENED: letter(CLAIM), COUNTERED: letter(OFFER, "bravo")}
     case = FakeClient(state, letters, ("bravo", "counter", COUNTERED)).case()
@@ -131,21 +131,21 @@ def test_an_offer_takes_the_place_of_a_claim() -> None:
         OFFER,
     ],
 )
-def test_a_claim_that_is_not_in_order_is_worth_nothing(claim: Claim) -> None:
+def test_inconsistent_claim_is_ignored(claim: Claim) -> None:
     case = FakeClient(replace(STATE, due_ms=NOW_MS - 1), {OPENED: letter(claim)}).case()
     assert case.claim is None
     assert make_ruling(case, Correspondence([], {}, 0)) is None
     assert summarize_dispute("bravo", case).claimed is None
 
 
-def test_nobody_speaks_for_the_other() -> None:
+def test_claim_from_the_wrong_member_or_a_mismatched_offer_is_ignored() -> None:
     assert FakeClient(STATE, {OPENED: letter(CLAIM, "bravo")}).case().claim is None
     letters = {OPENED: letter(CLAIM), COUNTERED: letter(replace(OFFER, whole=50, amount=1), "bravo")}
     state = replace(STATE, said_by=1, document=COUNTERED, stage=DisputeStage.ACCEPTED, due_ms=None)
     assert FakeClient(state, letters, ("bravo", "counter", COUNTERED)).case().result == 0
 
 
-def test_an_award_has_to_be_here() -> None:
+def test_dispute_stays_open_until_the_signed_award_is_received() -> None:
     award = Award(1, bytes(32), bytes(32), ID, 80, "half")
     digest = award_document_digest(award)
     signed = SignedAward(award, ARBITER.sign(award_digest(bytes(32), ID, digest)))
@@ -180,7 +180,7 @@ def test_next_step_is_described() -> None:
     assert 'alfa claims 0.0215 EUR: "look at your traces"' in describe_dispute(summarize_dispute("alfa", over))[2]
 
 
-def test_whose_turn_it_is() -> None:
+def test_allowed_steps_depend_on_the_stage_and_the_side() -> None:
     names = [
         [step.name for step in allowed_steps(replace(STATE, stage=stage), own)]
         for own in (0, 1)
@@ -200,11 +200,11 @@ def test_whose_turn_it_is() -> None:
     [("12.50", 125_000), ("12,5", 125_000), ("1,234", 12_340_000), ("1.234,50", 12_345_000), ("1 234.5", 12_345_000),
      ("0,0423", 423), ("0", 0), ("1,234,567.89", 12_345_678_900)],
 )  # fmt: skip
-def test_amounts_as_people_write_them(text: str, units: int) -> None:
+def test_amounts_are_parsed_in_common_number_formats(text: str, units: int) -> None:
     assert parse_amount(text) == units
 
 
-def test_what_cannot_be_meant_is_refused() -> None:
+def test_invalid_amount_or_unknown_reason_is_refused() -> None:
     for text in ("", "-1", "0.00001", "NaN", "1e99", "twelve", "9" * 30):
         with pytest.raises(ConfigError, match="invalid amount"):
             parse_amount(text)

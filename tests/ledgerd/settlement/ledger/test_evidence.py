@@ -19,7 +19,7 @@ from tests.ledgerd.settlement.carriers_kit import Carriers, Cdr, at, deck
 
 
 @pytest.mark.parametrize("period", ["2027-01-30", "2027-01"])
-def test_either_shows_calls_in_the_partners_total(pair: Carriers, period: str) -> None:
+def test_either_carrier_can_prove_calls_in_the_partners_statement(pair: Carriers, period: str) -> None:
     pair.start(deck("1.00"))
     pair.alpha.record(Cdr("same", at(29), 60, False), Cdr("close", at(30, 10), 60, False), Cdr("a", at(30), 60, False))
     pair.beta.record(Cdr("same", at(29), 60, True), Cdr("close", at(30, 10), 61, True), Cdr("a", at(30), 90, True))
@@ -47,7 +47,7 @@ def test_either_shows_calls_in_the_partners_total(pair: Carriers, period: str) -
     assert prove_claimed_calls(pair.beta.tables, "beta", "alpha", mail, sent, calls) == []
 
 
-def test_evidence_that_the_arbiter_could_not_read_is_not_written(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_evidence_over_the_size_limit_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     key = PrivateKey.generate()
     opening = make_transaction([b"x"], key=key, member_id="a", chain_id=bytes(32), created_ms=0, expires_ms=1)
     found = Evidence(

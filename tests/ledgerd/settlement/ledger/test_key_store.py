@@ -28,7 +28,7 @@ def agreed(folder: Path) -> AgreementEntry:
     return AgreementEntry(1, 20_000, None, bytes(32), keys, DisputeRules(30, OverdueOutcome.DROPPED, None))
 
 
-def test_both_come_to_one_secret_and_keep_no_key_for_it(tmp_path: Path) -> None:
+def test_both_members_derive_the_same_secret_only_once(tmp_path: Path) -> None:
     entry = agreed(tmp_path)
     found = []
     for own, other in (("alba", "bora"), ("bora", "alba")):
@@ -46,7 +46,7 @@ def test_both_come_to_one_secret_and_keep_no_key_for_it(tmp_path: Path) -> None:
     assert found[0] == found[1]
 
 
-def test_the_last_day_is_taken_up(tmp_path: Path) -> None:
+def test_last_day_of_an_agreement_is_stored_with_its_key(tmp_path: Path) -> None:
     entry, book = agreed(tmp_path), opened(tmp_path, "alba")
     book.update_reference_keys("alba", "bora", entry, CHAIN_ID)
     assert book.update_reference_keys("alba", "bora", msgspec.structs.replace(entry, last_day=20_100), CHAIN_ID)
@@ -59,7 +59,7 @@ def test_an_agreement_of_keys_that_are_elsewhere_changes_nothing(tmp_path: Path)
     assert not opened(tmp_path, "alba").update_reference_keys("alba", "bora", entry, CHAIN_ID)
 
 
-def test_the_file_is_of_one_member(tmp_path: Path) -> None:
+def test_key_file_is_private_and_opens_only_with_its_members_secret(tmp_path: Path) -> None:
     box = opened(tmp_path, "alba").create_mailbox_key()
     path = tmp_path / "alba" / "keys"
     assert [key.public_key for key in opened(tmp_path, "alba").mailboxes] == [box.public_key]

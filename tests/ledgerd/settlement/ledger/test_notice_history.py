@@ -58,7 +58,7 @@ def test_a_notice_changes_only_the_rates_of_its_sender_and_both_see_the_same():
     ],
     ids=["rates sent later", "rates of another", "another agreement", "agreement of 1.0.0"],
 )
-def test_notices_that_do_not_count(terms, mail):
+def test_inapplicable_notices_leave_the_rates_unchanged(terms, mail):
     applied = with_rate_notices(terms, "alfa", mail)
     assert (applied.theirs, applied.changes) == ([OLD], [])
 

@@ -57,7 +57,7 @@ class FakeSigner:
         return SimpleNamespace(state="final")
 
 
-def test_an_offer_is_for_the_member_that_has_the_name_today(tmp_path: Path) -> None:
+def test_offer_is_bound_to_the_current_holder_of_the_member_name(tmp_path: Path) -> None:
     """Who was admitted under it at another height cannot accept it."""
     signer = FakeSigner({"member/bora": MemberEntry(50, 40), "mailbox/bora": MailboxEntry(BOX.public_key)})
     alba = SettlementClient(

@@ -34,7 +34,7 @@ TODAY = MIDNIGHT_MS // DAY_MS
 
 
 @pytest.mark.slow
-def test_a_day_is_owed_as_it_was() -> None:
+def test_daily_totals_match_the_simulated_calls() -> None:
     day = make_day(77, lambda _: 41_200, calls=300, common_ids=0.5)
     ours, theirs = follow(day, steps=3)
     truth = day.truth()
@@ -53,7 +53,7 @@ def test_a_day_is_owed_as_it_was() -> None:
 
 
 @pytest.mark.slow
-def test_days_add_up_to_their_period_and_others_count_for_nothing() -> None:
+def test_period_total_is_the_sum_of_its_days_and_excludes_other_days() -> None:
     ours, _ = follow(make_day(78, lambda _: 0, calls=60, common_ids=1.0), steps=1)
 
     def seconds(first: int, last: int) -> int:
@@ -80,7 +80,7 @@ def test_an_answered_call_of_no_length_costs_its_fee_in_every_sum() -> None:
     assert (group.charged_by, group.counted(Basis(1))) == (1, Sums(1, 0, 5_000))
 
 
-def test_the_service_tells_it(tmp_path: Path) -> None:
+def test_service_returns_the_statement_lines(tmp_path: Path) -> None:
     ours, _ = follow(make_day(79, lambda _: 0, calls=20, common_ids=1.0), steps=1)
     found = answer_request(DatabaseRequest(partner="bravo", days=(TODAY, TODAY)), tmp_path, ours.tables)
     assert found.statement_lines() == read_destination_lines(ours.tables, "bravo", TODAY, TODAY)
@@ -90,7 +90,7 @@ def test_the_service_tells_it(tmp_path: Path) -> None:
     assert count_ignored_records(ours.tables, (TODAY, TODAY)) == {}
 
 
-def test_periods() -> None:
+def test_periods_are_parsed_and_invalid_ones_are_refused() -> None:
     assert parse_period("2028-02") == (date(2028, 2, 1), date(2028, 2, 29))
     assert parse_period("2027-12") == (date(2027, 12, 1), date(2027, 12, 31))
     assert parse_period("9999-12") == (date(9999, 12, 1), date(9999, 12, 31))
@@ -106,7 +106,7 @@ def test_periods() -> None:
 
 
 @pytest.mark.slow
-def test_an_analyst_reads_it_with_what_is_left_out(tmp_path: Path) -> None:
+def test_statement_command_shows_the_balance_and_the_excluded_calls(tmp_path: Path) -> None:
     ours, _ = follow(make_day(79, lambda _: 0, calls=20, common_ids=1.0), steps=1)
     last = ours.tables.read_position()
     for height in (1, 2):

@@ -51,7 +51,7 @@ def groups_of(carrier: Carrier, breakdown: Breakdown = PLAIN, *, without: str = 
         return Counter(make_call_groups(read_call_sums(snapshot, breakdown), breakdown))
 
 
-def test_later_statements_and_disputes_see_the_same_books(ours: Carrier) -> None:
+def test_cached_sums_of_closed_days_match_the_calls_for_every_breakdown(ours: Carrier) -> None:
     named = {record for (record,) in ours.tables.fetch_rows("SELECT record_theirs FROM book.settled LIMIT 2")}
     close_all(ours)
     for breakdown in (PLAIN._replace(cut_offs={2}), PLAIN._replace(cut_offs={1, 2}, named=named), PLAIN):

@@ -24,7 +24,7 @@ def repeats(record: RecordToMatch, earlier: RecordToMatch) -> bool:
 
 
 @pytest.mark.parametrize("mishap", ["none", "deleted", "damaged", "outdated", "expired"])
-def test_duplicates_are_those_of_the_definition(tmp_path: Path, mishap: str) -> None:
+def test_duplicate_detection_matches_the_reference_definition(tmp_path: Path, mishap: str) -> None:
     draw, records = random.Random(mishap), []
     for number in range(600):
         start_ms = MIDNIGHT_MS - draw.randrange(2) * 30 * DAY_MS + 1_000 * draw.randrange(12) + draw.randrange(2)

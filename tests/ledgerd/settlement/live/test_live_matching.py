@@ -40,7 +40,9 @@ ANSWERED_MS = MIDNIGHT_MS + 36_000_000
     ids=["usual", "no Call-IDs", "a clock that drifts"],
 )
 @pytest.mark.slow
-def test_a_day_ends_as_it_was(seed: int, ahead: Callable[[int], int], common_ids: float) -> None:
+def test_outcomes_and_amounts_match_the_simulated_day(
+    seed: int, ahead: Callable[[int], int], common_ids: float
+) -> None:
     day = make_day(seed, ahead, calls=700, common_ids=common_ids)
     ours, theirs = follow(day, steps=5)
     twice = day.duplicates_ours + day.duplicates_theirs
@@ -108,7 +110,7 @@ def test_a_time_out_is_named_as_the_reason_why_one_record_is_longer() -> None:
 
 
 @pytest.mark.slow
-def test_another_origin_of_the_caller_is_a_difference_of_its_own() -> None:
+def test_caller_origin_that_changes_the_price_is_reported_as_a_difference() -> None:
     """Callers from France and Germany cost 0.02 a minute, all others 0.25."""
     carrier = Carrier("alfa", "bravo", [], Leg.ORIGINATING)
     deck = [
@@ -139,7 +141,7 @@ def test_another_origin_of_the_caller_is_a_difference_of_its_own() -> None:
     assert differences(7, UNKNOWN_ORIGIN, UNKNOWN_ORIGIN) == []
 
 
-def test_prices_by_the_hour_with_a_minimum() -> None:
+def test_time_of_day_prices_apply_with_a_minimum_charge() -> None:
     """Answered at 10:00:04 UTC on Thursday 10 December 2026, which is 11:00 in Vienna; the first minute costs more."""
     carrier = Carrier("alfa", "bravo", [], Leg.ORIGINATING)
     deck = [
@@ -161,7 +163,7 @@ def test_prices_by_the_hour_with_a_minimum() -> None:
 
 
 @pytest.mark.slow
-def test_prices_between_states_of_the_us() -> None:
+def test_us_calls_are_priced_as_interstate_intrastate_or_indeterminate() -> None:
     """From Manhattan to Buffalo within a state, and to Dallas between two."""
     carrier = Carrier("alfa", "bravo", [], Leg.ORIGINATING)
     deck = [
@@ -180,7 +182,7 @@ def test_prices_between_states_of_the_us() -> None:
 
 
 @pytest.mark.parametrize(("zone", "minimum_s"), [("Atlantis/City", 60), ("UTC", 2**32 - 1)])
-def test_prices_that_cannot_be_calculated_stop_no_other_partner(zone: str, minimum_s: int) -> None:
+def test_pricing_failure_for_one_partner_does_not_affect_others(zone: str, minimum_s: int) -> None:
     carrier = Carrier("alfa", "bravo", [], Leg.ORIGINATING)
     deck = [ConditionalPriceRow("4", 0, None, 2**53 - 1, 0, minimum_s, 1, "", 2**53 - 1, 0, hour) for hour in HOURS]
     wrong = replace(carrier.terms, theirs=deck, conditions_theirs=PriceConditions([], zone, []))
@@ -203,7 +205,7 @@ def test_a_call_that_one_side_has_twice_counts_once() -> None:
     assert found(carrier, tries, tries, 170_000) == []
 
 
-def test_a_block_whose_time_is_before_that_of_the_last_step_is_told_of_as_well() -> None:
+def test_difference_is_reported_even_if_the_block_time_goes_backwards() -> None:
     """At a chain at rest time passes by the node's clock, and the next block may be a little behind it."""
     carrier = Carrier("alfa", "bravo", [], Leg.ORIGINATING)
     assert found(carrier, [call(0, 60)], [], 70_000) == []
@@ -261,7 +263,7 @@ def test_announced_calls_are_matched_exactly() -> None:
     assert pairs == {(f"ours/{number}", f"theirs/{number}") for number in range(10) if abs(2 * number - 9) > 2}
 
 
-def test_where_one_side_knows_of_no_announcement_the_call_id_tells() -> None:
+def test_calls_are_matched_by_call_id_if_only_one_side_has_an_announcement() -> None:
     carrier = Carrier("alfa", "bravo", [], Leg.ORIGINATING)
     ours, theirs = (
         [carrier.seen(place, call(0, 60, call_id=name), is_ours=is_ours, leg=Leg.ORIGINATING) for place, name in names]

@@ -42,7 +42,7 @@ def test_amount_owed_matches_the_statement(ours: Carrier) -> None:
     assert read_month_balances(ours.tables, TODAY + 2) == read_month_balances(ours.tables, TODAY - 40, "charlie") == []
 
 
-def test_the_worst_come_first_and_have_all_that_differs(ours: Carrier) -> None:
+def test_top_differences_are_sorted_by_amount(ours: Carrier) -> None:
     ours.tables.db.execute("UPDATE book.settled SET trunk = CASE outcome WHEN 'differs' THEN 'one' ELSE 'other' END")
     trunks, destinations = read_top_differences(ours.tables, DAYS)
     for rows in (trunks, destinations):
@@ -53,7 +53,7 @@ def test_the_worst_come_first_and_have_all_that_differs(ours: Carrier) -> None:
     assert read_top_differences(ours.tables, (TODAY + 5, TODAY + 6)) == ([], [])
 
 
-def test_outcomes_and_differences_are_of_the_same_calls(ours: Carrier) -> None:
+def test_outcome_counts_agree_with_the_listed_differences(ours: Carrier) -> None:
     outcomes, found = count_outcomes(ours.tables, DAYS), read_differences(ours.tables, DAYS).differences
     differing = sum(count for name, count in outcomes.items() if name not in {"matched", "waiting"})
     assert differing == len(found) == sum(row.calls for row in read_partner_differences(ours.tables, DAYS))
@@ -74,7 +74,7 @@ def test_outcomes_and_differences_are_of_the_same_calls(ours: Carrier) -> None:
 
 
 @pytest.mark.parametrize("order", ["latest", "largest", "destination", "-ours", "-difference"])
-def test_page_after_page_has_each_call_once_whatever_is_settled_meanwhile(order: str) -> None:
+def test_paging_lists_each_call_once_even_if_calls_are_settled_meanwhile(order: str) -> None:
     ours, _ = follow(make_day(77, lambda _: 41_200, calls=300, common_ids=0.5), steps=1)
     every = read_differences(ours.tables, DAYS, query=CallQuery(order=order)).differences
     found: list[dict[str, object]] = []
@@ -98,7 +98,7 @@ def test_page_after_page_has_each_call_once_whatever_is_settled_meanwhile(order:
         read_differences(ours.tables, DAYS, query=CallQuery(after="nowhere"))
 
 
-def test_any_column_sorts_both_ways_and_filters_leave_only_their_calls(ours: Carrier) -> None:
+def test_differences_can_be_sorted_by_any_column_and_filtered(ours: Carrier) -> None:
     every = read_differences(ours.tables, DAYS).differences
     for order in ORDERS:
         up, down = (read_differences(ours.tables, DAYS, query=CallQuery(order=one)) for one in (order, f"-{order}"))
@@ -116,7 +116,7 @@ def test_either_record_leads_to_the_call(ours: Carrier) -> None:
     assert find_call(ours.tables, "nowhere") is None
 
 
-def test_tables_of_the_first_format_open_with_all_that_is_in_them(tmp_path: Path) -> None:
+def test_database_in_the_first_format_is_upgraded_without_data_loss(tmp_path: Path) -> None:
     """They had no trunks."""
     path = tmp_path / "calls.duckdb"
     with duckdb.connect(str(path)) as old:

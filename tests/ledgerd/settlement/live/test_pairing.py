@@ -50,7 +50,7 @@ def pair_live(ours: list[Call], theirs: list[Call], steps: int, *, lag_ms: int =
 
 
 @pytest.mark.parametrize(("seed", "ahead_ms", "common_ids"), [(1, 41_200, 0.5), (2, -88_000, 0.0)])
-def test_pairs_equal_those_of_two_files(seed: int, ahead_ms: int, common_ids: float) -> None:
+def test_live_pairing_agrees_with_file_pairing(seed: int, ahead_ms: int, common_ids: float) -> None:
     day = make_day(seed, lambda _: ahead_ms, calls=400, common_ids=common_ids)
     ours, theirs = (list({call.call_id: call for call in calls}.values()) for calls in (day.ours, day.theirs))
     expected = pair_in_sql(ours, theirs)
@@ -88,7 +88,7 @@ def test_records_that_are_days_apart_are_not_one_call() -> None:
     assert pair_live([ours], [theirs], 1) == set()
 
 
-def test_a_step_takes_as_many_statements_with_twenty_partners_as_with_one() -> None:
+def test_sql_statement_count_does_not_grow_with_the_number_of_partners() -> None:
     def count_statements(partners: int) -> int:
         carrier = Carrier("alfa", "bravo", [], Leg.ORIGINATING)
         carrier.tables.db = Mock(wraps=carrier.tables.db)

@@ -69,7 +69,7 @@ def every(own: str, links: list[ReferenceSecret], block: RawBlock) -> list[Recor
     return read.records
 
 
-def test_an_answered_call_with_the_cause_102_was_ended_by_a_timer() -> None:
+def test_answered_call_with_cause_102_is_marked_as_timed_out() -> None:
     records = records_for("alba", LINKS["bora"])
     answered = next(record for record in RECORDS if record.answer_ms)
     for cause, expected in ((102, True), (16, False)):
@@ -116,7 +116,7 @@ def test_a_member_knows_which_of_its_partners_a_record_is_for() -> None:
     assert [one.partner for one in found("alba", list(LINKS.values()), block)] == ["cima", "cima"]
 
 
-def test_a_record_by_the_links_of_an_earlier_agreement_is_not_lost() -> None:
+def test_record_linked_under_an_earlier_agreement_is_still_found() -> None:
     later = ReferenceSecret("bora", 2, DAY, None, bytes(32))
     block = block_of(("alba", records_for("alba", LINKS["bora"])))
     assert [one.agreement for one in found("alba", [LINKS["bora"], later], block)] == [2, 2]

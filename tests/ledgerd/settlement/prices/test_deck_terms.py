@@ -30,7 +30,7 @@ def load(folder, deck, currency=""):
         return load_price_list(db, folder / "deck.csv", folder, columns={}, currency=currency)
 
 
-def test_spellings_of_increments():
+def test_increments_are_parsed_in_all_common_notations():
     spellings = {
         (60, 1, 0): ("60/1", "60+1", "60-1", "0-60-1", "60 / 1 sec", "60s/1s", "1 min/1 s", "60:1", "60,1", "Jan-60"),
         (30, 6, 0): ("30/6", "30 6", "30x6", "2026-06-30", "30-Jun", "30 then 6"),
@@ -120,13 +120,13 @@ def test_unreadable_terms_are_refused_by_line(deck, what, tmp_path):
     "deck",
     ["Code,Rate (GBP)\n44,0.1\n", "Code,Rate\n44,£0.1\n", "Rates in GBP\nCode,Rate\n44,0.1\n", "Code,Pence\n44,1\n"],
 )
-def test_a_deck_is_never_relabelled(deck, tmp_path):
+def test_deck_currency_is_detected_and_cannot_be_overridden(deck, tmp_path):
     assert load(tmp_path, deck).currency == "GBP"
     with pytest.raises(ConfigError, match="the rate deck contains no rates in this currency"):
         load(tmp_path, deck, "EUR")
 
 
-def test_a_deck_says_that_it_is_rated_by_lrn(tmp_path):
+def test_lrn_deck_is_detected_from_its_header_or_title(tmp_path):
     decks = ("LRN Prefix,Rate\n", "LRN deck, December\nCode,Rate\n", "Non-LRN deck\nCode,Rate\n", "Code,Rate\n")
     assert [load(tmp_path, f"{deck}1212,0.1\n").is_by_lrn for deck in decks] == [True, True, False, False]
 
@@ -161,5 +161,5 @@ def test_the_narrowest_list_of_callers_wins(tmp_path):
 
 
 @pytest.mark.parametrize(("sign", "currency"), [("R$", "BRL"), ("A$", "AUD"), ("CA$", "CAD"), ("US$", "USD")])
-def test_not_every_dollar_sign_is_american(sign, currency, tmp_path):
+def test_dollar_sign_prefix_determines_the_currency(sign, currency, tmp_path):
     assert load(tmp_path, f"Prefix,Rate ({sign})\n44,0.06\n").currency == currency

@@ -21,7 +21,7 @@ from ledgerd.settlement.prices.destination_names import match_destination_names
         pytest.param("Germany: " + "terms and conditions " * 1_000, "Germany", id="a long description"),
     ],
 )
-def test_one_destination(invoiced: str, listed: str) -> None:
+def test_different_names_of_the_same_destination_match(invoiced: str, listed: str) -> None:
     assert match_destination_names([invoiced], [listed]) == {invoiced: {listed}}
 
 
@@ -36,7 +36,7 @@ def test_one_destination(invoiced: str, listed: str) -> None:
         ("Freephone", "Germany Freephone"),
     ],
 )
-def test_two_destinations(invoiced: str, listed: str) -> None:
+def test_similar_names_of_different_destinations_do_not_match(invoiced: str, listed: str) -> None:
     assert match_destination_names([invoiced], [listed]) == {invoiced: set()}
 
 

@@ -68,7 +68,7 @@ def test_a_price_by_origin_counts_only_while_it_is_valid(tmp_path: Path) -> None
     assert prices(tmp_path, deck, *calls, at(UK, GERMANY, "2026-12-11 10:00:00")) == [200, 2500, 2500, 200, 200]
 
 
-def test_prices_by_the_first_digits_of_the_caller(tmp_path: Path) -> None:
+def test_price_depends_on_the_prefix_of_the_caller(tmp_path: Path) -> None:
     """As Telnyx and Twilio list them: for a country's own callers, for listed ones, and for the rest of the world."""
     deck = (
         "ISO,Country,Origination Prefixes,Destination Prefixes,Interval 1,Interval N,Rate,Price Per Call\n"
@@ -89,13 +89,13 @@ def test_the_other_file_names_the_caller(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("prefix", ["1212", "212"])
-def test_prices_by_the_states_of_a_call(prefix: str, tmp_path: Path) -> None:
+def test_us_calls_are_priced_as_interstate_intrastate_or_indeterminate(prefix: str, tmp_path: Path) -> None:
     deck = f"npanxx,Interstate,Intrastate,Indeterminate,Effective\n{prefix},0.01,0.03,0.05,11/1/2026\n"
     callers = [at(caller, NEW_YORK) for caller in (BUFFALO, TEXAS, UK, "")]
     assert prices(tmp_path, deck, *callers) == [300, 100, 500, 500]
 
 
-def test_prices_by_the_hour(tmp_path: Path) -> None:
+def test_price_depends_on_the_local_time_weekday_and_holidays(tmp_path: Path) -> None:
     deck = "prefix,Day,Evening,Weekend,Currency\n44,0.03,0.02,0.01,GBP\n"
     days = ("2026-12-10 07:59:59", "2026-12-10 08:00:00", "2026-12-10 18:00:00", "2026-12-12 10:00:00")
     summer = ("2026-07-09 07:30:00", "2026-07-09 17:30:00")  # an hour later in London
@@ -113,7 +113,7 @@ def test_prices_by_the_hour(tmp_path: Path) -> None:
         ("prefix,Rate,Weekend\n49,0.02,0.01\n", [200, 200, 100]),
     ],
 )
-def test_a_price_without_an_hour_is_for_all_other_hours(deck: str, expected: list[int], tmp_path: Path) -> None:
+def test_unqualified_rate_applies_to_all_remaining_hours(deck: str, expected: list[int], tmp_path: Path) -> None:
     times = "2026-12-10 10:00:00", "2026-12-10 20:00:00", "2026-12-12 10:00:00"  # a Thursday, and a Saturday
     assert prices(tmp_path, deck, *(at(UK, GERMANY, time) for time in times)) == expected
 
@@ -153,7 +153,7 @@ def test_a_price_without_an_hour_is_for_all_other_hours(deck: str, expected: lis
         "Prefix,Day PPM,Evening PPM,Weekend PPM,Set Up (pence)\n49,1,5,5,1\n",
     ],
 )
-def test_lists_by_which_a_minute_costs_two_cents(deck: str, tmp_path: Path) -> None:
+def test_rates_in_other_units_are_converted_to_a_price_per_minute(deck: str, tmp_path: Path) -> None:
     assert prices(tmp_path, deck, at(UK, GERMANY)) == [200]
 
 
@@ -174,12 +174,12 @@ def test_a_later_list_amends_an_earlier_one(tmp_path: Path) -> None:
             assert comparison.db.execute("SELECT price FROM ours_price ORDER BY row").fetchall() == expected
 
 
-def test_a_date_that_may_be_two_is_asked_about_only_if_it_matters(tmp_path: Path) -> None:
+def test_ambiguous_effective_date_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="ambiguous date"):
         compare(tmp_path, ["prefix,rate,effective\n49,0.02,11/12/2026\n"], [at(UK, GERMANY)])
 
 
-def test_a_column_that_the_user_names_means_nothing_else(tmp_path: Path) -> None:
+def test_explicitly_mapped_column_is_not_read_as_a_condition(tmp_path: Path) -> None:
     options = Choices(price_columns={"fee": "surcharge"})
     with compare(tmp_path, ["prefix,rate,surcharge\n49,0.02,0.25\n"], [at(TEXAS, GERMANY)], options) as comparison:
         assert comparison.summary.amount_ours == "0.27"
@@ -192,7 +192,7 @@ def test_a_list_whose_prices_are_words_is_refused(tmp_path: Path) -> None:
     assert caught.value.hint == "Specify it with --price-columns rate=NAME"
 
 
-def test_a_caller_who_is_elsewhere_for_the_other_carrier(tmp_path: Path) -> None:
+def test_caller_origin_that_changes_the_price_is_reported_as_a_difference(tmp_path: Path) -> None:
     """A surcharge because the caller's number was lost on the way; another number of the same region costs the same."""
     rows = "answer,duration,called,caller\n" + "".join(
         f"2026-12-10 1{hour}:00:00,60,+49302312510{hour},{{{hour}}}\n" for hour in range(5)

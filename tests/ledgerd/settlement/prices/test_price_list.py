@@ -84,7 +84,7 @@ def test_prices_are_rounded_half_up(rate: str, price: int, tmp_path: Path) -> No
         ("1,200.50", 12_005_000),
     ],
 )
-def test_amounts_with_words_and_marks(rate: str, price: int, tmp_path: Path) -> None:
+def test_amounts_with_currency_names_and_separators_are_parsed(rate: str, price: int, tmp_path: Path) -> None:
     assert prices(tmp_path, f"prefix;rate;fee\n44;{rate};0.01 EUR\n", ("+442071838750", "10:00:00", 60)) == [
         (price + 100, "")
     ]
@@ -101,7 +101,7 @@ def test_amounts_with_words_and_marks(rate: str, price: int, tmp_path: Path) -> 
     ],
     ids=["several in a cell", "a range", "country and area apart", "only countries", "German"],
 )
-def test_prefixes_in_every_form(deck: str, tmp_path: Path) -> None:
+def test_prefixes_are_read_from_lists_ranges_and_split_columns(deck: str, tmp_path: Path) -> None:
     calls = [(number, "10:00:00", 60) for number in ("+442071838750", "+442171838750", "+33123456789")]
     assert [price for price, _ in prices(tmp_path, deck, *calls)] == [100, 100, 100]
 
@@ -122,7 +122,9 @@ def test_prefixes_in_every_form(deck: str, tmp_path: Path) -> None:
     ],
     ids=lambda each: " ".join(each) if isinstance(each, list) else "",
 )
-def test_marks_within_a_prefix_and_between_two(cells: list[str], prefixes: set[str], tmp_path: Path) -> None:
+def test_comma_in_a_prefix_is_read_as_digit_grouping_or_list_separator(
+    cells: list[str], prefixes: set[str], tmp_path: Path
+) -> None:
     (tmp_path / "deck.csv").write_text("prefix;rate\n" + "".join(f"{cell};0.01\n" for cell in cells))
     with duckdb.connect() as db:
         load_price_list(db, tmp_path / "deck.csv", tmp_path, columns={})
@@ -130,7 +132,7 @@ def test_marks_within_a_prefix_and_between_two(cells: list[str], prefixes: set[s
 
 
 @pytest.mark.parametrize("cells", [["351,353", "44"], ["351,353", "4,477", "4478"]])
-def test_a_prefix_that_may_be_two_is_asked_about(cells: list[str], tmp_path: Path) -> None:
+def test_ambiguous_prefix_is_refused_with_both_readings(cells: list[str], tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="ambiguous prefix") as caught:
         load(tmp_path, "prefix;rate\n" + "".join(f"{cell};0.01\n" for cell in cells))
     assert caught.value.expected == "351353 for one prefix, or 351;353 for a list"
@@ -155,7 +157,7 @@ def load(tmp_path: Path, text: str, currency: str = "") -> str:
         return load_price_list(db, file, tmp_path, columns={}, currency=currency).currency
 
 
-def test_two_prices_of_one_prefix_and_moment_are_refused_by_line(tmp_path: Path) -> None:
+def test_conflicting_rates_for_a_prefix_are_refused_with_their_lines(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="prefix 44 has two rates") as caught:
         load(tmp_path, "prefix,rate\n44,0.01\n33,0.01\n44,0.02\n")
     assert caught.value.where.endswith("deck.csv, lines 2, 4")
@@ -165,19 +167,19 @@ def test_two_prices_of_one_prefix_and_moment_are_refused_by_line(tmp_path: Path)
 
 
 @pytest.mark.parametrize("cell", ["free", "-0.01"])
-def test_a_price_that_is_none_is_named_by_line(cell: str, tmp_path: Path) -> None:
+def test_invalid_price_is_reported_with_its_line(cell: str, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="invalid price") as caught:
         load(tmp_path, f"prefix,rate\n44,0.01\n33,{cell}\n")
     assert (caught.value.where[-6:], caught.value.actual) == ("line 3", cell)
 
 
-def test_a_date_that_is_none_is_named_by_line(tmp_path: Path) -> None:
+def test_invalid_date_is_reported_with_its_line(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="invalid date") as caught:
         load(tmp_path, "prefix,rate,effective\n44,0.01,2026-12-01\n33,0.02,soon\n")
     assert (caught.value.where[-6:], caught.value.actual) == ("line 3", "soon")
 
 
-def test_of_several_currencies_one_is_chosen(tmp_path: Path) -> None:
+def test_deck_with_several_currencies_requires_choosing_one(tmp_path: Path) -> None:
     both = "prefix,rate,currency\n44,0.01,EUR\n44,0.012,USD\n"
     with pytest.raises(ConfigError, match="several currencies"):
         load(tmp_path, both)

@@ -33,7 +33,7 @@ def second(pair: Carriers) -> Carrier:
     return second
 
 
-def test_an_agent_that_is_added_later_prices_its_calls(pair: Carriers, second: Carrier) -> None:
+def test_calls_are_priced_after_their_agent_is_added(pair: Carriers, second: Carrier) -> None:
     pair.sync()
     assert pair.beta.tables.fetch_rows(PRICES) == [(None,), (2,)]
     restart_with(pair.beta, pair.beta, second)

@@ -128,14 +128,14 @@ def test_undelivered_alerts_are_counted(
     assert chat.refuses == 98
 
 
-def test_alerts_of_several_threads_are_all_noted(tmp_path: Path) -> None:
+def test_alert_history_keeps_entries_from_concurrent_threads(tmp_path: Path) -> None:
     history, names = settle_alerts.AlertHistory(tmp_path / "notes"), [f"2026-12-{day}" for day in range(10, 30)]
     with ThreadPoolExecutor(4) as threads:
         list(threads.map(lambda name: history.add(name, "sent"), names))
     assert history.read() == dict.fromkeys(names, "sent")
 
 
-def test_old_days_are_no_news(ours: Carrier, tmp_path: Path) -> None:
+def test_differences_on_old_days_raise_no_alert(ours: Carrier, tmp_path: Path) -> None:
     send_difference_alerts(ours.tables, "alfa", LIMIT, AlertSender(tmp_path, None), NOON_MS + 9 * DAY_MS)
     assert not (tmp_path / settle_alerts.FILE_NAME).exists()
     send_difference_alerts(ours.tables, "alfa", LIMIT, AlertSender(tmp_path, None), NOON_MS + DAY_MS)
@@ -156,7 +156,7 @@ def test_invalid_webhook_is_refused_and_not_quoted(tmp_path: Path, text: str) ->
         read_webhook(tmp_path / "none")
 
 
-def test_metrics_are_those_of_the_document(ours: Carrier) -> None:
+def test_exported_metrics_match_the_documentation(ours: Carrier) -> None:
     registry = CollectorRegistry(auto_describe=False)
     progress = ServiceStatus(
         final_height=50, caught_up_ms=NOON_MS, alerts={"sent": 2}, disputes_waiting=1, answer_due_s=60.0
@@ -182,7 +182,7 @@ def test_metrics_are_those_of_the_document(ours: Carrier) -> None:
     assert found["ledger_settle_caught_up_timestamp_seconds"].samples == [({}, NOON_MS / 1000)]
 
 
-def test_prometheus_asks_at_the_address_that_was_given(ours: Carrier) -> None:
+def test_metrics_are_served_at_the_configured_address(ours: Carrier) -> None:
     address = Address("127.0.0.1", *free_ports(1))
     serve_metrics(SettlementMetrics(ours.tables, ServiceStatus()), address)
     with urllib.request.urlopen(f"http://{address}/metrics", timeout=30) as response:

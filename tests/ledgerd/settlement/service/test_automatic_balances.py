@@ -32,7 +32,7 @@ def run(pair: Carriers, *turns: AutomaticBalances) -> list[str]:
     return [line.get("text", line["event"]) for line in logs]
 
 
-def test_one_sends_and_the_other_agrees_an_hour_after_midnight(pair: Carriers) -> None:
+def test_balance_is_agreed_automatically_an_hour_after_the_period_ends(pair: Carriers) -> None:
     pair.start(deck("1.00"))
     pair.call("a", at(34, 100), 60)
     first, second = services(pair)
@@ -48,7 +48,7 @@ def test_one_sends_and_the_other_agrees_an_hour_after_midnight(pair: Carriers) -
     assert [one.actor for one in review(pair, pair.beta, period.period).signatures] == ["automatic"] * 2
 
 
-def test_a_difference_is_for_a_person_unless_it_is_tolerated(pair: Carriers) -> None:
+def test_difference_raises_an_alert_unless_within_the_tolerance(pair: Carriers) -> None:
     pair.start(deck("1.00"))
     pair.alpha.record(Cdr("a", at(34, 100), 60, False))
     pair.beta.record(Cdr("a", at(34, 100), 66, True))

@@ -39,7 +39,7 @@ class Mailbox:
         self.sent += contents
 
 
-def test_both_carriers_see_the_same_once_one_has_told_the_other() -> None:
+def test_call_prices_are_sent_once_and_align_both_carriers_balances() -> None:
     day = make_day(77, lambda _: 41_200, calls=300, common_ids=0.5)
     ours, theirs = follow(day, steps=2)
     for carrier in (ours, theirs):

@@ -55,7 +55,7 @@ def test_a_command_reads_the_running_database_without_a_copy(tmp_path, monkeypat
         remote.read_position()
 
 
-def test_a_service_that_answers_no_queries_is_asked_for_a_copy(tmp_path, monkeypatch) -> None:
+def test_client_falls_back_to_a_copy_if_the_service_lacks_queries(tmp_path, monkeypatch) -> None:
     """Release 1.0.0 ignores the field ``queries``."""
     local, answer = (
         follow(make_day(77, lambda _: 0, calls=20, common_ids=1.0), steps=1)[0].tables,

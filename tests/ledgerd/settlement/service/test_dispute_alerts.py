@@ -42,7 +42,7 @@ THEIRS = replace(STATE, opened_by=1, said_by=1, due_ms=DUE_MS)
 """Bravo claims something of alfa."""
 
 
-def test_only_what_the_partner_said_last_waits_and_only_until_its_time_is_up() -> None:
+def test_partners_last_step_is_pending_until_its_deadline() -> None:
     sooner = replace(THEIRS, dispute_id=b"\x0e" * 32, due_ms=DUE_MS - 1)
     ours, rejected = replace(THEIRS, said_by=0), replace(THEIRS, stage=DisputeStage.REJECTED)
     disputes = {"bravo": [THEIRS, ours, rejected, sooner]}

@@ -11,13 +11,13 @@ from ledgerd.settlement.service import page_errors
 from ledgerd.settlement.service.page_errors import make_error_details
 
 
-def test_options_become_fields_and_other_advice_is_kept():
+def test_page_error_names_fields_and_drops_command_line_hints():
     hint = "ledger-settle differences shows what differs; some calls are in a dispute already"
     details = make_error_details(ConfigError("too long", where="--words", actual="--x", hint=hint))
     assert (details.where, details.actual, details.hint) == ("comment", "--x", "Some calls are in a dispute already")
 
 
-def test_no_hint_in_settlement_reaches_a_page_with_a_command():
+def test_hints_shown_on_pages_contain_no_commands_or_options():
     hints = [
         "x".join(part.value for part in ast.walk(node.value) if isinstance(getattr(part, "value", None), str))
         for path in Path(page_errors.__file__).parents[1].rglob("*.py")

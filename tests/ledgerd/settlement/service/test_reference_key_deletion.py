@@ -83,7 +83,7 @@ def report_tables(name: str, day: int) -> CallDatabase:
     return tables
 
 
-def test_a_partner_forgets_once_all_is_settled_and_says_so(pair: tuple[Member, Member]) -> None:
+def test_partner_deletes_keys_and_confirms_once_all_calls_are_settled(pair: tuple[Member, Member]) -> None:
     ours, theirs = pair
     tables = report_tables("bravo", TODAY - 1)
     delete_requested_reference_keys(cast("SettlementClient", theirs), tables, TODAY * DAY_MS)
@@ -122,7 +122,7 @@ def test_disputed_or_unagreed_periods_are_not_settled(pair: tuple[Member, Member
     assert unsettled(TODAY, TODAY + 60) == []
 
 
-def test_tables_forget_where_calls_went_whose_links_are_forgotten(tmp_path: Path) -> None:
+def test_prefixes_are_deleted_once_their_reference_keys_are_gone(tmp_path: Path) -> None:
     path = tmp_path / "calls.duckdb"
     tables = CallDatabase(path, bytes(32), "alfa", 1)
     for day, prefix in ((TODAY - 1, "44207183"), (TODAY, "33123456")):

@@ -115,7 +115,7 @@ def service(request: pytest.FixtureRequest) -> Iterator[tuple[str, Service]]:
         service.shutdown()
 
 
-def test_a_partners_words_arrive_as_text(service: tuple[str, Service], tmp_path: Path) -> None:
+def test_partner_text_is_shown_literally_in_chat_services(service: tuple[str, Service], tmp_path: Path) -> None:
     name, server = service
     file = tmp_path / "webhook"
     file.write_text(f"http://127.0.0.1:{server.server_port}/x\n")
@@ -129,7 +129,7 @@ def test_a_partners_words_arrive_as_text(service: tuple[str, Service], tmp_path:
     assert shown == expected
 
 
-def test_programs_find_the_fields_that_they_know() -> None:
+def test_json_and_teams_formats_keep_the_alert_fields() -> None:
     fields = {"text": "x", "member": "alfa", "calls": 3}
     assert FORMATS["json"](fields) == fields
     # Flows that somebody has written are at the same addresses as those of Teams.

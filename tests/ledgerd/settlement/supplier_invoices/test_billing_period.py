@@ -39,7 +39,7 @@ Rental period: 01/12/2026 - 31/12/2026 | Call period: 01/11/2026 - 30/11/2026"""
 
 
 @pytest.mark.parametrize("text", NOVEMBER.splitlines())
-def test_ways_to_write_november(text):
+def test_billing_period_is_parsed_from_each_spelling(text):
     assert choose_period(text.split(" | "), [LINE], HOURS, Choices()).period == Period.from_option("2026-11")
 
 
@@ -52,7 +52,7 @@ def test_ways_to_write_november(text):
         "Date 02.12.2026",
     ],
 )
-def test_other_dates_are_no_period(text):
+def test_issue_and_due_dates_are_not_taken_for_the_billing_period(text):
     period, _, (guess,) = choose_period(text.split(" | "), [LINE], HOURS, Choices())
     assert (period, guess.alternatives[0].options) == (None, {"period": "2026-11"})
 
@@ -66,5 +66,5 @@ def test_other_dates_are_no_period(text):
         ("2026-11-01 00:00 +02:00", 2),
     ],
 )
-def test_time_zones(text, hours):
+def test_time_zone_is_detected_from_the_invoice_text(text, hours):
     assert datetime(2026, 11, 20, tzinfo=find_zone(["EST Telecom Ltd", text])).utcoffset() == timedelta(hours=hours)

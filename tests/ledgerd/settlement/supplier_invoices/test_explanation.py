@@ -65,7 +65,7 @@ def test_reasons_add_up(lines: list[InvoiceLine], known: CallSums, places: int) 
     assert all(reason.amount % 10 ** (4 - places) == 0 and reason.amount for reason in shown)
 
 
-def test_amounts_of_the_invoice_stay_as_they_are() -> None:
+def test_rounding_remainder_does_not_change_invoiced_amounts() -> None:
     """What rounding leaves goes to a reason that was calculated."""
     credit, price = Reason("credit", -31_000, ""), Reason("price", 1_234, "")
     assert round_reasons([credit, price], -29_800, 2) == [credit, price._replace(amount=1_200)]

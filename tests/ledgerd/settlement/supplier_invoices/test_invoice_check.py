@@ -111,11 +111,11 @@ def invoices() -> Iterator[tuple[str, str, list[list[object]]]]:
 
 
 @pytest.mark.parametrize(("delimiter", "rows"), [pytest.param(*rest, id=name) for name, *rest in invoices()])
-def test_reasons(folder: Path, delimiter: str, rows: list[list[object]]) -> None:
+def test_each_invoice_layout_gives_the_expected_reasons(folder: Path, delimiter: str, rows: list[list[object]]) -> None:
     assert reasons_of(folder, write(folder / "invoice.csv", rows, delimiter)) == REASONS
 
 
-def test_a_destination_that_the_price_list_does_not_name(folder: Path) -> None:
+def test_unlisted_destination_is_reported_as_unpriced_or_unexplained(folder: Path) -> None:
     rows: list[list[object]] = [["Destination", "Calls", "Minutes", "Amount"], ["Atlantis", 10, 15, "2.50"]]
     rows += [[name, 10, 15, "1.50"] for name in NUMBERS]
     assert reasons_of(folder, write(folder / "invoice.csv", rows))["Atlantis"] == [("no price", 250)]
@@ -158,7 +158,7 @@ def test_taxes_totals_and_credits(folder: Path) -> None:
         ]
 
 
-def test_lines_for_parts_of_the_month_and_prefixes(folder: Path) -> None:
+def test_lines_are_matched_to_calls_by_date_range_and_prefix(folder: Path) -> None:
     rows: list[list[object]] = [
         ["From", "To", "Code", "Calls", "Minutes", "Rate", "Amount"],
         ["01.12.2026", "05.12.2026", "4477-4479", 4, "6.0", "0.20", "1.20"],
@@ -171,7 +171,7 @@ def test_lines_for_parts_of_the_month_and_prefixes(folder: Path) -> None:
     }
 
 
-def test_prices_by_origin_have_lines_of_their_own(folder: Path) -> None:
+def test_origin_based_prices_are_checked_by_caller_region(folder: Path) -> None:
     calls = [["answer", "duration", "caller", "called"]]
     calls += [
         ["2026-12-01 10:00:00", "60", caller, f"+4915112345{at:03}"]
@@ -194,7 +194,7 @@ def test_prices_by_origin_have_lines_of_their_own(folder: Path) -> None:
         assert line.reasons[0].text.endswith("and the billed rate applies for callers outside the region")
 
 
-def test_the_suppliers_calls_show_which_ones(folder: Path) -> None:
+def test_supplier_call_file_splits_a_difference_into_its_reasons(folder: Path) -> None:
     rows = list(csv.reader((folder / "ours.csv").read_text().splitlines()))
     # One call took 10 minutes for the supplier, one is only theirs, one only ours.
     germany = [at for at, row in enumerate(rows) if row[2].startswith("+49")]
@@ -231,7 +231,7 @@ def test_the_unit_of_our_own_calls_comes_from_the_invoice(folder: Path) -> None:
     assert "Germany" not in reasons_of(folder, write(folder / "invoice.csv", rows))
 
 
-def test_the_suppliers_calls_show_the_unit_of_the_invoiced_minutes(folder: Path) -> None:
+def test_invoice_duration_unit_is_inferred_from_the_suppliers_calls(folder: Path) -> None:
     """Nothing on the invoice says that 15 are minutes: it has no prices per minute."""
     rows: list[list[object]] = [["Destination", "Calls", "Usage", "Amount"], ["Germany", 10, 15, "4.50"]]
     theirs = folder / "theirs.csv"
@@ -264,7 +264,7 @@ def test_an_itemised_invoice_is_checked_call_by_call(folder):
     }
 
 
-def test_the_calls_behind_each_line(folder):
+def test_calls_assigned_to_each_line_add_up_to_its_totals(folder):
     with check_of(folder, write(folder / "invoice.csv", next(invoices())[2])) as check:
         check.create_line_calls()
         query = "SELECT line, count(*), coalesce(sum(price), 0) FROM line_call JOIN ours_price USING (row) GROUP BY 1"
@@ -273,14 +273,14 @@ def test_the_calls_behind_each_line(folder):
         assert check.files.first_row("SELECT count(*), count(DISTINCT row) FROM line_call") == (80, 80)
 
 
-def test_whole_minutes_on_the_invoice_are_offered_and_not_assumed(folder):
+def test_per_minute_increment_is_suggested_but_not_assumed(folder):
     rows = [["Destination", "Minutes", "Amount"], ["Germany", 20, "6.00"], ["France", 20, "8.00"]]
     with check_of(folder, write(folder / "invoice.csv", rows), increment="") as check:
         assert check.amount_ours == 255_000
         assert any("34.00 EUR instead of 25.50: use --increment 60/60" in note for note in invoice_notes(check))
 
 
-def test_a_line_that_may_be_anything_is_priced(folder):
+def test_ambiguous_line_is_reported_with_its_effect_on_the_amount(folder):
     rows = [["Item", "Quantity", "Amount"], ["Germany", "15.00", "4.50"], ["Widgets", "40.00", "8.00"]]
     invoice = write(folder / "invoice.csv", rows)
     with check_of(folder, invoice) as check:

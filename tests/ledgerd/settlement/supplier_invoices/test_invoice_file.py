@@ -44,11 +44,11 @@ def read_lines(file):
         ("Total brutto", "Total BTW", "Total netto"),
     ],
 )
-def test_amounts_are_those_without_tax(names: tuple[str, str, str]) -> None:
+def test_net_amount_column_is_preferred_to_gross_and_tax(names: tuple[str, str, str]) -> None:
     assert guess_columns(names, INVOICE_COLUMNS)["amount"][0] == 2
 
 
-def test_taxes_and_totals_are_no_calls(tmp_path: Path) -> None:
+def test_tax_and_total_lines_are_recognised_by_name(tmp_path: Path) -> None:
     """The invoice has neither minutes nor numbers of calls, and the totals are wrong, so that only names tell."""
     names = ("Germany", "France Mobile", *TAXES, *TOTALS)
     rows = "".join(f"{name},{3**place % 1009}.00\n" for place, name in enumerate(names, 1))
@@ -58,7 +58,7 @@ def test_taxes_and_totals_are_no_calls(tmp_path: Path) -> None:
     assert [(line.name, line.kind) for line in lines] == list(zip(names, kinds, strict=True))
 
 
-def test_a_destination_may_have_its_code_and_country_in_other_columns(tmp_path: Path) -> None:
+def test_destination_name_is_built_from_country_and_network_columns(tmp_path: Path) -> None:
     (tmp_path / "invoice.csv").write_text(
         "Destination,Network,Country,Amount\n49,Mobile,Germany,1.00\n33,France Mobile,France,2.00\n"
     )
@@ -66,7 +66,7 @@ def test_a_destination_may_have_its_code_and_country_in_other_columns(tmp_path: 
     assert [line.name for line in lines] == ["Germany Mobile", "France Mobile"]
 
 
-def test_amounts_in_cents(tmp_path: Path) -> None:
+def test_amounts_in_cents_are_converted(tmp_path: Path) -> None:
     (tmp_path / "invoice.csv").write_text("Destination,Amount (cents)\nGermany,450\nFrance,600\n")
     lines = read_lines(tmp_path / "invoice.csv")
     assert [line.amount for line in lines] == [45_000, 60_000]

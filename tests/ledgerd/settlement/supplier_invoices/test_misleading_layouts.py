@@ -65,7 +65,7 @@ def check(folder, invoice=INVOICE, ours=OURS, deck=DECK, **choices):
     ],
     ids=["tax among the amounts", "time bands", "connection fees", "discount", "rates as amounts", "unknown line"],
 )
-def test_the_amount_for_calls(invoice, amount, doubts, tmp_path):
+def test_misleading_invoice_layouts_give_the_expected_amount_and_doubts(invoice, amount, doubts, tmp_path):
     assert check(tmp_path, invoice) == (amount, 1400, doubts)
 
 
@@ -73,7 +73,7 @@ def test_an_unknown_line_can_be_confirmed(tmp_path):
     assert check(tmp_path, INVOICE + "Zona 7,5,0.50\n", include_lines=("Zona 7",)) == (1450, 1400, [])
 
 
-def test_directions_in_an_unknown_language(tmp_path):
+def test_inbound_calls_labelled_in_an_unknown_language_are_excluded(tmp_path):
     rows = [f"{call},Lähtevä" for call in CALLS] + [f"{call.replace(' 10:', ' 12:')},Saapuva" for call in CALLS[:4]]
     assert check(tmp_path, ours="\n".join(["start,called,billsec,Suunta", *rows])) == (1400, 1400, [])
 
@@ -96,7 +96,7 @@ def test_rate_is_not_taken_for_a_duration(tmp_path):
         (DECK.replace("increment", "billing cycle").replace("1/1", "6"), 1400, "rate unit"),
     ],
 )
-def test_terms_that_are_not_in_the_rows_of_a_deck(deck, cost, doubt, tmp_path):
+def test_deck_terms_outside_the_rate_rows_are_applied_or_flagged(deck, cost, doubt, tmp_path):
     _, found, doubts = check(tmp_path, "Description,Amount\nVoice calls,50.00\n", deck=deck)
     assert (found, doubts[:1]) == (cost, [doubt])
 
@@ -157,7 +157,7 @@ def test_a_surcharge_that_mentions_tax_is_not_tax(name, kind):
     assert kind_by_words(name) == kind
 
 
-def test_nine_for_an_outside_line_before_national_and_international_numbers(tmp_path):
+def test_outside_line_prefix_is_stripped_from_called_numbers(tmp_path):
     numbers = [f"9{start}{at}" for at in range(6) for start in ("0207946010", "0740012345", "003314268530")]
     rows = [f"2026-11-10 10:{at:02}:00,02079460991,{number},600" for at, number in enumerate(numbers)]
     invoice, deck = "Destination,Minutes,Amount\nUK,120,6.00\nFrance,60,12.00\n", DECK + "44,UK,0.05,1/1\n"

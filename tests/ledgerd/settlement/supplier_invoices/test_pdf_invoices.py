@@ -42,7 +42,7 @@ def read(path, total="24 691,20", **style):
     ("borders", "align", "repeat"),
     [("ALL", "MIDDLE", 1), ("NONE", "TOP", 0), ("NONE", "BOTTOM", 1), ("NONE", "MIDDLE", 0)],
 )
-def test_a_table_across_pages(borders, align, repeat, tmp_path):
+def test_table_spanning_several_pages_is_read_completely(borders, align, repeat, tmp_path):
     lines, doubts = read(tmp_path / "invoice.pdf", borders_layout=borders, v_align=align, repeat_headings=repeat)
     figures = [(line.name, line.calls, line.seconds, line.amount) for line in lines if line.kind == "calls"]
     assert (figures, doubts) == ([(name, 1200, 370_368, 12_345_600) for name in NAMES], [])

@@ -15,7 +15,7 @@ ROOT = Path(__file__).parents[4]
 
 
 @pytest.mark.slow
-def test_the_first_commands_work_as_typed_and_agree(tmp_path):
+def test_documented_commands_print_the_shown_output_and_same_amount(tmp_path):
     amounts = []
     for page, folder in (("README.md", ROOT), ("docs/settle/invoices.md", ROOT / "examples" / "settlement")):
         blocks = re.findall(r"^```\w*\n(.*?)^```", (ROOT / page).read_text(), flags=re.MULTILINE | re.DOTALL)

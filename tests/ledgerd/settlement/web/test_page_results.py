@@ -156,7 +156,7 @@ def test_without_a_deck_minutes_are_compared_within_the_period(worker):
     assert f"Your records show {findings.figures[0].value} minutes" in package_of(worker)[0]
 
 
-def test_a_refusal_comes_with_the_columns_to_choose_from(worker):
+def test_refused_check_lists_the_available_columns(worker):
     outcome = worker.answer(RunCheck(INVOICE, Choices(ours_columns={"called": "B number"})))
     assert outcome.findings is None
     assert "B number" in outcome.refusal

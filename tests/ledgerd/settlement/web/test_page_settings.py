@@ -53,11 +53,11 @@ def test_every_column_list_is_for_a_known_field() -> None:
         ("my calls.csv: no rows", "my calls.csv: no rows."),
     ],
 )
-def test_settings_take_the_place_of_options(message, sentence) -> None:
+def test_option_names_in_messages_are_replaced_by_setting_names(message, sentence) -> None:
     assert without_options(message) == sentence
 
 
-def test_a_message_points_to_its_settings() -> None:
+def test_settings_are_extracted_from_the_options_in_a_message() -> None:
     assert settings_in("use --strip-prefix 44, or --rate-by lrn") == ["strip_prefix", "rate_by"]
 
 

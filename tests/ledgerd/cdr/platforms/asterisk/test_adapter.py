@@ -63,7 +63,7 @@ def row_bytes(columns: int = 21, **changes: str) -> bytes:
     return text.getvalue().encode()
 
 
-def test_master_csv():
+def test_master_csv_columns_map_to_call_fields():
     """Every column of an answered call lands where it belongs."""
     call = calls(MASTER)[0]
     assert (call.call_id, call.invite_cseq) == ("pbx1-1795264200.26", 41)
@@ -75,7 +75,7 @@ def test_master_csv():
     assert list(json.loads(call.raw).values()) == next(csv.reader([MASTER.splitlines()[0].decode()]))
 
 
-def test_rows_of_one_call_are_records_of_their_own():
+def test_rows_with_one_unique_id_become_separate_records():
     """Nobody answers and voicemail takes over: one unique id, two rows, two records."""
     rang, voicemail = calls(MASTER)[1:3]
     assert rang.call_id == voicemail.call_id
@@ -93,13 +93,13 @@ def test_rows_of_one_call_are_records_of_their_own():
         ("CANCEL", 487, 0, ReleasedBy.CALLER),
     ],
 )
-def test_dispositions(disposition, code, cause, released_by):
+def test_disposition_determines_sip_code_cause_and_releasing_party(disposition, code, cause, released_by):
     call = row(disposition=disposition, answer="", billsec="0")
     assert (call.sip_code, call.q850_cause, call.released_by) == (code, cause, released_by)
     assert (call.answer_ms, call.notes) == (0, ())
 
 
-def test_row_over_several_lines_and_over_midnight():
+def test_multiline_row_that_spans_midnight_is_parsed():
     """A quoted value may have line ends and commas; the last call begins before midnight and ends after."""
     call = calls(MASTER)[5]
     assert "first line\nsecond line" in json.loads(call.raw).values()
@@ -107,7 +107,7 @@ def test_row_over_several_lines_and_over_midnight():
     assert call.end_ms - call.setup_ms == 11_000
 
 
-def test_line_ends_and_mark_of_other_systems():
+def test_crlf_bom_and_empty_lines_are_ignored():
     """CRLF, a byte order mark and empty lines change nothing."""
     rows = split_rows(ASTERISK, MASTER)
     assert len(rows) == 6
@@ -130,7 +130,7 @@ def test_lost_quote_costs_its_own_row_only():
         (21, ("uniqueid", "userfield", *NEW_COLUMNS)),
     ],
 )
-def test_columns_by_their_number(columns, optional):
+def test_column_names_are_inferred_from_the_column_count(columns, optional):
     assert asterisk_column_names(["x"] * columns) == (*COLUMNS, *optional)
 
 
@@ -138,7 +138,7 @@ def test_columns_by_their_number(columns, optional):
     ("value", "name"),
     [("1795264200.26", "uniqueid"), ("pbx-1-1795264200.26", "uniqueid"), ("gold", "userfield"), ("", "userfield")],
 )
-def test_one_optional_column(value, name):
+def test_single_optional_column_is_identified_by_its_value(value, name):
     """With one of the two switched on, the value tells which it is."""
     assert asterisk_column_names([*COLUMNS, value]) == (*COLUMNS, name)
     assert asterisk_column_names([*COLUMNS, value, "", "x", "7"]) == (*COLUMNS, name, *NEW_COLUMNS)
@@ -153,23 +153,23 @@ def test_commas_at_the_end_of_a_row_change_nothing(columns, commas):
 
 
 @pytest.mark.parametrize("columns", [1, 15, 22])
-def test_no_row_of_master_csv(columns):
+def test_row_with_an_invalid_column_count_is_refused(columns):
     with pytest.raises(FieldError, match="16 to 21 columns"):
         asterisk_column_names(["x"] * columns)
 
 
 @pytest.mark.parametrize(("clid", "caller"), [('"Desk" <+442071838750>', "+442071838750"), ('"" <>', ""), ("Desk", "")])
-def test_caller_that_only_the_caller_id_shows(clid, caller):
+def test_caller_falls_back_to_the_caller_id(clid, caller):
     assert row(src="", clid=clid).caller == caller
 
 
-def test_row_without_any_id():
+def test_row_without_an_id_is_identified_by_channel_and_start():
     """Channel and start identify it: Asterisk gives no two channels one name in a second."""
     call = row(columns=16)
     assert call.call_id == "PJSIP/carrier-a-0000001a@2026-11-21 12:30:00"
 
 
-def test_custom_columns_with_statistics():
+def test_custom_columns_provide_sip_identity_and_quality():
     """The SIP identity, the cause, the codec and both directions' scores, from a row of cdr_custom."""
     (call,) = calls(CUSTOM, CUSTOM_CSV)
     assert (call.call_id, call.from_tag, call.to_tag) == ("a84b4c76e66710@192.0.2.17", "1928301774", "as4f2b6c11")
@@ -188,7 +188,7 @@ def test_custom_columns_with_statistics():
     assert call.notes == ()
 
 
-def test_statistics_in_the_user_field():
+def test_quality_is_read_from_the_user_field_when_configured():
     adapter = make_asterisk({"quality_column": "userfield"})
     call = row(adapter, userfield="ssrc=1;lp=0;rxcount=100;rxmes=80.0;txmes=0.000000")
     assert [(quality.observer, quality.average.mos_milli) for quality in call.qualities] == [(Observer.CALLER, 4000)]
@@ -197,7 +197,7 @@ def test_statistics_in_the_user_field():
     assert row(userfield="rxmes=80.0").qualities == ()
 
 
-def test_versions_without_a_mos_report_what_one_is_calculated_from():
+def test_statistics_without_a_mos_yield_delay_jitter_and_loss():
     statistics = "ssrc=1;lp=0;rxjitter=0.002;txcount=3000;rlp=30;txjitter=0.003;rxcount=3000;rtt=0.08"
     caller, callee = row(make_asterisk({"quality_column": "userfield"}), userfield=statistics).qualities
     assert caller.average == SourceQualityReading(0, 80_000, 2_000, 10_000, None)
@@ -207,7 +207,7 @@ def test_versions_without_a_mos_report_what_one_is_calculated_from():
 @pytest.mark.parametrize(
     ("statistics", "name"), [("rxmes=7.5", "rxmes"), ("rxmes=101", "rxmes"), ("rxmes=80;rxjitter=160.5", "rxjitter")]
 )
-def test_bad_statistics_cost_no_call(statistics, name):
+def test_invalid_statistic_is_left_out_with_a_note(statistics, name):
     call = row(make_asterisk({"quality_column": "userfield"}), userfield=statistics)
     assert [note.partition(" left out: ")[0] for note in call.notes] == [name]
 
@@ -222,7 +222,7 @@ def test_json_of_cdr_custom_and_of_beanstalk():
     assert (rang.sip_code, rang.platform, rang.time_step_ms) == (480, "asterisk-json", 1000)
 
 
-def test_line_that_is_no_json_is_refused_alone():
+def test_invalid_json_line_does_not_affect_other_lines():
     """A line cut off by a crash costs itself; the good ones before and after it stay."""
     first, second = LINES.splitlines()
     assert outcomes(JSON, first + b"\n" + second[:40] + b"\n\n" + second) == [
@@ -241,7 +241,7 @@ def json_call(**changes: object) -> SourceCall:
 
 
 @pytest.mark.parametrize("answer", [None, "", 0, "0.000000", "0000-00-00 00:00:00"])
-def test_answer_that_never_was(answer):
+def test_every_spelling_of_a_null_answer_time_means_unanswered(answer):
     """Null in every spelling."""
     assert json_call(AnswerTime=answer).answer_ms == 0
 
@@ -253,7 +253,7 @@ def test_answer_from_the_talk_time():
     assert call.notes == ("the answered call has no answer time: it was calculated from the end time and talk time",)
 
 
-def test_answer_time_of_a_call_nobody_answered():
+def test_answer_time_of_an_unanswered_call_is_dropped_with_a_note():
     call = json_call(AnswerTime="2026-11-21 12:35:10")
     assert (call.answer_ms, len(call.notes)) == (0, 1)
 
@@ -299,13 +299,13 @@ def test_unique_id_tells_the_time_zone(options, unique, times, notes):
 
 
 @pytest.mark.parametrize("start", ["11/5/2026 10:00:05 AM", "05/11/2026 10:00:05", "5.11.26 10:00:05"])
-def test_unique_id_tells_which_month_it_was(start):
+def test_unique_id_resolves_the_order_of_day_and_month(start):
     """A spreadsheet of whatever country saved the file."""
     times = {"start": start, "answer": "", "end": start, "disposition": "BUSY", "duration": "0", "billsec": "0"}
     assert row(uniqueid="1793872805.26", **times).setup_ms == 1_793_872_805_000
 
 
-def test_unique_id_tells_which_of_two_hours_it_was():
+def test_unique_id_resolves_the_repeated_dst_hour():
     day = "2026-10-25 02:30:"
     times = {"start": day + "00", "answer": day + "05", "end": day + "20", "duration": "20", "billsec": "15"}
     for unique_s in (FIRST_0230_MS // 1000, FIRST_0230_MS // 1000 + 3600):
@@ -321,7 +321,7 @@ def test_row_before_its_own_id_is_refused():
     assert caught.value.where == "start"
 
 
-def test_call_over_the_change_of_a_clock_that_only_the_id_tells():
+def test_call_across_a_dst_change_in_an_unconfigured_zone_keeps_its_times():
     """02:55 to 02:05, by a clock that was set back, of a zone that is not configured."""
     unique_s = FIRST_0230_MS // 1000 + 1500
     day = "2026-10-25 02:"
@@ -340,19 +340,19 @@ def test_unknown_disposition_is_shown():
         row(disposition="Maybe")
 
 
-def test_odd_values_beside_the_core_cost_no_call():
+def test_invalid_optional_values_are_left_out_with_notes():
     changes = {"duration": "soon", "sequence": "x", "src_ip": "sbc", "hangupcause": "900", "codec": "G.722"}
     call = json_call(**{name: value for name, value in changes.items() if name != "duration"}, Duration="soon")
     assert (call.invite_cseq, call.source_address, call.q850_cause, call.codec) == (0, "", 19, "G722")
     assert {note.partition(" ")[0] for note in call.notes} == set(changes) - {"codec"}
 
 
-def test_wideband_by_the_codec():
+def test_wideband_codec_marks_the_quality_as_wideband():
     call = json_call(Codec="g722", Quality="rxmes=92")
     assert [(quality.band, quality.average.mos_milli) for quality in call.qualities] == [(AudioBand.WIDEBAND, 4600)]
 
 
-def test_row_that_a_spreadsheet_has_saved():
+def test_spreadsheet_formats_are_read_unless_digits_were_lost():
     """Numbers, times and lengths in its spelling are those that Asterisk wrote."""
     changes = {"src": "442071838750.0", "dst": '="+4930901820"', "start": "21.11.2026 12:30", "duration": "0:01:11"}
     call = row(**changes, answer="11/21/2026 12:30:06 PM", end="46347.5216550926", billsec="65.0")
@@ -363,7 +363,7 @@ def test_row_that_a_spreadsheet_has_saved():
     assert caught.value.where == "src"
 
 
-def test_text_that_is_not_utf8():
+def test_invalid_utf8_loses_the_field_but_not_the_call():
     """A caller's name in Latin-1 costs the name, not the call."""
     spoilt = MASTER.replace("Müller".encode(), b"M\xfcller").replace(b"+4930901820", b"\xfcber")
     call = calls(spoilt)[0]
@@ -373,7 +373,7 @@ def test_text_that_is_not_utf8():
     assert calls(LINES.replace(b"Alice", b"Al\xefce"), JSON)[0].caller == "+442071838750"
 
 
-def test_time_zone():
+def test_times_use_the_configured_zone_or_their_own_offset():
     """12:30 in Vienna in November is 11:30 UTC."""
     assert row(make_asterisk(VIENNA), uniqueid="", linkedid="").setup_ms == 1795264200000 - 3_600_000
     assert row(start="2026-11-21T13:30:00+01:00").setup_ms == 1795264200000
@@ -390,7 +390,7 @@ def test_time_zone():
         ("02:50:00", "02:50:05", "02:10:00", 1200, 1195, FIRST_0230_MS + 1_200_000, FIRST_0230_MS + 2_400_000),
     ],
 )
-def test_hour_that_comes_twice(start, answer, end, duration, billsec, setup_ms, end_ms):
+def test_durations_resolve_the_repeated_dst_hour(start, answer, end, duration, billsec, setup_ms, end_ms):
     """Whether a time is the first or the second of its name follows from the durations."""
     day = "2026-10-25 "
     call = row(
@@ -405,7 +405,7 @@ def test_hour_that_comes_twice(start, answer, end, duration, billsec, setup_ms, 
     assert call.notes == ()
 
 
-def test_hour_that_comes_twice_where_nothing_tells():
+def test_ambiguous_dst_time_uses_the_first_occurrence_with_a_note():
     """A call wholly within it: the first is taken, and a note says so."""
     day = "2026-10-25 02:30:"
     call = row(make_asterisk(VIENNA), start=day + "00", answer=day + "05", end=day + "20", duration="20", billsec="15")
@@ -417,14 +417,14 @@ def test_hour_that_comes_twice_where_nothing_tells():
     assert call.notes == ("the local time is ambiguous because summer time ended: the first occurrence was used",)
 
 
-def test_hour_that_is_skipped():
+def test_time_in_the_skipped_dst_hour_is_refused():
     """2:30 on 29 March is on no clock in Vienna: the zone is not the platform's, and no time is guessed."""
     with pytest.raises(FieldError, match="Set the timezone option") as caught:
         row(make_asterisk(VIENNA), start="2026-03-29 02:30:00")
     assert caught.value.where == "start"
 
 
-def test_clock_that_shows_minutes():
+def test_times_in_whole_minutes_are_refined_by_the_durations():
     """The durations are better than the times, and the record says how exact it is."""
     call = row(start="2026-11-21 12:30", answer="2026-11-21 12:30", end="2026-11-21 12:31", duration="71", billsec="65")
     assert (call.setup_ms, call.answer_ms, call.end_ms) == (1795264200000, 1795264206000, 1795264271000)
@@ -454,7 +454,7 @@ def test_every_second_is_among_the_readings_of_its_clock(time_s, zone):
      "2100-01-01 00:00:00", "2026-11-21 24:00:00", "2026-11-21 12:30:60", "\u0662026-11-21 12:30:00", "12:30:00",
      "2026-11-21 12:30:00+99:99", "9999999999"],
 )  # fmt: skip
-def test_no_time(text):
+def test_invalid_time_is_refused(text):
     with pytest.raises(FieldError) as caught:
         possible_times(parse_time(text, "answer").time, UTC, "answer")
     assert caught.value.where == "answer"
@@ -480,7 +480,7 @@ def test_times_out_of_order():
         ({"userfield": "x" * 65_600}, "cdr"),
     ],
 )
-def test_field_refused(changes, where):
+def test_invalid_required_field_is_refused_by_name(changes, where):
     with pytest.raises(FieldError) as caught:
         row(**changes)
     assert caught.value.where == where
@@ -501,13 +501,13 @@ def test_field_refused(changes, where):
         ({"call_id_column": ""}, "sources.asterisk.call_id_column"),
     ],
 )
-def test_option_refused(options, where):
+def test_invalid_option_is_refused_by_name(options, where):
     with pytest.raises(ConfigError) as caught:
         Adapters({"asterisk": options})
     assert caught.value.where == where
 
 
-def test_json_has_no_columns():
+def test_json_adapter_refuses_the_columns_option():
     with pytest.raises(ConfigError):
         make_asterisk_json({"columns": ["start", "end"]})
 
@@ -515,7 +515,7 @@ def test_json_has_no_columns():
 @pytest.mark.parametrize(
     "body", [b"", b"\n\n", b"[]", b"{", b'{"a":1}\n{' * (DOCUMENTS_PER_BODY_MAX + 1), b"\n".join([b"x"] * 1001)]
 )
-def test_body_refused(body):
+def test_invalid_body_is_refused(body):
     with pytest.raises(EncodingError):
         split_documents(JSON, body)
     if not body.startswith((b"[", b"{")):
@@ -551,7 +551,7 @@ def test_changed_members_never_crash(changes):
 
 
 @pytest.mark.parametrize(("number", "code"), [(8, 200), (4, 486), (0, 480), (16, 503), (2, 0)])
-def test_a_disposition_as_a_number(number, code):
+def test_numeric_disposition_maps_to_a_sip_code(number, code):
     """So it stands in a database whose column is for numbers."""
     row = {
         "channel": "PJSIP/a-1", "start": "2026-11-24 10:00:00", "end": "2026-11-24 10:01:05", "duration": 65,

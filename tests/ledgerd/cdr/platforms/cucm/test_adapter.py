@@ -54,7 +54,7 @@ def test_every_row_is_a_document_of_its_own():
     assert "comment" not in first
 
 
-def test_normal_call():
+def test_answered_cdr_maps_to_call_fields():
     """The guide's call from 1010 to 1004: the callee hung up, the address is a signed number."""
     call = CALLS[0]
     assert (call.call_id, call.from_tag, call.to_tag) == (
@@ -83,17 +83,17 @@ def test_normal_call():
         (10, 503, 41, ReleasedBy.NETWORK),
     ],
 )
-def test_endings(index, sip_code, cause, released_by):
+def test_call_ending_determines_sip_code_cause_and_releasing_party(index, sip_code, cause, released_by):
     call = CALLS[index]
     assert (call.sip_code, call.q850_cause, call.released_by) == (sip_code, cause, released_by)
     assert bool(call.answer_ms) == (sip_code == 200)
 
 
-def test_forwarded_call_is_with_who_was_reached():
+def test_callee_of_a_forwarded_call_is_the_party_reached():
     assert (CALLS[5].caller, CALLS[5].callee) == ("2001", "2310")
 
 
-def test_legs_of_a_transfer_stay_calls_of_their_own():
+def test_transfer_legs_are_separate_calls_with_one_merge_key():
     """One global call id, one origin leg, two CDRs: the identities differ, the joining key is the same."""
     first, _, second = CALLS[6:9]
     assert merge_key(first) == merge_key(second) == ("call-id", "StandAloneCluster/1/96015")
@@ -101,7 +101,7 @@ def test_legs_of_a_transfer_stay_calls_of_their_own():
     assert len({(call.call_id, call.from_tag) for call in CALLS}) == len(CALLS)
 
 
-def test_sip_trunk():
+def test_sip_trunk_cdr_yields_its_ipv6_address_and_the_callers_codec():
     """An IPv6 address, two codecs, and a reference to the SIP Call-ID that is cut off: it is not the Call-ID."""
     call = CALLS[9]
     assert (call.source_address, call.codec, call.caller) == ("2001:db8::17", "G729", "+442071838750")
@@ -109,7 +109,7 @@ def test_sip_trunk():
     assert call.call_id == "StandAloneCluster/1/48553"
 
 
-def test_report_of_a_phone():
+def test_phone_cmr_maps_to_a_quality_report_for_its_leg():
     """All figures of a CMR, by the leg that it names."""
     part = PARTS[2]
     assert (part.platform, part.role, part.call, part.levels) == ("cucm-cmr", PartRole.QUALITY, None, None)
@@ -130,7 +130,7 @@ def test_report_of_a_phone():
     )
 
 
-def test_reports_find_their_call_and_their_ears():
+def test_cmrs_are_matched_to_their_call_and_observer():
     """Each CMR of the call is of one leg, whose end heard it; a report of a leg the call has not is not its own."""
     call = CALLS[1]
     assert [merge_key(part) == merge_key(call) for part in PARTS] == [False, False, True, True, False]
@@ -139,14 +139,14 @@ def test_reports_find_their_call_and_their_ears():
     assert qualities_for(CALLS[6], PARTS[2]) == ()
 
 
-def test_reports_without_a_mos():
+def test_cmr_without_a_mos_yields_quality_only_from_network_figures():
     """0.0000 is no MOS, and so is an empty varVQMetrics, as from a gateway."""
     assert [part.qualities for part in (PARTS[0], PARTS[1])] == [(), ()]
     # Latency, jitter and loss are enough to calculate one.
     assert PARTS[4].qualities[0].average == SourceQualityReading(0, 8_000, 0, 0, None)
 
 
-def test_loss_below_zero_and_nothing_received():
+def test_negative_loss_is_zero_and_loss_without_packets_is_unknown():
     """Duplicates make the loss negative; without packets there is no rate of loss."""
     assert CMR.parse(cmr(numberPacketsLost="-3")).qualities[0].average.loss_ppm == 0
     quality = CMR.parse(cmr(numberPacketsLost="0", numberPacketsReceived="0", latency="0")).qualities[0]
@@ -162,7 +162,7 @@ def test_last_score_stands_in_for_a_missing_average():
     assert CMR.parse(cmr(varVQMetrics="MLQK=3.25; junk")).qualities[0].average.mos_milli == 3250
 
 
-def test_options():
+def test_cluster_and_latency_options_are_applied():
     """A name for the cluster keeps two of the same default name apart; CUBE's latency is a round trip."""
     call = make_cucm_cdr({"cluster": "wien"}).parse(CDR_ROWS[1])
     part = make_cucm_cmr({"cluster": "wien", "latency": "round-trip"}).parse(CMR_ROWS[2])
@@ -179,7 +179,7 @@ def test_options():
         ({"a": "b"}, "sources.cucm-cmr.a"),
     ],
 )
-def test_wrong_options(options, where):
+def test_invalid_option_is_refused_by_name(options, where):
     with pytest.raises(ConfigError) as caught:
         make_cucm_cmr(options)
     assert caught.value.where == where
@@ -229,7 +229,7 @@ def test_cmr_refused_by_field(changes, where):
         ({"dateTimeConnect": "0"}, "duration"),
     ],
 )
-def test_odd_value_of_a_cdr_costs_no_call(changes, name):
+def test_invalid_optional_cdr_value_is_left_out_with_a_note(changes, name):
     """It is left out, and a note names it; a call that was never connected has the length of another."""
     call = CDR.parse(cdr(**changes))
     assert [note.partition(" left out: ")[0] for note in call.notes] == [name]
@@ -246,13 +246,13 @@ def test_odd_value_of_a_cdr_costs_no_call(changes, name):
         ({"numberPacketsReceived": "many"}, "numberPacketsReceived", True),
     ],
 )
-def test_odd_figure_of_a_cmr_costs_no_report(changes, name, has_mos):
+def test_invalid_cmr_figure_is_left_out_with_a_note(changes, name, has_mos):
     part = CMR.parse(cmr(**changes))
     assert [note.partition(" left out: ")[0] for note in part.notes] == [name]
     assert [quality.average.mos_milli > 0 for quality in part.qualities] == [has_mos]
 
 
-def test_cause_with_a_sign():
+def test_signed_and_unsigned_cause_values_are_equivalent():
     """Causes of SIP responses from 600 on are above 2^31: some releases write them as numbers below zero."""
     ending = {"dateTimeConnect": "0", "duration": "0", "origCause_value": "0"}
     for value in ("-1577058283", "2717909013"):
@@ -260,7 +260,7 @@ def test_cause_with_a_sign():
         assert (call.sip_code, call.q850_cause, call.released_by) == (603, 21, ReleasedBy.CALLEE)
 
 
-def test_row_that_a_spreadsheet_has_saved():
+def test_row_saved_by_a_spreadsheet_keeps_its_identity_and_times():
     """Identity and times are those of the row as CUCM wrote it."""
     call = CALLS[1]
     row = {name: f"{value}.0" if value.isdecimal() else value for name, value in json.loads(CDR_ROWS[1]).items()}
@@ -286,13 +286,13 @@ def test_unknown_codec_is_noted():
     assert (call.codec, call.notes) == ("", ("payload capability 258 has no RTP name: codec recorded as unknown",))
 
 
-def test_conference_and_video():
+def test_conference_and_video_calls_are_recognised():
     assert CDR.parse(cdr(destConversationId="2222")).service is Service.CONFERENCE
     assert CDR.parse(cdr(origVideoCap_Codec="103", destVideoCap_Codec="103")).service is Service.VIDEO
     assert CDR.parse(cdr(origVideoCap_Codec="103")).service is None
 
 
-def test_no_cause_at_all_is_an_abandoned_call():
+def test_unanswered_call_without_a_cause_counts_as_abandoned():
     call = CDR.parse(cdr(dateTimeConnect="0", duration="0", origCause_value="0"))
     assert (call.sip_code, call.released_by) == (487, ReleasedBy.CALLER)
 
@@ -311,11 +311,11 @@ def test_no_cause_at_all_is_an_abandoned_call():
         (0x00020000, 0, 0),
     ],
 )
-def test_causes(value, cause, sip_code):
+def test_clearing_cause_is_decoded_into_q850_cause_and_sip_code(value, cause, sip_code):
     assert (q850_of_clearing_cause(value), sip_of_clearing_cause(value)) == (cause, sip_code)
 
 
-def test_responses_for_causes():
+def test_q850_causes_map_to_sip_codes():
     assert [sip_of_cause(cause) for cause in (1, 17, 19, 102, 63)] == [404, 486, 480, 504, 500]
 
 
@@ -323,11 +323,11 @@ def test_responses_for_causes():
     ("number", "address"),
     [(-1139627840, "192.168.18.188"), (3155339456, "192.168.18.188"), (0, ""), (16777226, "10.0.0.1")],
 )
-def test_addresses(number, address):
+def test_ipv4_address_is_decoded_from_a_signed_or_unsigned_integer(number, address):
     assert decode_ipv4(number) == address
 
 
-def test_row_of_the_wrong_length_is_refused_alone():
+def test_row_of_the_wrong_length_does_not_affect_other_rows():
     """A torn row becomes a document that says what is wrong with it; its neighbours are not touched."""
     lines = CDR_FILE.splitlines(keepends=True)
     rows = split_documents(CDR, b"".join([*lines[:3], lines[3][:80] + b"\n", lines[4]]))[0]
@@ -337,7 +337,7 @@ def test_row_of_the_wrong_length_is_refused_alone():
     assert [CDR.parse(rows[0]), CDR.parse(rows[2])] == [CALLS[0], CALLS[2]]
 
 
-def test_line_ends_order_marks_and_odd_bytes():
+def test_crlf_bom_and_latin_1_bytes_are_tolerated():
     """Windows' line ends and byte order mark change nothing; a byte that is not UTF-8 is read as Latin-1."""
     body = b"\xef\xbb\xbf" + CDR_FILE.replace(b"\n", b"\r\n").replace(b'"1010"', b'"M\xfcller"', 1)
     rows = split_documents(CDR, body)[0]
@@ -345,7 +345,7 @@ def test_line_ends_order_marks_and_odd_bytes():
     assert rows[1:] == CDR_ROWS[1:]
 
 
-def test_line_break_in_quotes():
+def test_quoted_value_may_contain_a_line_break():
     body = CDR_FILE.replace(b'"1010","",', b'"1010","a\nb, ""c""",', 1)
     assert json.loads(split_documents(CDR, body)[0][0])["callingPartyUnicodeLoginUserID"] == 'a\nb, "c"'
 
@@ -361,7 +361,7 @@ def test_line_break_in_quotes():
         b"\n".join(CDR_FILE.splitlines()[:2]),
     ],
 )
-def test_file_that_is_no_cdr_file(body):
+def test_file_without_cdr_rows_is_refused(body):
     with pytest.raises(EncodingError):
         split_documents(CDR, body)
 

@@ -65,7 +65,7 @@ def url_encoded(data: bytes, *, twice: bool) -> bytes:
     return b"".join(parts)
 
 
-def test_a_leg():
+def test_a_leg_cdr_maps_to_call_fields():
     """Every figure of the caller's leg lands where it belongs; what comes from the caller is what the callee hears."""
     call = call_of(A_LEG)
     assert (call.call_id, call.from_tag, call.to_tag) == ("a84b4c76e66710@192.0.2.17", "1928301774", "Kg9X1pZr5vQaF")
@@ -94,7 +94,7 @@ def test_a_leg():
     assert call.raw == A_LEG.decode().strip()
 
 
-def test_b_leg_is_the_other_way_round():
+def test_b_leg_reverses_the_media_directions():
     """Its far end is the callee: what comes in is the callee's, and BYE was sent because the caller hung up."""
     call = call_of(B_LEG)
     assert (call.leg, call.released_by) == (Leg.TERMINATING, ReleasedBy.CALLER)
@@ -122,16 +122,16 @@ def test_b_leg_is_the_other_way_round():
         ),
     ],
 )
-def test_caller_is_whom_somebody_vouches_for(variables, caller):
+def test_caller_is_taken_from_the_asserted_or_authenticated_identity(variables, caller):
     assert private_fields(call_of(changed(**variables)))["caller"] == caller
 
 
-def test_callee_is_where_the_leg_was_sent():
+def test_callee_is_taken_from_the_request_uri():
     call = call_of(changed(sip_req_uri="+882131234567@carrier-b.example"))
     assert private_fields(call)["callee"] == "+882131234567"
 
 
-def test_telephone_that_lost_to_another_one_has_no_record():
+def test_leg_that_lost_the_race_to_another_phone_is_skipped():
     cdr = json.loads(CANCELLED)
     cdr["variables"]["hangup_cause"] = "LOSE_RACE"
     document = json.dumps(cdr).encode()
@@ -141,21 +141,21 @@ def test_telephone_that_lost_to_another_one_has_no_record():
     assert JSON.skip_reason(CANCELLED) == ""
 
 
-def test_call_whose_media_ended():
+def test_media_timeout_is_subtracted_from_the_end_time():
     """FreeSWITCH ended it after 30 seconds without a packet, which nobody talked."""
     whole = call_of(changed())
     call = call_of(changed(hangup_cause="MEDIA_TIMEOUT", hangup_cause_q850="16", media_timeout="30000"))
     assert (call.q850_cause, whole.end_ms - call.end_ms) == (102, 30_000)
 
 
-def test_failures():
+def test_busy_and_cancelled_calls_get_their_code_and_releasing_party():
     busy, cancelled = call_of(BUSY), call_of(CANCELLED)
     assert (busy.sip_code, busy.q850_cause, busy.released_by) == (486, 17, ReleasedBy.CALLEE)
     assert (busy.answer_ms, busy.end_ms - busy.setup_ms, busy.qualities) == (0, 3550, ())
     assert (cancelled.sip_code, cancelled.released_by, cancelled.answer_ms) == (487, ReleasedBy.CALLER, 0)
 
 
-def test_call_without_media_has_figures_that_are_no_json():
+def test_nan_figures_in_json_are_tolerated():
     """FreeSWITCH writes ``"mos":nan`` then, as in spec/fixtures/files of somleng/somleng."""
     body, changes = re.subn(rb'"(mos|quality_percentage)": ?[0-9.]+', rb'"\1":nan', A_LEG_PLAIN)
     assert changes == 2
@@ -163,7 +163,7 @@ def test_call_without_media_has_figures_that_are_no_json():
     assert (call.call_id, call.setup_ms, call.end_ms) == (whole.call_id, whole.setup_ms, whole.end_ms)
 
 
-def test_mos_without_packets_is_no_mos():
+def test_mos_is_ignored_with_ten_packets_or_fewer():
     """4.50 is what FreeSWITCH begins with: before it has seen some packets it says nothing of the call."""
     variables = json.loads(CANCELLED)["variables"]
     assert (variables["rtp_audio_in_mos"], variables["rtp_audio_in_packet_count"]) == ("4.50", "0")
@@ -199,7 +199,7 @@ ENCODINGS = {
 
 
 @pytest.mark.parametrize("encoding", ENCODINGS)
-def test_encodings_of_json(encoding):
+def test_every_json_encoding_yields_the_same_call(encoding):
     """However mod_json_cdr was told to encode, the call is the same."""
     assert structs.replace(call_of(ENCODINGS[encoding]), raw="") == structs.replace(call_of(A_LEG), raw="")
 
@@ -221,7 +221,7 @@ def test_a_failed_posts_file_is_the_same_document_as_the_post(encoded):
     ],
     ids=["form, plain", "form, URL-encoded", "form, base64", "failed post, URL-encoded", "failed post, base64"],
 )
-def test_encodings_of_xml(body):
+def test_every_xml_encoding_yields_the_same_call(body):
     assert call_of_xml(body) == call_of_xml(A_LEG_XML)
 
 
@@ -233,7 +233,7 @@ def test_encoded_and_plain_values_are_told_apart():
     assert call_of(json.dumps(encoded).encode()).from_tag == "a+b%"
 
 
-def test_text_that_is_not_utf8():
+def test_invalid_utf8_loses_the_field_but_not_the_call():
     """The call is kept; what was no text is unknown, and a note says so."""
     spoilt = A_LEG_PLAIN.replace(b"+442071838750@carrier-a.example", b"\xfcber@carrier-a.example")
     call = call_of(spoilt)
@@ -245,12 +245,12 @@ def test_text_that_is_not_utf8():
 
 
 @pytest.mark.parametrize("value", [None, ""])
-def test_null_in_both_spellings(value):
+def test_null_and_empty_variables_count_as_unset(value):
     call = call_of(changed(sip_to_tag=value, sip_cseq=value, read_codec=value, answer_uepoch=value))
     assert (call.to_tag, call.invite_cseq, call.codec, call.answer_ms) == ("", 0, "PCMA", 1795264206487)
 
 
-def test_times_of_the_profile_where_variables_lack():
+def test_missing_time_variables_fall_back_to_the_call_flow():
     """A channel torn down early may lack the variables; its last profile has the times too."""
     call = call_of(changed(start_uepoch=None, answer_uepoch=None, end_uepoch="0"))
     assert (call.setup_ms, call.answer_ms, call.end_ms) == (1795264200031, 1795264206487, 1795264271902)
@@ -262,7 +262,7 @@ def test_answer_from_the_talk_time():
     assert call_of(json.dumps(cdr).encode()).answer_ms == 1795264206487
 
 
-def test_midnight_is_no_matter():
+def test_call_across_midnight_keeps_its_times():
     """Times are counted from 1970: a call over midnight is like any other."""
     midnight_us = 1795305600_000000
     call = call_of(
@@ -284,7 +284,7 @@ def test_midnight_is_no_matter():
         ({"sip_hangup_disposition": None}, ReleasedBy.UNKNOWN),
     ],
 )
-def test_who_hung_up_an_answered_a_leg(variables, released_by):
+def test_releasing_party_of_an_answered_a_leg_follows_from_its_variables(variables, released_by):
     assert call_of(changed(**variables)).released_by == released_by
 
 
@@ -311,7 +311,7 @@ def failed(**variables: object) -> SourceCall:
         ("A_CAUSE_OF_TOMORROW", 480, ReleasedBy.CALLEE),
     ],
 )
-def test_refused_by_freeswitch_itself(cause, code, released_by):
+def test_sip_code_of_a_local_refusal_follows_from_the_cause(cause, code, released_by):
     """Where no response was received, the one that FreeSWITCH sent follows from the cause."""
     call = failed(hangup_cause=cause, sip_hangup_disposition="send_refuse", proto_specific_hangup_cause=None)
     assert (call.sip_code, call.released_by, call.answer_ms) == (code, released_by, 0)
@@ -333,7 +333,7 @@ def test_refused_by_freeswitch_itself(cause, code, released_by):
         ({"sip_term_status": "408", "last_bridge_proto_specific_hangup_cause": "sip:486"}, 408),
     ],
 )
-def test_code_that_freeswitch_sent(variables, code):
+def test_sent_sip_code_comes_from_the_dialplan_other_leg_or_cause(variables, code):
     """That of the dialplan, else the other leg's, else by the cause."""
     sent = {"hangup_cause": "CALL_REJECTED", "sip_hangup_disposition": "send_refuse", "last_app": "set"}
     assert failed(proto_specific_hangup_cause=None, **{**sent, **variables}).sip_code == code
@@ -352,13 +352,13 @@ def test_code_that_freeswitch_sent(variables, code):
         ("USER_BUSY", "busy", "486", 17),
     ],
 )
-def test_cause_by_q850(cause, number, code, q850_cause):
+def test_q850_cause_is_dropped_for_sip_only_refusals(cause, number, code, q850_cause):
     """Beside its own causes FreeSWITCH writes 16, which no refusal is."""
     call = failed(hangup_cause=cause, hangup_cause_q850=number, proto_specific_hangup_cause=f"sip:{code}")
     assert (call.q850_cause, call.sip_code) == (q850_cause, int(code))
 
 
-def test_every_cause_of_freeswitch_has_its_response():
+def test_causes_with_a_sip_code_are_q850_or_known_exceptions():
     """Causes that are Q.850's keep their number; those that stand for a response alone have none."""
     assert set(SIP_OF_CAUSE) - set(CAUSES) == {
         *("INVALID_PROFILE", "INVALID_URL", "INVALID_GATEWAY", "GATEWAY_DOWN", "ORIGINATOR_CANCEL"),
@@ -368,28 +368,28 @@ def test_every_cause_of_freeswitch_has_its_response():
     assert all(1 <= number <= 127 for number in CAUSES.values())
 
 
-def test_code_of_a_failure_received():
+def test_failure_code_is_taken_from_the_response_or_the_cancel():
     assert failed(proto_specific_hangup_cause="sip:503", sip_hangup_disposition="recv_refuse").sip_code == 503
     assert failed(proto_specific_hangup_cause="sip:200", sip_hangup_disposition=None).sip_code == 0
     call = failed(proto_specific_hangup_cause=None, sip_hangup_disposition="send_cancel", hangup_cause="LOSE_RACE")
     assert (call.sip_code, call.released_by) == (487, ReleasedBy.NETWORK)
 
 
-def test_channel_that_is_not_sip():
+def test_non_sip_channel_uses_its_uuid_as_the_call_id():
     """A loopback or WebRTC channel has no Call-ID: its own identifier stands in."""
     call = call_of(changed(sip_call_id=None, sip_from_tag=None, sip_from_uri=None, sip_to_uri=None))
     assert (call.call_id, call.from_tag) == ("6b8e3c0a-52c5-4f6c-9a51-2a0f6a4b1c10", "")
     assert (call.caller, call.callee) == ("+442071838750", "+4930901820")
 
 
-def test_call_begun_by_freeswitch_itself():
+def test_call_originated_by_freeswitch_has_no_leg():
     """Neither A leg nor B leg: the profile says what the carrier calls it."""
     cdr = json.loads(B_LEG)
     del cdr["callflow"][0]["caller_profile"]["originator"], cdr["variables"]["originator"]
     assert call_of(json.dumps(cdr).encode()).leg is None
 
 
-def test_leg_is_the_profiles_where_so_configured():
+def test_leg_is_left_unset_with_the_profile_option():
     adapter = make_freeswitch({"leg": "profile"})
     assert adapter.parse(A_LEG).leg is None
     assert make_freeswitch_xml({"leg": "profile"}).parse(B_LEG_XML).leg is None
@@ -399,7 +399,7 @@ def test_leg_is_the_profiles_where_so_configured():
     ("options", "where"),
     [({"legs": "x"}, "sources.freeswitch.legs"), ({"leg": "a"}, "sources.freeswitch.leg")],
 )
-def test_option_refused(options, where):
+def test_invalid_option_is_refused_by_name(options, where):
     with pytest.raises(ConfigError) as caught:
         Adapters({"freeswitch": options})
     assert caught.value.where == where
@@ -418,7 +418,7 @@ def test_option_refused(options, where):
         ("hangup_cause", "x" * 5000, "at most 4096 bytes"),
     ],
 )
-def test_one_odd_value_costs_no_call(name, value, note):
+def test_invalid_optional_variable_is_left_out_with_a_note(name, value, note):
     """The note names the variable, and has nothing of its value; the statistics may still have the figure."""
     cdr = json.loads(changed(**{name: value}))
     call = JSON.parse(json.dumps(cdr).encode())
@@ -429,14 +429,14 @@ def test_one_odd_value_costs_no_call(name, value, note):
 
 
 @pytest.mark.parametrize("value", ["-nan", "0.00", "", "-1"])
-def test_no_judgement(value):
+def test_placeholder_mos_yields_no_quality_and_no_note(value):
     cdr = json.loads(changed(rtp_audio_in_mos=value))
     del cdr["callStats"]
     call = JSON.parse(json.dumps(cdr).encode())
     assert (call.qualities, call.notes) == ((), ())
 
 
-def test_octets_that_cannot_hold_the_headers():
+def test_octet_count_too_small_for_the_rtp_headers_is_left_out():
     call = call_of(changed(rtp_audio_in_media_bytes="100"))
     assert (call.caller_packets, call.caller_octets) == (3512, None)
     assert call.notes == ("variables.rtp_audio_in_media_bytes left out: expected at least 12 for each of 3512 packets",)
@@ -446,7 +446,7 @@ def test_octets_that_cannot_hold_the_headers():
     ("codecs", "codec"),
     [(("PROXY", "PROXY", "PCMA"), "PCMA"), (("PROXY", None, None), ""), ((None, "G722", "x"), "G722")],
 )
-def test_codec_of_media_that_went_through(codecs, codec):
+def test_codec_is_the_first_one_that_is_not_proxy(codecs, codec):
     names = ("read_codec", "write_codec", "rtp_use_codec_name")
     assert call_of(changed(**dict(zip(names, codecs, strict=True)))).codec == codec
 
@@ -461,7 +461,7 @@ def test_codec_of_media_that_went_through(codecs, codec):
         ({"sip_call_id": "x" * 4097}, "variables.sip_call_id"),
     ],
 )
-def test_field_refused(variables, where):
+def test_invalid_required_field_is_refused_by_name(variables, where):
     """What must not be guessed is refused by name."""
     with pytest.raises(FieldError) as caught:
         call_of(changed(**variables))
@@ -480,7 +480,7 @@ def test_field_refused(variables, where):
         ),
     ],
 )
-def test_no_cdr(cdr, where):
+def test_json_that_is_not_a_cdr_is_refused(cdr, where):
     (document,), _ = JSON.split(cdr)
     with pytest.raises(FieldError) as caught:
         JSON.validate_or_parse(document)
@@ -491,7 +491,7 @@ def test_no_cdr(cdr, where):
     "body",
     [b"", b"cdr=", b"hello", b"cdr=%7B", b"<cdr/>", b"cdr=eyJh", b'{"a":"b', base64.b64encode(b"hello"), b"[" * 90_000],
 )
-def test_body_refused(body):
+def test_invalid_body_is_refused(body):
     with pytest.raises(EncodingError):
         JSON.split(body)
 
@@ -516,14 +516,14 @@ BILLION_LAUGHS = b"""<?xml version="1.0"?><!DOCTYPE cdr [<!ENTITY a "ha"><!ENTIT
         (b'<?xml version="1.0" encoding="utf-16"?><cdr/>', "missing value"),
     ],
 )
-def test_xml_refused(document, what):
+def test_invalid_xml_and_doctypes_are_refused(document, what):
     with pytest.raises(EncodingError) as caught:
         XML.parse(document)
     assert caught.value.what == what
 
 
 @pytest.mark.parametrize("odd", [b"Alice\x01", b"Ali&#x1;ce", b"&#xD83D;&#xDE00;", b"\xff"])
-def test_characters_that_xml_does_not_have(odd):
+def test_characters_that_are_illegal_in_xml_are_tolerated(odd):
     """What people type stands in call flows as it is; it costs no call."""
     document = A_LEG_XML.replace(b"<caller_id_name>", b"<caller_id_name>" + odd, 1)
     assert document != A_LEG_XML
@@ -533,13 +533,13 @@ def test_characters_that_xml_does_not_have(odd):
 @pytest.mark.parametrize(
     "odd", [b"<1>support</1>", b"<2/>", b"<my queue>a%20b</my queue>", b"<a/b>1</a/b>", b"<a&b>1</a&b>", b"<-x></-x>"]
 )
-def test_variables_with_names_that_xml_does_not_allow(odd):
+def test_variable_names_that_are_illegal_in_xml_are_tolerated(odd):
     """FreeSWITCH makes an element of each variable, whatever a dialplan calls it; the others stand."""
     document = A_LEG_XML.replace(b"<variables>", b"<variables>" + odd, 1)
     assert structs.replace(call_of_xml(document), raw="") == structs.replace(call_of_xml(A_LEG_XML), raw="")
 
 
-def test_xml_that_goes_wrong_behind_the_variables():
+def test_invalid_xml_after_the_variables_is_left_out_with_a_note():
     """FreeSWITCH leaves all that follows ``<!`` as it is; what it had encoded before that stands."""
     document = A_LEG_XML.replace(b"<caller_id_name>", b"<caller_id_name><!- Tom & Jerry", 1)
     call, expected = call_of_xml(document), call_of_xml(A_LEG_XML)
@@ -561,7 +561,7 @@ def test_only_the_latest_call_flow_counts():
     assert structs.replace(call_of_xml(document), raw="") == structs.replace(call_of_xml(A_LEG_XML), raw="")
 
 
-def test_document_too_long_to_keep():
+def test_oversized_document_keeps_only_its_short_variables():
     """The call is taken over all the same; of the raw record the short variables stay."""
     call = call_of(changed(sip_long="y" * 70_000))
     assert call.notes == (
@@ -572,7 +572,7 @@ def test_document_too_long_to_keep():
     assert "sip_long" not in kept
 
 
-def test_document_too_long_altogether():
+def test_document_is_refused_if_its_short_variables_are_too_long():
     variables = {f"v{number}": "y" * 200 for number in range(400)}
     with pytest.raises(EncodingError, match="too long"):
         call_of(changed(**variables))
@@ -622,12 +622,12 @@ def test_unknown_variables_change_nothing(variables):
         ({"sip_to_uri": "sos@service.example"}, "sip:+4930901820@fs1.example.net"),
     ],
 )
-def test_a_call_for_help_by_its_name(variables, request_uri):
+def test_emergency_service_urn_is_reconstructed(variables, request_uri):
     """mod_sofia knows hosts and ports only: of ``urn:service:sos`` it makes those."""
     assert call_of(changed(**variables)).request_uri == request_uri
 
 
-def test_a_clock_that_was_set_back_while_it_rang():
+def test_small_clock_step_back_while_ringing_is_tolerated():
     """By some milliseconds; an hour is another matter."""
     start, answer = 1_795_514_400_100_000, 1_795_514_400_060_000
     call = call_of(changed(start_uepoch=str(start), answer_uepoch=str(answer), end_uepoch=str(answer + 60_000_000)))
@@ -636,20 +636,20 @@ def test_a_clock_that_was_set_back_while_it_rang():
         call_of(changed(start_uepoch=str(start + 3_600_000_000), answer_uepoch=str(answer)))
 
 
-def test_a_channel_that_was_ended_before_it_began():
+def test_cancelled_call_with_a_negative_talk_time_is_unanswered():
     """Its lengths are counted from 1970, backwards."""
     cdr = json.loads(changed(answer_uepoch="0", billmsec="-1795511160000", sip_hangup_disposition="recv_cancel"))
     call = call_of(json.dumps({**cdr, "callflow": []}).encode())
     assert (call.answer_ms, call.sip_code) == (0, 487)
 
 
-def test_the_direction_of_the_variables_where_the_channel_has_none():
+def test_missing_channel_direction_falls_back_to_the_variables():
     document = json.loads(changed())
     document["channel_data"]["direction"] = None
     assert call_of(json.dumps(document).encode()).caller == call_of(changed()).caller
 
 
-def test_a_leg_without_a_direction():
+def test_leg_without_a_direction_or_originator_counts_as_inbound():
     """A leg that no other gave rise to came in."""
     document = json.loads(changed(direction="sideways"))
     document["channel_data"]["direction"] = None
@@ -658,7 +658,7 @@ def test_a_leg_without_a_direction():
     assert call.notes == ("direction left out: expected inbound or outbound",)
 
 
-def test_times_in_seconds_alone():
+def test_times_fall_back_to_whole_seconds():
     document = json.loads(changed(start_epoch="1795514880", answer_epoch="1795514884", end_epoch="1795514944"))
     document.pop("callflow")
     for name in ("start", "answer", "end"):

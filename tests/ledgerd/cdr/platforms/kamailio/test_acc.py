@@ -51,7 +51,7 @@ def minimal(**changes: object) -> bytes:
         ("lab-61b28f53c550@127.0.0.1", (1795265079591, 1795265079899, 1795265086105), ReleasedBy.CALLEE),
     ],
 )
-def test_recorded_call(call_id, times, released_by):
+def test_recorded_invite_and_bye_merge_into_one_call(call_id, times, released_by):
     """INVITE and BYE of one call: its times, its tags, and who hung up, in whatever order they come."""
     begin, end = parsed(recorded("INVITE", callid=call_id)[0]), parsed(recorded("BYE", callid=call_id)[0])
     assert (begin.role, end.role) == (PartRole.BEGIN, PartRole.END)
@@ -94,7 +94,7 @@ def test_a_refused_re_invite_is_no_second_call(code, by_callee):
     assert json.loads(joined.raw)["reports"] == [json.loads(again)]
 
 
-def test_a_refusal_is_a_call_of_its_own_where_nothing_tells_of_another():
+def test_refusal_is_a_separate_call_unless_it_is_a_re_invite():
     """A configuration without setup_time; and a new INVITE has one."""
     for line in (minimal(sip_code="488"), minimal(sip_code="488", setup_time="11.5")):
         assert isinstance(parsed(line), SourceCall)
@@ -121,12 +121,12 @@ def test_unreadable_optional_field_loses_no_call(changes, note):
 
 
 @pytest.mark.parametrize("code", ["428", "436", "437", "438", "608"])
-def test_refusals_for_want_of_an_identity_are_the_networks(code):
+def test_identity_refusals_count_as_released_by_the_network(code):
     call = parsed(minimal(sip_code=code))
     assert (call.sip_code, call.released_by) == (int(code), ReleasedBy.NETWORK)
 
 
-def test_what_was_asked_for_is_told():
+def test_request_uri_is_taken_from_the_ruri_field():
     assert parsed(minimal(to="sip:112@host.test", ruri="urn:service:sos")).call.request_uri == "urn:service:sos"
 
 
@@ -135,12 +135,12 @@ def test_parts_of_a_call_share_their_key():
     assert merge_key(begin) == merge_key(end) == merge_key(merge_call(begin, end)) == ("call-id", "c")
 
 
-def test_names_and_words_as_other_programs_have_them():
+def test_call_id_alias_and_code_with_a_reason_phrase_are_accepted():
     part = parsed(minimal(callid=None, call_id="c", sip_code="200 OK"))
     assert (part.join, part.call.sip_code) == (("call-id", "c"), 200)
 
 
-def test_a_date_does_not_tell_its_zone():
+def test_date_without_a_time_zone_is_refused():
     with pytest.raises(FieldError, match="Set acc_time_mode to 2"):
         parsed(minimal(time="2026-11-24 10:03:06"))
 
@@ -156,7 +156,7 @@ def test_setup_is_never_after_the_answer():
     assert parsed(minimal(setup_time="12.5")).call.setup_ms == 12_000
 
 
-def test_unset_and_not_text_are_null():
+def test_empty_and_non_utf8_placeholder_values_count_as_unset():
     call = parsed(minimal(**{"to_tag": "", "from": "NON-UTF8", "cseq": "", "reason": ""})).call
     assert (call.to_tag, call.caller, call.invite_cseq) == ("", "", 0)
 
@@ -190,7 +190,7 @@ def test_other_members_of_any_type_are_kept_in_raw_only():
         (b"7", "document"),
     ],
 )
-def test_line_refused(line, where):
+def test_invalid_line_is_refused_with_the_field_name(line, where):
     """The error names the member at fault."""
     with pytest.raises(FieldError) as caught:
         ADAPTER.validate_or_parse(line)
@@ -198,12 +198,12 @@ def test_line_refused(line, where):
 
 
 @pytest.mark.parametrize("document", [b"", b"{", b'{"a":"\xff"}', b"[" * 30_000])
-def test_no_json(document):
+def test_invalid_json_is_refused(document):
     with pytest.raises(EncodingError):
         parsed(document)
 
 
-def test_there_are_no_options():
+def test_adapter_refuses_any_option():
     assert make_kamailio_acc({}).name == "kamailio-acc"
     with pytest.raises(ConfigError) as caught:
         make_kamailio_acc({"generation": 13})
@@ -253,7 +253,7 @@ def test_arbitrary_bytes_are_refused(document):
         (b"no JSON", ""),
     ],
 )
-def test_lines_that_are_of_no_call(line, why):
+def test_non_call_lines_are_skipped_with_a_reason(line, why):
     """They are left out, and no dead letter; nor is a challenge a call that failed."""
     assert ADAPTER.skip_reason(line) == why
     if why:
@@ -263,5 +263,5 @@ def test_lines_that_are_of_no_call(line, why):
         assert (piece.found, [one.why for one in piece.left_out]) == ([], [why])
 
 
-def test_a_challenge_that_an_earlier_release_took_in_is_read():
+def test_auth_challenge_accepted_by_an_earlier_release_still_parses():
     assert parsed(minimal(sip_code="407")).sip_code == 407

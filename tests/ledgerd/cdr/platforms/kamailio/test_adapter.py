@@ -95,7 +95,7 @@ def test_every_figure_of_rtpengine_is_read(name):
     assert (before.qualities != after.qualities) == (not name.startswith("rtt_leg"))
 
 
-def test_inputs_of_the_extremes_of_the_whole_call():
+def test_extremes_are_read_from_the_shared_field_unless_given_separately():
     """They share a field; one that has a field of its own there is taken from that."""
     extremes = {"mos_avg": "4.4", "mos_min": "4.4", "mos_min_at": "0:02", "mos_max": "4.4", "mos_max_at": "0:03"}
     (quality,) = parse_cdr(minimal(**extremes, mos_more=MORE)).qualities
@@ -106,7 +106,7 @@ def test_inputs_of_the_extremes_of_the_whole_call():
 
 
 @pytest.mark.parametrize("more", ["", "x", ";;", "=", "loss_min", "mos_min=9", "call_id=z", "loss_min=;rtt_min="])
-def test_shared_field_says_nothing_else(more):
+def test_unrelated_content_of_the_shared_field_is_ignored(more):
     """Only the figures that it is for are taken from it."""
     call = parse_cdr(minimal(mos_avg="4.4", mos_min="4.3", mos_more=more))
     assert (call.call_id, call.qualities[0].lowest) == ("c", SourceQualityReading(4300, None, None, None, None))
@@ -118,7 +118,7 @@ def test_a_bad_figure_in_the_shared_field_is_named():
     assert call.notes == ("loss_min left out: expected 0 to 100",)
 
 
-def test_older_samples_without_quality():
+def test_samples_without_rtcp_or_an_answer_have_no_quality():
     """No RTCP and no answer both mean no quality; the attempt's start is never after its end."""
     silent, busy = parse_cdr(SAMPLES[1]), parse_cdr(SAMPLES[2])
     assert (silent.qualities, silent.sip_code, silent.answer_ms) == ((), 200, 1795231137934)
@@ -156,7 +156,7 @@ def test_recorded_loss_is_the_callers():
     ("kind", "code", "released_by"),
     [("busy", 486, ReleasedBy.CALLEE), ("cancelled", 487, ReleasedBy.CALLER)],
 )
-def test_recorded_failures(kind, code, released_by):
+def test_recorded_failure_is_unanswered_and_ends_at_its_final_response(kind, code, released_by):
     """A failed attempt has its code, no answer, and the moment of its final response as end."""
     document, call = recorded(kind), parse_cdr(recorded(kind))
     assert (call.sip_code, call.released_by, call.answer_ms) == (code, released_by, 0)
@@ -174,7 +174,7 @@ def test_recorded_failures(kind, code, released_by):
         ("7.05", 7050),
     ],
 )
-def test_decimal_seconds(text, time_ms):
+def test_decimal_seconds_are_truncated_to_milliseconds(text, time_ms):
     assert decimal_seconds_to_ms(text, "t") == time_ms
 
 
@@ -187,7 +187,7 @@ def test_decimal_seconds_are_exact(time_ms):
 @pytest.mark.parametrize(
     "text", ["", "-1", "1e9", "1.", ".5", " 1", "1,5", "\u0661", "99999999999", "9999999999", "nan"]
 )
-def test_no_time(text):
+def test_invalid_time_is_refused(text):
     with pytest.raises(FieldError) as caught:
         decimal_seconds_to_ms(text, "start_time")
     assert caught.value.where == "start_time"
@@ -195,7 +195,7 @@ def test_no_time(text):
 
 @pytest.mark.parametrize("name", ["call_id", "from_tag", "start_time", "end_time"])
 @pytest.mark.parametrize("value", [None, ""])
-def test_required_field_missing(name, value):
+def test_missing_or_empty_required_field_is_refused_by_name(name, value):
     """The error names the field and says whether it was empty or not there."""
     document = minimal()
     if value is None:
@@ -221,7 +221,7 @@ def test_required_field_missing(name, value):
         ("end_time", "yesterday"),
     ],
 )
-def test_who_when_and_how_it_ended_are_refused_by_name(name, value):
+def test_invalid_sip_code_or_time_is_refused_by_name(name, value):
     """Nobody can bill a call without them; a duration in place of a time was written by Kamailio 5.6 for some days."""
     with pytest.raises(FieldError) as caught:
         parse_cdr(minimal(**{"duration": "2.250", name: value}))
@@ -234,7 +234,7 @@ def test_unknown_fields_are_kept_in_raw_only():
     assert parse_cdr(minimal()).call_id == call.call_id
 
 
-def test_dialog_that_ran_out():
+def test_expired_dialog_counts_as_released_by_the_network():
     """Answered, no BYE: nobody hung up, and no quality was read."""
     call = parse_cdr(json.loads((FIXTURES / "kamailio-5.6.3-expired-dialog.json").read_text()))
     assert (call.sip_code, call.end_ms - call.answer_ms, call.released_by) == (200, 2236, ReleasedBy.NETWORK)
@@ -256,7 +256,7 @@ def test_call_without_a_bye_ends_with_its_media(bye_from, final_time, talk_ms):
     assert call.end_ms - call.answer_ms == talk_ms
 
 
-def test_call_that_the_proxy_gave_up():
+def test_call_cancelled_by_the_proxy_counts_as_released_by_the_network():
     call = parse_cdr(minimal(end_time=START, sip_code="487", bye_from="proxy", to_tag="t"))
     assert (call.answer_ms, call.released_by) == (0, ReleasedBy.NETWORK)
 
@@ -272,7 +272,7 @@ def test_call_that_the_proxy_gave_up():
         ("", 0),
     ],
 )
-def test_q850_cause(reason, cause):
+def test_q850_cause_is_read_from_the_reason_header(reason, cause):
     assert parse_cdr(minimal(reason=reason)).q850_cause == cause
 
 
@@ -281,7 +281,7 @@ def split(body: bytes) -> tuple[list[bytes], bool]:
     return KamailioAdapter().split(body)
 
 
-def test_body_of_one_and_of_many():
+def test_body_may_be_one_document_or_an_array():
     each = [json.dumps(sample).encode() for sample in SAMPLES]
     assert split(each[0]) == (each[:1], False)
     assert split(b" [" + b" , ".join(each) + b"]") == (each, True)
@@ -298,13 +298,13 @@ def test_body_of_one_and_of_many():
         b"[" + b"1," * DOCUMENTS_PER_BODY_MAX + b"1]",
     ],
 )
-def test_body_refused(body):
+def test_invalid_body_is_refused(body):
     with pytest.raises(EncodingError):
         split(body)
 
 
 @pytest.mark.parametrize("document", [None, [], "x", 7, {"a": 1}, {"a": None}, {"a": "\ud800"}, {"\ud800": "a"}])
-def test_no_document(document):
+def test_document_that_is_not_a_cdr_is_refused(document):
     with pytest.raises(FieldError):
         parse_cdr(document)
 

@@ -48,12 +48,12 @@ def documents() -> list[bytes]:
     return make_documents("kamailio", 400)
 
 
-def test_usual_ones_are_read_so(documents: list[bytes]) -> None:
+def test_adapter_and_parse_cdr_agree_on_typical_cdrs(documents: list[bytes]) -> None:
     for document in documents:
         assert ADAPTER.parse(document) == parse_cdr(json.loads(document), METHOD)
 
 
-def test_figures_that_share_a_field_are_read_as_those_with_their_own(documents: list[bytes]) -> None:
+def test_figures_in_the_shared_field_parse_like_separate_fields(documents: list[bytes]) -> None:
     """acc has room for 64 extra fields, so docs/kamailio/kamailio.cfg has some of them together."""
     measured = next(document for document in documents if json.loads(document).get("mos_min"))
     fields = json.loads(measured)
@@ -67,7 +67,7 @@ def test_figures_that_share_a_field_are_read_as_those_with_their_own(documents: 
 
 
 @pytest.mark.slow
-def test_whatever_is_odd_about_them_both_ways_read_the_same(documents: list[bytes]) -> None:
+def test_adapter_and_parse_cdr_agree_on_mutated_cdrs(documents: list[bytes]) -> None:
     chance, read = Random(7), 0
     for _ in range(4_000):
         fields = json.loads(chance.choice(documents)) | {"leg": chance.choice(["", "originating", "transit", "both"])}

@@ -38,7 +38,7 @@ def test_other_fields_may_hold_anything(value):
     assert (call.sip_code, call.notes) == (200, ())
 
 
-def test_a_script_may_write_numbers_and_null():
+def test_json_numbers_and_null_are_accepted_as_values():
     """Values that a script took over from its own variables: numbers where acc_json has text."""
     document = minimal(start_time=1795231128.494, end_time=1795231190, sip_code=200, cseq=7, packets_a=300)
     call = read({**document, "octets_a": 51_600, "from": 442071838750, "to": None, "mos_avg": 4.2, "loss_avg": None})
@@ -141,7 +141,7 @@ ODD = (
 
 
 @pytest.mark.parametrize("name", sorted({*recorded("answered"), "mos_more", "json_fraud"} - CORE))
-def test_no_odd_value_in_any_other_field_costs_the_call(name):
+def test_invalid_optional_value_leaves_the_core_fields_unchanged(name):
     """Nor does it change who called, when, for how long and how it ended."""
     good = recorded("answered")
     expected = read(good)
@@ -162,7 +162,7 @@ def test_a_final_time_that_is_none_leaves_the_end_as_it_is():
     assert call.notes == ("final_time left out: expected seconds since 1970, e.g. 1795231128.494",)
 
 
-def test_keep_alives_shorter_than_an_rtp_header():
+def test_octet_count_too_small_for_the_rtp_headers_is_left_out():
     """A telephone on hold sends one octet now and then: packets were counted, speech there was none."""
     call = read(minimal(packets_a="3000", octets_a="516000", packets_b="41", octets_b="41"))
     assert (call.caller_packets, call.caller_octets) == (3000, 480_000)
@@ -177,14 +177,14 @@ FIGURES = {"mos_avg": "4.3", "loss_avg": "1", "jitter_avg": "4", "rtt_avg": "900
     ("name", "value", "figure"),
     [("loss_avg", "101", "loss_ppm"), ("jitter_avg", "4294968", "jitter_us"), ("rtt_avg", "x", "rtt_us")],
 )
-def test_a_mean_stands_without_a_figure_that_is_none(name, value, figure):
+def test_mean_mos_is_kept_when_another_figure_is_invalid(name, value, figure):
     call = read(minimal(**{**FIGURES, name: value}))
     average = call.qualities[0].average
     assert (average.mos_milli, getattr(average, figure)) == (4300, 0)
     assert [note.partition(":")[0] for note in call.notes] == [f"{name} left out"]
 
 
-def test_figures_of_both_sides_alone():
+def test_combined_figures_give_a_quality_without_per_side_figures():
     """Kamailio up to 6.0 does not find the sides in the answers of rtpengine mr12.4 and later."""
     run = json.loads((FIXTURES / "sip-lab-run-debian-13.json").read_text())
     measured = [cdr for cdr in run["cdrs"] if cdr["mos_avg"]]
@@ -219,7 +219,7 @@ def test_figures_named_after_the_parameters_of_the_module():
 
 
 @pytest.mark.parametrize("mos", ["0.0", "0.1", "0"])
-def test_no_mos_is_not_a_bad_one(mos):
+def test_placeholder_mos_counts_as_missing(mos):
     """rtpengine has 0.0 for a report without a round trip; Kamailio makes 0.1 of one that is missing."""
     lowest_only = read(minimal(**FIGURES, mos_min=mos, mos_min_at="0:05"))
     assert (lowest_only.qualities[0].lowest, lowest_only.notes) == (None, ())
@@ -227,7 +227,7 @@ def test_no_mos_is_not_a_bad_one(mos):
 
 
 @pytest.mark.parametrize("moment", ["-299205", "-1:05"])
-def test_a_moment_that_kamailio_cut_off(moment):
+def test_negative_time_of_an_extreme_is_read_as_zero(moment):
     """It has room for seven characters, and less than nothing for a report that names no time."""
     call = read(minimal(**FIGURES, mos_min="4.1", mos_min_at=moment))
     assert (call.qualities[0].lowest.at_ms, call.notes) == (0, ())
@@ -241,19 +241,19 @@ def test_bytes_that_are_no_utf8():
     assert json.loads(call.raw)["sip_reason"] == "\ufffd"
 
 
-def test_a_party_that_cannot_be_read_is_not_kept():
+def test_unreadable_party_is_removed_from_the_raw_record():
     """Nobody could find it to forget it."""
     call = read(minimal(**{"from": ["sip:anna@host.test"], "note": ["kept"]}))
     assert (call.caller, json.loads(call.raw)) == ("", minimal(note=["kept"]))
 
 
-def test_a_number_that_json_can_spell_and_nobody_can_read():
+def test_out_of_range_json_numbers_are_tolerated():
     document = json.dumps(minimal(score="?", cseq="!")).replace('"?"', "1e999").replace('"!"', "9" * 5000).encode()
     call = read(document)
     assert (call.invite_cseq, "1e999" in call.raw) == (0, True)
 
 
-def test_a_long_field_goes_before_the_call():
+def test_oversized_cdr_drops_its_longest_optional_field():
     """A raw record has room for 64 KiB; what is longest and no part of the core is left out."""
     call = read(minimal(sdp="x" * PRIVATE_TEXT_MAX, note="short"))
     assert json.loads(call.raw) == minimal(note="short")
@@ -262,7 +262,7 @@ def test_a_long_field_goes_before_the_call():
         read(minimal(call_id="x" * PRIVATE_TEXT_MAX))
 
 
-def test_many_short_fields_take_no_time():
+def test_raw_record_of_many_short_fields_stays_within_the_limit():
     call = read({**{f"x{number}": "y" * 20 for number in range(20_000)}, **minimal()})
     assert len(call.raw) <= PRIVATE_TEXT_MAX
 
@@ -282,7 +282,7 @@ def test_many_short_fields_take_no_time():
         ({"sip_code": "", "duration": "2.250"}, True, ReleasedBy.UNKNOWN),
     ],
 )
-def test_a_call_that_lasted_was_answered_whatever_its_code(changes, answered, released_by):
+def test_call_with_a_duration_counts_as_answered_despite_its_code(changes, answered, released_by):
     """The code may be of another gateway, of a re-INVITE or of a CANCEL: the times and the BYE are of the call."""
     call = read(minimal(**changes))
     assert (call.answer_ms > 0, call.released_by) == (answered, released_by)
@@ -290,13 +290,13 @@ def test_a_call_that_lasted_was_answered_whatever_its_code(changes, answered, re
 
 
 @pytest.mark.parametrize("code", ["428", "436", "437", "438", "608"])
-def test_refusals_for_want_of_an_identity_are_the_networks(code):
+def test_identity_refusals_count_as_released_by_the_network(code):
     """STIR (RFC 8224, 6.2.2) and RFC 8688: no person refused."""
     call = read(minimal(end_time=START, sip_code=code))
     assert (call.sip_code, call.released_by, call.answer_ms) == (int(code), ReleasedBy.NETWORK, 0)
 
 
-def test_generation_of_rtpengine():
+def test_generation_option_selects_the_method_and_is_validated():
     (quality,) = make_kamailio({"generation": 13}).parse(json.dumps(minimal(**FIGURES)).encode()).qualities
     assert (quality.method, quality.observer) == (QualityMethod.RTPENGINE_13, Observer.BOTH)
     for options, where in (({"generation": 12}, "generation"), ({"generation": True}, "generation"), ({"x": 1}, "x")):
@@ -322,6 +322,6 @@ def test_accepted_input_parses_however_damaged(document):
         assert parsed == parse_cdr(json.loads(parsed.raw)) or parsed.notes
 
 
-def test_a_response_with_its_words():
+def test_sip_code_may_include_its_reason_phrase():
     call = read(minimal(sip_code="486 Busy Here"))
     assert (call.sip_code, call.answer_ms, call.notes) == (486, 0, ())

@@ -70,7 +70,7 @@ def facts(name: str, body: bytes, timezone: str | None = None) -> list[tuple[obj
     return [(call.caller, call.callee, *times, call.sip_code) for call, times in zip(found, after_s, strict=True)]
 
 
-def test_freepbx():
+def test_freepbx_preset_reads_answered_missed_and_voicemail_calls():
     """An answered call, and one that rang and went to voicemail; the unique id tells the zone."""
     body = (
         b"calldate,clid,src,dst,dcontext,channel,dstchannel,lastapp,lastdata,duration,billsec,disposition,uniqueid,"
@@ -87,7 +87,7 @@ def test_freepbx():
     assert [call.setup_ms for call in calls(preset("freepbx"), body)][::2] == [1795518600000, 1795518750000]
 
 
-def test_yeastar():
+def test_yeastar_preset_reads_answered_and_abandoned_calls():
     body = (
         b"ID,Time,Call From,Call To,Call Duration,Ring Duration,Talk Duration,Status,Reason\n"
         b"1795515600.31,24/11/2026 11:20:00,+442079460101,101,00:01:08,00:00:08,00:01:00,ANSWERED,\n"
@@ -96,7 +96,7 @@ def test_yeastar():
     assert facts("yeastar", body) == [("+442079460101", "101", 8, 68, 200), ("+442079460102", "101", 0, 25, 487)]
 
 
-def test_avaya_ip_office():
+def test_avaya_preset_reads_missed_held_and_continued_calls():
     """A call that nobody took, one with eleven seconds on hold, and its second part."""
     body = (
         b"2026/11/24 09:28:41,00:00:00,9,02079460101,I,4324,4324,,0,1000014155,0,E4324,Anna,T9161,LINE 5.1,0,0,,,\n"
@@ -110,7 +110,7 @@ def test_avaya_ip_office():
     ]
 
 
-def test_teams_direct_routing():
+def test_teams_preset_reads_answered_and_failed_calls():
     """An answered call, and one that failed, whose end never was."""
     good = {"id": "a", "callerNumber": "+44207946***", "calleeNumber": "+12125550142", "successfulCall": True}
     good |= {"inviteDateTime": "2026-11-24T10:00:00.2Z", "endDateTime": "2026-11-24T10:01:05.2Z", "duration": 60}
@@ -122,7 +122,7 @@ def test_teams_direct_routing():
     ]
 
 
-def test_asterisk():
+def test_asterisk_preset_reads_master_csv_in_local_time():
     """Master.csv in Vienna: answered, unanswered, and a row without the optional columns, over midnight."""
     answered, silent, busy = calls(preset("asterisk", "Europe/Vienna"), ASTERISK_FILE)
     assert (answered.call_id, answered.from_tag) == ("1795248311.5212", "2026-11-21 09:05:11/3101")
@@ -134,7 +134,7 @@ def test_asterisk():
     assert json.loads(answered.raw)["clid"] == '"Alice" <+442071838750>'
 
 
-def test_3cx():
+def test_3cx_preset_reads_transfers_missed_calls_and_unescaped_quotes():
     """A transferred call, one with a quote in a name, which 3CX does not escape, and one nobody answered."""
     transferred, quoted, silent = calls(preset("3cx"), THREE_CX_FILE)
     assert (transferred.call_id, transferred.from_tag) == ("00000C21DE5C2470_6531", "Call 612504")
@@ -159,7 +159,7 @@ def test_cucm_agrees_with_the_adapter_on_what_identifies_and_times():
     assert facts[0] == facts[1]
 
 
-def test_texts_numbers_choices():
+def test_paths_joins_alternatives_constants_and_maps_are_applied():
     """Paths, joined and alternative columns, constants, maps with defaults and words kept."""
     more = """
     from_tag = { column = ["a.0", "a.1"], join = "/" }
@@ -183,7 +183,7 @@ def test_texts_numbers_choices():
     assert small(codec="opus", more=more).codec == "opus"
 
 
-def test_a_call_that_is_text_with_json():
+def test_path_reaches_into_json_embedded_in_a_string():
     """As in Yeastar's events, and behind Kafka Connect; ids keep their last nought."""
     text = """
     format = "json"
@@ -229,7 +229,7 @@ def test_times_of_every_form():
         ("h:m:s", "2:03", 123_000),
     ],
 )
-def test_spans_of_every_unit(unit, value, span_ms):
+def test_durations_are_converted_from_every_unit(unit, value, span_ms):
     text = 'format = "json"\n[call]\ncall_id = "i"\nsetup = { column = "s", time = "epoch" }\n'
     adapter = mapped(text + f'duration = {{ column = "d", unit = "{unit}" }}')
     call = adapter.parse(json.dumps(["pbx", {"i": "1", "s": 10, "d": value}]).encode())
@@ -245,7 +245,7 @@ def test_spans_of_every_unit(unit, value, span_ms):
         ("decimal_comma = true", 0.125, 125_000),
     ],
 )
-def test_small_numbers_with_an_exponent(top, value, loss_ppm):
+def test_numbers_in_scientific_notation_are_parsed(top, value, loss_ppm):
     """One packet lost of twenty thousand cost the call."""
     more = '[[quality]]\nmos = "mos"\nloss = { column = "loss", unit = "ratio" }'
     adapter = mapped(f'format = "json"\n{top}\n{SMALL}{more}')
@@ -269,7 +269,7 @@ def test_points_between_thousands_are_not_taken_for_decimals(value, span_ms):
         assert call.end_ms - call.setup_ms == span_ms
 
 
-def test_date_and_time_of_day_apart_in_minutes():
+def test_separate_date_and_time_columns_handle_midnight_and_dst():
     """A PBX with one date, times of day in minutes, over midnight and the hour that comes twice."""
     adapter = mapped("""
     delimiter = ";"
@@ -288,7 +288,7 @@ def test_date_and_time_of_day_apart_in_minutes():
     assert (midnight.time_step_ms, fold.notes, gap.notes) == (60_000, (), (SKIPPED,))
 
 
-def test_quality():
+def test_quality_figures_are_converted_from_their_scales_and_units():
     """Scores of another scale, delays and loss in their units, a null word of its own, a decimal comma."""
     more = """
     [[quality]]
@@ -380,7 +380,7 @@ def test_states_are_shown_and_names_are_not(word, is_shown):
     assert (word in str(caught.value)) == is_shown
 
 
-def test_word_without_a_meaning_is_shown():
+def test_unmapped_state_is_shown_with_the_expected_values():
     """A state is nobody's: whoever wrote the mapping sees at once what to add."""
     more = 'answered = { column = "word", map = { "Up  and running" = true, down = false } }'
     assert small(word="UP AND RUNNING", talk=1, more=f'{more}\ntalk = "talk"').answer_ms == 14_000
@@ -424,7 +424,7 @@ packets_lost = "lost"
         ({"lost": "few"}, "packets_lost (lost)"),
     ],
 )
-def test_odd_value_beside_the_core_costs_no_call(row, name):
+def test_invalid_optional_value_is_left_out_with_a_note(row, name):
     """It is left out, and a note names it, without what stood there."""
     call = small(**{"mos": 4, **row}, more=ASIDE)
     assert [note.partition(" left out: expected ")[0] for note in call.notes] == [name]
@@ -432,21 +432,21 @@ def test_odd_value_beside_the_core_costs_no_call(row, name):
 
 
 @pytest.mark.parametrize("none", [0, "0.0", "-", "n/a", 4294967295, "NULL", r"\N", None])
-def test_what_stands_for_no_figure(none):
+def test_placeholder_values_yield_no_quality_and_no_note(none):
     """Nothing was measured, and there is nothing to tell."""
     call = small(mos=none, packets=none, codec=None, more=ASIDE)
     assert (call.qualities, call.notes) == ((), ())
     assert call.caller_packets in (None, 0)
 
 
-def test_address_and_codec_as_they_are_written():
+def test_address_and_codec_are_normalised():
     more = ASIDE.replace(', map = { a = "PCMA" }', "")
     call = small(**{"from": "[2001:db8::1]:5060"}, codec="G.722", mos="4,6", more=more)
     assert (call.source_address, call.codec, call.notes) == ("2001:db8::1", "G722", ())
     assert (call.qualities[0].band, call.qualities[0].average.mos_milli) == (AudioBand.WIDEBAND, 4600)
 
 
-def test_answered_by_its_own_column():
+def test_answered_column_decides_whether_a_call_was_answered():
     """Without a time of answer ``talk`` gives it, one of no length is at the end; not knowing is an error."""
     more = 'talk = "talk"\nanswered = { column = "state", map = { up = true, no = false } }'
     assert small(state="up", talk=3, more=more).answer_ms == 12_000
@@ -456,14 +456,14 @@ def test_answered_by_its_own_column():
         small(state="up", more=more)
 
 
-def test_refused_call_with_the_times_of_another():
+def test_refused_call_is_unanswered_despite_a_talk_time():
     """Some platforms leave there what the call before had: a final response of 300 and more answers nothing."""
     more = 'sip_code = "code"\ntalk = "talk"'
     assert small(code="486 Busy Here", talk=4, more=more).answer_ms == 0
     assert small(code="200", talk=4, more=more).answer_ms == 11_000
 
 
-def test_answered_and_hung_up_within_a_second():
+def test_call_with_code_200_and_no_talk_time_is_answered():
     """A final response of 200 is an answer, though nobody talked."""
     assert small(code="SIP/2.0 200 OK", talk=0, more='sip_code = "code"\ntalk = "talk"').answer_ms == 15_000
 
@@ -483,7 +483,7 @@ answered = { column = "state", map = { up = true, no-answer = false } }
         ({"secs": "-1"}, 10_000, ["duration (secs)"]),
     ],
 )
-def test_a_missed_call_whatever_stands_where_its_answer_would(row, end_ms, notes):
+def test_missed_call_tolerates_invalid_answer_talk_and_duration_values(row, end_ms, notes):
     """None of it is billed; without its length it is over as it begins."""
     call = small(**{"state": "No Answer", "up": None, "talk": None, **row}, more=MISSED)
     assert (call.setup_ms, call.answer_ms, call.end_ms) == (10_000, 0, end_ms)
@@ -494,7 +494,7 @@ def test_a_missed_call_whatever_stands_where_its_answer_would(row, end_ms, notes
 @pytest.mark.parametrize(
     ("state", "answer_ms"), [("ANSWERED", 12_000), ("NO ANSWER", 0), ("no-answer", 0), ("Busy", 0)]
 )
-def test_states_that_need_no_map(state, answer_ms):
+def test_common_states_are_understood_without_a_map(state, answer_ms):
     assert small(state=state, talk=3, more='talk = "talk"\nanswered = "state"').answer_ms == answer_ms
 
 
@@ -510,7 +510,7 @@ def test_talk_in_seconds_beside_times_in_minutes():
     assert call.end_ms - call.answer_ms == 85_000
 
 
-def test_talk_that_was_rounded_up():
+def test_talk_time_rounded_up_by_one_second_is_tolerated():
     """Of 5.9 s with 5.2 s of talk: one length is cut off, the other rounded up; whole minutes are what is billed."""
     assert small(talk=6, more='talk = "talk"').answer_ms == 10_000
     with pytest.raises(FieldError, match="talk time exceeds the call's duration"):
@@ -523,7 +523,7 @@ def test_sip_response_in_words_wants_a_map():
 
 
 @pytest.mark.parametrize("loss", ["1.5%", "1,5 %", "1.5"])
-def test_percent_as_people_write_it(loss):
+def test_percentage_may_have_a_percent_sign_or_decimal_comma(loss):
     assert small(mos=4, loss=loss, more=ASIDE).qualities[0].average.loss_ppm == 15_000
 
 
@@ -538,7 +538,7 @@ def test_percent_as_people_write_it(loss):
         ({"ring": 3, "start": None, "pick": 13, "talk": 4}, (10, 13, 17)),
     ],
 )
-def test_ringing(row, times):
+def test_ringing_time_is_used_to_derive_the_missing_times(row, times):
     """From setup to the answer, or to the end of a call that nobody answered."""
     more = """
     talk = "talk"
@@ -551,7 +551,7 @@ def test_ringing(row, times):
     assert (call.setup_ms, call.answer_ms, call.end_ms) == tuple(second * 1000 for second in times)
 
 
-def test_row_of_json_without_its_state():
+def test_missing_json_state_is_refused_unless_optional():
     """Without the member a busy call would count as answered; null says that nobody knows."""
     more = 'answered = "state"'
     with pytest.raises(FieldError, match="missing JSON field"):
@@ -566,13 +566,13 @@ sip_code = "code"
 answer = { column = "answered_at", time = "epoch" }"""
 
 
-def test_names_of_json_spelled_otherwise_are_the_same():
+def test_json_names_match_regardless_of_case_and_separators():
     """A program that was written anew has ``answeredAt``: the call would count as missed."""
     call = small(**{"from-number": "1", "TO_NUMBER": "2"}, code=200, answeredAt=12, more=PARTIES)
     assert (call.caller, call.callee, call.answer_ms, call.notes) == ("1", "2", 12_000, ())
 
 
-def test_members_that_json_lacks():
+def test_missing_json_field_is_refused_only_if_essential():
     """What is null or empty may be left out, but an answered call has its answer, and a call has somebody in it."""
     call = small(to_number="2", code=486, more=PARTIES)
     assert (call.caller, call.notes) == ("", ("caller (fromNumber) left out: missing JSON field",))
@@ -640,7 +640,7 @@ def test_thousands_by_the_other_columns(rows, talk_ms, sent):
 
 
 @pytest.mark.parametrize("time", ["10.35.14", "10:35:14"])
-def test_a_time_of_day_with_points_is_no_date(time):
+def test_time_with_dots_is_not_mistaken_for_a_date(time):
     """Danes have one: it would tell that the month stands first."""
     columns = '{ column = ["day", "time"], join = " ", time = "%d/%m/%Y %H:%M:%S" }'
     adapter = mapped(SMALL.replace('{ column = "start", time = "epoch" }', columns))
@@ -648,21 +648,21 @@ def test_a_time_of_day_with_points_is_no_date(time):
     assert call.setup_ms == 1_793_874_914_000
 
 
-def test_the_identifier_tells_which_month_it_was():
+def test_identifier_resolves_the_order_of_day_and_month():
     """The mapping has the other order, with the same mark."""
     adapter = mapped(SMALL.replace('time = "epoch"', 'time = "%d/%m/%Y %H:%M:%S", epoch_in = "id"'))
     (call,) = calls(adapter, b"id,start,secs\n1793872805.26,11/05/2026 10:00:05,5\n")
     assert (call.setup_ms, call.notes) == (1_793_872_805_000, ())
 
 
-def test_lengths_as_parts_of_a_day_by_the_whole_column():
+def test_durations_in_fractions_of_a_day_are_inferred_from_the_column():
     """Of 39 minutes and 36 seconds no more than four digits are left; alone they may as well be of a second."""
     body = b"id,start,secs\na,10,0.0275\nb,10,0.0013541666666666667\nc,10,0\n"
     assert [call.end_ms - call.setup_ms for call in calls(mapped(SMALL), body)] == [2_376_000, 117_000, 0]
     assert calls(mapped(SMALL), b"id,start,secs\na,10,0.0275\nb,10,12.5\n")[0].end_ms == 10_027
 
 
-def test_mapping_with_day_and_month_the_other_way_round():
+def test_file_is_refused_if_the_mapping_swaps_day_and_month():
     """No row is taken: those of the first twelve days would be of another month, and nobody would know."""
     body = b"id,start,secs\na,11/05/2026 11:00:00,1\nb,11/24/2026 11:00:00,1\n"
     with pytest.raises(EncodingError, match="day and month are swapped") as caught:
@@ -676,7 +676,7 @@ def test_mapping_saved_as_utf_16(tmp_path):
     assert read_mapping("pbx", str(tmp_path / "pbx.toml"), None).sources["call_id"].columns == ("id",)
 
 
-def test_rows_that_are_no_calls():
+def test_rows_that_match_a_skip_rule_are_skipped():
     """By a word, by one of several, by all but some."""
     mapping = mapped(f"""{SMALL}
     [skip]
@@ -713,7 +713,7 @@ def test_time_zone_that_the_identifier_tells():
     ],
 )
 @pytest.mark.parametrize("form", ["%d.%m.%Y %H:%M:%S", "iso", "epoch", "epoch-ms"])
-def test_column_of_times_that_was_saved_anew(form, text):
+def test_unambiguous_time_is_read_whatever_the_configured_format(form, text):
     """One form in the mapping does not cost the file where another can be read in one way only."""
     adapter = mapped(
         'timezone = "Europe/Vienna"\n[call]\ncall_id = "id"\nduration = "secs"\n'
@@ -723,7 +723,7 @@ def test_column_of_times_that_was_saved_anew(form, text):
     assert (call.setup_ms, call.end_ms) == (1795514400000, 1795514405000)
 
 
-def test_rows_of_json():
+def test_json_rows_may_be_an_array_an_object_or_one_per_line():
     """An array, one object, an object a line; the row stays as it came."""
     adapter = mapped(f'format = "json"\n{SMALL}')
     rows = [b'{"id": "a", "start": 1.50, "secs": 2}', b'{"id":"b","start":3,"secs":4}']
@@ -735,12 +735,12 @@ def test_rows_of_json():
 
 
 @pytest.mark.parametrize("body", [b"", b"x", b"[]", b"\xff"])
-def test_no_rows_of_json(body):
+def test_body_without_json_rows_is_refused(body):
     with pytest.raises(EncodingError):
         split_documents(mapped(f'format = "json"\n{SMALL}'), body)
 
 
-def test_rows_of_csv():
+def test_csv_tolerates_bom_crlf_quoted_line_breaks_and_latin_1():
     """Order mark, Windows' line ends, a line break in quotes, an odd byte, an empty line, a duplicate."""
     adapter = mapped(f'{SMALL}caller = "who"')
     body = b'\xef\xbb\xbfid,start,secs,who\r\na,1,2,"M\xfcller\r\nWien"\r\n\r\na,1,2,"M\xc3\xbcller"\r\n'
@@ -749,21 +749,21 @@ def test_rows_of_csv():
     assert (first.call_id, first.from_tag) == (second.call_id, second.from_tag)
 
 
-def test_encodings():
+def test_configured_encoding_is_applied():
     body = b"id,start,secs,who\na,1,2,\x80\n"
     assert calls(mapped(f'encoding = "cp1252"\n{SMALL}caller = "who"'), body)[0].caller == "€"
     assert calls(mapped(f'encoding = "latin-1"\n{SMALL}caller = "who"'), body)[0].caller == "\x80"
 
 
 @pytest.mark.parametrize(("encoding", "name"), [("cp1250", "Číslo"), ("cp1251", "Номер"), ("gb18030", "号码")])
-def test_columns_named_in_the_letters_of_a_country(encoding, name):
+def test_non_ascii_column_names_are_read_in_the_configured_encoding(encoding, name):
     """As a spreadsheet there saves them."""
     body = f"id,start,secs,{name}\nc-1,2026-11-24T10:00:00Z,5,+442079460101\n".encode(encoding)
     (call,) = calls(mapped(f'encoding = "{encoding}"\n{SMALL}caller = "{name}"'), body)
     assert (call.call_id, call.caller) == ("c-1", "+442079460101")
 
 
-def test_rows_of_another_length():
+def test_row_of_the_wrong_length_is_refused_unless_ragged_or_numbered():
     """With names, such a row is refused alone; numbered columns and ``ragged`` take what there is."""
     body = b"id,start,secs\na,1\nb,1,2\nc,1,2,3\n"
     documents = split_documents(mapped(SMALL), body)[0]
@@ -774,7 +774,7 @@ def test_rows_of_another_length():
 
 
 @pytest.mark.parametrize("body", [b"", b"id\n", b"a,b\n1,2\n", b"id,ID\n1,2\n", b"*,id\n1,2\n"])
-def test_no_file_of_this_mapping(body):
+def test_file_that_does_not_match_the_mapping_is_refused(body):
     with pytest.raises(EncodingError):
         split_documents(mapped(SMALL), body)
 
@@ -851,13 +851,13 @@ def test_each_mapping_is_an_adapter_and_one_reads_them_all(tmp_path):
         ({"A b": {"preset": "3cx"}}, "preset 3cx"),
     ],
 )
-def test_wrong_options(options, where):
+def test_invalid_option_is_refused_by_name(options, where):
     with pytest.raises(ConfigError) as caught:
         make_mapped(options)
     assert caught.value.where == where
 
 
-def test_document_too_long():
+def test_oversized_document_is_refused():
     with pytest.raises(FieldError, match="too long"):
         small(x="x" * 65_536)
 
@@ -879,7 +879,7 @@ def outcome(adapter, document: bytes) -> str:
         return type(error).__name__
 
 
-def test_a_line_that_is_no_json_is_refused_alone():
+def test_invalid_json_line_does_not_affect_other_lines():
     """Cut off by a crash: the good ones before and after it stay, also two in one line."""
     adapter = mapped(f'format = "json"\n{SMALL}')
     good = json.dumps({"id": "c", "start": "10", "secs": "5"}).encode()
@@ -921,7 +921,7 @@ def test_arbitrary_rows_are_refused(row):
 
 
 @pytest.mark.parametrize("word", ["-", "N/A", "nan", "None", "null", "unknown", "?", "<unknown>", "0000-0000-0000"])
-def test_an_identifier_that_many_calls_have_is_none(word):
+def test_placeholder_call_id_is_refused_without_another_identifier(word):
     """All calls of a file would count as one. What else tells them apart will do, and 0 may be the first of a list."""
     with pytest.raises(FieldError, match="missing") as caught:
         small(id=word)
@@ -946,12 +946,12 @@ def test_more_talk_than_call_is_refused_by_name():
 
 
 @pytest.mark.parametrize("at", [{"$date": "2026-11-24T10:00:00Z"}, {"$date": {"$numberLong": "1795514400000"}}])
-def test_values_with_their_type_as_mongodb_exports_them(at):
+def test_mongodb_extended_json_values_are_unwrapped(at):
     call = small(start=at, secs={"$numberInt": "5"}, _id={"$oid": "5f0c"})
     assert (call.setup_ms, call.end_ms) == (1795514400000, 1795514405000)
 
 
-def test_the_mark_between_thousands_that_can_be_said_is_the_one_that_stands_there():
+def test_hint_suggests_the_thousands_separator_found_in_the_value():
     with pytest.raises(FieldError) as caught:
         small(secs="3,725")
     assert caught.value.hint.endswith('thousands = ","')
@@ -961,7 +961,7 @@ def test_the_mark_between_thousands_that_can_be_said_is_the_one_that_stands_ther
     ("reason", "code"),
     [("busy", 486), ("Failed_Cancelled", 487), ("declined", 603), ("not_found", 404), ("timeout", 480), ("Failed", 0)],
 )
-def test_3cx_says_why_nobody_answered(reason, code):
+def test_3cx_reason_determines_the_sip_code_of_an_unanswered_call(reason, code):
     row = THREE_CX_FILE.splitlines()[0].split(b",")
     row[2], row[4], row[6] = b"", b"", reason.encode()
     (call,) = calls(preset("3cx"), b",".join(row))

@@ -44,7 +44,7 @@ def test_value_by_name_or_path(name, value):
     assert ROW.find(name) == value
 
 
-def test_column_that_is_null_is_there():
+def test_null_column_counts_as_present():
     assert (ROW.contains_column("Null"), ROW.contains_column("other"), NamedRow([1]).contains_column("a")) == (
         True,
         False,
@@ -52,5 +52,5 @@ def test_column_that_is_null_is_there():
     )
 
 
-def test_keys():
+def test_column_keys_ignore_case_spaces_and_bom():
     assert column_keys(["Call ID", "CALLID", "\ufeffcall id"]) == {"callid"}

@@ -42,7 +42,7 @@ def as_homer_has_it(packet: str) -> dict[str, Any]:
     return {"sender_information": sent, "ssrc": ssrc, "type": 200, "report_count": len(blocks), "report_blocks": blocks}
 
 
-def test_a_captured_call_shows_its_line() -> None:
+def test_captured_reports_yield_delay_jitter_and_loss_per_side() -> None:
     heard = {quality.observer: quality for quality in parsed().qualities}
     assert set(heard) == {Observer.CALLER, Observer.CALLEE}
     for quality in heard.values():
@@ -53,20 +53,20 @@ def test_a_captured_call_shows_its_line() -> None:
     assert 17_000 <= (heard[Observer.CALLEE].average.loss_ppm or 0) <= 20_000
 
 
-def test_homers_objects_say_what_the_packets_say() -> None:
+def test_homer_objects_yield_the_same_quality_as_raw_packets() -> None:
     objects = [as_homer_has_it(packet) for packet in CAPTURED["reports"]]
     assert parsed(reports=objects).qualities == parsed().qualities
     # Homer keeps them as text, and a relay may have sent each on.
     assert parsed(reports=[json.dumps(each) for each in objects * 2]).qualities == parsed().qualities
 
 
-def test_sides_that_are_not_named_are_put_together() -> None:
+def test_sides_are_combined_without_a_caller_ssrc() -> None:
     (both,) = parsed(caller_ssrc=None).qualities
     assert both.observer is Observer.BOTH
     assert 8_000 <= (both.average.loss_ppm or 0) <= 10_000
 
 
-def test_a_call_gets_its_mos_by_them() -> None:
+def test_call_gets_a_mos_from_its_rtcp_reports() -> None:
     call = replace(recorded("answered"), call_id=CAPTURED["call-id"], codec="PCMA", qualities=())
     call = replace(call, end_ms=call.answer_ms + 60_000)
     record, _, warnings = build_record(add_quality_reports(call, [parsed()]), CarrierProfile(KEY), SALTS)
@@ -76,7 +76,7 @@ def test_a_call_gets_its_mos_by_them() -> None:
     assert record.quality.mean.mos_milli > 4_300
 
 
-def test_one_side_alone_does_not_show_the_round_trip() -> None:
+def test_reports_from_one_side_need_an_explicit_round_trip_delay() -> None:
     own = [packet for packet in CAPTURED["reports"] if int(packet[8:16], 16) == CAPTURED["caller_ssrc"]]
     with pytest.raises(FieldError, match="reports from both sides"):
         parsed(reports=own)
@@ -95,7 +95,7 @@ def with_clock(clock_hz: int) -> list[dict[str, Any]]:
     return objects
 
 
-def test_the_reports_show_the_clock() -> None:
+def test_clock_rate_is_inferred_and_video_streams_are_ignored() -> None:
     """Opus counts 48,000 units a second; what has the clock of video is no part of the voice."""
     assert parsed(reports=with_clock(48_000)).qualities == parsed().qualities
     with pytest.raises(FieldError, match="the report contains no measurements"):
@@ -111,7 +111,7 @@ def test_invalid_report_is_named(report: object) -> None:
     assert "reports[14]" in "".join(part.notes)
 
 
-def test_the_example_in_the_document() -> None:
+def test_documented_example_yields_the_expected_figures() -> None:
     text = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text().partition("\n## RFC 3550")[2]
     example = text.partition("```json\n")[2].partition("```")[0]
     heard = {quality.observer: quality.average for quality in make_rtcp_xr({}).parse(example.encode()).qualities}
@@ -122,7 +122,7 @@ def test_the_example_in_the_document() -> None:
     assert (heard[Observer.CALLER].loss_ppm, heard[Observer.CALLER].jitter_us) == (0, 2_000)
 
 
-def test_time_of_asterisks_report_is_the_one_that_the_telephone_repeats() -> None:
+def test_packed_asterisk_report_has_the_timestamp_that_the_phone_echoes() -> None:
     """Asterisk 22.10 sent this report; the telephone's next one had 4270593553 as the last that it got (``lsr``)."""
     sent = {"ntp_timestamp_sec": "1798078476", "ntp_timestamp_usec": "86206", "rtp_timestamp": 0, "packets": 250}
     block = {"source_ssrc": 1347790850, "packets_lost": 0, "highest_seq_no": 20771, "lsr": "4270554346", "dlsr": 39190}

@@ -66,7 +66,7 @@ def reading(**members: object) -> SourceQualityReading:
     return quality.average
 
 
-def test_every_value():
+def test_every_value_maps_to_a_quality_or_level_field():
     part = parsed(observer="callee", interarrival_jitter=80, **VALUES)
     (quality,) = part.qualities
     assert (quality.observer, quality.samples, quality.method) == (Observer.CALLEE, 1, QualityMethod.RFC3611)
@@ -89,7 +89,7 @@ def test_every_value():
         (127, None, None),
     ],
 )
-def test_bounds_of_scores(value: int, mos: int | None, r: int | None):
+def test_scores_out_of_range_are_unknown(value: int, mos: int | None, r: int | None):
     assert (mos_milli(value), r_milli(value)) == (mos, r)
 
 
@@ -127,13 +127,13 @@ def test_every_block_is_read_back(values, reserved, as_hex):
         "\u0661" * 72,
     ],
 )
-def test_no_block(block):
+def test_invalid_block_is_refused(block):
     with pytest.raises(FieldError) as caught:
         decode_block(block)
     assert caught.value.where == "block"
 
 
-def test_unavailable_is_unknown():
+def test_unavailable_values_are_read_as_unknown():
     """127, a reserved MOS and a delay of 0 are nothing that was measured."""
     part = parsed(mos_cq=127, mos_lq=41, r_factor=127, signal_level=127, noise_level=-64, rerl=127, end_system_delay=0)
     (quality,) = part.qualities
@@ -145,7 +145,7 @@ def test_unavailable_is_unknown():
 
 
 @pytest.mark.parametrize(("rate", "ppm"), [(0, 0), (1, 3906), (13, 50_781), (128, 500_000), (255, 996_094)])
-def test_fraction(rate, ppm):
+def test_loss_fraction_is_converted_to_ppm(rate, ppm):
     assert (fraction_ppm(rate), reading(loss_rate=rate).loss_ppm) == (ppm, ppm)
 
 
@@ -157,7 +157,7 @@ def test_cumulative_loss_has_a_sign(value, lost):
 
 
 @pytest.mark.parametrize(("lost", "ppm"), [(3, 3000), (0, 0), (2**24 - 3, 0), (-3, 0), (1000, 1_000_000)])
-def test_counts_come_before_the_rate(lost, ppm):
+def test_packet_counts_take_precedence_over_the_loss_rate(lost, ppm):
     """Duplicates can make the number lost negative: then nothing was lost."""
     assert reading(packets_lost=lost, packets_expected=1000, loss_rate=255).loss_ppm == ppm
 
@@ -185,7 +185,7 @@ def test_reporter_known_by_its_tag(tag, observer, said):
     assert [quality.observer for quality in joined.qualities] == [observer]
 
 
-def test_reporter_of_another_dialog():
+def test_report_from_another_dialog_is_refused():
     call = SourceCall(platform="p", call_id="c", raw="{}", from_tag="f", to_tag="t")
     with pytest.raises(FieldError, match="another dialog"):
         add_quality_reports(call, [parsed(tag="x", mos_cq=40)])
@@ -201,7 +201,7 @@ def test_reporter_of_another_dialog():
         ({"mos_cq": 127, "rerl": 127}, "document"),
     ],
 )
-def test_report_refused(members: dict[str, Any], where: str):
+def test_invalid_report_is_refused_with_the_field_name(members: dict[str, Any], where: str):
     """The error names the member at fault."""
     with pytest.raises(FieldError) as caught:
         parsed(**members)
@@ -222,7 +222,7 @@ def test_report_refused(members: dict[str, Any], where: str):
         ({"round_trip_delay": {"ms": 20}}, "round_trip_delay", "0 to 65535"),
     ],
 )
-def test_one_odd_value_costs_no_other(members: dict[str, Any], name: str, expected: str):
+def test_invalid_value_is_left_out_and_the_others_are_kept(members: dict[str, Any], name: str, expected: str):
     part = parsed(mos_cq=40, **members)
     assert (part.qualities[0].average.mos_milli, part.notes) == (4000, (f"{name} left out: expected {expected}",))
 
@@ -234,18 +234,18 @@ def test_values_beside_the_block_are_left_out():
 
 
 @pytest.mark.parametrize("mos", [4.1, "4.1", "41", 41])
-def test_mos_as_people_know_it(mos: object):
+def test_mos_is_accepted_as_a_decimal_or_in_tenths(mos: object):
     assert parsed(mos_cq=mos).qualities[0].average.mos_milli == 4100
 
 
 @pytest.mark.parametrize(("level", "dbm0"), [(-21, -21), (235, -21), (-1, -1), (126, 126), (127, None)])
-def test_level_without_its_sign(level: int, dbm0: int | None):
+def test_signal_level_is_accepted_signed_or_unsigned(level: int, dbm0: int | None):
     levels = parsed(mos_cq=40, signal_level=level, rerl=50).levels
     assert levels is not None
     assert levels.signal_dbm0 == dbm0
 
 
-def test_later_block_counts():
+def test_later_block_supersedes_the_earlier_one():
     """Its figures are of all of the call so far, whichever are better."""
     call = SourceCall(platform="p", call_id="c", raw="{}")
     blocks = [parsed(mos_cq=43, packets_expected=500), parsed(mos_cq=31, packets_expected=4500)]
@@ -253,7 +253,7 @@ def test_later_block_counts():
         assert [quality.average.mos_milli for quality in add_quality_reports(call, some).qualities] == [3100]
 
 
-def test_there_are_no_options():
+def test_adapter_refuses_any_option():
     assert make_rtcp_xr({}).name == "rtcp-xr"
     with pytest.raises(ConfigError):
         make_rtcp_xr({"x": 1})
@@ -282,11 +282,11 @@ def test_arbitrary_bytes_are_refused(body):
 
 
 @pytest.mark.parametrize("name", ["call-id", "call_id", "callid"])
-def test_the_call_by_whatever_name(name):
+def test_call_id_is_accepted_under_each_of_its_names(name):
     """Who hands a block on puts the member there, and is used to one name or another."""
     assert ADAPTER.parse(json.dumps({name: "c", "mos_lq": 41}).encode()).join == ("call-id", "c")
 
 
-def test_r_factor_alone():
+def test_mos_is_derived_from_the_r_factor_if_missing():
     (quality,) = parsed(r_factor=80, mos_cq=127, mos_lq=127).qualities
     assert (quality.r_milli, quality.average.mos_milli) == (80_000, 4024)

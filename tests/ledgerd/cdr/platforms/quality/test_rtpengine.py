@@ -52,7 +52,7 @@ def changed(path: str, value: object) -> dict[str, Any]:
     return answer
 
 
-def test_sample_of_a_call_with_rtcp():
+def test_response_with_rtcp_is_parsed_into_quality_and_counters():
     """Every figure of the answer lands where it belongs, in the units of the record."""
     part = parsed(SAMPLE)
     caller, callee, both = part.qualities
@@ -74,14 +74,14 @@ def test_sample_of_a_call_with_rtcp():
     assert json.loads(part.raw) == {**SAMPLE, "call-id": "c"}
 
 
-def test_sample_without_rtcp():
+def test_response_without_rtcp_has_counters_but_no_quality():
     """No reports, no quality; the counters are there all the same."""
     part = parsed(NO_RTCP)
     assert part.call is not None
     assert (part.qualities, part.call.caller_packets) == ((), 199)
 
 
-def test_newer_generation():
+def test_generation_13_response_is_parsed_with_its_own_method():
     """The same call as mr13.5 tells it: by its own formula, also where only the media lists have the figures."""
     adapter = make_rtpengine({"generation": 13})
     part = parsed(NEWER, adapter)
@@ -96,7 +96,7 @@ def test_newer_generation():
 @pytest.mark.parametrize(
     ("call_id", "answer"), ANSWERS, ids=[call["kind"] for call in RUN["calls"] if call["rtpengine"]]
 )
-def test_recorded_answers_say_what_kamailio_said(call_id, answer):
+def test_recorded_responses_match_the_figures_in_kamailio_cdrs(call_id, answer):
     """rtpengine's figures by either way are the same, which is how we know whose ears a label means."""
     cdr = parse_cdr(CDRS[call_id])
     joined = add_quality_reports(cdr, [make_rtpengine({}).parse(document(answer, call_id))])
@@ -125,7 +125,7 @@ def test_sides_without_labels_are_told_apart_by_tags(first_is_caller):
     assert (actual.qualities, actual.caller_packets) == (expected.qualities, expected.caller_packets)
 
 
-def test_figures_of_an_unknown_side():
+def test_quality_of_unidentified_sides_has_an_unknown_observer():
     """Three sides without labels: what was heard is kept, by nobody in particular."""
     answer = copy.deepcopy(SAMPLE)
     for tag in answer["tags"].values():
@@ -136,7 +136,7 @@ def test_figures_of_an_unknown_side():
     assert [(quality.observer, quality.samples) for quality in part.qualities] == [(Observer.UNKNOWN, 8)]
 
 
-def test_forked_call():
+def test_forked_call_uses_the_branch_that_carried_media():
     """Of two sides with one label the one that talked is the call's."""
     answer = copy.deepcopy(SAMPLE)
     answer["tags"]["other"] = {"tag": "other", "label": "B", "medias": []}
@@ -145,7 +145,7 @@ def test_forked_call():
     assert call.to_tag == "uastag"
 
 
-def test_several_ssrcs_of_one_side():
+def test_ssrcs_of_one_side_are_merged_weighted_by_samples():
     """A side that changed its SSRC: means weighed by reports, worst and best of both."""
     answer = copy.deepcopy(NEWER)
     entry = answer["tags"]["fe6f1a6b3"]["medias"][0]["ingress SSRCs"]
@@ -161,13 +161,13 @@ def test_several_ssrcs_of_one_side():
     assert (caller.lowest.mos_milli, caller.highest.mos_milli) == (1000, 4300)
 
 
-def test_side_without_mos_yet():
+def test_mos_of_zero_is_treated_as_missing():
     """MOS 0 is none: the first report came before the round trip was known."""
     assert [q.observer for q in parsed(changed(f"SSRC/{SSRC_A}/average MOS/MOS", 0)).qualities] == [Observer.CALLEE]
     assert parsed(changed(f"SSRC/{SSRC_A}/lowest MOS/MOS", 0)).qualities[0].lowest is None
 
 
-def test_video_and_rtcp_do_not_count():
+def test_video_does_not_affect_packet_count_or_codec():
     answer = copy.deepcopy(SAMPLE)
     medias = answer["tags"]["fe6f1a6b3"]["medias"]
     medias.append({**copy.deepcopy(medias[0]), "type": "video", "codec": "VP8/90000"})
@@ -188,7 +188,7 @@ def test_untagged_side_has_no_tag():
 @pytest.mark.parametrize(
     ("path", "value"), [("tags", ...), ("tags", []), ("tags", {str(number): {} for number in range(65)})]
 )
-def test_answer_without_sides(path, value):
+def test_response_without_valid_tags_is_rejected(path, value):
     with pytest.raises(FieldError) as caught:
         parsed(changed(path, value))
     assert caught.value.where == "tags"
@@ -224,14 +224,14 @@ def test_unreadable_parts_of_a_response_are_skipped(path, value, note):
 @pytest.mark.parametrize(
     ("name", "value"), [("packet loss", 101), ("jitter", 2**32 - 1), ("round-trip time", "x"), ("samples", -1)]
 )
-def test_a_mean_stands_without_a_figure_that_is_none(name, value):
+def test_mean_mos_is_kept_when_another_figure_is_invalid(name, value):
     caller = parsed(changed(f"{MEAN}/{name}", value)).qualities[0]
     figures = {"packet loss": caller.average.loss_ppm, "jitter": caller.average.jitter_us}
     figures |= {"round-trip time": caller.average.rtt_us, "samples": caller.samples}
     assert (caller.observer, caller.average.mos_milli, figures[name]) == (Observer.CALLER, 4400, 0)
 
 
-def test_keep_alives_shorter_than_an_rtp_header():
+def test_packets_shorter_than_an_rtp_header_give_no_octet_count():
     """Packets were counted, speech there was none; the other side's octets stand."""
     call = parsed(changed("tags/uastag/medias/0/streams/0/stats", {"packets": 41, "bytes": 41, "errors": 0})).call
     assert (call.callee_packets, call.callee_octets) == (41, None)
@@ -245,7 +245,7 @@ RUNS = {name: json.loads((FIXTURES / f"sip-lab-run-{name}.json").read_text()) fo
     ("name", "reporting"),
     [("debian-13", "global"), ("rtpengine-26", "full"), ("rtpengine-26", "inline"), ("rtpengine-26", "global")],
 )
-def test_recorded_answers_of_newer_releases(name, reporting):
+def test_responses_of_newer_releases_match_their_cdrs(name, reporting):
     """mr12.5 lists SSRCs by stream, later releases by media; there ``ssrc-reporting`` says where the figures are."""
     run = RUNS[name]
     cdrs = {cdr["call_id"]: parse_cdr(cdr) for cdr in run["cdrs"]}
@@ -269,7 +269,7 @@ def test_recorded_answers_of_newer_releases(name, reporting):
         assert (part.call.caller_packets, part.notes) == (cdrs[call["call_id"]].caller_packets, ())
 
 
-def test_a_video_stream_beside_the_voice():
+def test_video_stream_does_not_affect_voice_quality():
     """Its reports are of pictures; each media has its own SSRC, in whatever release."""
     for run in RUNS.values():
         answer = copy.deepcopy(run["calls"][0]["rtpengine"])
@@ -286,13 +286,13 @@ def test_a_video_stream_beside_the_voice():
         assert (parsed(answer).qualities, parsed(answer).call.codec) == (expected.qualities, "PCMA")
 
 
-def test_answer_without_its_call():
+def test_response_without_a_call_id_is_rejected():
     with pytest.raises(FieldError) as caught:
         make_rtpengine({}).parse(json.dumps(SAMPLE).encode())
     assert caught.value.where == "call-id"
 
 
-def test_error_is_no_report():
+def test_error_response_is_rejected_with_its_reason():
     with pytest.raises(FieldError, match="Unknown call-id"):
         make_rtpengine({}).read(document({"result": "error", "error-reason": "Unknown call-id"}))
 
@@ -300,7 +300,7 @@ def test_error_is_no_report():
 @pytest.mark.parametrize(
     ("options", "where"), [({"generation": 12}, "generation"), ({"generation": True}, "generation"), ({"x": 1}, "x")]
 )
-def test_options(options, where):
+def test_invalid_options_are_rejected(options, where):
     with pytest.raises(ConfigError) as caught:
         make_rtpengine(options)
     assert caught.value.where == f"sources.rtpengine.{where}"

@@ -51,7 +51,7 @@ def test_call_with_loss_identifies_the_formula(true, named, loss_percent):
 
 
 @pytest.mark.parametrize("named", [OLD, NEW])
-def test_where_both_fit_the_option_decides(named):
+def test_configured_formula_is_used_when_both_fit(named):
     assert quality_of(heard(RATES[OLD], CLEAN, named=named))[0].method is named
 
 
@@ -62,7 +62,7 @@ def test_other_side_also_identifies_the_formula():
     assert (quality.method, quality.observer) == (NEW, Observer.CALLER)
 
 
-def test_means_alone_tell_where_they_are_far_apart():
+def test_means_identify_the_formula_only_at_high_loss():
     """5 % of loss is 4.0 by the one and 3.3 by the other; 1 % leaves it open."""
     for percent, expected in ((5, NEW), (1, OLD)):
         found = heard(RATES[NEW], (42_000, 2_000, 10_000 * percent))
@@ -70,7 +70,7 @@ def test_means_alone_tell_where_they_are_far_apart():
         assert quality_of(replace(found, average=mean, lowest=None, highest=None))[0].method is expected
 
 
-def test_opus_may_be_rated_by_a_formula_of_its_own():
+def test_opus_band_follows_the_formula_that_matches_its_mos():
     """Where rtpengine is told mos = G.107.2; else it rates Opus like any other codec."""
     for fullband, band in ((True, AudioBand.FULLBAND), (False, AudioBand.NARROWBAND)):
         found = heard(
@@ -80,7 +80,7 @@ def test_opus_may_be_rated_by_a_formula_of_its_own():
         assert (quality.method, quality.band, warnings) == (NEW, band, [])
 
 
-def test_a_best_moment_that_the_formula_praises_for_its_loss():
+def test_best_reading_with_a_mos_inflated_by_heavy_loss_is_not_recorded():
     """The formula of rtpengine 13 turns around at 15 %: 4.5 for half of the packets lost is no rating."""
     found = heard(RATES[NEW], (61_000, 9_000, 80_000), best=(42_000, 2_000, 500_000))
     assert found.highest.mos_milli == 4_500
@@ -111,7 +111,7 @@ def test_every_call_of_either_generation_keeps_its_quality(one, other, true, nam
 
 
 @pytest.mark.parametrize("true", [OLD, NEW])
-def test_a_mos_that_leaves_the_round_trip_out_is_one_of_listening(true):
+def test_mos_that_ignores_round_trip_is_recorded_as_listening_quality(true):
     """``mos=LQ``: the call keeps it, as what it is, and its round trip."""
 
     def as_heard(rtt_us: int, jitter_us: int, loss_ppm: int) -> int:
@@ -123,7 +123,7 @@ def test_a_mos_that_leaves_the_round_trip_out_is_one_of_listening(true):
     assert (quality.mean.mos_milli, quality.mean.rtt_us, warnings) == (found.average.mos_milli, 875_000, [])
 
 
-def test_a_mos_that_nothing_explains_stays_out():
+def test_mos_that_matches_no_formula_is_dropped():
     def too_good(_rtt_us: int, _jitter_us: int, _loss_ppm: int) -> int:
         return 4_400
 

@@ -44,7 +44,7 @@ def local(line: str) -> Any:
     return quality
 
 
-def test_report_as_the_rfc_has_it():
+def test_rfc_example_report_is_parsed():
     """Every figure of the example lands where it belongs, the caller's and what it was told of the callee's."""
     part = parsed(RFC)
     assert (part.role, part.join, part.call) == (PartRole.QUALITY, ("call-id", "6dg37f1890463"), None)
@@ -79,7 +79,7 @@ def test_report_of_a_desk_phone():
     assert part.levels == Levels(-21, -64, None, 2, 0, 60, 65_535, 40, 40, 177)
 
 
-def test_client_that_computes_no_mos():
+def test_report_without_mos_has_levels_but_no_quality():
     """A MOS of 0 is none; the buffer it did measure is kept."""
     part = parsed(WEB)
     assert part.qualities == ()
@@ -92,7 +92,7 @@ def test_interval_report_is_no_report_of_the_call():
     assert (quality.samples, quality.observer, quality.average.mos_milli) == (None, Observer.UNKNOWN, 4100)
 
 
-def test_levels_of_a_stretch_are_not_those_of_the_call():
+def test_levels_of_an_interval_report_are_ignored():
     """They stay in the raw record; a report of nothing else is kept all the same, since it was measured."""
     stretch = RFC.replace(b"VQSessionReport: CallTerm", b"VQIntervalReport")
     assert (parsed(RFC).levels is not None, parsed(stretch).levels) == (True, None)
@@ -149,14 +149,14 @@ def test_names_of_the_local_block(name):
         ("NLR: 0.25", "loss_ppm", 2500),
     ],
 )
-def test_reading(line, figure, expected):
+def test_report_values_are_converted_to_record_units(line, figure, expected):
     assert getattr(local(line).average, figure) == expected
 
 
 @pytest.mark.parametrize(
     ("said", "density"), [("BLD=0", 0), ("BLD=0.1", 1), ("BLD=0.7", 2), ("BLD=100", 255), ("GLD=0.1", None)]
 )
-def test_burst_of_little_loss_is_a_burst(said, density):
+def test_small_burst_loss_density_is_not_rounded_to_zero(said, density):
     levels = parsed(with_line(f"BurstGapLoss:{said} GD=9")).levels
     assert levels is not None
     assert levels.burst_density == density
@@ -175,7 +175,7 @@ def test_burst_of_little_loss_is_a_burst(said, density):
         ("MOSLQ=4.3\r\nMOSCQ=4.10", 4100, MosKind.CQ),
     ],
 )
-def test_which_mos(said, mos_milli, kind):
+def test_valid_moscq_is_preferred_over_moslq(said, mos_milli, kind):
     (quality,) = parsed(f"VQSessionReport\nCallID:c\nQualityEst:{said}".encode()).qualities
     assert (quality.average.mos_milli, quality.kind) == (mos_milli, kind)
 
@@ -195,7 +195,7 @@ def test_which_mos(said, mos_milli, kind):
         ("PD=x", AudioBand.NARROWBAND),
     ],
 )
-def test_band(said, band):
+def test_band_is_derived_from_the_session_description(said, band):
     assert local(f"SessionDesc:{said}").band is band
 
 
@@ -210,13 +210,13 @@ def test_band(said, band):
         ("", Observer.UNKNOWN),
     ],
 )
-def test_who_heard_it(origin, observer):
+def test_observer_is_derived_from_the_originator_id(origin, observer):
     text = f"VQSessionReport\nCallID:c\nLocalID: <sip:a@x>\nRemoteID: sip:b@x\n{origin}\nQualityEst:MOSCQ=4"
     (quality,) = parsed(text.encode()).qualities
     assert quality.observer is observer
 
 
-def test_names_that_are_not_utf8():
+def test_latin_1_display_name_is_accepted():
     """A display name in Latin-1 costs nothing."""
     part = parsed(RFC.replace(b"Alice <", "Müller <".encode("latin-1")))
     assert part.qualities[0].observer is Observer.CALLER
@@ -236,7 +236,7 @@ def test_names_that_are_not_utf8():
         (b"VQSessionReport\n" + b"x" * PRIVATE_TEXT_MAX, "document"),
     ],
 )
-def test_report_refused(report, where):
+def test_invalid_report_error_names_the_field(report, where):
     """The error names the value at fault."""
     with pytest.raises(FieldError) as caught:
         ADAPTER.validate_or_parse(report)
@@ -256,7 +256,7 @@ def test_report_refused(report, where):
         ("SessionDesc:PD=opus SR=48000\nQualityEst:RCQ=173", "QualityEst.RCQ", "0 to 148"),
     ],
 )
-def test_one_odd_figure_costs_no_other(line, name, expected):
+def test_invalid_figure_is_noted_and_the_mos_is_kept(line, name, expected):
     """The note names it as the report does, and has nothing of the value."""
     part = parsed(with_line(line))
     assert (part.qualities[0].average.mos_milli, part.notes) == (
@@ -266,7 +266,7 @@ def test_one_odd_figure_costs_no_other(line, name, expected):
     assert part.qualities[0].r_milli is None
 
 
-def test_lines_of_a_gateway():
+def test_gateway_report_with_nonstandard_lines_is_parsed():
     """``CallID=``, spaces behind the colons, and a line that begins in the middle of the one before."""
     part = parsed(
         b"VQSessionReport\r\nCallID=771@192.0.2.40\r\nLocalID: <sip:71@192.0.2.40>\r\n"
@@ -279,7 +279,7 @@ def test_lines_of_a_gateway():
     assert (quality.average.mos_milli, quality.average.rtt_us) == (3900, 40_000)
 
 
-def test_names_of_the_other_sides_block_are_the_other_sides():
+def test_ids_in_the_remote_block_do_not_swap_the_observers():
     """As its own view of the call they are the other way round, and may stand first."""
     here = "LocalMetrics:\nLocalID:<sip:a@x>\nRemoteID:<sip:b@x>\nOrigID:<sip:a@x>\nQualityEst:MOSCQ=4.0\n"
     there = "RemoteMetrics:\nLocalID:<sip:b@x>\nRemoteID:<sip:a@x>\nOrigID:<sip:a@x>\nQualityEst:MOSCQ=3.0\n"
@@ -293,7 +293,7 @@ def test_names_of_the_other_sides_block_are_the_other_sides():
 
 @pytest.mark.parametrize("name", ["CallID", "callid", "CALLID", "Call-ID"])
 @pytest.mark.parametrize("said", [": c@h", ":c@h", "=c@h", ' : "c@h" ', ":\r\n c@h", ": c@h JDR=0", "\t:\tc@h\t"])
-def test_call_id(name, said):
+def test_call_id_is_read_in_nonstandard_spellings(name, said):
     assert parsed(f"VQSessionReport\r\n{name}{said}\r\nQualityEst:MOSCQ=4".encode()).join == ("call-id", "c@h")
 
 
@@ -322,14 +322,14 @@ def test_call_id_of_the_dialog():
         ("VQSessionReport", "soon", 1, ReportStage()),
     ],
 )
-def test_how_far_the_call_had_come(head, stop, samples, stage):
+def test_report_stage_is_derived_from_header_and_stop_time(head, stop, samples, stage):
     """The last report is named as such, whichever kind it is of; of others the later one counts."""
     part = parsed(f"{head}\nCallID:c\nTimestamps:START=0 STOP={stop}\nQualityEst:MOSCQ=4".encode())
     assert (part.qualities[0].samples, part.qualities[0].stage, part.stage) == (samples, stage, stage)
 
 
 @pytest.mark.parametrize("said", ["PT=96 PD=H264 SR=90000", "PT=34", "PT=101 SR=90000", "PD=VP8"])
-def test_video_says_nothing_of_the_voice(said):
+def test_video_report_has_no_quality_or_levels(said):
     """The report joins its call, where it is kept, and has no figures."""
     part = parsed(RFC.replace(b"PT=18 PD=G729 SR=8000", said.encode()))
     assert (part.join[1], part.qualities, part.levels) == ("6dg37f1890463", (), None)
@@ -341,7 +341,7 @@ def test_report_without_line_ends():
     assert (part.join, part.qualities, part.levels) == (expected.join, expected.qualities, expected.levels)
 
 
-def test_body_is_one_report():
+def test_single_report_is_not_split_and_a_blank_body_is_rejected():
     assert ADAPTER.split(RFC) == ([RFC], False)
     assert ADAPTER.split(b"\r\n" + RFC) == ([b"\r\n" + RFC], False)
     with pytest.raises(EncodingError):
@@ -355,7 +355,7 @@ def test_file_of_several_reports():
     assert [parsed(document).join[1] for document in documents[:2]] == ["6dg37f1890463", "329662837@192.0.2.21"]
 
 
-def test_there_are_no_options():
+def test_any_option_is_rejected():
     assert make_vq_report({}).name == "vq-report"
     with pytest.raises(ConfigError):
         make_vq_report({"x": 1})
@@ -386,13 +386,13 @@ def test_arbitrary_bytes_are_refused(body):
         parsed(b"VQSessionReport\nX:" + body)
 
 
-def test_a_mos_beyond_the_scale_of_its_band():
+def test_moslq_is_used_when_moscq_exceeds_the_scale_of_the_band():
     """The other one stands."""
     quality = local("QualityEst:MOSLQ=4.2 MOSCQ=4.9")
     assert (quality.kind, quality.average.mos_milli) == (MosKind.LQ, 4200)
 
 
-def test_r_factors_alone():
+def test_mos_is_derived_from_the_r_factor_when_missing():
     """Some devices have no MOS: the one that belongs to R by G.107 says the same."""
     report = b"VQSessionReport: CallTerm\r\nCallID: c\r\nLocalMetrics:\r\nQualityEst:RLQ=93 RCQ=80\r\n"
     (quality,) = parsed(report).qualities

@@ -37,7 +37,7 @@ def line(keys: str, at: str = "24/Nov/2026:10:00:00 +0000", octets: object = 100
     return f'203.0.113.7 - - [{at}] "GET /a.m4s?CMCD={quote(keys, safe="")} HTTP/1.1" 200 {octets} "-" "Mozilla/5.0"'
 
 
-def test_the_session_in_a_log():
+def test_session_is_reconstructed_from_an_access_log():
     """A viewer of a minute: the picture came after a second, and stood still for 3.5 s when the network was slow."""
     (call,) = sessions(LOG)
     assert (call.call_id, call.callee, call.source_address, call.leg) == (
@@ -134,7 +134,7 @@ def test_the_session_in_a_log():
         ('192.0.2.1 - - [24/Nov/2026:10:00:00 +0000] "GET /a HTTP/1.1" 200 7 "https://a.example/?b=c" "x=1"', None),
     ],
 )
-def test_lines_as_servers_write_them(text, expected):
+def test_common_access_log_formats_are_parsed(text, expected):
     assert parse_request(text) == expected
 
 
@@ -149,7 +149,7 @@ def test_keys_of_both_versions():
     }
 
 
-def test_a_log_in_pieces_says_the_same(monkeypatch):
+def test_log_read_in_chunks_gives_the_same_session(monkeypatch):
     """However the reader gets a log, and in whatever order its stretches are joined."""
     (whole,) = sessions(LOG)
     monkeypatch.setattr(streaming_logs, "GATHERED_BYTES", 3_000)
@@ -186,7 +186,7 @@ def alike(call):
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_a_session_in_several_logs_is_the_one_that_a_single_log_would_have(seed):
+def test_session_split_across_logs_matches_the_single_log_session(seed):
     """Rotated in the midst of it, from several servers, out of order, and one of them read twice."""
     random = Random(seed)
     lines = viewing(random)
@@ -217,7 +217,7 @@ def test_a_long_session_becomes_several_documents_that_fit():
     assert merge_sessions(found).stream.figures.played_ms == 1_300 * 4_000
 
 
-def test_a_stretch_as_earlier_releases_kept_it_counts():
+def test_partial_session_stored_by_an_earlier_release_is_merged():
     """They did not keep the pieces, but what they had found out of them."""
     old = b'{"cmcd":"a","first_ms":%d,"last_ms":%d,"shown_ms":%d,"video":{"3200":8000},"changes":1,"stalls":2}'
     before = ADAPTER.parse(old % (AT_MS - 9_000, AT_MS - 1_000, AT_MS - 8_000))
@@ -252,13 +252,13 @@ def test_lines_that_cannot_be_read_name_the_cause(text, what):
 
 
 @pytest.mark.parametrize("name", ["undefined", "0000-0000-0000", "-"])
-def test_names_that_many_sessions_share(name):
+def test_placeholder_session_ids_are_rejected(name):
     (document,) = split_documents(ADAPTER, line(f'sid="{name}"').encode())[0]
     with pytest.raises(FieldError, match="invalid session ID"):
         ADAPTER.parse(document)
 
 
-def test_absurd_numbers_are_nobodys():
+def test_out_of_range_numbers_are_ignored():
     keys = 'bl=99999999999999999999,br=-5,bs,d=1e9,ot=v,sid="a"'
     (call,) = sessions(f"{line(keys)}\n{line(keys, octets='9' * 30)}".encode())
     assert (call.answer_ms, call.stream.figures.played_ms, call.callee_octets) == (0, 0, 1000)
@@ -269,7 +269,7 @@ def test_a_log_in_letters_of_windows():
     assert [call.call_id for call in sessions(text)] == ["a"]
 
 
-def test_versions_near_a_rung_are_of_it():
+def test_bitrate_is_matched_to_a_ladder_rung_only_if_close():
     near, far = (
         sessions(line(f'br={kbps},d=4000,ot=v,sid="a"').encode())[0].stream.figures.video[0] for kbps in (3_000, 2_000)
     )
@@ -277,14 +277,14 @@ def test_versions_near_a_rung_are_of_it():
 
 
 @pytest.mark.parametrize("answer", ["404", "503", "499"])
-def test_a_piece_that_did_not_come_was_not_seen(answer):
+def test_failed_segment_request_does_not_count_as_played(answer):
     """The player asks for it again."""
     got = line('br=3200,d=4000,ot=v,sid="a"')
     tried = [got.replace('" 200 ', f'" {answer} '), got.replace("GET", "OPTIONS"), got]
     assert sessions("\n".join(tried).encode())[0].stream.figures.played_ms == 4_000
 
 
-def test_a_viewer_who_left_did_not_see_what_lay_ahead():
+def test_buffered_video_does_not_count_when_the_viewer_leaves():
     """Ten pieces of 4 s came within 9 s; as players say which is next, the film went on."""
     lines = [
         line(f'bl={3000 * second},br=3200,d=4000,nor="b.m4s",ot=v,sid="a"', f"24/Nov/2026:10:00:0{second} +0000")
@@ -296,13 +296,13 @@ def test_a_viewer_who_left_did_not_see_what_lay_ahead():
     assert (left.end_ms - left.answer_ms, stayed.end_ms - stayed.answer_ms) == (9_000, 40_000)
 
 
-def test_sound_with_the_bitrate_of_the_whole():
+def test_audio_bitrate_equal_to_the_video_bitrate_is_ignored():
     """As hls.js says it."""
     body = "\n".join(line(f'br=418,d=2000,ot={kind},sid="a"') for kind in "va").encode()
     assert sessions(body)[0].stream.figures.audio_kbps == 0
 
 
-def test_stalls_have_the_length_that_the_player_says():
+def test_stall_duration_is_taken_from_the_bsd_key():
     keys = 'd=4000,ot=v,sid="a"'
     (call,) = sessions(f"{line(keys)}\n{line(f'bs,bsd=2500,{keys}')}".encode())
     assert call.stream.figures.stalls == Stalls(1, 2_500, 2_500)
@@ -319,13 +319,13 @@ def test_stalls_have_the_length_that_the_player_says():
         ({"rungs": {}}, "rungs"),
     ],
 )
-def test_options_that_are_none(options, where):
+def test_invalid_options_are_rejected(options, where):
     with pytest.raises(ConfigError) as caught:
         streaming_logs.make_cmcd(options)
     assert caught.value.where == f"sources.cmcd.{where}"
 
 
-def test_no_sessions():
+def test_log_without_sessions_is_rejected():
     with pytest.raises(EncodingError, match="found 0"):
         split_documents(ADAPTER, b'192.0.2.1 - - [24/Nov/2026:10:00:00 +0000] "GET /a HTTP/1.1" 200 7\n')
 
@@ -335,7 +335,7 @@ def test_damaged_logs_end_in_sessions_or_errors(log):
     assert outcomes(ADAPTER, log)
 
 
-def test_the_players_own_data_follow_those_of_the_playlist() -> None:
+def test_later_cmcd_parameter_overrides_keys_of_an_earlier_one() -> None:
     found = parse_cmcd(cmcd_in_query("/seg.m4s?CMCD=ot%3Dm%2Csid%3D%22a%22&CMCD=ot%3Dv%2Cbr%3D3200"))
     assert found == {"ot": "v", "sid": "a", "br": "3200"}
 
@@ -351,7 +351,7 @@ def test_cmcd_is_read_however_often_it_was_encoded(rounds: int) -> None:
     assert found == {"br": "3200", "nor": "b%2Cc.m4s", "sid": "a"}
 
 
-def test_viewers_of_a_playlist_that_was_cached_are_apart() -> None:
+def test_viewers_of_a_cached_playlist_get_separate_sessions() -> None:
     """Its links have the CMCD of whoever asked for it first; each player adds its own, in the URL or in a header."""
     first = quote('ot=m,sid="first"', safe="")
     lines = [
@@ -361,6 +361,6 @@ def test_viewers_of_a_playlist_that_was_cached_are_apart() -> None:
     assert [call.call_id for call in sessions("\n".join(lines).encode())] == ["first", "second", "third"]
 
 
-def test_cloudfront_may_log_only_the_time_in_milliseconds():
+def test_cloudfront_millisecond_timestamp_is_used():
     line = '{"timestamp(ms)":"1795514400400","cs-uri-query":"CMCD=br%253D1","date":"2026-11-24","time":"10:00:00"}'
     assert parse_request(line).at_ms == 1795514400400

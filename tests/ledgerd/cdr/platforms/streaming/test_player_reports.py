@@ -27,7 +27,7 @@ def parsed(document: dict, **changes: object):
     return ADAPTER.parse(json.dumps({**document, **changes}).encode())
 
 
-def test_own_form():
+def test_native_report_format_is_parsed():
     call = parsed(OWN)
     assert (call.call_id, call.caller, call.callee, call.callee_octets) == (
         OWN["session"],
@@ -48,7 +48,7 @@ def test_own_form():
     assert (call.stream.device, call.stream.is_mobile, call.notes) == (StreamDevice.TELEVISION, False, ())
 
 
-def test_members_that_are_text_with_json():
+def test_fields_encoded_as_json_strings_are_decoded():
     """Beacons are often sent as forms, whose values are text."""
     text = {name: json.dumps(value) for name, value in OWN.items() if isinstance(value, dict | list)}
     assert len(text) > 2
@@ -56,7 +56,7 @@ def test_members_that_are_text_with_json():
 
 
 @pytest.mark.parametrize("frames", [2**31 - 1, 2**32 - 1, -1])
-def test_televisions_that_do_not_count_frames(frames):
+def test_placeholder_frame_count_is_ignored_without_a_note(frames):
     """Some always say the greatest number that there is; no such count is on record, and nothing to note."""
     call = parsed(OWN, frames=frames)
     assert (call.stream.figures.frames, call.notes) == (None, ())
@@ -88,7 +88,7 @@ def test_stalls_in_shakas_history():
     assert figures.stalls == Stalls(1, 2_000, 2_000)
 
 
-def test_statistics_without_histories():
+def test_shaka_totals_are_used_when_histories_are_missing():
     stats = {name: value for name, value in SHAKA["stats"].items() if not name.endswith("History")}
     changes = {"stallsDetected": 2, "bufferingTime": 3.585}
     figures = parsed(SHAKA, stats={**stats, **changes}, start=1_795_514_400).stream.figures
@@ -96,7 +96,7 @@ def test_statistics_without_histories():
     assert figures.stalls == Stalls(2, 2_000, None)
 
 
-def test_input_of_p1203():
+def test_p1203_input_is_parsed():
     call = parsed(P1203)
     figures = call.stream.figures
     assert (call.answer_ms - call.setup_ms, figures.stalls, figures.quality) == (1_250, Stalls(1, 2_500, 2_500), None)
@@ -104,19 +104,19 @@ def test_input_of_p1203():
     assert (figures.audio_kbps, figures.screen, figures.screen_height_px) == (129, ScreenClass.HANDHELD, 1_080)
 
 
-def test_answer_of_p1203():
+def test_p1203_scores_are_used_only_with_a_mode():
     quality = parsed(P1203, O46=3.9812, O35=4.2, O23=4.5, mode=1).stream.figures.quality
     assert (quality.method, quality.mos_milli, quality.coding_milli) == (StreamMethod.P1203_1, 3_981, 4_200)
     assert parsed(P1203, O46=3.9812).stream.figures.quality is None
 
 
-def test_a_clock_that_is_off_is_set_right_by_whoever_received_it():
+def test_viewer_clock_skew_is_corrected_by_the_time_of_receipt():
     """The viewer's is 2 h slow."""
     call = parsed(OWN, sent=1_795_518_000, received=1_795_525_200)
     assert call.setup_ms == AT_MS + 250 + 7_200_000
 
 
-def test_a_clock_that_was_set_during_the_session():
+def test_measured_durations_take_precedence_over_the_end_time():
     """What a stopwatch says goes first."""
     assert parsed(OWN, end=1_795_514_401).end_ms == parsed(OWN).end_ms
 
@@ -156,7 +156,7 @@ def test_unreadable_report_error_names_the_cause(changes, where, what):
         ({"side": "left"}, "side left out: expected viewer, delivery, transit"),
     ],
 )
-def test_absurd_values_cost_themselves_alone(changes, note):
+def test_invalid_value_is_noted_and_the_session_is_kept(changes, note):
     call = parsed(OWN, **changes)
     assert call.notes == (note,)
     assert call.stream.figures.played_ms == 3_600_200
@@ -169,7 +169,7 @@ def test_a_bitrate_in_kilobits_is_not_taken_for_bits():
     assert call.notes == ("video[0].bitrate left out: expected 20000 to 10000000000 bit/s",)
 
 
-def test_sides():
+def test_side_determines_the_leg():
     assert [parsed(OWN, side=side).leg for side in ("viewer", "delivery", "")] == [
         Leg.ORIGINATING,
         Leg.TERMINATING,
@@ -177,7 +177,7 @@ def test_sides():
     ]
 
 
-def test_stalls_with_more_about_each():
+def test_stall_objects_are_summed_only_if_all_have_a_duration():
     def stalls(value):
         return parsed(OWN, stalls=value).stream.figures.stalls
 
@@ -187,7 +187,7 @@ def test_stalls_with_more_about_each():
     assert stalls([{"at": 40}]) is None
 
 
-def test_stalls_as_sums():
+def test_stall_totals_need_a_time_unless_the_count_is_zero():
     figures = [
         parsed(OWN, stalls=stalls).stream.figures.stalls
         for stalls in (0, {"count": 3, "time": 4.5}, {"count": 1, "time": 2}, {"count": 2}, 4, None)
@@ -195,7 +195,7 @@ def test_stalls_as_sums():
     assert figures == [Stalls(0, 0, 0), Stalls(3, 4_500, None), Stalls(1, 2_000, 2_000), None, None, None]
 
 
-def test_names_of_codecs():
+def test_codec_strings_are_mapped_to_codecs():
     assert [video_codec_of(name) for name in ("avc1.64001f", "H.264", "hvc1.1.6", "vp09.00.10.08", "av01.0", "x")] == [
         1, 1, 2, 3, 4, 0,
     ]  # fmt: skip
