@@ -23,6 +23,7 @@ from ledgerd.agent.spool.spool import DISK_FULL_HINT
 from ledgerd.agent.spool.writer import SpoolWriter
 from ledgerd.cdr.invalid_record_limit import check_line_count, check_skipped_rows, has_too_many_invalid
 from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocument
+from ledgerd.cdr.platforms.kamailio.tolerant import MISSPELLING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, encode_call
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
 from ledgerd.tables.encodings import BYTE_ORDER_MARK, decode_file
@@ -95,7 +96,7 @@ def missing_party_warnings(found: Sequence[FoundDocument], before: int = 0) -> l
         if one.fault is None and isinstance(call, SourceCall) and call.stream is None:
             missing = [side for side, party in (("caller", call.caller), ("callee", call.callee)) if not party]
             if missing:
-                notes = [note for note in call.notes if note.startswith("no field")]
+                notes = [note for note in call.notes if note.endswith(MISSPELLING)]
                 more = (*notes, CORRECTION) if call.is_mistyped else ()
                 warnings.append(IntakeWarning(entry, "; ".join((f"no {' and no '.join(missing)}", *more))))
     return warnings[:WARNINGS_MAX]

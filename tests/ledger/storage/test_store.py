@@ -168,7 +168,7 @@ def test_an_id_of_another_length_is_refused(store: Store, length: int) -> None:
 
 def test_too_many_bytes_are_refused(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledger.storage.store.BODIES_BYTES_MAX", 10)
-    with pytest.raises(StoreError, match="expected <= 10, found 11"):
+    with pytest.raises(StoreError, match="expected <= 10 bytes, found 11"):
         store.write(WriteBatch(bodies=[(bytes(32), bytes(11))]))
     store.write(WriteBatch(bodies=[(bytes(32), bytes(10))]))
     assert store.has_body(bytes(32))

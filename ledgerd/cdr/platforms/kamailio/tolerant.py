@@ -21,6 +21,8 @@ from ledgerd.cdr.platforms.fields import UNSET, check_raw_size
 
 NOT_TEXT: Final = "NON-UTF8"
 """What acc_json writes in place of text that is not UTF-8."""
+MISSPELLING: Final = "may be a misspelling of it"
+"""The end of each note about a mistyped field name."""
 SIMILARITY_MIN: Final = 0.7
 """How similar two names must be, by ``difflib``, to suspect a typing error: ``form`` and ``from`` have 0.75, ``to`` and
 ``tot`` 0.8."""
@@ -118,7 +120,7 @@ def describe_mistyped_fields(missing: Iterable[str], others: Collection[str]) ->
     """Return a note for each missing field whose name may be mistyped in the document: ``form`` for ``from``."""
     names = [name for name in others if _FIELD_NAME.fullmatch(name)]
     found = ((name, difflib.get_close_matches(name, names, 1, SIMILARITY_MIN)) for name in missing)
-    return [f"field {name} is missing: {alike[0]} may be a misspelling of it" for name, alike in found if alike]
+    return [f"field {name} is missing: {alike[0]} {MISSPELLING}" for name, alike in found if alike]
 
 
 def add_kamailio_cfg_names(values: Mapping[str, str]) -> dict[str, str]:

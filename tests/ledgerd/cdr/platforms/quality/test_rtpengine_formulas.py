@@ -86,7 +86,7 @@ def test_best_reading_with_a_mos_inflated_by_heavy_loss_is_not_recorded():
     assert found.highest.mos_milli == 4_500
     quality, (warning,) = quality_of(found)
     assert quality is None
-    assert "29 % of loss" in warning
+    assert "29 % loss" in warning
     # Of a whole call it was a short moment.
     quality, warnings = quality_of(replace(found, average=replace(found.average, loss_ppm=100_000)))
     assert (quality.method, quality.best, quality.mean.mos_milli, warnings) == (NEW, None, 3_600, [])
