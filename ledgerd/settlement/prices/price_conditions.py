@@ -124,7 +124,7 @@ def describe_conditions(conditions: PriceListConditions) -> str:
         return "rates depend on the US states of the calling and called numbers"
     if names & set(HOURS):
         first, last = DAY_HOURS
-        days = ", ".join(conditions.holidays) or "none (specify them with --holiday)"
+        days = ", ".join(conditions.holidays) or "none; specify them with --holiday"
         hours = f"daytime is Monday to Friday, {first}:00 to {last}:00 in {conditions.zone}"
         return f"rates depend on the time of day: {hours}; holidays: {days}"
     return "rates depend on the prefix of the caller's number" if names else ""

@@ -246,7 +246,7 @@ def test_invalid_arguments_are_rejected_and_no_file_is_written(
 
 def test_without_a_node_the_member_must_be_named(ctl: Ctl, tmp_path: Path) -> None:
     options = ["--key", KEY, "--genesis", ROOT / "genesis.json", "--out", tmp_path / "tx"]
-    assert "--member: this option is required" in ctl("delegate", "--none", *options)[2]
+    assert "required when signing without a node\n  where: --member" in ctl("delegate", "--none", *options)[2]
 
 
 def test_invalid_or_missing_transaction_file_is_rejected(ctl: Ctl, tmp_path: Path) -> None:
