@@ -112,11 +112,12 @@ def guess_columns(names: Sequence[str], vocabulary: ColumnVocabulary) -> dict[st
 
 
 def find_columns(
-    names: Sequence[str], vocabulary: ColumnVocabulary, user_columns: Mapping[str, str], where: str
+    names: Sequence[str], vocabulary: ColumnVocabulary, user_columns: Mapping[str, str], where: str, hint: str = ""
 ) -> dict[str, list[int]]:
     """Return the columns for each field: the one that the user named, else all possible ones, the most likely first.
 
-    user_columns: column names by field. Raises ConfigError for unknown names, and if a necessary field has no column.
+    user_columns: column names by field. hint: for the error if one of them is not in the file. Raises ConfigError for
+    unknown names, and if a necessary field has no column.
     """
     found = guess_columns(names, vocabulary)
     plain = [normalize_column_name(name) for name in names]
@@ -125,7 +126,6 @@ def find_columns(
             raise ConfigError("unknown field name", where=where, expected=", ".join(vocabulary.names), actual=fact)
         if normalize_column_name(name) not in plain:
             expected = ", ".join(name for name in names if name)
-            hint = "To name the columns of each file separately, use --ours-columns and --theirs-columns"
             raise ConfigError("unknown column", where=where, expected=expected, actual=name, hint=hint)
         found[fact] = [plain.index(normalize_column_name(name))]
     # A column that the user names means nothing else.

@@ -192,9 +192,10 @@ def parse_column_names(texts: list[str] | None, option: str) -> dict[str, str]:
     for text in texts or []:
         fact, equals, column = text.partition("=")
         if not (fact and equals and column):
-            raise ConfigError(
-                "invalid column mapping", where=option, expected="FIELD=COLUMN, e.g. called='B Number'", actual=text
+            example = {"--invoice-columns": "amount=Total", "--price-columns": "rate=Cost"}.get(
+                option, "called='B Number'"
             )
+            raise ConfigError("invalid column mapping", option, f"FIELD=COLUMN, e.g. {example}", text)
         found[fact.strip()] = column.strip()
     return found
 

@@ -69,7 +69,10 @@ class CallFile:
         self._db, self.name, self.choices, self.own = db, name, choices, choices.for_side(name)
         self.sheet = open_table(files, CALL_COLUMNS, folder, list(self.own.columns.values()))
         self.file = Path(self.sheet.name).name
-        named = find_columns(self.sheet.names, CALL_COLUMNS._replace(needed=()), self.own.columns, self.sheet.name)
+        hint = "To name the columns of each file separately, use --ours-columns and --theirs-columns"
+        named = find_columns(
+            self.sheet.names, CALL_COLUMNS._replace(needed=()), self.own.columns, self.sheet.name, hint
+        )
         self.sample = Sample(db, self.sheet, f"{name}_head")
         if not self.sample.size:
             raise InputError("the file contains no calls", where=self.sheet.name, expected="rows below the header")

@@ -28,6 +28,8 @@ USUAL_SECONDS: Final = frozenset({0, 1, 2, 3, 5, 6, 10, 12, 15, 18, 20, 24, 30, 
 
 _CONDITION_FIELDS: Final = tuple(name for kind in CONDITION_KINDS for name in kind)
 _MONEY: Final = re.compile(r"(?:[A-Za-z]{1,4} ?)?[^0-9A-Za-z]{0,3}\s*[0-9.,]*[0-9](?:[eE]-?[0-9]+)?\s*[^0-9]{0,10}")
+_MONEY_OR_MISTAKE: Final = re.compile(rf"{_MONEY.pattern}|[0-9OoIl]+[.,][0-9OoIl]+|#[A-Z/0]+[!?]")
+"""Also matches 0.O5 and #REF!, so that the cell is reported, and not the whole column ignored."""
 _DECIMAL: Final = re.compile(r"[.,](?:[0-9]{2}|[1-9])")
 _PREFIXES: Final = re.compile(r"[+'(]?[0-9][0-9 ,;/|()+-]*(?:\.0)?|[0-9]+ to [0-9]+")
 _DATE: Final = re.compile(r"[0-9]{1,4}([./-])(?:[0-9]{1,2}|[A-Za-z]{3})\1[0-9]{2,4}(?:[ T].*)?")
@@ -66,7 +68,7 @@ class DeckColumns:
         self._names, self._rows, self._given = names, rows, set(user_columns)
         self._cells = [[row[column] for row in rows if row[column]] for column in range(len(names))]
         named = {field: name for field, name in user_columns.items() if name.lower() != NO_COLUMN}
-        self.candidates = find_columns(names, DECK_COLUMNS, named, where)
+        self.candidates = find_columns(names, DECK_COLUMNS, named, where, "Check --price-columns")
         for field in user_columns.keys() - named.keys():
             self.candidates.pop(field, None)
         self.doubts: list[ColumnDoubt] = []
@@ -122,7 +124,7 @@ class DeckColumns:
         )
         self._keep("rate", lambda column: self._share(column, _MONEY.fullmatch))
         for field in (*_CONDITION_FIELDS, "surcharge", "next_rate", "minimum_charge"):
-            self._keep(field, lambda column: self._share(column, _MONEY.fullmatch) >= FITTING_SHARE)
+            self._keep(field, lambda column: self._share(column, _MONEY_OR_MISTAKE.fullmatch) >= FITTING_SHARE)
         for field in ("minimum", "increment", "grace", "unit"):
             self._keep(field, lambda column: self._share(column, parse_durations))
         self._keep("country", lambda column: self._share(column, re.compile(r"\+?[0-9]{1,4}(\.0+)?").fullmatch) == 1)

@@ -26,6 +26,7 @@ from ledgerd.settlement.prices.increments import (
     read_increment,
 )
 from ledgerd.settlement.prices.prefix_ranges import expand_range
+from ledgerd.settlement.prices.price_cells import price_sql
 from ledgerd.settlement.prices.price_conditions import (
     CALLERS_FROM,
     CONDITION_KINDS,
@@ -229,6 +230,7 @@ class PriceListReader:
 
         number: index among several lists.
         """
+        self._check_cells()
         self._expand_ranges()
         for price in self._prices:
             query = self._rows_sql(price, number)
@@ -380,20 +382,31 @@ class PriceListReader:
         """Return the SQL of an amount in 10^-8 of the currency, from a text with any decimal separator."""
         if fact not in self._found:
             return "CAST(0 AS BIGINT)"
-        decimal = f"DECIMAL(18, {RATE_PLACES})"
-        # A cell such as #DIV/0! has no price, although it has a digit.
-        text = f"regexp_replace({self._column_sql(fact)}, '^#.*', '-')"
-        # Remove words such as EUR or cents, but keep the E of 2E-2.
-        text = f"regexp_replace({text}, '[a-zA-Z]{{2,}}|[a-zA-Z]([^0-9-]|$)', '\\1', 'g')"
-        text = f"regexp_replace({text}, '[^0-9.,eE-]', '', 'g')"
-        plain = f"""CASE WHEN regexp_matches({text}, '[.].*,') THEN replace(replace({text}, '.', ''), ',', '.')
-            WHEN contains({text}, '.') THEN replace({text}, ',', '') ELSE replace({text}, ',', '.') END"""
-        # Try the text as it is first: most cells are numbers already.
-        number = f"coalesce(try_cast({self._column_sql(fact)} AS {decimal}), try_cast({plain} AS {decimal}))"
-        wide = f"CAST({number} AS DECIMAL(38, {RATE_PLACES}))"
+        wide = f"CAST({price_sql(self._column_sql(fact))} AS DECIMAL(38, {RATE_PLACES}))"
         factor = 10**RATE_PLACES // (100 if self._unit_of(fact).is_in_cents else 1)
         amount = f"CAST(round({wide} * {factor}) AS BIGINT)"
         return f"coalesce({amount}, 0)" if "fee" in fact else amount
+
+    def _check_cells(self) -> None:
+        """Raise InputError for a mistyped prefix, and for an unreadable fee that would otherwise count as none."""
+        prefix = self._column_sql("prefix")
+        # Digits, and no letters other than those that look like 0 or 1.
+        has_lookalike = f"regexp_full_match({prefix}, '[^A-Za-z]*([OoIl][^A-Za-z]*)+')"
+        is_mistyped = f"{has_lookalike} AND regexp_matches({prefix}, '[0-9]')"
+        self._refuse_cells("prefix", is_mistyped, "invalid prefix", "e.g. 4420")
+        facts = {"minimum_charge", "next_rate", *(price.fee for price in self._prices)}
+        for fact in sorted((facts | {"surcharge"} if self.has_surcharge else facts) & self._found.keys()):
+            cell = self._column_sql(fact)
+            is_unreadable = f"{price_sql(cell)} IS NULL AND regexp_matches({cell}, '[0-9]|^#')"
+            is_rate_row = rf"regexp_matches({prefix}, '^\W*[0-9]')"
+            self._refuse_cells(fact, f"{is_unreadable} AND {is_rate_row}", "invalid price", "e.g. 0.0042")
+
+    def _refuse_cells(self, fact: str, condition: str, what: str, expected: str) -> None:
+        """Raise InputError with a field's cell in the first row that meets an SQL condition."""
+        query = f"SELECT rowid, {self._column_sql(fact)} FROM price_list_text WHERE {condition} ORDER BY rowid LIMIT 1"
+        if (bad := self._db.execute(query).fetchone()) is not None:
+            where = f"{self.sheet.name}, column {self.column_name(fact)}, line {bad[0] + self.sheet.head_lines + 1}"
+            raise InputError(what, where=where, expected=expected, actual=bad[1])
 
     def _unit_of(self, fact: str) -> RateUnit:
         """Return the unit of a field's amounts: as given, or as its name, its cells or the text above the table say."""

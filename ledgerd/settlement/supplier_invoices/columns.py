@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal
-from functools import cache
+from functools import cache, partial
 from itertools import pairwise, permutations, product
 from statistics import median
 from typing import Final, NamedTuple
@@ -88,10 +88,11 @@ class InvoiceColumns:
         named = {field: name for field, name in given.items() if name.lower() != NO_COLUMN}
         terms = _split_sum(named.get("amount", ""), names)
         named |= {"amount": terms[0][0]} if terms else {}
-        further = [(find_columns(names, INVOICE_COLUMNS, {"amount": n}, where)["amount"][0], s) for n, s in terms[1:]]
+        find = partial(find_columns, names, INVOICE_COLUMNS, where=where, hint="Check --invoice-columns")
+        further = [(find({"amount": name})["amount"][0], sign) for name, sign in terms[1:]]
         self.added_amounts = [column for column, sign in further if sign > 0]
         self.deducted_amounts = [column for column, sign in further if sign < 0]
-        self._named = find_columns(names, INVOICE_COLUMNS, named, where)
+        self._named = find(named)
         self._named |= {field: [] for field in given.keys() - named.keys()}
         items = [at for at, row in enumerate(rows) if sum(map(bool, row)) > 1 and not any(map(is_total, row))]
         self._sample = (items or list(range(len(rows))))[:: len(items) // SAMPLE_ROWS + 1]

@@ -91,7 +91,9 @@ def _find_wrong_totals(lines: Sequence[InvoiceLine]) -> list[tuple[InvoiceLine, 
         if exact.isdisjoint({running[index] - amount, running[index] + amount}) and not any(
             is_equal(amount, *pair) for pair in sums
         ):
-            wrong.append((lines[index], min((total for total, _ in sums), key=lambda total: abs(total - amount))))
+            # The range from a total to the next one, or to the end, may be empty.
+            totals = [total for total, _ in sums if total] or [0]
+            wrong.append((lines[index], min(totals, key=lambda total: abs(total - amount))))
     return wrong
 
 

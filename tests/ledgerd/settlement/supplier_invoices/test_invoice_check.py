@@ -158,6 +158,19 @@ def test_taxes_totals_and_credits(folder: Path) -> None:
         ]
 
 
+def test_a_total_that_is_far_too_low_is_compared_with_the_sum_of_the_lines(folder: Path) -> None:
+    rows = [
+        ["Destination", "Minutes", "Amount"],
+        ["UK Mobile", 20, "50.00"],
+        ["Germany", 10, "4.00"],
+        ["Total", 30, "9.00"],
+    ]
+    with check_of(folder, write(folder / "invoice.csv", rows)) as check:
+        assert [note for note in invoice_notes(check) if "add up" in note] == [
+            "invoice.csv, line 4: Total is 9.00, but the lines add up to 54.00"
+        ]
+
+
 def test_lines_are_matched_to_calls_by_date_range_and_prefix(folder: Path) -> None:
     rows: list[list[object]] = [
         ["From", "To", "Code", "Calls", "Minutes", "Rate", "Amount"],
