@@ -41,7 +41,11 @@ class NodeCommand(CommandGroup):
     def format_options(self, ctx: Any, formatter: Any) -> None:
         """Write the commands, then the options, to the help text."""
         self.format_commands(ctx, formatter)
-        records = {parameter.name: parameter.get_help_record(ctx) for parameter in self.get_params(ctx)}
+        # The internal name of --help differs between versions of Click.
+        records = {
+            "help" if "--help" in parameter.opts else parameter.name: parameter.get_help_record(ctx)
+            for parameter in self.get_params(ctx)
+        }
         for title, names in OPTION_SECTIONS.items():
             with formatter.section(title):
                 formatter.write_dl([records[name] for name in names.split()])
