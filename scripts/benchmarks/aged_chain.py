@@ -52,7 +52,8 @@ MEMBERS: Final = ("aged", "late")
 """The second has no seat, and its node nothing yet."""
 AGE_MS: Final = HOUR_MS
 """All blocks are older."""
-OWN_FILES: Final = ("node.pem", "submit.pem", "govern.pem")
+OWN_FILES: Final = ("node.pem", "submit.pem", "govern.pem", "secret")
+"""Copied with the chain. With a different member secret, the node would rebuild its records table."""
 SOURCES: Final = ("ledger", "consensus", "ledgerd/api/records")
 """Folders whose change may make another chain, or table."""
 
