@@ -184,7 +184,7 @@ _find_interpreters() {
 }
 
 # _paths_of NAME...: print the interpreters with these names. The distribution's own build comes first if it is on PATH and
-# has the headers for the C modules: it is optimised, and runs about a third faster than a default pyenv build.
+# has the headers for the C modules: it is optimised, and runs 20 to 30 % faster than a default pyenv build.
 _paths_of() {
     local name
     for name in "$@"; do
