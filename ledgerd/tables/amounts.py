@@ -26,6 +26,7 @@ _NUMBER: Final = re.compile(r"([^0-9.,]*)([0-9]+(?:[.,][0-9]+)*|[.,][0-9]+)([^0-
 _GROUPED: Final = re.compile(r"[0-9]{1,3}(?:([.,])[0-9]{2,3})??(?:([.,])[0-9]{3})+(?:(?!\2)[.,][0-9]+)?")
 _AROUND: Final = re.compile(r"[^\W0-9_]{0,4}[-()€$£¥₹%\s]*")
 """Matches the text before or after the number of an amount: a sign, brackets and a currency."""
+_LETTER_FOR_DIGIT: Final = re.compile(r"(?<![A-Za-z])[OoIl]+[.,]?[0-9]|[0-9][OoIl]+(?![A-Za-z])")
 
 
 def thousands_pattern(separator: str) -> str:
@@ -56,7 +57,7 @@ def _split_sign(text: str) -> tuple[str, bool]:
     The number is empty if the cell has another text.
     """
     found = _NUMBER.fullmatch(_BLANKS.sub("", text.strip().replace("\u2212", "-")))
-    if found is None:
+    if found is None or _LETTER_FOR_DIGIT.search(text):
         return "", False
     before, number, behind = found.groups()
     if not (_AROUND.fullmatch(before.lstrip("-( ")) and _AROUND.fullmatch(behind.lstrip("-) "))):

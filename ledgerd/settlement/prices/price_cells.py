@@ -10,8 +10,12 @@ _BLANK: Final = r"[ \x{27}\x{2019}\x{a0}\x{202f}]"
 _NUMBER: Final = rf"(?:[0-9]{{1,3}}(?:{_BLANK}[0-9]{{3}})+(?:[.,][0-9]+)?|[0-9.,]*[0-9])(?:[eE][-+]?[0-9]+)?"
 _PRICE: Final = rf"^(?:[A-Za-z]\.\s|[^0-9.,#])*({_NUMBER})[^0-9%-]*$"
 """Matches exactly one number, with a currency or unit around it. A spreadsheet error such as #DIV/0! does not match."""
-_AMBIGUOUS: Final = rf"(?:^|[^A-Za-z])[OoIl]+{_BLANK}?[0-9]|[0-9][.,]?(?:[Oo]|[Il]+[pc]?\b)|[A-Za-z][.,][0-9]"
-"""Finds a letter that may have been typed for a 0 or 1, and a point that may end an abbreviation, as in Rs.5."""
+_AMBIGUOUS: Final = (
+    rf"(?:^|[^A-Za-z])[OoIl]+{_BLANK}?[0-9]|[0-9][.,]?(?:[Oo]|[Il]+[pc]?\b)|[A-Za-z][.,][0-9]"
+    r"|[0-9][ABDF-OQ-Zabdf-oq-z](?:$|\PL)"
+)
+"""Finds a letter that may have been typed for a digit, and a point that may end an abbreviation, as in Rs.5. The only
+single letters that may directly follow the number are p for pence, c for cents and the e of an exponent."""
 _NEGATIVE: Final = r"^[^0-9]*[-\x{2212}]|^\s*\([^)]*[0-9][^)]*\)"
 
 

@@ -390,14 +390,16 @@ class PriceListReader:
     def _check_cells(self) -> None:
         """Raise InputError for a mistyped prefix, and for an unreadable fee that would otherwise count as none."""
         prefix = self._column_sql("prefix")
-        # Digits, and no letters other than those that look like 0 or 1.
-        has_lookalike = f"regexp_full_match({prefix}, '[^A-Za-z]*([OoIl][^A-Za-z]*)+')"
+        # Digits, and no letters other than those that look like 0 or 1, or that stand alone between digits.
+        has_lookalike = f"regexp_full_match({prefix}, '[^A-Za-z]*(([OoIl]|[0-9][A-Za-z][0-9])[^A-Za-z]*)+')"
         is_mistyped = f"{has_lookalike} AND regexp_matches({prefix}, '[0-9]')"
         self._refuse_cells("prefix", is_mistyped, "invalid prefix", "e.g. 4420")
         facts = {"minimum_charge", "next_rate", *(price.fee for price in self._prices)}
         for fact in sorted((facts | {"surcharge"} if self.has_surcharge else facts) & self._found.keys()):
             cell = self._column_sql(fact)
             is_unreadable = f"{price_sql(cell)} IS NULL AND regexp_matches({cell}, '[0-9]|^#')"
+            if fact != "surcharge":
+                is_unreadable = f"({is_unreadable} OR {price_sql(cell)} < 0)"
             is_rate_row = rf"regexp_matches({prefix}, '^\W*[0-9]')"
             self._refuse_cells(fact, f"{is_unreadable} AND {is_rate_row}", "invalid price", "e.g. 0.0042")
 

@@ -18,7 +18,20 @@ NUMBERS = {
     "1'210.50": "1210.5",
     "2E-2": "0.02",
 }
-FRAMES = ("{}", " {} ", "EUR {}", "EUR{}", "€{}", "kr. {}", "{} €", "{}p", "{} EUR/min.", "{} (euro)", "{} per minute")
+FRAMES = (
+    "{}",
+    " {} ",
+    "EUR {}",
+    "EUR{}",
+    "€{}",
+    "kr. {}",
+    "{} €",
+    "{}p",
+    "{}zł",
+    "{} EUR/min.",
+    "{} (euro)",
+    "{} per minute",
+)
 
 
 def read(cells):

@@ -166,7 +166,7 @@ def test_conflicting_rates_for_a_prefix_are_refused_with_their_lines(tmp_path: P
         load(tmp_path, "prefix,rate,minimum charge\n44,0.01,0.05\n44,0.01,0.06\n")
 
 
-@pytest.mark.parametrize("cell", ["free", "-0.01", "1O.20", "0.2O5", "0.05 per 6s", "5%"])
+@pytest.mark.parametrize("cell", ["free", "-0.01", "1O.20", "0.2O5", "0.2S", "0.05 per 6s", "5%"])
 def test_invalid_price_is_reported_with_its_line(cell: str, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="invalid price") as caught:
         load(tmp_path, f"prefix,rate\n44,0.01\n33,{cell}\n")
@@ -174,14 +174,14 @@ def test_invalid_price_is_reported_with_its_line(cell: str, tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("column", ["connection fee", "minimum charge"])
-@pytest.mark.parametrize("cell", ["0.O5", "#REF!"])
+@pytest.mark.parametrize("cell", ["0.O5", "#REF!", "(0.05)", "-0.05"])
 def test_unreadable_fee_is_refused_instead_of_counting_as_zero(column: str, cell: str, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="invalid price") as caught:
         load(tmp_path, f"prefix,rate,{column}\n44,0.01,0.02\n49,0.01,\n33,0.01,{cell}\n")
     assert caught.value.where.endswith(f"column {column}, line 4")
 
 
-@pytest.mark.parametrize("cell", ["4O7", "2O", "l212"])
+@pytest.mark.parametrize("cell", ["4O7", "4x7", "2O", "l212"])
 def test_prefix_with_a_letter_for_a_digit_is_refused(cell: str, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="invalid prefix") as caught:
         load(tmp_path, f"prefix,rate\n44,0.01\n49,0.01\n{cell},0.02\n")
