@@ -35,7 +35,8 @@ from ledgerd.settlement.ledger.account_state import AccountState
 from ledgerd.settlement.ledger.agreed_terms import read_agreed_terms
 from ledgerd.settlement.ledger.correction_history import find_amendments
 from ledgerd.settlement.ledger.corrections import ChangedRecord, send_changed_records
-from ledgerd.settlement.ledger.notes import NoteCase, answer_note, find_notes, propose_note
+from ledgerd.settlement.ledger.note_history import NoteCase, find_notes
+from ledgerd.settlement.ledger.notes import answer_note, propose_note
 from ledgerd.settlement.ledger.settlement_client import TIMEOUT_S, SettlementClient
 from ledgerd.settlement.live.partner_terms import PartnerTerms
 from ledgerd.settlement.money import format_total

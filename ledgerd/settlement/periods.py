@@ -133,3 +133,11 @@ class Calendar(NamedTuple):
         for index, offset in enumerate(offsets):
             if offsets[index + 1 : index + 2] != [offset]:
                 yield days[0] + index, offset
+
+
+def parse_holiday(text: str) -> str:
+    """Check the day in an option ``--holiday``, such as 2026-12-25, and return it. Raises ConfigError."""
+    try:
+        return date.fromisoformat(text).isoformat()
+    except ValueError:
+        raise ConfigError("invalid date", where="--holiday", expected="e.g. 2026-12-25", actual=text) from None

@@ -15,7 +15,6 @@ import tomlkit
 from ledger.errors import ConfigError
 from ledgerd.runtime.keyfile import read_small_file
 from ledgerd.runtime.spelling import suggest_name
-from ledgerd.settlement.prices.price_list_reader import DeckTerms
 from ledgerd.settlement.reading.choices import Choices
 
 PROFILE_BYTES_MAX: Final = 64 * 1024
@@ -75,7 +74,7 @@ def parse_profile(data: bytes, name: str) -> Profile:
             raise ConfigError("unknown key", where=name, expected=suggest_name(key, known), actual=key)
     try:
         profile = Profile(msgspec.convert(table, Choices).checked(), msgspec.convert(letter, Parties))
-        DeckTerms.from_choices(profile.choices)
+        profile.choices.deck_terms()
     except msgspec.ValidationError as error:
         raise ConfigError(f"invalid value: {error}".replace("$.", ""), where=name) from None
     except ConfigError as error:

@@ -114,7 +114,7 @@ class FileOptions:
 
     def to_choices(self, **more: Any) -> Choices:
         """Return the options as choices. more: the fields for a command's own options. Raises ConfigError."""
-        from ledgerd.settlement.reading.choices import option_name
+        from ledgerd.tables.guesses import option_name
 
         given = {name: value for name, value in (vars(self) | more).items() if not name.endswith("profile")}
         values = {name: value for name, value in given.items() if value not in (None, "", ())}

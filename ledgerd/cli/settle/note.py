@@ -72,7 +72,7 @@ def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
     import msgspec
 
     from ledgerd.cli.common.output import print_json
-    from ledgerd.settlement.ledger.notes import read_notes
+    from ledgerd.settlement.ledger.note_history import read_notes
 
     settlement = at.open()
     settlement.check_member(partner)

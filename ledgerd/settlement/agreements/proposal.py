@@ -37,11 +37,10 @@ from ledgerd.settlement.documents.terms import (
 )
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.money import parse_amount
-from ledgerd.settlement.periods import EPOCH, is_known_zone
+from ledgerd.settlement.periods import EPOCH, is_known_zone, parse_holiday
 from ledgerd.settlement.prices.increments import parse_rounding_option
 from ledgerd.settlement.prices.price_conditions import CURRENCY_TIME_ZONES, PriceListConditions, describe_conditions
 from ledgerd.settlement.prices.price_list import load_price_list
-from ledgerd.settlement.reading.choices import parse_holiday
 
 
 class Deck(NamedTuple):

@@ -21,7 +21,6 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.offers import OfferState, offer_state
 from ledgerd.settlement.agreements.proposal import DraftOffer
-from ledgerd.settlement.comparison.report import escape_formula
 from ledgerd.settlement.documents.account_messages import BillingTerms, default_billing
 from ledgerd.settlement.documents.comments import comment_text
 from ledgerd.settlement.documents.terms import (
@@ -36,6 +35,7 @@ from ledgerd.settlement.ledger.settlement_client import Correspondence, Received
 from ledgerd.settlement.money import RATE_PLACES, format_amount
 from ledgerd.settlement.periods import Cycle, format_day
 from ledgerd.settlement.prices.price_conditions import describe_condition, describe_conditions
+from ledgerd.tables.workbooks import escape_formula
 
 LISTED_RATES: Final = 50
 """Number of rates of a deck that a page lists. The CSV file has all of them."""

@@ -24,9 +24,9 @@ from ledgerd.settlement.comparison.talk_sources import (
     other_units,
     spans_ms,
 )
-from ledgerd.settlement.reading.assumptions import Alternative, Guess
-from ledgerd.settlement.reading.file_reading import ColumnReading, FileReading
 from ledgerd.tables.column_names import find_columns
+from ledgerd.tables.file_reading import ColumnReading, FileReading
+from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import DialPlan, dialled_digits_sql
 from ledgerd.tables.table_file import Files, open_table
 from ledgerd.tables.time_columns import NUMERIC_DATE, find_date_orders, time_column_sql

@@ -28,9 +28,8 @@ from ledgerd.settlement.prices.price_conditions import (
     condition_name_sql,
 )
 from ledgerd.settlement.prices.price_list import PriceList, load_price_list
-from ledgerd.settlement.prices.price_list_reader import DeckTerms
 from ledgerd.settlement.prices.rating import price_calls
-from ledgerd.settlement.reading.assumptions import MATERIAL_SHARE, SECONDS, Alternative, Guess, Totals
+from ledgerd.settlement.reading.assumptions import MATERIAL_SHARE, SECONDS, Totals
 from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.reading.progress import report_progress
 from ledgerd.settlement.reading.reconciliation import (
@@ -44,6 +43,7 @@ from ledgerd.settlement.reading.reconciliation import (
     Part,
     Reconciliation,
 )
+from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
 from ledgerd.tables.table_file import Files, refuse_long_lines
 from ledgerd.tables.time_columns import format_utc
@@ -51,7 +51,7 @@ from ledgerd.tables.time_columns import format_utc
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-    from ledgerd.settlement.reading.file_reading import FileReading
+    from ledgerd.tables.file_reading import FileReading
 
 RATING_BY_LRN: Final = "rating by LRN"
 PORTED_RATE_FACTOR: Final = 20
@@ -144,7 +144,7 @@ class PricedFiles:
                 currency=self.choices.currency,
                 dates=self.choices.dates,
                 time_range=ours.time_range,
-                terms=DeckTerms.from_choices(self.choices),
+                terms=self.choices.deck_terms(),
             )
 
     def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:

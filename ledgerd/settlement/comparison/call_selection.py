@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ledger.errors import ConfigError
 from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.comparison.call_labels import AMBIGUOUS_DIRECTION, INBOUND_CONTEXT, OUTBOUND
-from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.settlement.reading.choices import Condition, parse_condition
 from ledgerd.settlement.reading.reconciliation import INBOUND, OTHER_TRUNK
 from ledgerd.tables.cell_lookup import quote_sql
 from ledgerd.tables.column_names import normalize_column_name
+from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import CALLER_DIGITS
 
 if TYPE_CHECKING:

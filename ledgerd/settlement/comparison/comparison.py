@@ -35,9 +35,10 @@ from ledgerd.settlement.comparison.time_zones import has_known_zone, move_to_oth
 from ledgerd.settlement.money import format_total
 from ledgerd.settlement.prices.deck_guesses import INCREMENT
 from ledgerd.settlement.prices.price_conditions import FALLBACK_CONDITIONS
-from ledgerd.settlement.reading.assumptions import Guess, Totals
+from ledgerd.settlement.reading.assumptions import Totals
 from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.reading.reconciliation import OUTSIDE_PERIOD
+from ledgerd.tables.guesses import Guess
 from ledgerd.tables.table_file import Files, as_file_list
 from ledgerd.tables.time_columns import format_utc
 

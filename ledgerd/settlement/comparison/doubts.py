@@ -9,8 +9,9 @@ from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.comparison.call_table import NOT_A_CALL
 from ledgerd.settlement.comparison.numbering import COUNTRY, has_possible_length
 from ledgerd.settlement.money import format_total
-from ledgerd.settlement.reading.assumptions import MATERIAL_SHARE, Guess
+from ledgerd.settlement.reading.assumptions import MATERIAL_SHARE
 from ledgerd.settlement.reading.reconciliation import INTERNAL, UNREADABLE, WITHOUT_RATE
+from ledgerd.tables.guesses import Guess
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
 from ledgerd.tables.time_columns import format_utc
 

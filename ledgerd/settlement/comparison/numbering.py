@@ -12,8 +12,8 @@ from itertools import islice
 from statistics import fmean
 from typing import Final, NamedTuple
 
-from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.settlement.reading.choices import NONE, Choices
+from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX, LAST_DIGITS, DialPlan, national_lengths
 
 COUNTRY: Final = "number format"

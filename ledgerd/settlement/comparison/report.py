@@ -23,9 +23,9 @@ from ledgerd.settlement.periods import parse_period
 from ledgerd.settlement.reading.assumptions import Totals, mark_provisional, price_guesses
 from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.reading.report import Report, Table, assumption_sentences, reconciliation_table
-from ledgerd.settlement.workbooks import MONEY, TEXT_STAYS_TEXT, write_sheet
 from ledgerd.tables.table_file import Files
 from ledgerd.tables.time_columns import format_utc
+from ledgerd.tables.workbooks import MONEY, TEXT_STAYS_TEXT, escape_formula, write_sheet
 
 SHOWN_ROWS: Final = 12
 PAGE_ROWS: Final = 24
@@ -52,7 +52,6 @@ DESTINATION_COLUMNS: Final = (
 CHARGE_COLUMNS: Final = (
     "start", "called", "destination", "seconds", "billed_seconds", "deck_seconds", "amount_charged", "amount_theirs",
 )  # fmt: skip
-_FORMULA: Final = ("=", "+", "-", "@", "\t", "\r")
 
 
 def describe_clock_offset(comparison: Comparison) -> str:
@@ -326,11 +325,6 @@ def _difference_cells(call: CallDifference) -> tuple[str, ...]:
 
 
 # -- files -----------------------------------------------------------------------------------------------------------
-
-
-def escape_formula(value: str) -> str:
-    """Escape a text so that no spreadsheet reads it as a formula."""
-    return f"'{value}" if value.startswith(_FORMULA) else value
 
 
 def write_differences_csv(comparison: Comparison, file: IO[str]) -> int:

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledgerd.settlement.comparison.column_contents import FITTING_SHARE
 from ledgerd.settlement.money import CALL_PLACES, RATE_PLACES
-from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.tables.amounts import detect_decimal_separator, find_currency, read_amount
+from ledgerd.tables.guesses import Alternative, Guess
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, cast
 
 from ledger.errors import ConfigError
+from ledgerd.runtime.fonts import LATIN, Font, find_fonts
 from ledgerd.settlement.accounts.views import DOUBT_KINDS, Payment, StatementReview
-from ledgerd.settlement.documents.fonts import LATIN, Font, find_fonts
 from ledgerd.settlement.documents.statement_rows import STATES, SignedRow, line_rows, minutes_of
 
 if TYPE_CHECKING:

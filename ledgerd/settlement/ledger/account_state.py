@@ -30,7 +30,7 @@ from ledgerd.settlement.accounts.views import Obstacle
 from ledgerd.settlement.documents.account_messages import BillingTerms, CarryOver, default_billing
 from ledgerd.settlement.ledger.agreed_terms import accepted_offers, read_partner_terms
 from ledgerd.settlement.ledger.dispute_history import DisputeCase, make_ruling, member_index, read_disputes
-from ledgerd.settlement.ledger.notes import find_notes
+from ledgerd.settlement.ledger.note_history import find_notes
 from ledgerd.settlement.ledger.reference_key_deletion import reference_keys_deleted_before
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.ledger.statement_history import SentStatement, StatementHistory

@@ -35,7 +35,7 @@ from ledgerd.settlement.ledger.account_doubts import find_doubts
 from ledgerd.settlement.ledger.account_state import AccountState, find_unfinished, open_account
 from ledgerd.settlement.ledger.correction_history import list_corrections
 from ledgerd.settlement.ledger.dispute_history import member_index
-from ledgerd.settlement.ledger.notes import summarize_note
+from ledgerd.settlement.ledger.note_history import summarize_note
 from ledgerd.settlement.ledger.reference_key_deletion import deletion_reports
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.ledger.statement_history import SentStatement, StatementHistory

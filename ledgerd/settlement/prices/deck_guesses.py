@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Final
 from ledgerd.settlement.money import RATE_PLACES
 from ledgerd.settlement.prices.deck_columns import NO_COLUMN, ColumnDoubt
 from ledgerd.settlement.prices.increments import PER_MINUTE, PER_SECOND, RateUnit, find_stated_increments
-from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.tables.amounts import find_currency
+from ledgerd.tables.guesses import Alternative, Guess
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -37,14 +37,14 @@ from ledgerd.settlement.prices.increments import CallRounding, find_stated_round
 from ledgerd.settlement.prices.price_conditions import CALLERS_FROM, ORIGIN, find_eea_or_europe
 from ledgerd.settlement.prices.price_list_reader import NO_TERMS, DeckTerms, PriceListReader
 from ledgerd.settlement.prices.unused_terms import UnusedTerms
-from ledgerd.settlement.reading.file_reading import FileReading
 from ledgerd.tables.column_names import split_column_name
+from ledgerd.tables.file_reading import FileReading
 from ledgerd.tables.table_file import Files, TableFile, as_file_list, open_table
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-    from ledgerd.settlement.reading.assumptions import Guess
+    from ledgerd.tables.guesses import Guess
 
 ROWS_NAMED_MAX: Final = 5
 """Number of lines that an error message names."""

@@ -20,9 +20,6 @@ from ledgerd.settlement.prices.increments import (
     RateUnit,
     find_stated_unit,
     parse_durations,
-    parse_increment_option,
-    parse_rate_unit_option,
-    parse_rounding_option,
     read_increment,
 )
 from ledgerd.settlement.prices.prefix_ranges import expand_range
@@ -35,10 +32,9 @@ from ledgerd.settlement.prices.price_conditions import (
     country_code_sql,
 )
 from ledgerd.settlement.prices.thousands_separators import single_prefix_pattern
-from ledgerd.settlement.reading.choices import Choices
-from ledgerd.settlement.reading.file_reading import ColumnReading
 from ledgerd.tables.amounts import CURRENCY_SIGNS
 from ledgerd.tables.column_names import normalize_column_name, split_column_name
+from ledgerd.tables.file_reading import ColumnReading
 from ledgerd.tables.time_columns import MONTH_FIRST, NO_TIME, AmbiguousDateError, mixed_time_sql
 
 if TYPE_CHECKING:
@@ -88,15 +84,6 @@ class DeckTerms(NamedTuple):
     """For rows without one."""
     unit: RateUnit | None = None
     rounding: CallRounding | None = None
-
-    @classmethod
-    def from_choices(cls, choices: Choices) -> DeckTerms:
-        """Return the terms in the user's choices. Raises ConfigError."""
-        return cls(
-            parse_increment_option(choices.increment) if choices.increment else None,
-            parse_rate_unit_option(choices.rate_unit) if choices.rate_unit else None,
-            parse_rounding_option(choices.call_rounding) if choices.call_rounding else None,
-        )
 
 
 NO_TERMS: Final = DeckTerms()

@@ -27,10 +27,9 @@ from ledgerd.settlement.prices.increments import (
     parse_durations,
 )
 from ledgerd.settlement.prices.side_notes import CELL_CHARACTERS_MAX, read_side_notes
-from ledgerd.settlement.reading.assumptions import Alternative, Guess
-from ledgerd.settlement.reading.choices import format_options
 from ledgerd.tables.amounts import CURRENCY
 from ledgerd.tables.column_names import guess_columns, split_column_name
+from ledgerd.tables.guesses import Alternative, Guess, format_options
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

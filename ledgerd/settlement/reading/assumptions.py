@@ -8,49 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from fractions import Fraction
-from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledgerd.settlement.money import format_total
-from ledgerd.settlement.reading.choices import Choices, OptionValue, add_options, format_options
+from ledgerd.settlement.reading.choices import Choices, add_options
 from ledgerd.settlement.reading.progress import listen_to_progress, report_progress
+from ledgerd.tables.guesses import Alternative, Guess, format_options
 
 MATERIAL_SHARE: Final = Fraction(5, 1000)
 """A result is provisional if another plausible reading moves it by more than this share."""
 SECONDS: Final = "seconds"
 """The unit of totals if there is no rate deck."""
-_NO_OPTIONS: Final[Mapping[str, OptionValue]] = MappingProxyType({})
-
-
-class Alternative(NamedTuple):
-    """Another plausible reading, and the fields of ``Choices`` that select it."""
-
-    reading: str
-    """Completes "If ...": ``they are in minutes``."""
-    options: Mapping[str, OptionValue]
-
-    def apply(self, choices: Choices) -> Choices:
-        """Return the choices that select this reading."""
-        return add_options(choices, self.options)
-
-
-class Guess(NamedTuple):
-    """A choice between readings that the user did not make.
-
-    With ``evidence``, the files settle it. Otherwise its alternatives are priced. With neither, it is a doubt that
-    cannot be priced, and makes the result provisional.
-    """
-
-    subject: str
-    """What was chosen, such as ``time zone``."""
-    reading: str
-    """A clause: ``durations in ours.csv are read as seconds``."""
-    alternatives: tuple[Alternative, ...] = ()
-    evidence: str = ""
-    """Completes "because ..."."""
-    confirm: Mapping[str, OptionValue] = _NO_OPTIONS
-    """The fields of ``Choices`` that state the reading that was chosen."""
 
 
 class Totals(NamedTuple):
@@ -131,7 +100,7 @@ def _price_guess(guess: Guess, choices: Choices, totals: Totals, evaluate: Calla
         report_progress(f"Pricing an alternative reading: {guess.subject}")
         try:
             with listen_to_progress(None):
-                other = evaluate(alternative.apply(choices))
+                other = evaluate(add_options(choices, alternative.options))
         except ConfigError:
             continue
         for label, amount in totals.amounts.items():

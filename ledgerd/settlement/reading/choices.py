@@ -6,16 +6,17 @@ Each field is named after its option. An empty value leaves the decision to the 
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Mapping
-from datetime import date
 from typing import Final, NamedTuple
 
 import msgspec
 
 from ledger.errors import ConfigError
 from ledgerd.cdr.platforms.local_times import parse_zone
-from ledgerd.settlement.periods import parse_period
+from ledgerd.settlement.periods import parse_holiday, parse_period
+from ledgerd.settlement.prices.increments import parse_increment_option, parse_rate_unit_option, parse_rounding_option
+from ledgerd.settlement.prices.price_list_reader import DeckTerms
+from ledgerd.tables.guesses import OptionValue, option_name
 
 NONE: Final = "none"
 """As ``country`` or ``strip_prefix``: take the numbers as they are written."""
@@ -41,8 +42,6 @@ ALLOWED_VALUES: Final[Mapping[str, tuple[str, ...]]] = {
 }
 """The values of the fields that are a choice from a list."""
 TOLERANCE_S_MAX: Final = 86_400
-
-OptionValue = str | tuple[str, ...] | dict[str, str]
 
 
 class CallFileChoices(NamedTuple):
@@ -104,6 +103,14 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
         zone = self.theirs_timezone or self.timezone
         return CallFileChoices(self.columns | self.theirs_columns, zone, self.theirs_duration_unit)
 
+    def deck_terms(self) -> DeckTerms:
+        """Return the terms that the user states for the rate deck. Raises ConfigError."""
+        return DeckTerms(
+            parse_increment_option(self.increment) if self.increment else None,
+            parse_rate_unit_option(self.rate_unit) if self.rate_unit else None,
+            parse_rounding_option(self.call_rounding) if self.call_rounding else None,
+        )
+
     def checked(self) -> Choices:
         """Return the choices in their standard spelling. Raises ConfigError that names the option of an invalid one."""
         for name, allowed in ALLOWED_VALUES.items():
@@ -146,14 +153,6 @@ def parse_condition(text: str) -> Condition:
     return Condition(column.removesuffix("!").strip(), value.strip(), column.endswith("!"))
 
 
-def parse_holiday(text: str) -> str:
-    """Check the day in an option ``--holiday``, such as 2026-12-25, and return it. Raises ConfigError."""
-    try:
-        return date.fromisoformat(text).isoformat()
-    except ValueError:
-        raise ConfigError("invalid date", where="--holiday", expected="e.g. 2026-12-25", actual=text) from None
-
-
 def _parse_country(text: str) -> str:
     """Return the calling code for ``44``, ``+44`` or ``GB``. Raises ConfigError."""
     if text in {"", NONE}:
@@ -165,21 +164,6 @@ def _parse_country(text: str) -> str:
     if code not in COUNTRY_CODE_TO_REGION_CODE:
         raise ConfigError("unknown country", where="--country", expected="a calling code, e.g. 44", actual=text)
     return str(code)
-
-
-def option_name(field: str) -> str:
-    """Return the option for a field of ``Choices``: ``--strip-prefix`` for ``strip_prefix``."""
-    return "--" + field.replace("_", "-")
-
-
-def format_options(options: Mapping[str, OptionValue]) -> str:
-    """Return fields of ``Choices`` as they are typed on a command line: ``--country 1``."""
-    words = []
-    for field, value in options.items():
-        values = [f"{key}={name}" for key, name in value.items()] if isinstance(value, dict) else value
-        for text in [values] if isinstance(values, str) else values:
-            words += [option_name(field), shlex.quote(text)]
-    return " ".join(words)
 
 
 def add_options(choices: Choices, options: Mapping[str, OptionValue]) -> Choices:

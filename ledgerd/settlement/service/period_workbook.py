@@ -19,7 +19,7 @@ from ledgerd.settlement.live.difference_totals import PeriodBalance, read_balanc
 from ledgerd.settlement.live.live_matching import INCOMING
 from ledgerd.settlement.live.overview import CallQuery, read_differences
 from ledgerd.settlement.periods import Days
-from ledgerd.settlement.workbooks import TEXT_STAYS_TEXT, write_sheet
+from ledgerd.tables.workbooks import TEXT_STAYS_TEXT, write_sheet
 
 CALLS_MAX: Final = 100_000
 """Number of calls in the workbook, those with the largest differences. More would make it slow to open."""

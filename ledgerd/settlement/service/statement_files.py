@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Final, NamedTuple, TextIO
 
 from ledgerd.settlement.accounts.views import BilledCalls, PostedCall, StatementReview
-from ledgerd.settlement.comparison.report import escape_formula
 from ledgerd.settlement.documents.balance_pdf import render_balance_pdf
 from ledgerd.settlement.documents.statement_rows import (
     SignedRow,
@@ -23,8 +22,9 @@ from ledgerd.settlement.documents.statement_rows import (
     statement_signatures,
 )
 from ledgerd.settlement.ledger.disputes import disputes_with
-from ledgerd.settlement.ledger.notes import read_notes
+from ledgerd.settlement.ledger.note_history import read_notes
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
+from ledgerd.tables.workbooks import escape_formula
 
 CSV_COLUMNS: Final = (
     *("kind", "start_utc", "description", "charged_by", "outcome", "seconds", "price", "amount", "currency"),

@@ -12,10 +12,10 @@ from typing import Final, NamedTuple
 
 from ledgerd.settlement.prices.deck_guesses import INCREMENT, RATE_UNIT
 from ledgerd.settlement.prices.increments import COMMON_INCREMENTS, PER_MINUTE, PER_SECOND
-from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.settlement.supplier_invoices.call_sums import CallSums
 from ledgerd.settlement.supplier_invoices.explanation import InvoiceStyle, LineSums, price_deviation
 from ledgerd.settlement.supplier_invoices.invoice_file import AMOUNT_COLUMN, FINAL_AMOUNT, UNKNOWN_LINE
+from ledgerd.tables.guesses import Alternative, Guess
 
 USAGE_GAP_MAX: Final = 0.15
 """A reading whose minutes are further from the invoice's than this share is never confirmed by it."""

@@ -19,9 +19,8 @@ from ledger.errors import ConfigError
 from ledgerd.settlement.comparison.call_file_pricing import PricedFiles
 from ledgerd.settlement.comparison.comparison import Comparison
 from ledgerd.settlement.prices.deck_guesses import INCREMENT
-from ledgerd.settlement.reading.assumptions import MATERIAL_SHARE, Alternative, Assumption, Guess, Totals, price_guesses
-from ledgerd.settlement.reading.choices import Choices
-from ledgerd.settlement.reading.file_reading import FileReading
+from ledgerd.settlement.reading.assumptions import MATERIAL_SHARE, Assumption, Totals, price_guesses
+from ledgerd.settlement.reading.choices import Choices, add_options
 from ledgerd.settlement.reading.progress import listen_to_progress, report_progress
 from ledgerd.settlement.reading.reconciliation import Reconciliation
 from ledgerd.settlement.supplier_invoices.call_sums import create_line_calls
@@ -39,6 +38,8 @@ from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
 from ledgerd.settlement.supplier_invoices.line_check import CheckedLines, InvoiceFiles, LineCheck
 from ledgerd.settlement.supplier_invoices.line_kinds import CALLS, CHARGE_KINDS
 from ledgerd.settlement.supplier_invoices.totals import InvoiceReconciliation
+from ledgerd.tables.file_reading import FileReading
+from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.table_file import Files
 
 ADOPTIONS_MAX: Final = 4
@@ -150,7 +151,7 @@ class _Trials:
         results = []
         for alternative in () if guess.evidence else guess.alternatives:
             try:
-                totals, fit = self.run(alternative.apply(check.choices))
+                totals, fit = self.run(add_options(check.choices, alternative.options))
             except ConfigError:
                 continue
             moves = (
@@ -189,7 +190,7 @@ def check_invoice(
     try:
         while len(adopted) < ADOPTIONS_MAX and (better := _find_better_reading(check, trials)):
             check.files.close()
-            check = LineCheck(inputs, better[0].apply(check.choices))
+            check = LineCheck(inputs, add_options(check.choices, better[0].options))
             adopted.append(better[1])
         guesses = [*adopted, *(_settle(guess, check, trials) for guess in _open_guesses(check))]
         return _result(check, price_guesses(guesses, check.choices, check.totals(), lambda other: trials.run(other)[0]))

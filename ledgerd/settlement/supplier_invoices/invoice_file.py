@@ -18,9 +18,7 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError, InputError
 from ledgerd.settlement.money import format_total
 from ledgerd.settlement.prices.destination_names import parse_destination_name
-from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.settlement.reading.choices import Choices
-from ledgerd.settlement.reading.file_reading import FileReading
 from ledgerd.settlement.supplier_invoices.billing_period import Period, find_dates
 from ledgerd.settlement.supplier_invoices.columns import join_names
 from ledgerd.settlement.supplier_invoices.document import Document, Section
@@ -39,6 +37,8 @@ from ledgerd.settlement.supplier_invoices.totals import (
     mark_unnamed_totals,
     sums_by_kind,
 )
+from ledgerd.tables.file_reading import FileReading
+from ledgerd.tables.guesses import Alternative, Guess
 
 LINE_KIND: Final = "invoice lines"
 UNKNOWN_LINE: Final = "unknown destinations"

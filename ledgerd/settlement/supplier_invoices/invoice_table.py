@@ -13,7 +13,6 @@ from ledger.errors import InputError
 from ledgerd.settlement.money import CALL_PLACES, RATE_PLACES
 from ledgerd.settlement.prices.destination_names import MOBILE, country_of_code, parse_destination_name
 from ledgerd.settlement.reading.choices import Choices
-from ledgerd.settlement.reading.file_reading import ColumnReading
 from ledgerd.settlement.supplier_invoices import line_kinds
 from ledgerd.settlement.supplier_invoices.billing_period import Period, find_dates
 from ledgerd.settlement.supplier_invoices.columns import InvoiceColumns, MinutesReading
@@ -21,6 +20,7 @@ from ledgerd.settlement.supplier_invoices.document import Row, Section
 from ledgerd.settlement.supplier_invoices.line_kinds import CALLS, INBOUND, OTHER, TOTAL, UNREADABLE
 from ledgerd.settlement.supplier_invoices.unused_columns import UnusedColumns
 from ledgerd.tables.amounts import find_currency
+from ledgerd.tables.file_reading import ColumnReading
 
 HEADING_WORDS_MAX: Final = 8
 """A longer line without figures is a sentence, and no heading."""

@@ -15,7 +15,7 @@ from ledgerd.settlement.comparison.call_file_pricing import PricedFiles, rate_ca
 from ledgerd.settlement.comparison.comparison import Comparison
 from ledgerd.settlement.money import TOTAL_PLACES
 from ledgerd.settlement.prices.destination_names import parse_destination_name
-from ledgerd.settlement.reading.assumptions import Alternative, Guess, Totals
+from ledgerd.settlement.reading.assumptions import Totals
 from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.supplier_invoices.call_sums import CallGroup, day_sql, sum_calls
 from ledgerd.settlement.supplier_invoices.document import Document
@@ -36,6 +36,7 @@ from ledgerd.settlement.supplier_invoices.line_groups import LineGroup, group_li
 from ledgerd.settlement.supplier_invoices.line_kinds import CALLS, CHARGE_KINDS, OTHER_CURRENCY
 from ledgerd.settlement.supplier_invoices.period_choice import HourSums, choose_period, span_of
 from ledgerd.settlement.supplier_invoices.totals import reconcile
+from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.table_file import Files
 
 LISTED_PRICES_MAX: Final = 100

@@ -13,10 +13,10 @@ from typing import Final, NamedTuple
 from ledger.errors import InputError
 from ledger.util.time_units import HOUR_MS
 from ledgerd.cdr.platforms.local_times import parse_zone
-from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.supplier_invoices.billing_period import Period, StatedPeriod, find_periods, find_zone
 from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
+from ledgerd.tables.guesses import Alternative, Guess
 
 PERIOD: Final = "period"
 INVOICE_ZONE: Final = "time zone of the invoice"

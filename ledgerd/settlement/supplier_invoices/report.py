@@ -15,14 +15,14 @@ from typing import IO, Any, Final
 
 from ledgerd.settlement.comparison.comparison import CallDifference
 from ledgerd.settlement.comparison.notes import comparison_notes, describe_files, notes_on_prices, notes_on_rows
-from ledgerd.settlement.comparison.report import SHEET_ROWS_MAX, SHOWN_ROWS, calls_table, escape_formula, with_plus_sign
+from ledgerd.settlement.comparison.report import SHEET_ROWS_MAX, SHOWN_ROWS, calls_table, with_plus_sign
 from ledgerd.settlement.money import CALL_PLACES, format_total
 from ledgerd.settlement.reading.assumptions import mark_provisional
 from ledgerd.settlement.reading.report import Report, Table, assumption_sentences, reconciliation_table
 from ledgerd.settlement.supplier_invoices.invoice_check import InvoiceCheck
 from ledgerd.settlement.supplier_invoices.line_check import CheckedLines, shorten_list
 from ledgerd.settlement.supplier_invoices.line_kinds import CHARGE_KINDS, OTHER_CURRENCY, RESTATED, TOTAL, UNREADABLE
-from ledgerd.settlement.workbooks import TEXT_STAYS_TEXT, write_sheet
+from ledgerd.tables.workbooks import TEXT_STAYS_TEXT, escape_formula, write_sheet
 
 LINE_COLUMNS: Final = (
     "lines", "destination", "calls", "calls_ours", "minutes", "minutes_ours", "amount", "amount_ours", "difference",

@@ -8,11 +8,11 @@ from typing import IO, Final
 
 from msgspec import Struct
 
-from ledgerd.settlement.comparison.report import escape_formula
 from ledgerd.settlement.money import CALL_PLACES, RATE_PLACES
 from ledgerd.settlement.web.call_table import has_charges
 from ledgerd.settlement.web.checked_files import CheckedFiles
 from ledgerd.settlement.web.messages import PageTable
+from ledgerd.tables.workbooks import escape_formula
 
 PAGE_SIZE: Final = 100
 READ_ROWS: Final = 10_000

@@ -18,13 +18,13 @@ from ledgerd.settlement.money import TOTAL_PLACES
 from ledgerd.settlement.prices.price_conditions import country_code_sql
 from ledgerd.settlement.reading.assumptions import Assumption
 from ledgerd.settlement.reading.choices import Choices
-from ledgerd.settlement.reading.file_reading import FileReading
 from ledgerd.settlement.reading.report import Report
 from ledgerd.settlement.supplier_invoices.explanation import Reason, round_amount, round_reasons
 from ledgerd.settlement.supplier_invoices.invoice_check import InvoiceCheck, check_invoice
 from ledgerd.settlement.supplier_invoices.line_check import CALL_REASONS
 from ledgerd.settlement.supplier_invoices.report import invoice_report
 from ledgerd.settlement.web.call_table import create_call_table, has_charges
+from ledgerd.tables.file_reading import FileReading
 
 ROUNDING: Final = "rounding"
 _REASONS: Final = CALL_REASONS | {

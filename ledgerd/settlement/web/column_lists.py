@@ -10,10 +10,10 @@ from typing import Final
 from ledger.errors import ConfigError
 from ledgerd.settlement.comparison.call_columns import CALL_COLUMNS
 from ledgerd.settlement.prices.column_names import DECK_COLUMNS
-from ledgerd.settlement.reading.file_reading import FileReading
 from ledgerd.settlement.supplier_invoices.document import read_document
 from ledgerd.settlement.web.messages import ColumnChoice, FileColumns
 from ledgerd.settlement.web.settings import capitalise, without_options
+from ledgerd.tables.file_reading import FileReading
 from ledgerd.tables.table_file import open_table
 
 _CALL_FIELDS: Final = {

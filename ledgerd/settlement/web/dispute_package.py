@@ -20,7 +20,7 @@ from ledgerd.settlement.web.checked_files import CheckedFiles, Usage
 from ledgerd.settlement.web.findings import to_decimal, totals_by_day
 from ledgerd.settlement.web.letter import compose_letter, describe_period, for_supplier, render_letter
 from ledgerd.settlement.web.messages import WritePackage
-from ledgerd.settlement.workbooks import TEXT_STAYS_TEXT, write_sheet
+from ledgerd.tables.workbooks import TEXT_STAYS_TEXT, write_sheet
 
 _USAGE_NAMES: Final = ("calls", "minutes", "amount")
 

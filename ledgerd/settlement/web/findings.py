@@ -100,7 +100,9 @@ def _page_table(table: Table) -> PageTable:
 def _question(assumption: Assumption, choices: Choices) -> Question:
     guess, choices = assumption.guess, msgspec.structs.replace(choices, memory_mib=0)
     answers = [Answer("Confirm as read", add_options(choices, guess.confirm))] if guess.confirm else []
-    answers += [Answer(as_sentence(other.reading)[:-1], other.apply(choices)) for other in guess.alternatives]
+    answers += [
+        Answer(as_sentence(other.reading)[:-1], add_options(choices, other.options)) for other in guess.alternatives
+    ]
     return Question(without_options(assumption.sentence(has_options=False)), answers)
 
 

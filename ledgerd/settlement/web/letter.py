@@ -10,7 +10,7 @@ from fpdf import FPDF, FontFace
 
 from ledger.errors import ConfigError
 from ledgerd.runtime.count_format import format_count
-from ledgerd.settlement.documents.fonts import find_fonts
+from ledgerd.runtime.fonts import find_fonts
 from ledgerd.settlement.web.checked_files import CheckedFiles, Line
 from ledgerd.settlement.web.findings import describe_reasons, format_amount, format_minutes, total_seconds
 from ledgerd.settlement.web.messages import WritePackage

@@ -9,7 +9,8 @@ from zoneinfo import available_timezones
 
 from msgspec import Struct
 
-from ledgerd.settlement.reading.choices import ALLOWED_VALUES, NONE, option_name
+from ledgerd.settlement.reading.choices import ALLOWED_VALUES, NONE
+from ledgerd.tables.guesses import option_name
 
 ROLE_NAMES: Final = {"invoice": "Invoice", "ours": "Your calls", "price": "Rate deck", "theirs": "Supplier's calls"}
 

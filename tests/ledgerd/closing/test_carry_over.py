@@ -21,7 +21,8 @@ from ledgerd.remote.governance import TransactionProgress
 from ledgerd.settlement.accounts.lines import balances
 from ledgerd.settlement.accounts.views import Approval
 from ledgerd.settlement.ledger.account_state import open_account
-from ledgerd.settlement.ledger.notes import answer_note, read_notes
+from ledgerd.settlement.ledger.note_history import read_notes
+from ledgerd.settlement.ledger.notes import answer_note
 from ledgerd.settlement.ledger.statements import agree_to_statement, send_statement
 from tests.ledgerd.settlement import carriers_kit
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck

@@ -11,11 +11,11 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError
+from ledgerd.runtime.fonts import Font, find_fonts
 from ledgerd.settlement.accounts.lines import make_gap
 from ledgerd.settlement.accounts.views import Obstacle, Signature, StatementReview
 from ledgerd.settlement.documents.balance import balance_document, statement_lines, statement_payments
 from ledgerd.settlement.documents.balance_pdf import render_balance_pdf
-from ledgerd.settlement.documents.fonts import Font, find_fonts
 from ledgerd.settlement.documents.statement import Charge, Credit, Statement, StatementPeriod
 from ledgerd.settlement.documents.statement_rows import statement_signatures
 from ledgerd.settlement.documents.sum_tree import SumNode

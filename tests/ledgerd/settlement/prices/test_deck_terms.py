@@ -12,7 +12,8 @@ from ledgerd.settlement.comparison.call_file_pricing import rate_calls
 from ledgerd.settlement.prices.increments import Increment, read_increment
 from ledgerd.settlement.prices.prefix_ranges import expand_range
 from ledgerd.settlement.prices.price_list import load_price_list
-from ledgerd.settlement.reading.choices import Choices, format_options
+from ledgerd.settlement.reading.choices import Choices
+from ledgerd.tables.guesses import format_options
 
 
 def rate(folder, deck, seconds=61, **options):

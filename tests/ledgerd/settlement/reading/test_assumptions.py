@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.reading.assumptions import Alternative, Guess, Totals, mark_provisional, price_guesses
+from ledgerd.settlement.reading.assumptions import Totals, mark_provisional, price_guesses
 from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.reading.reconciliation import Part, Reconciliation
+from ledgerd.tables.guesses import Alternative, Guess
 
 
 def price(*amounts, evidence=""):

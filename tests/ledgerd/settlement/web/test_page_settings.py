@@ -10,12 +10,12 @@ from hypothesis import strategies as st
 
 from ledgerd.settlement.comparison.call_columns import CALL_COLUMNS
 from ledgerd.settlement.prices.column_names import DECK_COLUMNS
-from ledgerd.settlement.prices.price_list_reader import DeckTerms
-from ledgerd.settlement.reading.choices import Choices, option_name
+from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.supplier_invoices.column_names import INVOICE_COLUMNS
 from ledgerd.settlement.web.column_lists import FIELDS
 from ledgerd.settlement.web.open_checks import choose_file_name
 from ledgerd.settlement.web.settings import page_settings, settings_in, without_options
+from ledgerd.tables.guesses import option_name
 
 
 def test_every_choice_has_a_control_and_a_name() -> None:
@@ -28,7 +28,7 @@ def test_every_value_in_a_list_is_accepted() -> None:
     for setting in page_settings():
         for value, _ in setting.values:
             choices = Choices(**{setting.field: value}).checked()
-            DeckTerms.from_choices(choices)
+            choices.deck_terms()
             assert getattr(choices, setting.field) == value
 
 

@@ -1,4 +1,4 @@
-"""Writes Excel workbooks. Text never becomes a formula or a link; amounts and times are numbers."""
+"""Writes Excel workbooks and CSV cells. Text never becomes a formula or a link; amounts and times are numbers."""
 
 from __future__ import annotations
 
@@ -14,6 +14,12 @@ TEXT_STAYS_TEXT: Final = {"strings_to_formulas": False, "strings_to_urls": False
 """Options of xlsxwriter that keep all text as it is."""
 MONEY: Final = "#,##0.00##"
 _A4: Final = 9
+_FORMULA: Final = ("=", "+", "-", "@", "\t", "\r")
+
+
+def escape_formula(value: str) -> str:
+    """Escape a text so that no spreadsheet reads it as a formula."""
+    return f"'{value}" if value.startswith(_FORMULA) else value
 
 
 def write_sheet(book: Workbook, title: str, names: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
