@@ -21,10 +21,10 @@ from ledgerd.http.routes import Content, Route
 from ledgerd.node.monitoring.node_status import NodeStatus
 from ledgerd.schemas import calls
 from ledgerd.schemas.types import JsonObject
-from ledgerd.settlement.ledger.claim_check import ClaimPreview
-from ledgerd.settlement.ledger.disputes import Dispute
-from ledgerd.settlement.live.billing_totals import Balance
-from ledgerd.settlement.live.overview import TopDifference
+from ledgerd.settlement.calls.billing_totals import Balance
+from ledgerd.settlement.calls.overview import TopDifference
+from ledgerd.settlement.disputes.claim_check import ClaimPreview
+from ledgerd.settlement.disputes.disputes import Dispute
 from ledgerd.settlement.service import page_responses
 from ledgerd.settlement.service.stated_balances import StatedAmount, StatedBalance
 

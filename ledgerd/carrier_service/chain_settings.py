@@ -42,11 +42,11 @@ from ledgerd.config.options import (
 )
 from ledgerd.programs.ledger_agent import MIB, read_join_timeouts
 from ledgerd.programs.settlement_service import SettleSettings
+from ledgerd.rating.money import format_amount, parse_amount
 from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.runtime.spelling import suggest_name
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.money import format_amount, parse_amount
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.alerts import read_webhook
 from ledgerd.vault.reference_secrets import read_reference_secrets
 

@@ -16,8 +16,8 @@ from ledger.errors import EncodingError
 from ledgerd.audit.chain.export import FRAME_BYTES_MAX
 from ledgerd.audit.frames import VERSION_BYTES, Frame, FrameReader, make_frame
 from ledgerd.settlement.accounts.entries import Change, Currency
-from ledgerd.settlement.documents.account_messages import StatementDetails
-from ledgerd.settlement.documents.encrypted_messages import StatementWithSecret
+from ledgerd.settlement.messages.account_messages import StatementDetails
+from ledgerd.settlement.messages.encrypted_messages import StatementWithSecret
 
 T = TypeVar("T")
 

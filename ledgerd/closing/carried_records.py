@@ -32,8 +32,8 @@ from ledgerd.cdr.sensitive_calls import is_reduced
 from ledgerd.closing.closed_chain import ClosedChain
 from ledgerd.closing.unfinal_records import IndexedRecord, UnfinalRecords, indexed_records
 from ledgerd.settlement.accounts.books import Books
-from ledgerd.settlement.ledger.account_state import AccountState
-from ledgerd.settlement.live.partner_records import key_of_day
+from ledgerd.settlement.calls.partner_records import key_of_day
+from ledgerd.settlement.statements.account_state import AccountState
 from ledgerd.vault.private_parts import PrivateView
 
 BATCH_ROWS: Final = 10_000

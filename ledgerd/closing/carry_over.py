@@ -23,24 +23,24 @@ from ledgerd.closing.close import ALL_DAYS
 from ledgerd.closing.closed_chain import ClosedChain
 from ledgerd.closing.final_account import open_adjustments, open_calls
 from ledgerd.closing.verification import stated_amount
+from ledgerd.rating.money import format_total
+from ledgerd.rating.periods import format_day, format_period
 from ledgerd.remote.governance import not_final_error, wait_until_final
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.accounts.books import BilledStatement, Books
 from ledgerd.settlement.accounts.lines import ID_DIGITS_SHOWN, describe_payments, make_payment
-from ledgerd.settlement.documents.account_messages import CarryOver, CorrectionKind
-from ledgerd.settlement.documents.comments import comment_text
-from ledgerd.settlement.documents.encrypted_messages import MessageContents
-from ledgerd.settlement.ledger.account_state import AccountState
-from ledgerd.settlement.ledger.agreed_terms import read_agreed_terms
-from ledgerd.settlement.ledger.correction_history import find_amendments
-from ledgerd.settlement.ledger.corrections import ChangedRecord, send_changed_records
-from ledgerd.settlement.ledger.note_history import NoteCase, find_notes
-from ledgerd.settlement.ledger.notes import answer_note, propose_note
-from ledgerd.settlement.ledger.settlement_client import TIMEOUT_S, SettlementClient
-from ledgerd.settlement.live.partner_terms import PartnerTerms
-from ledgerd.settlement.money import format_total
-from ledgerd.settlement.periods import format_day, format_period
+from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
+from ledgerd.settlement.calls.partner_terms import PartnerTerms
+from ledgerd.settlement.disputes.corrections import ChangedRecord, send_changed_records
+from ledgerd.settlement.disputes.notes import answer_note, propose_note
+from ledgerd.settlement.history.correction_history import find_amendments
+from ledgerd.settlement.history.note_history import NoteCase, find_notes
+from ledgerd.settlement.messages.account_messages import CarryOver, CorrectionKind
+from ledgerd.settlement.messages.comments import comment_text
+from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.settlement_client import TIMEOUT_S, SettlementClient
+from ledgerd.settlement.statements.account_state import AccountState
 
 NOTE_REASON: Final = "Open adjustments of the closed chain"
 CORRECTION_REASON: Final = "Corrected on the closed chain"

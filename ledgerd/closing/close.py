@@ -19,7 +19,7 @@ from ledgerd.closing.closed_chain import ChainFiles, ClosedChain, open_closed_ch
 from ledgerd.closing.final_account import open_adjustments, open_calls, open_final_account
 from ledgerd.closing.verification import ClosingReport, verify_closing_archive
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.ledger.account_state import AccountState
+from ledgerd.settlement.statements.account_state import AccountState
 
 ALL_DAYS: Final = range(1 << 32)
 

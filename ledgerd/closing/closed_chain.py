@@ -41,8 +41,8 @@ from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_key, read_secret
 from ledgerd.runtime.spool_files import spool_id
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.live.call_database import FILE_NAME
+from ledgerd.settlement.calls.call_database import FILE_NAME
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 from ledgerd.vault.call_destinations import find_destinations, parse_query
 from ledgerd.vault.private_parts import PrivateView

@@ -21,13 +21,13 @@ from ledgerd.settlement.accounts.books import Basis, Books
 from ledgerd.settlement.accounts.entries import Cause, Entry
 from ledgerd.settlement.accounts.lines import balances
 from ledgerd.settlement.accounts.posting import draft_statement
-from ledgerd.settlement.ledger.account_state import AccountState
-from ledgerd.settlement.ledger.agreed_terms import read_agreed_terms
-from ledgerd.settlement.live.account_calls import read_events
-from ledgerd.settlement.live.call_database import CallDatabase
-from ledgerd.settlement.live.live_matching import LiveMatcher
-from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch
+from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
+from ledgerd.settlement.calls.account_calls import read_events
+from ledgerd.settlement.calls.call_database import CallDatabase
+from ledgerd.settlement.calls.live_matching import LiveMatcher
+from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch
 from ledgerd.settlement.service.agent_queries import AgentQueries
+from ledgerd.settlement.statements.account_state import AccountState
 
 NO_WAIT_MS: Final = 0
 """No record of the partner will arrive any more."""

@@ -28,14 +28,14 @@ from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.audit.chain.source import ExportSource, file_from_pieces
 from ledgerd.closing.archive_file import ArchivedStatement, Closing, ClosingReader, FrameType, OpenAmount
 from ledgerd.closing.unfinal_records import UnfinalRecords
+from ledgerd.rating.periods import Days, format_period
 from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.accounts.books import Basis, BilledStatement, Books
 from ledgerd.settlement.accounts.lines import describe_payments, make_payment
 from ledgerd.settlement.accounts.views import Payment
-from ledgerd.settlement.documents.account_messages import statement_salt
-from ledgerd.settlement.documents.balance import is_consistent, statement_payments
-from ledgerd.settlement.documents.statement import statement_digest
-from ledgerd.settlement.periods import Days, format_period
+from ledgerd.settlement.messages.account_messages import statement_salt
+from ledgerd.settlement.messages.balance import is_consistent, statement_payments
+from ledgerd.settlement.messages.statement import statement_digest
 
 _RULES: Final = RuleSetCache()
 

@@ -31,15 +31,14 @@ from ledgerd.remote.exported_chain import height_since, open_export
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.disk_usage import DiskMonitor
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.ledger.agreed_terms import AgreedTerms, update_keys_and_read_terms
-from ledgerd.settlement.ledger.day_closing import DayCloser
-from ledgerd.settlement.ledger.reference_key_deletion import delete_requested_reference_keys
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.live.account_calls import read_events
-from ledgerd.settlement.live.call_database import FILE_NAME, CallDatabase, ReadPosition
-from ledgerd.settlement.live.live_matching import LiveMatcher
-from ledgerd.settlement.live.partner_records import BlockRecords, ChainEvent, RecordsToMatchReader, RecordToMatch
-from ledgerd.settlement.live.rereading import finish_rereading, reread_height, start_rereading, with_added_agents
+from ledgerd.settlement.agreements.agreed_terms import AgreedTerms, update_keys_and_read_terms
+from ledgerd.settlement.agreements.reference_key_deletion import delete_requested_reference_keys
+from ledgerd.settlement.calls.account_calls import read_events
+from ledgerd.settlement.calls.call_database import FILE_NAME, CallDatabase, ReadPosition
+from ledgerd.settlement.calls.live_matching import LiveMatcher
+from ledgerd.settlement.calls.partner_records import BlockRecords, ChainEvent, RecordsToMatchReader, RecordToMatch
+from ledgerd.settlement.calls.rereading import finish_rereading, reread_height, start_rereading, with_added_agents
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.alerts import AlertSender, Webhook, send_difference_alerts
 from ledgerd.settlement.service.automatic_balances import AutomaticBalances, BalancePeriod
@@ -50,6 +49,7 @@ from ledgerd.settlement.service.metrics import ServiceStatus, SettlementMetrics,
 from ledgerd.settlement.service.page_service import PageService
 from ledgerd.settlement.service.periodic_tasks import PeriodicTask, start_tasks
 from ledgerd.settlement.service.restored_calls import RestoredCalls
+from ledgerd.settlement.statements.day_closing import DayCloser
 
 STEP_RECORDS: Final = 20_000
 """A step ends with the block in which it reaches this number of records."""

@@ -1,1 +1,1 @@
-"""Compares and prices the calls between two carriers, from their files or from the ledger."""
+"""The accounts with partners, kept from the records and messages on the ledger."""

@@ -29,6 +29,7 @@ from ledgerd.carrier.directory import Carrier, CarrierSettings, Chain, ChainKeys
 from ledgerd.carrier.trunks_file import write_trunks
 from ledgerd.carrier_service.chain_settings import settlement_settings
 from ledgerd.carrier_service.main import THREADS_MAX, running_service
+from ledgerd.rating.periods import format_day
 from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
 from ledgerd.runtime.clock import now_ms
@@ -37,8 +38,7 @@ from ledgerd.runtime.keyfile import read_key
 from ledgerd.runtime.python_process import run_main
 from ledgerd.settlement.agreements.proposal import draft_offer, send_offer
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.periods import format_day
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.setup.founding import Founder, make_genesis
 from ledgerd.setup.free_ports import HOST, free_ports
 
@@ -171,7 +171,7 @@ def _until(api: Client, condition: Callable[[dict[str, Any]], bool]) -> None:
 def _waiting_patiently() -> Iterator[None]:
     """Let transactions take longer to become final, and poll less: all partners share this process."""
     with (
-        patch("ledgerd.settlement.ledger.settlement_client.TIMEOUT_S", WAIT_S),
+        patch("ledgerd.settlement.messages.settlement_client.TIMEOUT_S", WAIT_S),
         patch("ledgerd.remote.governance.POLL_S", 2),
     ):
         yield

@@ -31,11 +31,11 @@ from ledger.transaction import make_transaction
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.commands import GC_OBJECTS
-from ledgerd.settlement.documents.terms import PriceRow
-from ledgerd.settlement.live.call_database import FILE_NAME, CallDatabase
-from ledgerd.settlement.live.live_matching import HashedCalledNumber, LiveMatcher
-from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch, key_of_day, short_token
-from ledgerd.settlement.live.partner_terms import PartnerTerms
+from ledgerd.settlement.calls.call_database import FILE_NAME, CallDatabase
+from ledgerd.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
+from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch, key_of_day, short_token
+from ledgerd.settlement.calls.partner_terms import PartnerTerms
+from ledgerd.settlement.messages.terms import PriceRow
 from ledgerd.setup.cluster import make_cluster
 
 CALLS: Final = scaled(100_000, 2_000)

@@ -36,14 +36,14 @@ from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.commands import GC_OBJECTS
 from ledgerd.settlement.accounts.books import Basis, Books
 from ledgerd.settlement.accounts.posting import draft_statement
-from ledgerd.settlement.documents.statement import new_period
-from ledgerd.settlement.ledger.statements import sum_calls
-from ledgerd.settlement.live.call_database import FILE_NAME, KEYS_SUFFIX, CallDatabase
-from ledgerd.settlement.live.call_sums import Breakdown, make_call_groups, read_call_sums
-from ledgerd.settlement.live.live_matching import HashedCalledNumber, LiveMatcher
-from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch, key_of_day, short_token
-from ledgerd.settlement.live.partner_terms import PartnerTerms
+from ledgerd.settlement.calls.call_database import FILE_NAME, KEYS_SUFFIX, CallDatabase
+from ledgerd.settlement.calls.call_sums import Breakdown, make_call_groups, read_call_sums
+from ledgerd.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
+from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch, key_of_day, short_token
+from ledgerd.settlement.calls.partner_terms import PartnerTerms
+from ledgerd.settlement.messages.statement import new_period
 from ledgerd.settlement.service.database_socket import open_database, serve_socket
+from ledgerd.settlement.statements.statements import sum_calls
 from ledgerd.setup.cluster import make_cluster
 
 T = TypeVar("T")

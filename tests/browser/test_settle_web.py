@@ -15,7 +15,7 @@ from zipfile import ZipFile
 import pytest
 from playwright.async_api import expect
 
-from ledgerd.settlement.profiles import read_profile
+from ledgerd.file_checks.verdict.profiles import read_profile
 from tests.browser.kit import BROWSER, wait_until
 
 pytestmark = BROWSER

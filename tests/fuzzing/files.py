@@ -44,14 +44,14 @@ from ledgerd.backup.backup_file import FORMAT, BackupInfo, BackupReader, BackupW
 from ledgerd.client import genesis as client
 from ledgerd.client.errors import InvalidReceipt, WrongArgument
 from ledgerd.client.receipt import check_receipt
-from ledgerd.settlement.comparison.call_columns import CALL_COLUMNS
-from ledgerd.settlement.documents.claims import Award, SignedAward
-from ledgerd.settlement.ledger.arbitration import decode_award, encode_award
-from ledgerd.settlement.reading.choices import Choices
-from ledgerd.settlement.supplier_invoices.billing_period import Period, find_periods
-from ledgerd.settlement.supplier_invoices.document import read_document
-from ledgerd.settlement.supplier_invoices.invoice_file import InvoiceFile
-from ledgerd.settlement.supplier_invoices.totals import reconcile
+from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
+from ledgerd.file_checks.invoices.billing_period import Period, find_periods
+from ledgerd.file_checks.invoices.document import read_document
+from ledgerd.file_checks.invoices.invoice_file import InvoiceFile
+from ledgerd.file_checks.invoices.totals import reconcile
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.settlement.disputes.arbitration import decode_award, encode_award
+from ledgerd.settlement.messages.claims import Award, SignedAward
 from ledgerd.tables.table_file import open_table
 from ledgerd.vault.compression import compress, decompress
 from ledgerd.vault.key_lines import WRAPPED_BYTES, chunks_in, encode_line
@@ -61,7 +61,7 @@ from tests.ledger.storage.test_segments import IDS, place_of
 from tests.ledgerd.agent.spool.test_frames import DOCUMENTS, START
 from tests.ledgerd.audit.transparency_log.test_signed_notes import CHECKPOINT, EXAMPLE
 from tests.ledgerd.closing import test_verification as closing_archives
-from tests.ledgerd.settlement.test_call_file_formats import FORMS, PLAIN
+from tests.ledgerd.file_checks.calls.test_call_file_formats import FORMS, PLAIN
 from tests.ledgerd.vault.test_old_kamailio_compression import WHOLE_CDR
 from tests.p2p.message_vectors import IDS as BLOCK_IDS
 from tests.p2p.message_vectors import example_block

@@ -31,7 +31,7 @@ from ledgerd.calls.messages import decode_call_message, encode_call_message
 from ledgerd.calls.registrations import Registration
 from ledgerd.calls.service.direct_connections import DirectConnection, DirectConnections
 from ledgerd.remote.decision_text import rule_text
-from ledgerd.settlement.documents import encrypted_messages as letters
+from ledgerd.settlement.messages import encrypted_messages as letters
 from p2p.call_messages import Sealed
 from p2p.handshake import Side
 from p2p.messages import TYPE_BYTES, Row, SnapshotPart, decode_message, encode_message
@@ -41,7 +41,7 @@ from tests.ledger.record_samples import good_record
 from tests.ledger.rules.test_record_checks_in_c import IN_PYTHON, RULES, sign_items
 from tests.ledgerd.calls.test_messages import MESSAGES
 from tests.ledgerd.calls.test_registrations import NOW_MS, OWN, Book, registration
-from tests.ledgerd.settlement.documents.test_encrypted_messages import OFFERED, SALT
+from tests.ledgerd.settlement.messages.test_encrypted_messages import OFFERED, SALT
 from tests.p2p.message_vectors import example_block, example_messages
 from tests.p2p.snapshot_kit import GENESIS as SNAPSHOT_GENESIS
 from tests.p2p.snapshot_kit import governed_rows, store_of

@@ -19,10 +19,10 @@ from ledgerd.api.records.search_pages import PageToken, _read_token, _write_toke
 from ledgerd.client.errors import LedgerdError
 from ledgerd.client.live_events import EventReader
 from ledgerd.client.node_requests import Answer, is_temporary, json_of_success
+from ledgerd.file_checks.verdict.profiles import format_profile, parse_profile
 from ledgerd.http.errors import ApiError
 from ledgerd.http.form_fields import parse_form
 from ledgerd.http.messages import TokenCheck, check_query
-from ledgerd.settlement.profiles import format_profile, parse_profile
 from tests.fuzzing.target import Target
 from tests.ledger.record_samples import good_record
 from tests.ledgerd.http.test_http_server import Peer, post

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import cast
 
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.page_service import PageService
 from tests.ledgerd.settlement.live_days import Carrier

@@ -24,8 +24,8 @@ from ledger.storage.store import KeySpace, Store, record_keys_key
 from ledger.transaction import Kind
 from ledgerd.api.backend import Backend
 from ledgerd.api.views import find_transaction
+from ledgerd.rating.periods import format_day
 from ledgerd.schemas import explorer as schemas
-from ledgerd.settlement.periods import format_day
 
 RESULTS_MAX: Final = 20
 PREFIX_DIGITS_MIN: Final = 4

@@ -21,8 +21,8 @@ from ledgerd.api.context import CONTEXT
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import ChangeNotAllowed, NotConfigured, NotFound
 from ledgerd.http.json_responses import json_response, raw_response
-from ledgerd.settlement.live.overview import ORDERS, CallQuery
-from ledgerd.settlement.periods import parse_period_days
+from ledgerd.rating.periods import parse_period_days
+from ledgerd.settlement.calls.overview import ORDERS, CallQuery
 from ledgerd.settlement.service.page_requests import (
     NO_DAYS,
     REQUEST_BYTES_MAX,

@@ -10,11 +10,11 @@ from ledgerd.api.settlement import endpoints, messages_and_disputes
 from ledgerd.http.routes import Content, Handler, Parameter, Route, between, file_response, text
 from ledgerd.schemas.types import Id, JsonObject, MemberName, choices, matching
 from ledgerd.settlement.accounts.views import CorrectionView, NoteView, StatementReview
+from ledgerd.settlement.agreements.rates import NoticeDetails
 from ledgerd.settlement.agreements.views import OfferDetails
-from ledgerd.settlement.ledger.claim_check import ClaimPreview
-from ledgerd.settlement.ledger.disputes import Dispute
-from ledgerd.settlement.ledger.rates import NoticeDetails
-from ledgerd.settlement.live.overview import ORDERS, PAGE_CALLS
+from ledgerd.settlement.calls.overview import ORDERS, PAGE_CALLS
+from ledgerd.settlement.disputes.claim_check import ClaimPreview
+from ledgerd.settlement.disputes.disputes import Dispute
 from ledgerd.settlement.service import page_requests, page_responses
 from ledgerd.settlement.service.page_agreements import Agreements
 from ledgerd.settlement.service.stated_balances import StatedBalance

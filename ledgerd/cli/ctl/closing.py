@@ -142,7 +142,7 @@ def close(
 
 
 def _next_steps(result: ClosingResult, *, can_invite: bool) -> list[str]:
-    from ledgerd.settlement.periods import format_day
+    from ledgerd.rating.periods import format_day
 
     today = now_ms() // DAY_MS
     # In another time zone, or by the other clock, a call of that day may have begun on the day before in UTC.
@@ -192,8 +192,8 @@ def carry_over(
     from ledgerd.closing.carry_over import AccountTransfer
     from ledgerd.closing.closed_chain import open_closed_chain
     from ledgerd.closing.final_account import open_final_account
+    from ledgerd.rating.periods import parse_period_days
     from ledgerd.runtime.logs import set_up_logs
-    from ledgerd.settlement.periods import parse_period_days
 
     files, carrier = at.find_files(is_closed=True), Carrier.open(at.home)
     if not (files.node.data / CLOSED_FILE).exists():

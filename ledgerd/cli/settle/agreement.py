@@ -17,15 +17,15 @@ from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.file_owner import keep_owner
 from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, expand_option_classes
 from ledgerd.cli.settle.billing_options import BillingOptions, describe_billing
-from ledgerd.settlement.periods import EPOCH, format_day
+from ledgerd.rating.periods import EPOCH, format_day
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from ledger.partner_references import ReferenceSecret
     from ledger.state_entries import AgreementEntry
-    from ledgerd.settlement.documents.terms import PriceListDigest
-    from ledgerd.settlement.ledger.settlement_client import Correspondence, ReceivedOffer, SettlementClient
+    from ledgerd.settlement.messages.settlement_client import Correspondence, ReceivedOffer, SettlementClient
+    from ledgerd.settlement.messages.terms import PriceListDigest
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with other carriers on how calls are settled.")
 
@@ -66,7 +66,7 @@ class SettlementOptions:
         from ledgerd.cli.common.options import make_clients
         from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
         from ledgerd.runtime.keyfile import read_key, read_secret
-        from ledgerd.settlement.ledger.settlement_client import SettlementClient
+        from ledgerd.settlement.messages.settlement_client import SettlementClient
 
         if signs and self.key is None:
             raise ConfigError(
@@ -298,8 +298,8 @@ def forget(
 
     from ledgerd.runtime.keyfile import read_secret
     from ledgerd.settlement.agreements.proposal import parse_day
-    from ledgerd.settlement.ledger.key_store import KeyStore
-    from ledgerd.settlement.ledger.reference_key_deletion import delete_reference_keys
+    from ledgerd.settlement.agreements.reference_key_deletion import delete_reference_keys
+    from ledgerd.settlement.messages.key_store import KeyStore
 
     key_store = KeyStore(at.folder, read_secret(at.member_secret))
     day = parse_day(before, "--before")
@@ -347,8 +347,8 @@ def _check_keys_are_unused(links: list[ReferenceSecret], day: int, before: str) 
 def _describe_deletion_consequences(at: SettlementOptionsWithJson, partners: list[str], day: int) -> list[str]:
     """Return sentences on the consequences of deleting the partner-reference keys of days before ``day``."""
     from ledger.errors import LedgerError
-    from ledgerd.settlement.ledger.reference_key_deletion import find_unsettled_calls
-    from ledgerd.settlement.live.billing_totals import DestinationLine
+    from ledgerd.settlement.agreements.reference_key_deletion import find_unsettled_calls
+    from ledgerd.settlement.calls.billing_totals import DestinationLine
     from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
     def read(partner: str, first: int, last: int) -> list[DestinationLine]:
@@ -381,7 +381,7 @@ def _request_reference_key_deletion(
     Returns the partners that were asked, and the error for each partner that could not be asked.
     """
     from ledger.errors import LedgerError
-    from ledgerd.settlement.ledger.reference_key_deletion import request_reference_key_deletion
+    from ledgerd.settlement.agreements.reference_key_deletion import request_reference_key_deletion
 
     asked, problems = list[str](), dict[str, str]()
     for partner in partners:
@@ -444,7 +444,7 @@ def _print_offer(
     from ledgerd.cli.common.formatting import format_time
     from ledgerd.cli.common.output import print_facts
     from ledgerd.settlement.agreements.offers import offer_state
-    from ledgerd.settlement.documents.comments import comment_text
+    from ledgerd.settlement.messages.comments import comment_text
 
     offer, terms = received.offered.offer, received.offered.terms
     rules, billing, currencies = offer.disputes, mail.billing_of(terms), mail.currencies_of(terms)
@@ -481,8 +481,8 @@ def _print_offer(
 
 
 def _describe_price_list(pin: PriceListDigest, mail: Correspondence) -> str:
-    from ledgerd.settlement.documents.terms import conditions_from_terms
-    from ledgerd.settlement.prices.price_conditions import describe_conditions
+    from ledgerd.rating.decks.price_conditions import describe_conditions
+    from ledgerd.settlement.messages.terms import conditions_from_terms
 
     if pin.digest not in mail.prices:
         return f"{pin.rows:,} rates (not all received yet)"
@@ -512,7 +512,7 @@ def _reference_key_deletion_days(own: str, member: str, mail: Correspondence) ->
 
     ``asked_before``: we have deleted the keys of all days before this one. ``confirmed_before``: the partner has.
     """
-    from ledgerd.settlement.ledger.reference_key_deletion import reference_keys_deleted_before
+    from ledgerd.settlement.agreements.reference_key_deletion import reference_keys_deleted_before
 
     asked, confirmed = (reference_keys_deleted_before(mail, name) for name in (own, member))
     shown = [format_day(day) if day else None for day in (asked, confirmed)]

@@ -15,8 +15,8 @@ import typer
 
 if TYPE_CHECKING:
     from ledgerd.audit.receipts.receipt import ReceiptFacts
-    from ledgerd.settlement.documents.claims import CallSide
-    from ledgerd.settlement.ledger.arbitration import ProvedCall, VerifiedEvidence
+    from ledgerd.settlement.disputes.arbitration import ProvedCall, VerifiedEvidence
+    from ledgerd.settlement.messages.claims import CallSide
 
 SHOWN_MAX: Final = 50
 
@@ -46,11 +46,11 @@ def arbiter(
     from ledgerd.cli.common.options import warn_unused_options
     from ledgerd.cli.common.output import escape_unprintable, print_line, read_file, write_new_file
     from ledgerd.cli.verify.auditor_files import trusted_genesis
+    from ledgerd.rating.money import parse_amount
     from ledgerd.runtime.keyfile import read_key
-    from ledgerd.settlement.documents.comments import normalize_comment
-    from ledgerd.settlement.ledger.arbitration import decode_evidence, encode_award, sign_award, verify_evidence
-    from ledgerd.settlement.ledger.evidence import EVIDENCE_BYTES_MAX
-    from ledgerd.settlement.money import parse_amount
+    from ledgerd.settlement.disputes.arbitration import decode_evidence, encode_award, sign_award, verify_evidence
+    from ledgerd.settlement.disputes.evidence import EVIDENCE_BYTES_MAX
+    from ledgerd.settlement.messages.comments import normalize_comment
 
     if not award:
         warn_unused_options("it only applies with --award", {"--words": words, "--out": out})
@@ -74,10 +74,10 @@ def arbiter(
 def describe_dispute(verified: VerifiedEvidence) -> Iterator[str]:
     """Yield the dispute as lines of text."""
     from ledgerd.cli.settle.dispute import STEP_WORDS
+    from ledgerd.rating.money import format_amount
+    from ledgerd.rating.periods import format_day
     from ledgerd.runtime.count_format import format_count
-    from ledgerd.settlement.ledger.disputes import REASONS, reason_name
-    from ledgerd.settlement.money import format_amount
-    from ledgerd.settlement.periods import format_day
+    from ledgerd.settlement.disputes.disputes import REASONS, reason_name
 
     dispute, claim = verified.dispute, verified.claim
     opener, other = verified.pair[dispute.opened_by], verified.pair[1 - dispute.opened_by]
@@ -117,7 +117,7 @@ def _describe_call(verified: VerifiedEvidence, proved: ProvedCall, currency: str
 
 def _describe_record(side: CallSide | None, receipt: ReceiptFacts | None, currency: str) -> str:
     from ledgerd.cli.common.formatting import format_time
-    from ledgerd.settlement.money import format_amount
+    from ledgerd.rating.money import format_amount
 
     if side is None or receipt is None:
         return "no record"

@@ -14,12 +14,12 @@ import typer
 
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptions, SettlementOptionsWithJson, add_settlement_options
-from ledgerd.settlement.periods import parse_period_days
+from ledgerd.rating.periods import parse_period_days
 
 if TYPE_CHECKING:
     from ledgerd.settlement.accounts.views import Line, Obstacle, StatementReview
-    from ledgerd.settlement.ledger.settlement_client import SettlementClient
-    from ledgerd.settlement.live.call_database import DatabaseReader
+    from ledgerd.settlement.calls.call_database import DatabaseReader
+    from ledgerd.settlement.messages.settlement_client import SettlementClient
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on the balance for a period.")
 
@@ -45,7 +45,7 @@ def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
 
     from ledgerd.cli.common.output import print_json, print_rows
     from ledgerd.settlement.accounts.lines import describe_payments
-    from ledgerd.settlement.ledger.account_views import read_account
+    from ledgerd.settlement.statements.account_views import read_account
 
     settlement = at.open()
     with open_tables(at.folder, settlement) as tables:
@@ -86,7 +86,7 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
 
     from ledgerd.cli.common.output import print_json
     from ledgerd.settlement.accounts.lines import describe_payments
-    from ledgerd.settlement.ledger.account_views import review_statement
+    from ledgerd.settlement.statements.account_views import review_statement
 
     settlement = at.open()
     with open_tables(at.folder, settlement) as tables:
@@ -121,10 +121,10 @@ def send(
 ) -> None:
     """Send a partner your statement for a period, and record its digest on the chain."""
     from ledgerd.settlement.accounts.views import DOUBT_KINDS, Approval
-    from ledgerd.settlement.documents.balance import describe_balance, statement_gaps, statement_lines
-    from ledgerd.settlement.ledger.account_views import review_statement
-    from ledgerd.settlement.ledger.statements import send_statement
-    from ledgerd.settlement.live.account_calls import read_left_out
+    from ledgerd.settlement.calls.account_calls import read_left_out
+    from ledgerd.settlement.messages.balance import describe_balance, statement_gaps, statement_lines
+    from ledgerd.settlement.statements.account_views import review_statement
+    from ledgerd.settlement.statements.statements import send_statement
 
     approval = Approval(current_user(), "", accept_difference, accept_unpriced, accept_unexplained)
     days, settlement = parse_period_days(period), at.open()
@@ -156,9 +156,9 @@ def agree(
 ) -> None:
     """Agree to a partner's statement if it matches the records. This closes the period."""
     from ledgerd.settlement.accounts.views import Approval
-    from ledgerd.settlement.documents.balance import describe_balance, statement_gaps, statement_lines
-    from ledgerd.settlement.ledger.statements import agree_to_statement
-    from ledgerd.settlement.live.account_calls import read_left_out
+    from ledgerd.settlement.calls.account_calls import read_left_out
+    from ledgerd.settlement.messages.balance import describe_balance, statement_gaps, statement_lines
+    from ledgerd.settlement.statements.statements import agree_to_statement
 
     approval = Approval(current_user(), digest, accept_difference, accept_unpriced, accept_unexplained, force)
     days, settlement = parse_period_days(period), at.open()
@@ -195,9 +195,9 @@ def show(
     from ledgerd.cli.common.options import warn_unused_options
     from ledgerd.cli.common.output import print_json, write_private_file
     from ledgerd.settlement.accounts.lines import describe_payments
-    from ledgerd.settlement.documents.balance import balance_document
-    from ledgerd.settlement.ledger.account_views import find_agreed
-    from ledgerd.settlement.live.call_database import FILE_NAME
+    from ledgerd.settlement.calls.call_database import FILE_NAME
+    from ledgerd.settlement.messages.balance import balance_document
+    from ledgerd.settlement.statements.account_views import find_agreed
 
     if pdf is None:
         warn_unused_options("it only applies with --pdf", {"--name": name, "--font": font})
@@ -256,7 +256,7 @@ def _hint_for(obstacle: Obstacle) -> str:
 @contextmanager
 def _naming_options() -> Iterator[None]:
     """Add to a refusal the options that accept what it is about."""
-    from ledgerd.settlement.ledger.statements import Obstructed, StatementMismatch
+    from ledgerd.settlement.statements.statements import Obstructed, StatementMismatch
 
     try:
         yield
@@ -268,7 +268,7 @@ def _naming_options() -> Iterator[None]:
 def _parse_names(texts: list[str], members: list[str]) -> dict[str, str]:
     """Return the names for members from options such as ``alpha=Alpha Telecom``. Raises ConfigError."""
     from ledger.errors import ConfigError
-    from ledgerd.settlement.documents.balance_pdf import normalize_name_and_address
+    from ledgerd.settlement.statements.balance_pdf import normalize_name_and_address
 
     found = {}
     for text in texts:

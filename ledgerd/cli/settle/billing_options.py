@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 if TYPE_CHECKING:
-    from ledgerd.settlement.documents.account_messages import BillingTerms
+    from ledgerd.settlement.messages.account_messages import BillingTerms
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ class BillingOptions:
 
 def describe_billing(billing: BillingTerms) -> dict[str, str]:
     """Return billing terms as facts to print."""
-    from ledgerd.settlement.money import format_amount
+    from ledgerd.rating.money import format_amount
 
     percent = f"{billing.threshold_ppm / 10_000:g}%"
     has_threshold = billing.threshold or billing.threshold_ppm

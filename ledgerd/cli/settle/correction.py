@@ -15,7 +15,7 @@ from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add
 from ledgerd.cli.settle.balance import current_user, open_tables
 from ledgerd.cli.settle.note import Reason
 from ledgerd.cli.settle.run import Agents, AgentTokenFile
-from ledgerd.settlement.periods import parse_period_days
+from ledgerd.rating.periods import parse_period_days
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -74,7 +74,7 @@ def reassign(
     from ledgerd.cli.common.options import read_token
     from ledgerd.cli.common.output import print_json
     from ledgerd.remote import Client
-    from ledgerd.settlement.ledger.corrections import check_size, read_changes
+    from ledgerd.settlement.disputes.corrections import check_size, read_changes
     from ledgerd.settlement.service.agent_queries import AgentQueries
     from ledgerd.settlement.service.reassignment import find_reassignable, send_reassignment
 
@@ -103,7 +103,7 @@ def reassign(
 
 def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
     """List your corrections and those of a partner. With --json, the affected records are included."""
-    from ledgerd.settlement.ledger.correction_history import list_corrections
+    from ledgerd.settlement.history.correction_history import list_corrections
 
     settlement = at.open()
     settlement.check_member(partner)
@@ -118,7 +118,7 @@ def _send(
     kind: Literal["withdraw", "correct"],
     reason: str,
 ) -> None:
-    from ledgerd.settlement.ledger.corrections import read_changes, send_corrections
+    from ledgerd.settlement.disputes.corrections import read_changes, send_corrections
 
     days, changes, settlement = parse_period_days(period), read_changes(file, kind), at.open()
     with open_tables(at.folder, settlement) as tables:

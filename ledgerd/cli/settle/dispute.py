@@ -13,13 +13,13 @@ import typer
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.cli.settle.balance import PastPeriod, current_user, open_tables
-from ledgerd.settlement.periods import format_day
+from ledgerd.rating.periods import format_day
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from ledgerd.settlement.ledger.claim_check import ComparedCall
-    from ledgerd.settlement.ledger.disputes import Dispute
+    from ledgerd.settlement.disputes.claim_check import ComparedCall
+    from ledgerd.settlement.disputes.disputes import Dispute
 
 app = typer.Typer(
     cls=CommandGroup, no_args_is_help=True, help="Claim an amount from a partner, and respond to the partner's claims."
@@ -60,9 +60,9 @@ def open_(
     words: WordsOption = "",
 ) -> None:
     """Open a dispute to have calls billed from your records instead of the partner's. --reason selects the calls."""
-    from ledgerd.settlement.ledger.disputes import open_dispute
-    from ledgerd.settlement.live.disputed_calls import CallFilter
-    from ledgerd.settlement.periods import parse_period_days
+    from ledgerd.rating.periods import parse_period_days
+    from ledgerd.settlement.calls.disputed_calls import CallFilter
+    from ledgerd.settlement.disputes.disputes import open_dispute
 
     days, choice, settlement = parse_period_days(period), CallFilter(outcome, destination, direction), at.open()
     with open_tables(at.folder, settlement) as tables:
@@ -79,7 +79,7 @@ def list_(
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
-    from ledgerd.settlement.ledger.disputes import disputes_with, list_all_disputes
+    from ledgerd.settlement.disputes.disputes import disputes_with, list_all_disputes
 
     settlement = at.open()
     if partner:
@@ -102,9 +102,9 @@ def show(
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
-    from ledgerd.settlement.ledger.claim_check import compare_claimed_calls
-    from ledgerd.settlement.ledger.dispute_history import find_dispute
-    from ledgerd.settlement.ledger.disputes import summarize_dispute
+    from ledgerd.settlement.disputes.claim_check import compare_claimed_calls
+    from ledgerd.settlement.disputes.disputes import summarize_dispute
+    from ledgerd.settlement.history.dispute_history import find_dispute
 
     settlement = at.open()
     found = summarize_dispute(settlement.member_id, find_dispute(settlement, dispute_id))
@@ -170,8 +170,8 @@ def evidence(
     """Write an evidence file for the arbiter. It contains no phone numbers, unrelated calls or unrelated messages."""
     from ledgerd.cli.common.output import print_json, write_new_file
     from ledgerd.runtime.count_format import format_count
-    from ledgerd.settlement.ledger.dispute_history import find_dispute
-    from ledgerd.settlement.ledger.evidence import encode_evidence, make_evidence
+    from ledgerd.settlement.disputes.evidence import encode_evidence, make_evidence
+    from ledgerd.settlement.history.dispute_history import find_dispute
 
     settlement = at.open()
     with open_tables(at.folder) as tables:
@@ -194,8 +194,8 @@ def decide(
 ) -> None:
     """Submit the arbiter's award. This ends the dispute."""
     from ledgerd.cli.common.output import read_file
-    from ledgerd.settlement.ledger.arbitration import decode_award
-    from ledgerd.settlement.ledger.disputes import submit_award
+    from ledgerd.settlement.disputes.arbitration import decode_award
+    from ledgerd.settlement.disputes.disputes import submit_award
 
     _print_dispute(
         submit_award(
@@ -206,7 +206,7 @@ def decide(
 
 
 def _answer(dispute_id: str, at: SettlementOptionsWithJson, step: str, words: str, amount: str = "") -> None:
-    from ledgerd.settlement.ledger.disputes import answer_dispute
+    from ledgerd.settlement.disputes.disputes import answer_dispute
 
     _print_dispute(answer_dispute(at.open(), dispute_id, step, amount=amount, comment=words, actor=current_user()), at)
 
@@ -230,7 +230,7 @@ def describe_dispute(dispute: Dispute) -> Sequence[str]:
     """Return a dispute as lines of text: its subject, all steps, and what happens next."""
     from ledgerd.cli.common.formatting import format_time
     from ledgerd.runtime.count_format import format_count
-    from ledgerd.settlement.ledger.disputes import REASONS, parse_reason
+    from ledgerd.settlement.disputes.disputes import REASONS, parse_reason
 
     period = (
         dispute.first_day if dispute.first_day == dispute.last_day else f"{dispute.first_day} to {dispute.last_day}"

@@ -15,9 +15,9 @@ from ledger.errors import ConfigError, EncodingError
 
 if TYPE_CHECKING:
     from ledgerd.cdr.databases.address import DatabaseAddress
-    from ledgerd.settlement.profiles import Profile
-    from ledgerd.settlement.reading.choices import Choices
-    from ledgerd.settlement.reading.report import Report
+    from ledgerd.file_checks.verdict.choices import Choices
+    from ledgerd.file_checks.verdict.profiles import Profile
+    from ledgerd.file_checks.verdict.report import Report
 
 
 def column_names_option(file: str) -> Any:
@@ -126,7 +126,7 @@ class FileOptions:
 
     def write_profile(self, choices: Choices) -> None:
         """Save the choices if ``--save-profile`` was given. Raises ConfigError."""
-        from ledgerd.settlement.profiles import format_profile
+        from ledgerd.file_checks.verdict.profiles import format_profile
 
         if self.save_profile is not None:
             text = format_profile(self._read_profile()._replace(choices=choices))
@@ -134,7 +134,7 @@ class FileOptions:
                 file.write(text)
 
     def _read_profile(self) -> Profile:
-        from ledgerd.settlement.profiles import Profile, read_profile
+        from ledgerd.file_checks.verdict.profiles import Profile, read_profile
 
         return Profile() if self.profile is None else read_profile(self.profile)
 
@@ -158,7 +158,7 @@ def prepare_call_files(sources: Sequence[str], period: str, folder: Path, option
 
 def _export_if_capture(path: Path, folder: Path) -> tuple[Path, list[str]]:
     from ledgerd.cli.common.reading_progress import reading_progress
-    from ledgerd.settlement.file_formats.capture_calls import export_capture_calls, is_capture_file
+    from ledgerd.file_checks.calls.capture_calls import export_capture_calls, is_capture_file
 
     if not is_capture_file(path):
         return path, []
@@ -174,8 +174,8 @@ def _export_if_capture(path: Path, folder: Path) -> tuple[Path, list[str]]:
 
 
 def _export_database(address: DatabaseAddress, period: str, folder: Path, option: str) -> tuple[Path, list[str]]:
-    from ledgerd.settlement.file_formats.database_calls import export_database_calls
-    from ledgerd.settlement.periods import parse_period
+    from ledgerd.file_checks.calls.database_calls import export_database_calls
+    from ledgerd.rating.periods import parse_period
 
     if not period:
         raise ConfigError("--period is required for a database", where=option, expected="e.g. 2026-12 or 2026-12-10")
@@ -261,7 +261,7 @@ def print_report(report: Report) -> None:
     from rich.text import Text
 
     from ledgerd.cli.common.output import print_line, print_table
-    from ledgerd.settlement.reading.report import Table
+    from ledgerd.file_checks.verdict.report import Table
 
     print_line(report.title)
     print_line(report.verdict)

@@ -53,15 +53,15 @@ def invoice(
     reports: ReportOptions,
 ) -> None:
     """Check a supplier's invoice against our calls, and explain each overcharge. Does not require a node."""
-    from ledgerd.settlement.comparison.report import PAGE_ROWS
-    from ledgerd.settlement.reading.report import render_report_html
-    from ledgerd.settlement.supplier_invoices.invoice_check import check_invoice
-    from ledgerd.settlement.supplier_invoices.report import (
+    from ledgerd.file_checks.calls.report import PAGE_ROWS
+    from ledgerd.file_checks.invoices.invoice_check import check_invoice
+    from ledgerd.file_checks.invoices.report import (
         invoice_json,
         invoice_report,
         write_differing_lines,
         write_invoice_workbook,
     )
+    from ledgerd.file_checks.verdict.report import render_report_html
 
     choices = at.to_choices(
         period=period,

@@ -12,7 +12,7 @@ import typer
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.cli.settle.balance import current_user
-from ledgerd.settlement.periods import parse_period_days
+from ledgerd.rating.periods import parse_period_days
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -72,7 +72,7 @@ def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
     import msgspec
 
     from ledgerd.cli.common.output import print_json
-    from ledgerd.settlement.ledger.note_history import read_notes
+    from ledgerd.settlement.history.note_history import read_notes
 
     settlement = at.open()
     settlement.check_member(partner)
@@ -93,7 +93,7 @@ def _propose(
     reason: str,
     currency: str,
 ) -> None:
-    from ledgerd.settlement.ledger.notes import propose_note
+    from ledgerd.settlement.disputes.notes import propose_note
 
     days, actor = parse_period_days(period), current_user()
     note = propose_note(
@@ -107,7 +107,7 @@ def _propose(
 def _answer(
     at: SettlementOptionsWithJson, partner: str, note_id: str, step: Literal["accept", "reject", "withdraw"]
 ) -> None:
-    from ledgerd.settlement.ledger.notes import answer_note
+    from ledgerd.settlement.disputes.notes import answer_note
 
     _print_note(answer_note(at.open(), partner, note_id, step, actor=current_user()), at)
 

@@ -16,7 +16,7 @@ from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add
 from ledgerd.cli.settle.balance import current_user, open_tables
 
 if TYPE_CHECKING:
-    from ledgerd.settlement.ledger.rates import NoticeDetails, RateView
+    from ledgerd.settlement.agreements.rates import NoticeDetails, RateView
 
 app = typer.Typer(
     cls=CommandGroup, no_args_is_help=True, help="Change your rates, and view your partners' rate changes."
@@ -41,7 +41,7 @@ def send(
     is_dry: Annotated[bool, typer.Option("--dry-run", help="Show the changes, but send nothing.")] = False,
 ) -> None:
     """Send a partner a rate notice. It is signed with your submit key and does not have to be accepted."""
-    from ledgerd.settlement.ledger.rates import describe_notice, draft_notice, send_notice
+    from ledgerd.settlement.agreements.rates import describe_notice, draft_notice, send_notice
 
     settlement = at.open()
     draft = draft_notice(settlement, partner, prices, effective, is_complete=is_complete, actor=current_user())
@@ -62,7 +62,7 @@ def list_(
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
-    from ledgerd.settlement.ledger.rates import list_notices, read_agreements, summarize_notice
+    from ledgerd.settlement.agreements.rates import list_notices, read_agreements, summarize_notice
 
     notices = [summarize_notice(notice) for notice in list_notices(read_agreements(at.open(), partner))]
     if at.as_json:
@@ -85,7 +85,7 @@ def show(
 ) -> None:
     """Show the changes in a rate notice, and their cost impact based on the previous month's calls."""
     from ledger.errors import ConfigError
-    from ledgerd.settlement.ledger.rates import describe_notice, list_notices, read_agreements
+    from ledgerd.settlement.agreements.rates import describe_notice, list_notices, read_agreements
 
     matches = [each for each in list_notices(read_agreements(at.open())) if each.sent.id.startswith(notice_id.lower())]
     if len(matches) != 1:

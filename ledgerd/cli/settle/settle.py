@@ -96,13 +96,13 @@ def files(
     from tempfile import TemporaryDirectory
 
     from ledgerd.cdr.databases.address import is_database_address
-    from ledgerd.settlement.comparison.report import (
+    from ledgerd.file_checks.calls.report import (
         PAGE_ROWS,
         ComparisonReport,
         write_comparison_workbook,
         write_differences_csv,
     )
-    from ledgerd.settlement.reading.report import render_report_html
+    from ledgerd.file_checks.verdict.report import render_report_html
 
     if not prices:
         idle = {"--price-columns": at.price_columns, "--currency": at.currency, "--holiday": at.holiday}

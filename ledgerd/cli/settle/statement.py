@@ -13,10 +13,10 @@ import typer
 
 from ledgerd.cli.settle.agreement import Partner
 from ledgerd.cli.settle.run import Folder
-from ledgerd.settlement.periods import parse_period, parse_period_days
+from ledgerd.rating.periods import parse_period, parse_period_days
 
 if TYPE_CHECKING:
-    from ledgerd.settlement.live.billing_totals import DestinationLine
+    from ledgerd.settlement.calls.billing_totals import DestinationLine
 
 
 def statement(
@@ -29,7 +29,7 @@ def statement(
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
-    from ledgerd.settlement.live.billing_totals import balances_by_currency, line_amounts
+    from ledgerd.settlement.calls.billing_totals import balances_by_currency, line_amounts
     from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
     period = period or datetime.now(UTC).strftime("%Y-%m")
@@ -60,7 +60,7 @@ def statement(
 
 
 def _line_to_json(line: DestinationLine) -> dict[str, Any]:
-    from ledgerd.settlement.money import format_price
+    from ledgerd.rating.money import format_price
 
     sides = {
         name: {

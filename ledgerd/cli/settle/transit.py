@@ -16,7 +16,7 @@ import typer
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.settle.balance import open_tables
 from ledgerd.cli.settle.run import Folder
-from ledgerd.settlement.periods import parse_period_days
+from ledgerd.rating.periods import parse_period_days
 
 
 def transit(
@@ -29,8 +29,8 @@ def transit(
 
     from ledgerd.cli.common.output import print_json, print_rows
     from ledgerd.runtime.count_format import format_count
-    from ledgerd.settlement.documents.statement_rows import minutes_of
-    from ledgerd.settlement.live.transit_margin import read_transit_routes
+    from ledgerd.settlement.calls.transit_margin import read_transit_routes
+    from ledgerd.settlement.statements.statement_rows import minutes_of
 
     period = period or f"{datetime.now(UTC):%Y-%m}"
     days = parse_period_days(period)

@@ -50,9 +50,9 @@ def web(
 
     import_structlog()
     from ledgerd.config.options import parse_address
+    from ledgerd.file_checks.web.server import create_app
     from ledgerd.runtime.keyfile import new_token, read_token
     from ledgerd.runtime.logs import set_up_logs
-    from ledgerd.settlement.web.server import create_app
 
     set_up_logs("warning", "auto")
     address, tls = parse_address(listen, where="--listen"), _tls_context(tls_certificate, tls_key)

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Final, Literal, NamedTuple
 
+from ledgerd.rating.periods import Days, overlaps
 from ledgerd.settlement.accounts.entries import Entry, Side
-from ledgerd.settlement.periods import Days, overlaps
 
 
 class Sums(NamedTuple):

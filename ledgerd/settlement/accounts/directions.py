@@ -11,11 +11,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from ledgerd.rating.periods import Days, format_day, format_period
 from ledgerd.settlement.accounts.books import NOTHING, BilledStatement, Books, CallGroup, Sums
 from ledgerd.settlement.accounts.entries import SIDES, Cause, Side, other_side
 from ledgerd.settlement.accounts.lines import describe_size
 from ledgerd.settlement.accounts.views import Gap
-from ledgerd.settlement.periods import Days, format_day, format_period
 
 ONE_SIDED_CALLS_MIN: Final = 10
 """Fewer calls without a second record are ordinary differences."""

@@ -12,7 +12,7 @@ from msgspec import Meta
 
 from ledger.codec import INT_MAX, Bytes32, Wire
 from ledger.state_entries import Day
-from ledgerd.settlement.periods import Days
+from ledgerd.rating.periods import Days
 
 ENTRIES_MAX: Final = 500
 """Largest number of lines in a statement, so that they fit into one message. Further ones wait for the next one."""

@@ -12,10 +12,10 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final
 
+from ledgerd.rating.money import format_total, round_to_total, round_total
+from ledgerd.rating.periods import format_period
 from ledgerd.settlement.accounts.entries import Cause, Entry, Side
 from ledgerd.settlement.accounts.views import Gap, GapKind, Line, Payment
-from ledgerd.settlement.money import format_total, round_to_total, round_total
-from ledgerd.settlement.periods import format_period
 
 ID_DIGITS_SHOWN: Final = 8
 _CAUSE_WORDS: Final = {

@@ -9,13 +9,13 @@ from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from typing import NamedTuple
 
+from ledgerd.rating.money import format_amount, format_total, parse_amount, round_total
+from ledgerd.rating.periods import Days, format_period, overlaps
 from ledgerd.settlement.accounts.books import Books
 from ledgerd.settlement.accounts.entries import Cause, Entry
 from ledgerd.settlement.accounts.lines import make_gap
 from ledgerd.settlement.accounts.posting import Draft, deviation
 from ledgerd.settlement.accounts.views import Approval, KnownDifference, Obstacle
-from ledgerd.settlement.money import format_amount, format_total, parse_amount, round_total
-from ledgerd.settlement.periods import Days, format_period, overlaps
 
 
 class Threshold(NamedTuple):

@@ -13,10 +13,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from ledgerd.rating.periods import Days
 from ledgerd.settlement.accounts.books import NOTHING, Basis, Books, CallGroup, Ruling, Sums
 from ledgerd.settlement.accounts.entries import ENTRIES_MAX, SIDES, Cause, Entry, Side, other_side
 from ledgerd.settlement.accounts.rulings import DecidedCall, decide_calls, lump_sum, unconfirmed_price, unnamed_gain
-from ledgerd.settlement.periods import Days
 
 
 class Difference(NamedTuple):

@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from ledgerd.rating.periods import DAYS_MAX
 from ledgerd.settlement.accounts.books import Basis, Books, CallGroup, ClaimedCall, Ruling
 from ledgerd.settlement.accounts.entries import Side, other_side
-from ledgerd.settlement.periods import DAYS_MAX
 
 
 class DecidedCall(NamedTuple):

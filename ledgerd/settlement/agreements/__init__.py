@@ -1,1 +1,1 @@
-"""Proposes, describes and answers offers of agreements, for commands and web pages."""
+"""Offers, agreed terms, rate notices and link keys."""

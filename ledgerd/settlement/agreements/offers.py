@@ -9,10 +9,10 @@ from typing import Literal
 
 from ledger.state_entries import AgreementEntry
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.documents.account_messages import OfferStep, clean_actor
-from ledgerd.settlement.documents.comments import normalize_comment
-from ledgerd.settlement.documents.encrypted_messages import MessageContents
-from ledgerd.settlement.ledger.settlement_client import Correspondence, ReceivedOffer, SettlementClient
+from ledgerd.settlement.messages.account_messages import OfferStep, clean_actor
+from ledgerd.settlement.messages.comments import normalize_comment
+from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.settlement_client import Correspondence, ReceivedOffer, SettlementClient
 
 OfferState = Literal["open", "agreed", "declined", "expired", "void", "earlier"]
 """``void``: another offer was accepted instead. ``earlier``: made before the previous agreement was replaced."""

@@ -23,10 +23,16 @@ from ledger.state.agreements import Offer
 from ledger.state_entries import Day, DisputeRules, OverdueOutcome
 from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.rating.decks.increments import parse_rounding_option
+from ledgerd.rating.decks.price_conditions import CURRENCY_TIME_ZONES, PriceListConditions, describe_conditions
+from ledgerd.rating.decks.price_list import load_price_list
+from ledgerd.rating.money import parse_amount
+from ledgerd.rating.periods import EPOCH, is_known_zone, parse_holiday
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
-from ledgerd.settlement.documents.account_messages import BillingTerms, billing_digest
-from ledgerd.settlement.documents.terms import (
+from ledgerd.settlement.messages.account_messages import BillingTerms, billing_digest
+from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.messages.terms import (
     PriceConditions,
     PriceRow,
     Rounding,
@@ -35,12 +41,6 @@ from ledgerd.settlement.documents.terms import (
     price_list_digest,
     price_rows_for_terms,
 )
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.money import parse_amount
-from ledgerd.settlement.periods import EPOCH, is_known_zone, parse_holiday
-from ledgerd.settlement.prices.increments import parse_rounding_option
-from ledgerd.settlement.prices.price_conditions import CURRENCY_TIME_ZONES, PriceListConditions, describe_conditions
-from ledgerd.settlement.prices.price_list import load_price_list
 
 
 class Deck(NamedTuple):

@@ -18,23 +18,23 @@ import msgspec
 from ledger.state.agreements import pair_of
 from ledger.state_entries import AgreementEntry, DisputeRules
 from ledger.util.time_units import DAY_MS
+from ledgerd.rating.decks.price_conditions import describe_condition, describe_conditions
+from ledgerd.rating.money import RATE_PLACES, format_amount
+from ledgerd.rating.periods import Cycle, format_day
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.offers import OfferState, offer_state
 from ledgerd.settlement.agreements.proposal import DraftOffer
-from ledgerd.settlement.documents.account_messages import BillingTerms, default_billing
-from ledgerd.settlement.documents.comments import comment_text
-from ledgerd.settlement.documents.terms import (
+from ledgerd.settlement.agreements.rates import RateView, rate_view
+from ledgerd.settlement.messages.account_messages import BillingTerms, default_billing
+from ledgerd.settlement.messages.comments import comment_text
+from ledgerd.settlement.messages.settlement_client import Correspondence, ReceivedOffer, SettlementClient, offer_problem
+from ledgerd.settlement.messages.terms import (
     ConditionalPriceRow,
     PriceConditions,
     PriceRow,
     Terms,
     conditions_from_terms,
 )
-from ledgerd.settlement.ledger.rates import RateView, rate_view
-from ledgerd.settlement.ledger.settlement_client import Correspondence, ReceivedOffer, SettlementClient, offer_problem
-from ledgerd.settlement.money import RATE_PLACES, format_amount
-from ledgerd.settlement.periods import Cycle, format_day
-from ledgerd.settlement.prices.price_conditions import describe_condition, describe_conditions
 from ledgerd.tables.workbooks import escape_formula
 
 LISTED_RATES: Final = 50

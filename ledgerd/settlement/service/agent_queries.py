@@ -14,9 +14,9 @@ import msgspec
 from ledger.errors import LedgerError
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.live.live_matching import UNKNOWN_NUMBER, HashedCalledNumber
-from ledgerd.settlement.live.partner_records import TOKEN_BYTES, RecordToMatch, short_token
-from ledgerd.settlement.live.partner_terms import PartnerTerms
+from ledgerd.settlement.calls.live_matching import UNKNOWN_NUMBER, HashedCalledNumber
+from ledgerd.settlement.calls.partner_records import TOKEN_BYTES, RecordToMatch, short_token
+from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.vault.call_destinations import (
     CALLS_MAX,
     CLOCK_OFFSET_MS_MAX,

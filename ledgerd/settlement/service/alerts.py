@@ -30,8 +30,8 @@ from ledgerd.client.nodes import base_url
 from ledgerd.client.tls import incomplete_certificate_hint
 from ledgerd.runtime.keyfile import read_small_file
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.live.overview import DailyDifference, read_daily_differences
+from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.calls.overview import DailyDifference, read_daily_differences
 from ledgerd.settlement.service.webhook_formats import FORMATS, detect_format
 
 FILE_NAME: Final = "alerts.json"

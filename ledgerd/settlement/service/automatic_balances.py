@@ -16,18 +16,18 @@ import msgspec
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.rating.money import format_amount
+from ledgerd.rating.periods import Calendar, Cycle, Days, format_day, period_of
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.accounts.entries import other_side
 from ledgerd.settlement.accounts.posting import deviation
 from ledgerd.settlement.accounts.views import Approval
-from ledgerd.settlement.documents.balance import describe_balance
-from ledgerd.settlement.ledger.account_state import AccountState, open_account
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.ledger.statements import StatementMismatch, agree_to_statement, send_statement
-from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.money import format_amount
-from ledgerd.settlement.periods import Calendar, Cycle, Days, format_day, period_of
+from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.messages.balance import describe_balance
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.alerts import AlertSender
+from ledgerd.settlement.statements.account_state import AccountState, open_account
+from ledgerd.settlement.statements.statements import StatementMismatch, agree_to_statement, send_statement
 
 RECORDS_DELAY_MS: Final = HOUR_MS
 """Time after the end of a period until its last records have arrived."""

@@ -15,11 +15,11 @@ from typing import Final
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.documents.claims import CALL_MESSAGES_MAX
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.ledger.statements import list_unreported_prices
-from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.live.disputed_calls import find_partners_lacking_prices
+from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.calls.disputed_calls import find_partners_lacking_prices
+from ledgerd.settlement.messages.claims import CALL_MESSAGES_MAX
+from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.statements.statements import list_unreported_prices
 
 PAUSE_MS: Final = 480_000
 """Pause after a message to a partner, because the chain accepts only a limited number per day."""

@@ -17,10 +17,10 @@ import msgspec
 from ledger.state.disputes import dispute_at
 from ledger.state_entries import DisputeStage, DisputeState
 from ledger.util.time_units import DAY_MS
-from ledgerd.settlement.ledger.dispute_history import DisputeCase, member_index, read_disputes
-from ledgerd.settlement.ledger.disputes import outcome_if_unanswered, reason_name
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.money import format_amount
+from ledgerd.rating.money import format_amount
+from ledgerd.settlement.disputes.disputes import outcome_if_unanswered, reason_name
+from ledgerd.settlement.history.dispute_history import DisputeCase, member_index, read_disputes
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.alerts import AlertSender
 from ledgerd.settlement.service.metrics import ServiceStatus
 

@@ -20,8 +20,8 @@ from ledgerd.config.options import Address
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.disk_usage import DiskMonitor, DiskUsage
 from ledgerd.runtime.program_version import program_version
-from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.live.overview import read_partner_totals
+from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.calls.overview import read_partner_totals
 
 
 @dataclass(slots=True)

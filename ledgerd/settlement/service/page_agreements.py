@@ -30,7 +30,7 @@ from ledgerd.settlement.agreements.views import (
     export_deck,
     list_agreements,
 )
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.page_errors import NoSuchObject
 from ledgerd.settlement.service.page_requests import BrowserKey, WebPageRequest
 from ledgerd.settlement.service.page_responses import MessageToSign

@@ -16,11 +16,11 @@ import msgspec
 
 from ledgerd.agent.routing.seen_trunks import Assignment
 from ledgerd.http.errors import ServiceDown
+from ledgerd.rating.periods import Days
 from ledgerd.runtime.control_socket import socket_address
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
-from ledgerd.settlement.live.overview import CallQuery
-from ledgerd.settlement.periods import Days
+from ledgerd.settlement.calls.overview import CallQuery
 
 UPLOAD_BYTES_MAX: Final = 16 * 1024 * 1024
 """Largest file that a user can upload: a rate deck, or a list of corrections."""

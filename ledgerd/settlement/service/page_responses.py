@@ -17,13 +17,13 @@ from ledgerd.schemas.types import (
     choices,
 )
 from ledgerd.settlement.accounts.views import Account
-from ledgerd.settlement.ledger.claim_check import ComparedCall
-from ledgerd.settlement.ledger.disputes import Dispute
-from ledgerd.settlement.ledger.rates import NoticeSummary
-from ledgerd.settlement.live.call_quality import CallQuality
-from ledgerd.settlement.live.difference_totals import PeriodBalance
-from ledgerd.settlement.live.overview import MonthBalance, PartnerDifference, TopDifference, UnpricedCalls
-from ledgerd.settlement.live.transit_margin import TransitRoute
+from ledgerd.settlement.agreements.rates import NoticeSummary
+from ledgerd.settlement.calls.call_quality import CallQuality
+from ledgerd.settlement.calls.difference_totals import PeriodBalance
+from ledgerd.settlement.calls.overview import MonthBalance, PartnerDifference, TopDifference, UnpricedCalls
+from ledgerd.settlement.calls.transit_margin import TransitRoute
+from ledgerd.settlement.disputes.claim_check import ComparedCall
+from ledgerd.settlement.disputes.disputes import Dispute
 from ledgerd.settlement.service.stated_balances import FoundStatement
 
 

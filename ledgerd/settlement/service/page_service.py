@@ -22,15 +22,10 @@ from ledger.errors import ConfigError, LedgerError
 from ledger.state_entries import DisputeStage, DisputeState
 from ledger.util.caches import drop_oldest
 from ledgerd.agent.routing.seen_trunks import TrunkList
+from ledgerd.rating.periods import Days, format_period, parse_period_days
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.accounts.views import StatementReview
-from ledgerd.settlement.documents.balance_pdf import normalize_name_and_address
-from ledgerd.settlement.ledger.account_views import iter_posted_calls, read_account, review_statement
-from ledgerd.settlement.ledger.claim_check import PREVIEW_CALLS, ClaimPreview, compare_claimed_calls, preview_claim
-from ledgerd.settlement.ledger.dispute_history import disputed_records, find_dispute, read_disputes
-from ledgerd.settlement.ledger.disputes import REASONS, Dispute, reason_name, summarize_dispute
-from ledgerd.settlement.ledger.evidence import encode_evidence, make_evidence
-from ledgerd.settlement.ledger.rates import (
+from ledgerd.settlement.agreements.rates import (
     NoticeDetails,
     describe_notice,
     list_notices,
@@ -38,13 +33,12 @@ from ledgerd.settlement.ledger.rates import (
     read_agreements,
     summarize_notice,
 )
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.live.billing_totals import CarrierTotals, line_amounts, read_destination_lines
-from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.live.call_quality import read_call_quality
-from ledgerd.settlement.live.difference_totals import read_balances_by_partner
-from ledgerd.settlement.live.disputed_calls import CallFilter
-from ledgerd.settlement.live.overview import (
+from ledgerd.settlement.calls.billing_totals import CarrierTotals, line_amounts, read_destination_lines
+from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.calls.call_quality import read_call_quality
+from ledgerd.settlement.calls.difference_totals import read_balances_by_partner
+from ledgerd.settlement.calls.disputed_calls import CallFilter
+from ledgerd.settlement.calls.overview import (
     count_outcomes,
     find_call,
     find_calls,
@@ -56,8 +50,12 @@ from ledgerd.settlement.live.overview import (
     read_top_differences,
     read_unpriced_calls,
 )
-from ledgerd.settlement.live.transit_margin import MONTHS_MAX, read_transit_routes
-from ledgerd.settlement.periods import Days, format_period, parse_period_days
+from ledgerd.settlement.calls.transit_margin import MONTHS_MAX, read_transit_routes
+from ledgerd.settlement.disputes.claim_check import PREVIEW_CALLS, ClaimPreview, compare_claimed_calls, preview_claim
+from ledgerd.settlement.disputes.disputes import REASONS, Dispute, reason_name, summarize_dispute
+from ledgerd.settlement.disputes.evidence import encode_evidence, make_evidence
+from ledgerd.settlement.history.dispute_history import disputed_records, find_dispute, read_disputes
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service import page_responses as responses
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.agent_trunks import assign_trunks, list_trunks
@@ -65,9 +63,11 @@ from ledgerd.settlement.service.page_agreements import AgreementPages
 from ledgerd.settlement.service.page_errors import NoSuchObject, hint_for_page, make_error_details
 from ledgerd.settlement.service.page_requests import NO_DAYS, RequestErrorDetails, WebPageRequest, WebPageResponse
 from ledgerd.settlement.service.page_signing import RATE_CHANGES_MAX, SIGNERS, SigningQueue
-from ledgerd.settlement.service.period_workbook import render_period_workbook
 from ledgerd.settlement.service.stated_balances import find_digests, read_stated_balances
 from ledgerd.settlement.service.statement_files import read_signatures, render_statement_pdf, write_calls_csv
+from ledgerd.settlement.statements.account_views import iter_posted_calls, read_account, review_statement
+from ledgerd.settlement.statements.balance_pdf import normalize_name_and_address
+from ledgerd.settlement.statements.period_workbook import render_period_workbook
 from ledgerd.vault.call_destinations import CallParties
 
 BALANCE_DAYS: Final = 92

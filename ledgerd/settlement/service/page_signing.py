@@ -18,16 +18,16 @@ from typing import Final
 import msgspec
 
 from ledger.errors import ConfigError, LedgerError
+from ledgerd.rating.periods import parse_period_days
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.accounts.views import CorrectionView, NoteView
-from ledgerd.settlement.ledger.corrections import RecordChange, read_changes, send_corrections
-from ledgerd.settlement.ledger.disputes import Dispute, answer_dispute, open_dispute
-from ledgerd.settlement.ledger.notes import answer_note, propose_note
-from ledgerd.settlement.ledger.rates import NoticeDetails, describe_notice, draft_notice, send_notice
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.live.disputed_calls import CallFilter
-from ledgerd.settlement.periods import parse_period_days
+from ledgerd.settlement.agreements.rates import NoticeDetails, describe_notice, draft_notice, send_notice
+from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.calls.disputed_calls import CallFilter
+from ledgerd.settlement.disputes.corrections import RecordChange, read_changes, send_corrections
+from ledgerd.settlement.disputes.disputes import Dispute, answer_dispute, open_dispute
+from ledgerd.settlement.disputes.notes import answer_note, propose_note
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.page_errors import NoSuchObject
 from ledgerd.settlement.service.page_requests import Upload, WebPageRequest
 from ledgerd.settlement.service.stated_balances import StatedBalance, send_or_agree_to_statement

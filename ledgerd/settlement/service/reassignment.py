@@ -16,17 +16,17 @@ from ledger.errors import ConfigError
 from ledger.genesis import Genesis
 from ledger.partner_references import secret_on_day
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.rating.periods import Days, format_period
 from ledgerd.remote.exported_chain import height_since, open_export
 from ledgerd.settlement.accounts.views import CorrectionView
-from ledgerd.settlement.documents.account_messages import CorrectionKind
-from ledgerd.settlement.ledger.agreed_terms import read_agreed_terms
-from ledgerd.settlement.ledger.corrections import ChangedRecord, check_size, send_changed_records
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.live.live_matching import UNKNOWN_NUMBER, HashedCalledNumber, LookUpNumbers
-from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch
-from ledgerd.settlement.live.partner_terms import PartnerTerms
-from ledgerd.settlement.live.rereading import EARLY_MS
-from ledgerd.settlement.periods import Days, format_period
+from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
+from ledgerd.settlement.calls.live_matching import UNKNOWN_NUMBER, HashedCalledNumber, LookUpNumbers
+from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch
+from ledgerd.settlement.calls.partner_terms import PartnerTerms
+from ledgerd.settlement.calls.rereading import EARLY_MS
+from ledgerd.settlement.disputes.corrections import ChangedRecord, check_size, send_changed_records
+from ledgerd.settlement.messages.account_messages import CorrectionKind
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.vault.call_destinations import CALLS_MAX
 
 

@@ -19,10 +19,10 @@ from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.backup.installation import read_restore_time
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.live.live_matching import LookUpNumbers
-from ledgerd.settlement.live.partner_records import RecordToMatch
-from ledgerd.settlement.live.partner_terms import PartnerTerms, TermsChange
+from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.calls.live_matching import LookUpNumbers
+from ledgerd.settlement.calls.partner_records import RecordToMatch
+from ledgerd.settlement.calls.partner_terms import PartnerTerms, TermsChange
 
 INTERVAL_S: Final = 5.0
 IDLE_INTERVAL_S: Final = 30.0

@@ -7,16 +7,16 @@ from __future__ import annotations
 
 import msgspec
 
+from ledgerd.rating.periods import format_period, parse_period_days
 from ledgerd.settlement.accounts.views import Approval, Payment
-from ledgerd.settlement.documents.balance import balance_document, statement_payments
-from ledgerd.settlement.ledger.account_views import read_history
-from ledgerd.settlement.ledger.dispute_history import member_index
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.ledger.statement_history import SentStatement
-from ledgerd.settlement.ledger.statements import agree_to_statement, send_statement
-from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.periods import format_period, parse_period_days
+from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.history.dispute_history import member_index
+from ledgerd.settlement.history.statement_history import SentStatement
+from ledgerd.settlement.messages.balance import balance_document, statement_payments
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.page_requests import BalanceRequest
+from ledgerd.settlement.statements.account_views import read_history
+from ledgerd.settlement.statements.statements import agree_to_statement, send_statement
 
 
 class DisputeCredit(msgspec.Struct, frozen=True):

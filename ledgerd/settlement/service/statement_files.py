@@ -14,16 +14,16 @@ from pathlib import Path
 from typing import Final, NamedTuple, TextIO
 
 from ledgerd.settlement.accounts.views import BilledCalls, PostedCall, StatementReview
-from ledgerd.settlement.documents.balance_pdf import render_balance_pdf
-from ledgerd.settlement.documents.statement_rows import (
+from ledgerd.settlement.disputes.disputes import disputes_with
+from ledgerd.settlement.history.note_history import read_notes
+from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.statements.balance_pdf import render_balance_pdf
+from ledgerd.settlement.statements.statement_rows import (
     SignedRow,
     describe_payments,
     signed_amount,
     statement_signatures,
 )
-from ledgerd.settlement.ledger.disputes import disputes_with
-from ledgerd.settlement.ledger.note_history import read_notes
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.tables.workbooks import escape_formula
 
 CSV_COLUMNS: Final = (

@@ -35,7 +35,7 @@ from tests.integration.cluster_kit import Warm, WarmAgent, WarmNode, get, post, 
 from tests.integration.kafka_kit import Broker, why_no_broker
 from tests.integration.operations.test_runbook import Machine, Operator, commands
 from tests.integration.settlement.test_settle_run import Carrier, Settling, make_cdrs, post_calls
-from tests.ledgerd.settlement.days import as_yesterday, date_of, make_day, write_deck
+from tests.ledgerd.rating.days import as_yesterday, date_of, make_day, write_deck
 
 pytestmark = [
     pytest.mark.slow,

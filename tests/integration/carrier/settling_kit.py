@@ -11,8 +11,8 @@ from harness.warm_start import run_program
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.rating.periods import format_day
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.periods import format_day
 from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 from tests.service_kit import kamailio_cdr, serving
 from tests.waiting import WAIT_S

@@ -12,7 +12,7 @@ import pytest
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.directory import Carrier
-from ledgerd.settlement.periods import format_day
+from ledgerd.rating.periods import format_day
 from tests.carrier_kit import FAST, make_carrier, make_chain
 from tests.integration.carrier.settling_kit import (
     PROGRAMS,

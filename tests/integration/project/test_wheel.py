@@ -99,7 +99,7 @@ def test_wheel_ships_every_documented_template(run: Run, installed: Path) -> Non
 
 
 def test_it_has_the_page_of_the_invoice_check(installed: Path) -> None:
-    page = Path("ledgerd/settlement/web/static")
+    page = Path("ledgerd/file_checks/web/static")
     names = [{file.name for file in (root / page).iterdir()} for root in (installed, Path(__file__).parents[3])]
     assert names[0] == names[1]
 

@@ -24,8 +24,8 @@ from ledgerd.carrier.directory import ChainKeys
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.agent import agent
 from ledgerd.cli.settle import settle
+from ledgerd.rating.periods import format_day
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.periods import format_day
 from p2p.messages import VERSIONS, Close, Hello, decode_message, encode_message
 from tests.carrier_kit import make_carrier, make_chain
 from tests.integration.documented_commands import blocks_of, logical_lines

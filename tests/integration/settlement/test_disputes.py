@@ -20,13 +20,13 @@ from ledger.partner_references import read_references
 from ledger.readable_json import from_readable
 from ledger.state.agreements import EncryptedMessage
 from ledger.state_entries import DisputeEntry
-from ledgerd.settlement.documents.encrypted_messages import decrypt_message
-from ledgerd.settlement.ledger.arbitration import decode_evidence, verify_evidence
-from ledgerd.settlement.ledger.evidence import Evidence
+from ledgerd.settlement.disputes.arbitration import decode_evidence, verify_evidence
+from ledgerd.settlement.disputes.evidence import Evidence
+from ledgerd.settlement.messages.encrypted_messages import decrypt_message
 from tests.integration.cluster_kit import get, wait_until
 from tests.integration.settlement.test_agreements import Carrier
 from tests.integration.settlement.test_settle_run import post_calls, settling, two_carriers
-from tests.ledgerd.settlement.days import DAY_MS, YESTERDAY, Call, Day, as_yesterday, make_day, write_deck
+from tests.ledgerd.rating.days import DAY_MS, YESTERDAY, Call, Day, as_yesterday, make_day, write_deck
 
 pytestmark = pytest.mark.xdist_group("carriers")
 

@@ -16,13 +16,13 @@ import msgspec
 import pytest
 from harness.warm_start import run_program
 
+from ledgerd.rating.periods import format_day
 from ledgerd.runtime.keyfile import new_token, read_tokens
-from ledgerd.settlement.periods import format_day
 from ledgerd.setup.cluster import Cluster, ClusterAgent, add_agent
 from ledgerd.setup.local_processes import LocalProcess, LocalSettlement, stop_all
 from tests.integration.cluster_kit import Warm, WarmAgent, get, running_cluster, wait_until, wall_ms
 from tests.integration.settlement.test_agreements import Carrier
-from tests.ledgerd.settlement.days import DAY_MS, Call, Day, as_yesterday, date_of, make_day, write_deck
+from tests.ledgerd.rating.days import DAY_MS, Call, Day, as_yesterday, date_of, make_day, write_deck
 
 pytestmark = pytest.mark.xdist_group("carriers")
 

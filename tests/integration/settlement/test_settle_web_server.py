@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
-from ledgerd.settlement.web import open_checks, server
+from ledgerd.file_checks.web import open_checks, server
 from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio

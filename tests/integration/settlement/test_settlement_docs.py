@@ -19,7 +19,7 @@ from ledgerd.setup.local_processes import LocalProcess, stop_all
 from tests.integration.cluster_kit import WarmNode, wait_until, wall_ms
 from tests.integration.settlement.test_agreements import Carrier
 from tests.integration.settlement.test_settle_run import Settling, post_calls
-from tests.ledgerd.settlement.days import DAY_MS, Call, write_calls, write_deck
+from tests.ledgerd.rating.days import DAY_MS, Call, write_calls, write_deck
 from tests.manual import read_page
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("carriers"), pytest.mark.timeout(600)]

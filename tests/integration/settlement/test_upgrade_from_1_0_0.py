@@ -20,14 +20,14 @@ import pytest
 from chaoslab.machines import Machine
 from chaoslab.releases import Release
 
-from ledgerd.settlement.periods import format_day
+from ledgerd.rating.periods import format_day
 from ledgerd.setup.cluster import add_agent
 from ledgerd.setup.local_processes import LocalProcess, stop_all
 from tests.integration.cluster.test_upgrade_and_rollback import is_in_step
 from tests.integration.cluster_kit import MEMBERS, wait_until, wall_ms
 from tests.integration.settlement.test_agreements import Carrier
 from tests.integration.settlement.test_settle_run import Settling, post_calls
-from tests.ledgerd.settlement.days import DAY_MS, Call
+from tests.ledgerd.rating.days import DAY_MS, Call
 from tests.unpacking import install_release
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]

@@ -13,7 +13,7 @@ from ledger.storage.store import MemoryStore
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.backup.files_to_copy import save_spool_path
 from ledgerd.cli.ctl.backup import backup, restore
-from ledgerd.settlement.live.call_database import CallDatabase, open_read_only
+from ledgerd.settlement.calls.call_database import CallDatabase, open_read_only
 from tests.ledgerd.audit.chains import Cluster, fill, make_genesis
 from tests.ledgerd.backup.test_backup import files, rows
 

@@ -20,10 +20,10 @@ from ledgerd.closing.unfinal_records import indexed_records
 from ledgerd.remote.governance import TransactionProgress
 from ledgerd.settlement.accounts.lines import balances
 from ledgerd.settlement.accounts.views import Approval
-from ledgerd.settlement.ledger.account_state import open_account
-from ledgerd.settlement.ledger.note_history import read_notes
-from ledgerd.settlement.ledger.notes import answer_note
-from ledgerd.settlement.ledger.statements import agree_to_statement, send_statement
+from ledgerd.settlement.disputes.notes import answer_note
+from ledgerd.settlement.history.note_history import read_notes
+from ledgerd.settlement.statements.account_state import open_account
+from ledgerd.settlement.statements.statements import agree_to_statement, send_statement
 from tests.ledgerd.settlement import carriers_kit
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck
 

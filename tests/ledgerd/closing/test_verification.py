@@ -19,10 +19,10 @@ from ledgerd.audit.chain.export import export_chain
 from ledgerd.audit.frames import FrameReader, make_frame
 from ledgerd.closing.archive_file import MAGIC, ArchivedStatement, Closing, FrameType, OpenAmount, write_closing_archive
 from ledgerd.closing.verification import verify_closing_archive
-from ledgerd.settlement.documents.account_messages import statement_salt
-from ledgerd.settlement.documents.encrypted_messages import StatementWithSecret
-from ledgerd.settlement.documents.statement import Charge, Statement, new_period, statement_digest
-from ledgerd.settlement.documents.sum_tree import SumNode
+from ledgerd.settlement.messages.account_messages import statement_salt
+from ledgerd.settlement.messages.encrypted_messages import StatementWithSecret
+from ledgerd.settlement.messages.statement import Charge, Statement, new_period, statement_digest
+from ledgerd.settlement.messages.sum_tree import SumNode
 from tests.ledgerd.audit.chains import (
     GENESIS_MS,
     GOVERN_KEYS,

@@ -34,10 +34,10 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.programs import settlement_service
+from ledgerd.rating.periods import parse_period_days
 from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter
-from ledgerd.settlement.documents.terms import PriceRow, Rounding, Terms, price_list_digest
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.periods import parse_period_days
+from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.messages.terms import PriceRow, Rounding, Terms, price_list_digest
 from ledgerd.settlement.service import reassignment
 from ledgerd.vault.call_destinations import find_destinations, parse_query
 from tests.ledger.ledger_samples import CHAIN_ID, GENESIS, GENESIS_MS, make_record

@@ -8,12 +8,12 @@ from decimal import Decimal
 from hashlib import sha256
 
 from ledger.cdr import Leg
-from ledgerd.settlement.documents.terms import PriceRow
-from ledgerd.settlement.live.call_database import CallDatabase
-from ledgerd.settlement.live.live_matching import HashedCalledNumber, LiveMatcher
-from ledgerd.settlement.live.partner_records import RecordToMatch
-from ledgerd.settlement.live.partner_terms import PartnerTerms, ReportedPrice
-from tests.ledgerd.settlement.days import PRICE_COLUMNS, Call, Day
+from ledgerd.settlement.calls.call_database import CallDatabase
+from ledgerd.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
+from ledgerd.settlement.calls.partner_records import RecordToMatch
+from ledgerd.settlement.calls.partner_terms import PartnerTerms, ReportedPrice
+from ledgerd.settlement.messages.terms import PriceRow
+from tests.ledgerd.rating.days import PRICE_COLUMNS, Call, Day
 
 MINUTE_MS = 60_000
 WAIT_MS = 300_000

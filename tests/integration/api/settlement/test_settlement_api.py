@@ -11,14 +11,14 @@ import pytest
 
 from ledgerd.runtime.control_socket import SOCKET_NAME
 from ledgerd.runtime.keyfile import new_token
-from ledgerd.settlement.ledger.disputes import Dispute
+from ledgerd.settlement.disputes.disputes import Dispute
 from ledgerd.settlement.service import page_signing
 from ledgerd.settlement.service.database_socket import serve_socket
 from ledgerd.settlement.service.page_requests import page_requester
 from ledgerd.settlement.service.page_service import _REASONS
 from tests.integration.api.test_api import Api, serving
 from tests.integration.settle_pages_kit import pages_of
-from tests.ledgerd.settlement.days import make_day
+from tests.ledgerd.rating.days import make_day
 from tests.ledgerd.settlement.live_days import Carrier, follow
 
 SETTLE, KEPT = new_token("analyst", ["settle"])

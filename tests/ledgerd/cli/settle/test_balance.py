@@ -10,7 +10,7 @@ from ledgerd.cli.settle import balance
 from ledgerd.cli.settle.agreement import SettlementOptions
 from ledgerd.cli.settle.settle import app
 from ledgerd.settlement.accounts.views import Account
-from ledgerd.settlement.ledger import account_views
+from ledgerd.settlement.statements import account_views
 
 
 @pytest.mark.parametrize(("state", "warns"), [("in-step", False), ("alone", True), ("stalled", True)])

@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 from ledger.errors import ConfigError, StoreError
 from ledgerd.cli.settle.run import _print_differences
 from ledgerd.cli.settle.settle import app
-from ledgerd.settlement.live.call_database import FILE_NAME
+from ledgerd.settlement.calls.call_database import FILE_NAME
 from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
 

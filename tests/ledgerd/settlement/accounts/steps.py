@@ -7,15 +7,15 @@ from decimal import Decimal
 from io import StringIO
 from typing import Any
 
+from ledgerd.rating.periods import parse_period_days
 from ledgerd.settlement.accounts.lines import describe_payments
 from ledgerd.settlement.accounts.views import Account, Approval, StatementReview
-from ledgerd.settlement.ledger.account_views import find_agreed, iter_posted_calls, read_account, review_statement
-from ledgerd.settlement.ledger.corrections import RecordChange, send_corrections
-from ledgerd.settlement.ledger.disputes import answer_dispute, open_dispute
-from ledgerd.settlement.ledger.statements import agree_to_statement, send_statement
-from ledgerd.settlement.periods import parse_period_days
+from ledgerd.settlement.disputes.corrections import RecordChange, send_corrections
+from ledgerd.settlement.disputes.disputes import answer_dispute, open_dispute
 from ledgerd.settlement.service.call_price_sender import CallPriceSender
 from ledgerd.settlement.service.statement_files import write_calls_csv
+from ledgerd.settlement.statements.account_views import find_agreed, iter_posted_calls, read_account, review_statement
+from ledgerd.settlement.statements.statements import agree_to_statement, send_statement
 from tests.ledgerd.settlement.carriers_kit import Carrier, Carriers
 
 

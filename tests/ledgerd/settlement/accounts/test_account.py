@@ -12,19 +12,19 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError
 from ledger.state_entries import OverdueOutcome
 from ledger.util.time_units import DAY_MS
+from ledgerd.rating.periods import parse_period_days
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.views import Approval
-from ledgerd.settlement.documents.account_messages import billing_digest, default_billing
-from ledgerd.settlement.documents.balance import balance_document
-from ledgerd.settlement.ledger.account_state import open_account
-from ledgerd.settlement.ledger.account_views import iter_posted_calls
-from ledgerd.settlement.ledger.corrections import RecordChange, read_changes
-from ledgerd.settlement.ledger.notes import answer_note, propose_note
-from ledgerd.settlement.ledger.reference_key_deletion import delete_reference_keys, request_reference_key_deletion
-from ledgerd.settlement.ledger.statements import Obstructed, StatementMismatch, send_statement
-from ledgerd.settlement.periods import parse_period_days
+from ledgerd.settlement.agreements.reference_key_deletion import delete_reference_keys, request_reference_key_deletion
+from ledgerd.settlement.disputes.corrections import RecordChange, read_changes
+from ledgerd.settlement.disputes.notes import answer_note, propose_note
+from ledgerd.settlement.messages.account_messages import billing_digest, default_billing
+from ledgerd.settlement.messages.balance import balance_document
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.reassignment import find_reassignable, send_reassignment
+from ledgerd.settlement.statements.account_state import open_account
+from ledgerd.settlement.statements.account_views import iter_posted_calls
+from ledgerd.settlement.statements.statements import Obstructed, StatementMismatch, send_statement
 from tests.ledgerd.settlement.accounts.steps import (
     account,
     adjustments,

@@ -16,11 +16,11 @@ import pytest
 
 from ledgerd.agent.routing.table import ChainReferences
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
+from ledgerd.rating.periods import parse_period_days
 from ledgerd.settlement.accounts.views import DOUBT_KINDS, Gap, Payment
-from ledgerd.settlement.ledger.account_views import read_account, review_statement
-from ledgerd.settlement.ledger.corrections import RecordChange
-from ledgerd.settlement.live.account_calls import read_gaps
-from ledgerd.settlement.periods import parse_period_days
+from ledgerd.settlement.calls.account_calls import read_gaps
+from ledgerd.settlement.disputes.corrections import RecordChange
+from ledgerd.settlement.statements.account_views import read_account, review_statement
 from tests.ledgerd.settlement.accounts.steps import correct, send, settle, sync
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carrier, Carriers, Cdr, at, deck
 

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from ledger.state.statements import StatementDigest
 from ledger.util.time_units import DAY_MS
+from ledgerd.rating.periods import format_day
 from ledgerd.settlement.accounts.books import (
     Basis,
     BilledStatement,
@@ -20,10 +21,9 @@ from ledgerd.settlement.accounts.books import (
 from ledgerd.settlement.accounts.lines import balances
 from ledgerd.settlement.accounts.obstacles import Threshold, find_unconfirmed
 from ledgerd.settlement.accounts.posting import draft_statement
-from ledgerd.settlement.ledger import statements
-from ledgerd.settlement.ledger.reference_key_deletion import request_reference_key_deletion
-from ledgerd.settlement.ledger.statements import Obstructed
-from ledgerd.settlement.periods import format_day
+from ledgerd.settlement.agreements.reference_key_deletion import request_reference_key_deletion
+from ledgerd.settlement.statements import statements
+from ledgerd.settlement.statements.statements import Obstructed
 from tests.ledgerd.settlement.accounts.steps import account, adjustments, agree, claim, review, send, settle
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck
 

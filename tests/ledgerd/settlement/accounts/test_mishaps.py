@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from ledger.errors import LedgerError
-from ledgerd.settlement.ledger.corrections import RecordChange
-from ledgerd.settlement.ledger.statements import Obstructed, signed_step
+from ledgerd.settlement.disputes.corrections import RecordChange
+from ledgerd.settlement.statements.statements import Obstructed, signed_step
 from tests.ledgerd.settlement.accounts.steps import (
     account,
     adjustments,

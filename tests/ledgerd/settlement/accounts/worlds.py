@@ -11,6 +11,8 @@ from tempfile import TemporaryDirectory
 
 from ledger.state.disputes import award_digest
 from ledger.util.time_units import DAY_MS
+from ledgerd.rating.money import format_price
+from ledgerd.rating.periods import Days, parse_period_days
 from ledgerd.settlement.accounts.books import (
     Basis,
     BilledStatement,
@@ -25,16 +27,14 @@ from ledgerd.settlement.accounts.entries import Cause, Entry
 from ledgerd.settlement.accounts.obstacles import Threshold, find_disagreements, find_overlap, is_lifted
 from ledgerd.settlement.accounts.posting import draft_statement
 from ledgerd.settlement.accounts.views import Approval
-from ledgerd.settlement.documents.claims import Award, SignedAward, award_document_digest
-from ledgerd.settlement.documents.terms import PriceRow
-from ledgerd.settlement.ledger.account_state import open_account
-from ledgerd.settlement.ledger.corrections import RecordChange, send_corrections
-from ledgerd.settlement.ledger.disputes import answer_dispute, open_dispute, submit_award
-from ledgerd.settlement.ledger.notes import answer_note, propose_note
-from ledgerd.settlement.ledger.statements import Obstructed, agree_to_statement, send_statement
-from ledgerd.settlement.live.disputed_calls import CallFilter
-from ledgerd.settlement.money import format_price
-from ledgerd.settlement.periods import Days, parse_period_days
+from ledgerd.settlement.calls.disputed_calls import CallFilter
+from ledgerd.settlement.disputes.corrections import RecordChange, send_corrections
+from ledgerd.settlement.disputes.disputes import answer_dispute, open_dispute, submit_award
+from ledgerd.settlement.disputes.notes import answer_note, propose_note
+from ledgerd.settlement.messages.claims import Award, SignedAward, award_document_digest
+from ledgerd.settlement.messages.terms import PriceRow
+from ledgerd.settlement.statements.account_state import open_account
+from ledgerd.settlement.statements.statements import Obstructed, agree_to_statement, send_statement
 from tests.ledger.ledger_samples import CHAIN_ID
 from tests.ledgerd.settlement.accounts.model import Call, Model
 from tests.ledgerd.settlement.accounts.steps import sync

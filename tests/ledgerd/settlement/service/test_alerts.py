@@ -19,7 +19,7 @@ from structlog.testing import capture_logs
 
 from ledger.errors import ConfigError
 from ledgerd.config.options import Address
-from ledgerd.settlement.live.overview import DailyDifference
+from ledgerd.settlement.calls.overview import DailyDifference
 from ledgerd.settlement.service import alerts as settle_alerts
 from ledgerd.settlement.service.alerts import (
     AlertSender,
@@ -31,7 +31,7 @@ from ledgerd.settlement.service.alerts import (
 from ledgerd.settlement.service.metrics import ServiceStatus, SettlementMetrics, serve_metrics
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.cluster_kit import wait_until
-from tests.ledgerd.settlement.days import DAY_MS, MIDNIGHT_MS, make_day
+from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day
 from tests.ledgerd.settlement.live_days import Carrier, follow
 from tests.metric_kit import families_of, faults_of
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from structlog.testing import capture_logs
 
-from ledgerd.settlement.periods import Calendar, format_period
+from ledgerd.rating.periods import Calendar, format_period
 from ledgerd.settlement.service.alerts import AlertSender
 from ledgerd.settlement.service.automatic_balances import RECORDS_DELAY_MS, AutomaticBalances, due_periods
 from tests.ledgerd.settlement.accounts.steps import account, review

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from ledger.errors import StoreError
 from ledgerd.runtime.control_socket import SOCKET_NAME
-from ledgerd.settlement.live import call_database
+from ledgerd.settlement.calls import call_database
 from ledgerd.settlement.service import database_socket
 from ledgerd.settlement.service.database_socket import DatabaseRequest, open_database, request_database, serve_socket
-from tests.ledgerd.settlement.days import make_day
+from tests.ledgerd.rating.days import make_day
 from tests.ledgerd.settlement.live_days import follow
 
 

@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 from ledger.state_entries import DisputeStage, OverdueOutcome
 from ledger.util.time_units import DAY_MS
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.alerts import AlertSender
 from ledgerd.settlement.service.dispute_alerts import (
     FIRST_ALERT,
@@ -25,7 +25,7 @@ from ledgerd.settlement.service.dispute_alerts import (
     unsent_reminders,
 )
 from ledgerd.settlement.service.metrics import ServiceStatus
-from tests.ledgerd.settlement.ledger.test_dispute_history import (
+from tests.ledgerd.settlement.history.test_dispute_history import (
     CLAIM,
     COUNTERED,
     NOW_MS,

@@ -10,13 +10,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from ledgerd.rating.money import format_price
+from ledgerd.rating.periods import parse_period_days
 from ledgerd.settlement.accounts.entries import Cause, Entry
 from ledgerd.settlement.accounts.lines import make_lines, make_payments
 from ledgerd.settlement.accounts.views import PostedCall
-from ledgerd.settlement.money import format_price
-from ledgerd.settlement.periods import parse_period_days
 from ledgerd.settlement.service.statement_files import write_calls_csv
-from tests.ledgerd.settlement.documents.test_balance_pdf import REVIEW
+from tests.ledgerd.settlement.statements.test_balance_pdf import REVIEW
 
 MEMBERS = ("alfa", "bravo")
 DAYS = parse_period_days(REVIEW.period)

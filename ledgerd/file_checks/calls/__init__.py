@@ -1,0 +1,1 @@
+"""Reads call files, and compares those of two carriers for ``ledger-settle files``."""

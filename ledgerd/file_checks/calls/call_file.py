@@ -1,0 +1,345 @@
+"""Opens one carrier's call file, decides how to read it, and provides the SQL for each field of a call.
+
+``column_roles`` and ``talk_sources`` decide what the file alone shows. ``column_choice`` then compares both files.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import date
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from ledger.errors import InputError
+from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
+from ledgerd.file_checks.calls.column_contents import FIRST_CELLS, Column, Sample
+from ledgerd.file_checks.calls.column_roles import CALL_TIMES, ColumnRoles, have_same_numbers, is_named_utc
+from ledgerd.file_checks.calls.numbering import NumberEvidence, Numbering
+from ledgerd.file_checks.calls.talk_sources import TalkSource, find_talk_sources, other_columns, other_units, spans_ms
+from ledgerd.tables.column_names import find_columns
+from ledgerd.tables.file_reading import ColumnReading, FileReading
+from ledgerd.tables.guesses import Alternative, Guess
+from ledgerd.tables.phone_numbers import DialPlan, dialled_digits_sql
+from ledgerd.tables.table_file import Files, open_table
+from ledgerd.tables.time_columns import NUMERIC_DATE, find_date_orders, time_column_sql
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+    from ledgerd.file_checks.verdict.choices import Choices
+
+DATE_ORDER: Final = "date order"
+DURATION_UNIT: Final = "duration unit"
+COLUMN: Final = "column"
+FULL_MINUTES_MIN: Final = 5
+"""If this many calls all start at a full minute, the file has no seconds."""
+CONSECUTIVE_DAYS_MIN: Final = 3
+"""So many different dates within a month or two show the order of day and month."""
+BILLING_DAYS_MAX: Final = 62
+LABELS: Final = {
+    "start": "start", "answer": "answer", "end": "end", "called": "called number", "lrn": "LRN", "caller": "caller",
+    "call_id": "Call-ID", "status": "status", "direction": "direction", "charge": "charge", "billed": "billed duration",
+}  # fmt: skip
+"""The words for fields in reports."""
+
+
+class CallFile:
+    """One carrier's call file, and how it is read.
+
+    Attributes:
+        name: ``ours`` or ``theirs``.
+        file: the file's name, for messages.
+        roles: its columns by field.
+        talk_sources: possible sources of the calls' durations; the first one is used.
+        date_orders: for dates such as 10/12/26, the days in each possible order; the first one is used.
+        evidence: what the other file has shown, by ``called``, ``talk`` and ``dates``.
+        numbering: how the called numbers were dialled.
+    """
+
+    def __init__(self, db: DuckDBPyConnection, name: str, files: Files, folder: Path, choices: Choices) -> None:
+        """Open the file and find its columns. Raises ConfigError if it has no calls or lacks a necessary column."""
+        self._db, self.name, self.choices, self.own = db, name, choices, choices.for_side(name)
+        self.sheet = open_table(files, CALL_COLUMNS, folder, list(self.own.columns.values()))
+        self.file = Path(self.sheet.name).name
+        hint = "To name the columns of each file separately, use --ours-columns and --theirs-columns"
+        named = find_columns(
+            self.sheet.names, CALL_COLUMNS._replace(needed=()), self.own.columns, self.sheet.name, hint
+        )
+        self.sample = Sample(db, self.sheet, f"{name}_head")
+        if not self.sample.size:
+            raise InputError("the file contains no calls", where=self.sheet.name, expected="rows below the header")
+        self.roles = ColumnRoles(self.sample.columns, named, self.own.columns)
+        self.columns = self.roles.chosen
+        self._check_columns([self.sample.columns[place] for place in named.get("called", ())])
+        self.evidence: dict[str, str] = {}
+        self._time_sql: dict[str, str] = {}
+        self._numbers: dict[Column, list[str]] = {}
+        self.date_orders = self._find_date_orders()
+        self.use_date_order(next(iter(self.date_orders), ""))
+        self.talk_sources = find_talk_sources(
+            self.roles, self.own.duration_unit, is_given="talk" in self.own.columns, is_by_minute=self.is_by_minute
+        )
+        if not self.talk_sources:
+            raise self._missing("no duration or end time column found", "talk")
+        self.numbering = Numbering(DialPlan())
+        self.callers_plan, self.callers_country = DialPlan(), ""
+
+    def _missing(self, what: str, field: str) -> InputError:
+        columns = ", ".join(self.sheet.names)[:400]
+        hint = f"Specify the column with --columns {field}=NAME"
+        return InputError(what, where=self.sheet.name, actual=columns, hint=hint)
+
+    def _check_columns(self, named_called: Sequence[Column]) -> None:
+        """Raise InputError if the called number or the time is missing, or a column that the user named is unfit."""
+        if "called" not in self.columns and named_called:
+            raise InputError(
+                "the called number column contains no telephone numbers",
+                where=f"{self.sheet.name}, column {named_called[0].name}",
+                expected="e.g. +442079460101",
+                actual=next(iter(named_called[0].filled), "nothing"),
+                hint="Specify the correct column with --columns called=NAME",
+            )
+        if "called" not in self.columns:
+            raise self._missing("no called number column found", "called")
+        for field in CALL_TIMES:
+            if field in self.own.columns and field not in self.columns and (cells := self.roles.named(field)[0].filled):
+                where = f"{self.sheet.name}, column {self.own.columns[field]}"
+                raise InputError("invalid time", where=where, expected="e.g. 2026-12-10 10:00:00", actual=cells[0])
+        if not any(field in self.columns and self.columns[field].is_time for field in CALL_TIMES):
+            raise self._missing("no date and time column found", "start")
+
+    # -- times -------------------------------------------------------------------------------------------------------
+
+    @property
+    def _main_time(self) -> Column:
+        return next(self.columns[field] for field in CALL_TIMES if field in self.columns)
+
+    @cached_property
+    def is_by_minute(self) -> bool:
+        """Return whether the file has the times of its calls only in whole minutes."""
+        moments = self._main_time.moments()
+        is_plenty = len(moments) >= FULL_MINUTES_MIN or all(moment.step_ms >= MINUTE_MS for moment in moments)
+        return is_plenty and all(moment.ms % MINUTE_MS == 0 for moment in moments)
+
+    @property
+    def is_zoned(self) -> bool:
+        """Return whether the file says in which time zone its times are."""
+        return is_named_utc(self._main_time) or all(moment.is_zoned for moment in self._main_time.moments())
+
+    def _find_date_orders(self) -> dict[str, list[date]]:
+        column = self._main_time
+        orders = find_date_orders(column.time_cells[:FIRST_CELLS], self.choices.dates)
+        if orders:
+            # The first twelve days of a month do not show whether the month comes first: look at all days.
+            dates = self.sample.distinct(f"regexp_extract({column.sql}, '{NUMERIC_DATE}')")
+            orders = find_date_orders((text.strip(" T,") for text in dates), self.choices.dates) or orders
+        return dict(sorted(orders.items(), key=lambda order: max(order[1]) - min(order[1])))
+
+    def use_date_order(self, order: str) -> None:
+        """Read dates such as 10/12/26 in one of ``date_orders``."""
+        if not order:
+            return
+        self.date_orders = {order: self.date_orders[order]} | self.date_orders
+        self._time_sql.clear()
+        for column in (self.columns[field] for field in CALL_TIMES if field in self.columns):
+            column.prefer_date_order(order)
+
+    def time_sql(self, field: str) -> str:
+        """Return the SQL of a time of the call, such as ``answer``, in UTC milliseconds; null if the file lacks it."""
+        column = self.columns.get(field)
+        if column is None:
+            return "CAST(NULL AS BIGINT)"
+        if field not in self._time_sql:
+            zone = "UTC" if is_named_utc(column) else self.own.timezone
+            self._time_sql[field] = time_column_sql(
+                column.sql, column.time_cells, self.sample.distinct, column.date_order, zone
+            )
+        return self._time_sql[field]
+
+    def learn_other_time_formats(self) -> bool:
+        """Look for times in formats that the first rows do not have; return whether there are any."""
+        has_any = False
+        for field in (field for field in CALL_TIMES if field in self.columns and not self.sample.is_whole):
+            column = self.columns[field]
+            unread = self.sample.distinct(f"CASE WHEN ({self.time_sql(field)}) IS NULL THEN {column.sql} END", 100)
+            orders = find_date_orders(unread, self.choices.dates)
+            if len(orders) == 1 and not self.date_orders:
+                (column.date_order,) = orders
+            # Dates whose order is in doubt stay unreadable.
+            is_clear = len(orders) < 2 or bool(self.date_orders)
+            if readable := [cell.strip() for cell in unread if is_clear and column.read_time(cell)]:
+                column.time_cells = [*column.time_cells, *readable]
+                del self._time_sql[field]
+                has_any = True
+        return has_any
+
+    def days(self) -> tuple[date, date]:
+        """Return the first and the last day of the calls."""
+        first, last = (date.fromordinal(date(1970, 1, 1).toordinal() + ms // DAY_MS) for ms in self.time_range())
+        return first, last
+
+    def time_range(self) -> tuple[int, int]:
+        """Return when the first and the last call began, in milliseconds."""
+        time = next(self.time_sql(field) for field in CALL_TIMES if field in self.columns)
+        query = f"SELECT min(time), max(time) FROM (SELECT {time} AS time FROM {self.sheet.rows_sql()})"
+        first, last = self._db.execute(query).fetchone() or (0, 0)
+        return first or 0, last or 0
+
+    # -- durations and numbers ---------------------------------------------------------------------------------------
+
+    def talk_sql(self, source: TalkSource, *, is_whole_file: bool = False) -> str:
+        """Return the SQL of a source's milliseconds. is_whole_file: for any row, not only those like the first."""
+        if source.column is None or source.format is None:
+            return f"({self.time_sql('end')}) - ({self.time_sql(source.begun)})"
+        text, form = f"trim({source.column.sql})", source.format
+        if is_whole_file and form.spelled and not self.sample.is_whole:
+            form = form.for_cells(self.sample.distinct(text))
+        return form.sql(text)
+
+    def has_only_longer_durations(self) -> bool:
+        """Return whether the file has other columns of durations, all of which may include ringing or rounding."""
+        others = [is_longer for _, is_longer in other_columns(self.talk_sources)]
+        return bool(others) and all(others)
+
+    def sample_durations_ms(self) -> list[int | None]:
+        """Return the duration of each call in the sample."""
+        source = self.talk_sources[0]
+        return source.durations_ms if source.column else spans_ms(self.roles)
+
+    def dialled_numbers(self, column: Column | None) -> list[str]:
+        """Return the distinct numbers in the first rows of a column, as digits with or without a plus."""
+        if column is None:
+            return []
+        if column in self._numbers:
+            return self._numbers[column]
+        query = f"""SELECT DISTINCT {dialled_digits_sql(column.sql)} AS digits FROM {self.sample.head}
+            WHERE regexp_full_match(digits, '\\+?[0-9]{{1,24}}') ORDER BY hash(digits)"""
+        return self._numbers.setdefault(column, [digits for (digits,) in self._db.execute(query).fetchall()])
+
+    def choose_numbering(self, other: CallFile | None) -> None:
+        """Work out how the numbers were dialled. other: the other carrier's file."""
+        evidence = NumberEvidence(
+            self.file,
+            self.dialled_numbers(self.columns["called"]),
+            self.dialled_numbers(self.columns.get("caller")),
+            lambda: other.dialled_numbers(other.columns["called"]) if other else [],
+        )
+        self.numbering = evidence.choose(self.choices)
+        self.callers_plan = evidence.plan_for_callers(self.numbering.plan)
+        self.callers_country = evidence.callers_country
+
+    # -- what was decided --------------------------------------------------------------------------------------------
+
+    def column_option(self, field: str, column: Column) -> dict[str, dict[str, str]]:
+        """Return the choices that name a column."""
+        return {f"{self.name}_columns": {field: column.name}}
+
+    def guesses(self) -> Iterator[Guess]:
+        """Yield the choices between plausible readings of this file."""
+        yield from self._date_guesses()
+        yield from self._called_guesses()
+        if self.talk_sources[0].column is not None:
+            yield from self._talk_column_guesses()
+            yield from self._unit_guesses()
+        elif "end" not in self.own.columns:
+            yield from self._answer_time_guesses()
+        yield from self.numbering.guesses
+
+    def _date_guesses(self) -> Iterator[Guess]:
+        if len(self.date_orders) < 2:
+            return
+        (order, days), *others = self.date_orders.items()
+        spans = [(max(days) - min(days)).days for days in self.date_orders.values()]
+        evidence = self.evidence.get("dates", "")
+        if len(set(days)) >= CONSECUTIVE_DAYS_MIN and spans[0] <= min(BILLING_DAYS_MAX, min(spans[1:]) // 4):
+            evidence = evidence or "any other order would spread them over several months"
+        reading = f"dates in {self.file} are read {order.replace('-', ' ')}, starting on {min(days)}"
+        alternatives = tuple(Alternative(f"they start on {min(days)}", {"dates": name}) for name, days in others)
+        yield Guess(DATE_ORDER, reading, alternatives, evidence, {"dates": order})
+
+    def _called_guesses(self) -> Iterator[Guess]:
+        called, is_unnamed = self.columns["called"], "called" in self.roles.by_content
+        rivals = [
+            column
+            for column in self.roles.candidates["called"]
+            if column is not called
+            and (is_unnamed or column in self.roles.named_columns("called"))
+            and column.long_number_share >= called.long_number_share / 2
+            and not (column.cells == called.cells or (have_same_numbers(column, called) and not is_unnamed))
+        ]
+        if rivals:
+            alternatives = tuple(
+                Alternative(f"they are in {column.name}", self.column_option("called", column)) for column in rivals[:3]
+            )
+            reading = f"called numbers in {self.file} are taken from {called.name}"
+            confirm = self.column_option("called", called)
+            yield Guess(COLUMN, reading, alternatives, self.evidence.get("called", ""), confirm)
+
+    def _talk_column_guesses(self) -> Iterator[Guess]:
+        column, rivals = self.talk_sources[0].column, list(other_columns(self.talk_sources))
+        if column is None or not rivals:
+            return
+        evidence = self.evidence.get("talk", "")
+        if all(is_longer for _, is_longer in rivals):
+            evidence = evidence or "the other duration columns are never shorter, so they include ringing or rounding"
+        alternatives = tuple(
+            Alternative(f"they are in {source.column.name}", self.column_option("talk", source.column))
+            for source, is_longer in rivals[:3]
+            if source.column is not None and not is_longer
+        )
+        reading = f"durations in {self.file} are taken from {column.name}"
+        yield Guess(COLUMN, reading, alternatives, evidence, self.column_option("talk", column))
+
+    def _answer_time_guesses(self) -> Iterator[Guess]:
+        """Doubt the time from answer to end if a column has shorter durations, as when failed calls have an answer."""
+        spans = spans_ms(self.roles)
+        for source in self.talk_sources[1:2]:
+            pairs = [(span, talk or 0) for span, talk in zip(spans, source.durations_ms, strict=True) if span]
+            shorter = sum(talk < span - 2000 for span, talk in pairs)
+            is_named = source.evidence and "talk" not in self.roles.by_content
+            is_duration = is_named or sum(abs(talk - span) <= 1000 for span, talk in pairs) > len(pairs) / 2
+            if source.column is not None and is_duration and shorter > len(pairs) // 50:
+                other = Alternative(f"they are in {source.column.name}", self.column_option("talk", source.column))
+                reading = f"durations in {self.file} are calculated from the answer and end times"
+                end = self.columns["end"]
+                yield Guess(COLUMN, reading, (other,), confirm={} if end.is_joined else self.column_option("end", end))
+
+    def _unit_guesses(self) -> Iterator[Guess]:
+        source = self.talk_sources[0]
+        if self.own.duration_unit or (source.has_known_unit and not source.evidence):
+            return
+        field = "duration_unit" if self.name == "ours" else "theirs_duration_unit"
+        reading = f"durations in {self.file} are read {source.description}"
+        alternatives = tuple(
+            Alternative(f"they are {other.description}", {field: other.unit_option})
+            for other in other_units(self.talk_sources)
+        )
+        if alternatives and not source.evidence:
+            yield Guess(DURATION_UNIT, reading, alternatives, confirm={field: source.unit_option})
+        elif alternatives or source.unit_option not in {"seconds", "as written", "hours"}:
+            evidence = source.evidence or "any other unit would give implausible call durations"
+            yield Guess(DURATION_UNIT, reading, evidence=evidence)
+
+    def reading(self) -> FileReading:
+        """Return which column was taken for what."""
+        order = next(iter(self.date_orders), "").replace("-", " ")
+        columns = [
+            ColumnReading(
+                field,
+                label,
+                self.columns[field].name,
+                order if self.columns[field] is self._main_time else "",
+                tuple(c.name for c in self.roles.candidates.get(field, ()) if c is not self.columns[field]),
+            )
+            for field, label in LABELS.items()
+            if field in self.columns
+        ]
+        source = self.talk_sources[0]
+        others = (
+            other.column.name for other in self.talk_sources if other.column and other.column is not source.column
+        )
+        talk = source.column.name if source.column else ""
+        columns.append(ColumnReading("talk", "duration", talk, source.description, tuple(dict.fromkeys(others))))
+        return FileReading(self.name, self.file, self.sheet.names, tuple(columns), tuple(self.sheet.describe_parts()))

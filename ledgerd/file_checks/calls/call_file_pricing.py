@@ -1,0 +1,326 @@
+"""Reads call files and a price list into a temporary database, and prices the calls.
+
+For each file, the database has a table with its calls (``call_table``) and one with their prices (``rating``).
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, Self
+
+from ledger.errors import ConfigError
+from ledgerd.file_checks.calls.call_file import CallFile
+from ledgerd.file_checks.calls.call_selection import exclude_calls, select_own_calls, selection_sql
+from ledgerd.file_checks.calls.call_table import CallTable, load_call_table
+from ledgerd.file_checks.calls.doubts import find_doubts
+from ledgerd.file_checks.calls.time_zones import ZONE_MS_MAX, zone_guesses
+from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE, SECONDS, Totals
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.file_checks.verdict.progress import report_progress
+from ledgerd.file_checks.verdict.reconciliation import (
+    CALL_KINDS,
+    INTERNAL,
+    NOT_ANSWERED,
+    OUTSIDE_PERIOD,
+    RATED,
+    REPEATED,
+    WITHOUT_RATE,
+    Part,
+    Reconciliation,
+)
+from ledgerd.rating.call_matching import remove_duplicates
+from ledgerd.rating.decks.price_conditions import CURRENCY_TIME_ZONES, HOURS, PriceListConditions, condition_name_sql
+from ledgerd.rating.decks.price_list import PriceList, load_price_list
+from ledgerd.rating.decks.sql_rating import price_calls
+from ledgerd.runtime.count_format import format_count
+from ledgerd.tables.guesses import Alternative, Guess
+from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
+from ledgerd.tables.table_file import Files, refuse_long_lines
+from ledgerd.tables.time_columns import format_utc
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+    from ledgerd.tables.file_reading import FileReading
+
+RATING_BY_LRN: Final = "rating by LRN"
+PORTED_RATE_FACTOR: Final = 20
+"""A ported number may cost this many times the average rate."""
+MEMORY_MIB: Final = 3_000
+"""Default memory limit of DuckDB; half of the machine's memory if that is less."""
+
+
+class PricedFiles:
+    """Reads and prices the calls of one or two carriers. Close it to delete the temporary files.
+
+    Attributes:
+        db: the DuckDB database.
+        country: the calling code of our national numbers, given or recognised; empty if there is none.
+        price_list: describes the price list; without a currency and prices if there is none.
+        sides: the table of calls of each file, by ``ours`` and ``theirs``.
+        conditions: the conditions on which prices depend, such as the hour.
+        has_callers: prices depend on the caller's number.
+        calls_by_condition: for each file, the number of calls that meet each price condition.
+    """
+
+    def __init__(
+        self, files: Mapping[str, Files], price_list: Files | None, choices: Choices, *, has_details: bool = False
+    ) -> None:
+        """Read and price the calls of each side. Raises ConfigError that names the file, column or line.
+
+        has_details: also store each call's rate, billed seconds and whole caller number.
+        """
+        import duckdb
+
+        self.choices, self._has_details = choices.checked(), has_details
+        self._guesses: list[Guess] = []
+        self._has_period = False
+        self._zone_offset_ms = 0
+        self._folder = Path(tempfile.mkdtemp(prefix="ledger-settle-"))
+        self.db: DuckDBPyConnection = duckdb.connect()
+        try:
+            with refuse_long_lines():
+                self._load_and_price(files, price_list)
+        except duckdb.OutOfMemoryException as error:
+            self.close()
+            raise ConfigError(
+                "not enough memory", where="--memory-mib", actual=error, hint="Raise the memory limit"
+            ) from None
+        except duckdb.IOException as error:
+            self.close()
+            raise ConfigError(
+                "cannot read the input files, or there is no space for temporary files",
+                where=str(self._folder),
+                actual=error,
+            ) from None
+        except BaseException:
+            self.close()
+            raise
+
+    def _load_and_price(self, files: Mapping[str, Files], price_list: Files | None) -> None:
+        choices = self.choices
+        self.db.execute(f"""SET memory_limit = '{choices.memory_mib or _default_memory_mib()}MiB'; SET TimeZone = 'UTC';
+            SET threads = {os.cpu_count() or 1}; SET temp_directory = '{self._folder}/spill'""")
+        report_progress("Detecting the columns")
+        opened = {}
+        for name, paths in files.items():
+            with name_option_in_hints(f"--{name}-columns"):
+                opened[name] = CallFile(self.db, name, paths, self.new_temporary_folder(name), choices)
+        extras = self._choose_columns(opened)
+        for file in opened.values():
+            file.choose_numbering(next((other for other in opened.values() if other is not file), None))
+        self.country = opened["ours"].numbering.plan.country
+        self.price_list = PriceList("", (), ()) if price_list is None else self._load_deck(price_list, opened["ours"])
+        self.has_callers = not set(self.price_list.conditions) <= set(HOURS)
+        for name, condition in selection_sql(list(opened.values()), choices.where).items():
+            extras[name]["is_selected"] = condition
+        report_progress("Reading the calls")
+        self.sides: dict[str, CallTable] = {}
+        for name, file in opened.items():
+            with name_option_in_hints(f"--{name}-columns"):
+                has_callers = self.has_callers or self._has_details
+                self.sides[name] = load_call_table(self.db, file, extras[name], has_callers=has_callers)
+        report_progress("Matching and rating the calls" if len(opened) > 1 else "Rating the calls")
+        self._prepare_calls()
+        self._price()
+
+    def _load_deck(self, price_list: Files, ours: CallFile) -> PriceList:
+        with name_option_in_hints("--price-columns"):
+            return load_price_list(
+                self.db,
+                price_list,
+                self.new_temporary_folder("price_list"),
+                columns=self.choices.price_columns,
+                currency=self.choices.currency,
+                dates=self.choices.dates,
+                time_range=ours.time_range,
+                terms=self.choices.deck_terms(),
+            )
+
+    def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:
+        """Make the last choices among columns; return the SQL of further values to read from each file, by name."""
+        return {name: {} for name in opened}
+
+    def _prepare_calls(self) -> None:
+        """Leave out the rows that are repeated or not the supplier's, before the calls are priced."""
+        for name, side in self.sides.items():
+            self._guesses += select_own_calls(self.db, side, self.choices.direction, self.choices.where)
+            remove_duplicates(self.db, name)
+
+    def _price(self) -> None:
+        deck, is_by_lrn = self.price_list, self._choose_rated_number()
+        zone = self.choices.timezone or CURRENCY_TIME_ZONES.get(deck.currency, "UTC")
+        self.conditions = PriceListConditions(deck.conditions, deck.region, zone, self.choices.holiday)
+        condition = condition_name_sql(self.db, self.conditions)
+        # A number without its country code would be rated as one of another country.
+        dialled = "CASE WHEN NOT is_national THEN number END"
+        number = f"coalesce(lrn, {dialled})" if is_by_lrn else dialled
+        self.calls_by_condition = {
+            name: price_calls(self.db, name, deck, condition, has_details=self._needs_details(name), number=number)
+            for name in self.sides
+        }
+
+    def _needs_details(self, _side: str) -> bool:
+        return self._has_details
+
+    def _choose_rated_number(self) -> bool:
+        """Return whether calls are rated by their location routing number. Raises ConfigError if no file has it."""
+        having = [name for name, side in self.sides.items() if "lrn" in side.file.columns]
+        choice, is_stated = self.choices.rate_by, self.price_list.is_by_lrn
+        advice = "specify the column with --columns lrn=NAME"
+        if choice == "lrn" and not having:
+            raise ConfigError("no call file has an LRN column", where="--rate-by", hint=advice.capitalize())
+        if not choice and is_stated and not having:
+            reading = "the rate deck uses LRNs, but no call file has an LRN column, so ported numbers may be misrated"
+            self._guesses.append(Guess(RATING_BY_LRN, f"{reading}: {advice}, or confirm with --rate-by number"))
+        elif not choice and is_stated:
+            self._guesses.append(Guess(RATING_BY_LRN, "calls are rated by LRN", evidence="the rate deck specifies it"))
+        elif not choice and having and self.price_list.lengths:
+            other = Alternative("the supplier rates by LRN", {"rate_by": "lrn"})
+            reading = "calls are rated by the dialled number"
+            self._guesses.append(Guess(RATING_BY_LRN, reading, (other,), confirm={"rate_by": "number"}))
+        if not having or not (choice == "lrn" if choice else is_stated):
+            return False
+        for name in self.sides.keys() - having:
+            self._copy_routing_numbers(having[0], name)
+        return True
+
+    def _copy_routing_numbers(self, source: str, name: str) -> None:
+        """Give the calls of a file without LRNs those that the other file has for the same numbers."""
+        self.db.execute(f"""ALTER TABLE {name} ADD COLUMN lrn BIGINT;
+            UPDATE {name} SET lrn = ported.lrn
+            FROM (SELECT number, mode(lrn) AS lrn FROM {source} GROUP BY number) ported
+            WHERE ported.number = {name}.number""")
+        is_unknown = f"number // 10000000000 = 1 AND number NOT IN (SELECT number FROM {source})"
+        count, talk_ms, total_ms = self.first_row(f"""SELECT count(*) FILTER ({is_unknown}),
+            sum(talk_ms) FILTER ({is_unknown}), sum(talk_ms) FROM {name} WHERE talk_ms > 0""")
+        if count and talk_ms * PORTED_RATE_FACTOR > MATERIAL_SHARE * total_ms:
+            calls = f"{format_count(count, 'call')} found only in {self.sides[name].file.file}"
+            self._guesses.append(Guess(RATING_BY_LRN, f"the LRN is unknown for {calls}, so the dialled number is used"))
+
+    # -- results -----------------------------------------------------------------------------------------------------
+
+    def restrict_to_period(self, start_ms: int, end_ms: int) -> None:
+        """Leave out the calls that were answered, or else began, before ``start_ms`` or from ``end_ms`` on."""
+        self._has_period = True
+        self._exclude_outside(f"NOT BETWEEN {start_ms} AND {end_ms - 1}")
+        for name in self.sides:
+            self.db.execute(f"DELETE FROM {name}_price WHERE row IN (SELECT row FROM {name}_excluded)")
+
+    def _exclude_outside(self, is_outside: str) -> None:
+        for name in self.sides:
+            rows = f"SELECT row FROM {name} WHERE coalesce(answer_ms, start_ms) {is_outside}"
+            exclude_calls(self.db, name, OUTSIDE_PERIOD, rows)
+
+    def reconciliations(self) -> list[Reconciliation]:
+        """Return what became of the rows of each call file."""
+        reconciliations = []
+        for name, side in self.sides.items():
+            # Calls to extensions are still here if the file has no others.
+            extensions = f"SELECT row FROM {name} WHERE number < {10**EXTENSION_DIGITS_MAX}"
+            is_internal = f"row IN ({extensions})" if self.price_list.lengths else "FALSE"
+            rows = self.db.execute(f"""SELECT kind, count(*), coalesce(sum(seconds), 0) FROM (
+                SELECT CASE WHEN price IS NOT NULL THEN '{RATED}' WHEN {is_internal} THEN '{INTERNAL}'
+                    ELSE '{WITHOUT_RATE}' END AS kind, seconds FROM {name}_price
+                UNION ALL SELECT '{NOT_ANSWERED}', 0 FROM {name} WHERE answer_ms IS NULL
+                UNION ALL SELECT '{REPEATED}', (talk_ms + 999) // 1000 FROM {name}_twice
+                UNION ALL SELECT kind, seconds FROM {name}_excluded) GROUP BY kind""").fetchall()
+            parts = {row[0]: Part(*row) for row in rows}
+            ordered = tuple(parts.get(kind, Part(kind, 0, 0)) for kind in CALL_KINDS)
+            reconciliations.append(Reconciliation(side.file.file, side.rows, ordered))
+        return reconciliations
+
+    def guesses(self) -> list[Guess]:
+        """Return the choices between plausible readings that were made, and the doubts that cannot be priced."""
+        files = {name: side.file for name, side in self.sides.items()}
+        guesses = [*(guess for file in files.values() for guess in file.guesses()), *self._guesses]
+        has_rate_change = self._has_rate_change()
+        if has_rate_change or self._has_period or not set(self.price_list.conditions).isdisjoint(HOURS):
+            guesses += zone_guesses(files, self.choices, self._zone_offset_ms, has_rate_change=has_rate_change)
+        if self.has_callers and not any("caller" in file.columns for file in files.values()):
+            reading = "the rates depend on the caller, but no call file contains caller numbers"
+            guesses.append(Guess("callers", f"{reading}: specify the column with --columns caller=NAME"))
+        return [*guesses, *self.price_list.guesses, *find_doubts(self)]
+
+    def _has_rate_change(self) -> bool:
+        """Return whether a rate begins or ends during the calls, in any time zone."""
+        first, last = self.first_row("SELECT min(answer_ms), max(answer_ms) FROM ours")
+        if first is None or not self.price_list.lengths:
+            return False
+        near = f"BETWEEN {first - ZONE_MS_MAX} AND {last + ZONE_MS_MAX}"
+        return bool(self.first_row(f"SELECT count(*) FROM price_list WHERE from_ms {near} OR until_ms {near}")[0])
+
+    def totals(self) -> Totals:
+        """Return the results that a guess may move."""
+        column, noun = ("price", "amount") if self.price_list.lengths else ("seconds", "duration")
+        amounts = {
+            f"{name.removesuffix('s')} {noun}": self.first_row(f"SELECT coalesce(sum({column}), 0) FROM {name}_price")[
+                0
+            ]
+            for name in self.sides
+        }
+        return Totals(amounts, self.price_list.currency if self.price_list.lengths else SECONDS)
+
+    def readings(self) -> list[FileReading]:
+        """Return how each call file and rate deck was read."""
+        return [*(side.file.reading() for side in self.sides.values()), *self.price_list.readings]
+
+    def new_temporary_folder(self, name: str) -> Path:
+        """Return a new folder for temporary files."""
+        return Path(tempfile.mkdtemp(prefix=name, dir=self._folder))
+
+    @property
+    def title(self) -> str:
+        """Return a title with the names of the files and the days of the calls."""
+        begun = "coalesce(start_ms, answer_ms)"
+        names = " and ".join(side.file.file for side in self.sides.values())
+        first, last = self.first_row(f"SELECT min({begun}), max({begun}) FROM ours")
+        if first is None:
+            return names
+        first_day, last_day = format_utc(first)[:10], format_utc(last)[:10]
+        days = f"on {first_day}" if first_day == last_day else f"from {first_day} to {last_day}"
+        return f"{names}: calls {days}"
+
+    def first_row(self, query: str) -> Any:
+        """Return the first row of a query's result."""
+        return self.db.execute(query).fetchone()
+
+    def close(self) -> None:
+        """Delete the temporary files; calling it again does nothing."""
+        self.db.close()
+        shutil.rmtree(self._folder, ignore_errors=True)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def rate_calls(ours: Files, price_list: Files, choices: Choices) -> PricedFiles:
+    """Read and rate our calls alone, with each call's rate and billed seconds. Close the result. Raises ConfigError."""
+    return PricedFiles({"ours": ours}, price_list, choices, has_details=True)
+
+
+@contextmanager
+def name_option_in_hints(option: str) -> Iterator[None]:
+    """Replace ``--columns`` by ``option``, such as ``--ours-columns``, in the hints of errors.
+
+    This applies to each ConfigError that is raised in the ``with`` block.
+    """
+    try:
+        yield
+    except ConfigError as error:
+        error.hint = error.hint.replace("--columns", option)
+        error.args = (error.sentence(),)
+        raise
+
+
+def _default_memory_mib() -> int:
+    """Return the default memory for DuckDB: at most half of the machine's."""
+    return min(MEMORY_MIB, os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") >> 21)

@@ -1,0 +1,82 @@
+"""Reads the words with which call files state a call's outcome and direction, in the usual languages."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL
+
+if TYPE_CHECKING:
+    from ledgerd.file_checks.calls.column_contents import Column
+
+OUTBOUND: Final = "outbound"
+_DIRECTIONS: Final = {
+    INBOUND: r"i|in|inc|incoming.*|inbound.*|received|terminating|.*[_ -]in|.*[_ -]inbound|eingehend.*|ankommend"
+    r"|entrante?|entrada|in entrata|inkomend|przychodz.*|входящ.*|呼入",
+    OUTBOUND: r"o|out|outgoing.*|outbound.*|dial+ed|originating|trunking-terminating|.*[_ -]out|.*[_ -]outbound"
+    r"|ausgehend.*|abgehend|sortant|saliente|salida|sa[ií]da|uscente|in uscita|uitgaand|wychodz.*|исходящ.*|呼出",
+    INTERNAL: r"internal|intern[eoa]?|внутренн.*",
+}
+AMBIGUOUS_DIRECTION: Final = re.compile("terminating|originating", re.IGNORECASE)
+"""A mobile network terminates inbound calls, a wholesale carrier outbound ones."""
+INBOUND_CONTEXT: Final = re.compile(r"from-(?:pstn|trunk|did|ext).*|ext-did.*|public|.*(?:incoming|inbound).*")
+"""Dial plan contexts in which a PBX receives calls, but a transit switch all of them."""
+_SIP_CODE: Final = re.compile(r"([1-6][0-9]{2})(?: \D*)?")
+_YES_OR_NO: Final = re.compile(r"yes|no|true|false|[ytnf]|ja|nein", re.IGNORECASE)
+_ANSWERED_FLAG: Final = re.compile(r"answer|success|connected", re.IGNORECASE)
+_ANSWERED: Final = (
+    r"answer(?:ed)?|connected|beantwortet|angenommen|verbunden|r[ée]pondu|contestad[ao]|atendida|risposta|beantwoord"
+    r"|отвечен\pL*"
+)
+_SUCCESS: Final = re.compile(
+    _ANSWERED.replace(r"\pL", r"\w") + "|ok|success|successful|completed|normal", re.IGNORECASE
+)
+_NOT_ANSWERED: Final = (
+    r"no.?ans|unans|busy|fail|cancel|reject|missed|congest|not |error|abandon|besetzt|nicht |keine |verpasst|occup|"
+    r"non |sans |manqu|ocupad|no contest|sin resp|não |perdid|bezet|niet |занят|нет |не |пропущ"
+)
+TIMED_OUT: Final = r"^44$|\b(?:102|0x66)\b|time.?out|timed.?out|timer.?expir|rtp.?conn\w*.broken"
+"""How platforms say that a timer ended an answered call: the Q.850 cause, 44 for Asterisk's ``rtp_timeout``,
+``RECOVERY_ON_TIMER_EXPIRE`` and ``MEDIA_TIMEOUT`` of FreeSWITCH, ``Lifetime Timeout`` of OpenSIPS, ``Idle-Timeout`` in
+RADIUS, and AudioCodes' ``RTP_CONN_BROKEN``.
+"""
+
+
+def direction_of(text: str) -> str:
+    """Return INBOUND, OUTBOUND or INTERNAL for a cell, or an empty string."""
+    return next((name for name, words in _DIRECTIONS.items() if re.fullmatch(words, text, re.IGNORECASE)), "")
+
+
+def direction_sql(column: Column) -> str:
+    """Return the SQL for ``direction_of``, with null for an unknown direction."""
+    cases = (
+        f"WHEN regexp_full_match(trim({column.sql}), '{words}', 'i') THEN '{name}'"
+        for name, words in _DIRECTIONS.items()
+    )
+    return f"CASE {' '.join(cases)} END"
+
+
+def has_answer_status(column: Column, *, is_named: bool) -> bool:
+    """Return whether a column says which calls were answered. is_named: its name suggests a status."""
+    return bool(is_answered_sql(column, is_named=is_named))
+
+
+def is_answered_sql(column: Column, *, is_named: bool = True) -> str:
+    """Return SQL that says whether a call was answered, or is null; empty if the column does not show it."""
+    text = f"trim({column.sql})"
+    if column.mostly(_SIP_CODE.fullmatch):
+        codes = [int(match[1]) for cell in column.filled if (match := _SIP_CODE.fullmatch(cell))]
+        # Dial codes and extensions have three digits too, but are not 200 or a failure.
+        is_sip = all(code in {200, 202, 302} or code >= 400 for code in codes) and (200 in codes or is_named)
+        is_sip = is_sip and (200 in codes or "sip" in column.name.lower())
+        return f"try_cast(left({text}, 3) AS INTEGER) BETWEEN 200 AND 299" if is_sip else ""
+    is_flag = column.values <= {"0", "1"} and _ANSWERED_FLAG.search(column.name)
+    if is_named and column.filled and (is_flag or column.mostly(_YES_OR_NO.fullmatch)):
+        return f"CASE WHEN {text} <> '' THEN lower({text}[1]) IN ('y', 't', 'j', '1') END"
+    if not any(map(_SUCCESS.fullmatch, column.values)):
+        return ""
+    if not (is_named or any(re.search(_NOT_ANSWERED, cell, re.IGNORECASE) for cell in column.values)):
+        return ""
+    return f"""CASE WHEN regexp_matches({text}, '{_NOT_ANSWERED}', 'i') THEN FALSE
+        WHEN regexp_full_match({text}, '{_ANSWERED}', 'i') THEN TRUE END"""

@@ -1,0 +1,261 @@
+"""Loads one carrier's call file into an SQL table, which has the same columns for each file.
+
+The table, ``ours`` or ``theirs``, has a row for each call attempt:
+
+    row           position in the file, from 0
+    start_ms      when it began, by the carrier's clock; null if only the answer is known
+    answer_ms     null: not answered
+    talk_ms       0: not answered
+    rang_ms       ringing time, until the answer or the end of an unanswered call; null if unknown
+    number        called number in international format
+    is_national   the number lacks its country code
+    call_key      hash of the Call-ID, null if there is none
+    caller        last digits of the calling number, null if unknown
+    is_timed_out  a timer ended the call, because its BYE was lost
+    caller_number on request: the caller's whole number; -1 if its country is unknown
+    lrn           if the file has them: the location routing number
+
+``ours_text`` has further values of each row, by ``rowid``: ``call_id``, ``direction``, ``charge``, ``billed_ms``, and
+``group_0`` and so on for columns that may name a trunk. Rows that are not calls to the supplier move to
+``ours_excluded``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from ledger.errors import InputError
+from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.file_checks.calls.call_labels import TIMED_OUT, direction_sql, is_answered_sql
+from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
+from ledgerd.rating.call_matching import RINGING_MS_MAX
+from ledgerd.tables.cell_lookup import NO_VALUE
+from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX, dialled_digits_sql, last_digits_sql
+from ledgerd.tables.time_columns import NO_TIME
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+    from ledgerd.file_checks.calls.call_file import CallFile
+    from ledgerd.file_checks.calls.column_contents import Column
+    from ledgerd.tables.table_file import TableFile
+
+TALK_MS_MAX: Final = 31 * DAY_MS
+"""A longer duration counts as unreadable."""
+TOTAL_ROWS_MAX: Final = 2
+NOT_A_CALL: Final = "with neither a time nor a called number"
+"""Such rows are totals, titles or repeated headers."""
+_CHANNEL_SUFFIX: Final = "-[0-9a-f]{8}(;[12])?$"
+"""What Asterisk appends to the name of a trunk to name a channel."""
+
+
+class CallTable(NamedTuple):
+    """Describes the SQL table with one carrier's calls."""
+
+    file: CallFile
+    rows: int
+    """Number of rows in the file that are not empty."""
+    groups: tuple[Column, ...]
+    """The columns ``group_0`` and so on."""
+    has_ringing: bool
+    """The duration includes ringing: unanswered calls have one as well."""
+
+    @property
+    def sheet(self) -> TableFile:
+        """Return the file's table."""
+        return self.file.sheet
+
+
+def load_call_table(
+    db: DuckDBPyConnection, file: CallFile, extras: Mapping[str, str], *, has_callers: bool
+) -> CallTable:
+    """Load a file into the table ``ours`` or ``theirs``. Raises InputError if no row is a call.
+
+    extras: SQL of further columns of ``ours_text``, by name; ``is_selected`` is the user's ``--where``.
+    has_callers: with the callers' whole numbers.
+    """
+    name, groups = file.name, tuple(file.roles.group_columns())
+    kept = {
+        "call_id": file.columns["call_id"].sql if "call_id" in file.columns else "NULL::VARCHAR",
+        "direction": direction_sql(file.columns["direction"]) if "direction" in file.columns else "NULL::VARCHAR",
+        **{
+            f"group_{place}": f"regexp_replace(coalesce(trim({column.sql}), ''), '{_CHANNEL_SUFFIX}', '-*')"
+            for place, column in enumerate(groups)
+        },
+        **extras,
+    }
+    values = _read_rows(db, file, kept, has_callers=has_callers)
+    rows, timeless = db.execute(f"""SELECT count(*), count(*) FILTER (is_time_invalid) FROM {name}_text""").fetchall()[
+        0
+    ]
+    if timeless > TOTAL_ROWS_MAX and file.learn_other_time_formats():
+        _read_rows(db, file, kept, has_callers=has_callers)
+    _create_call_table(db, file, [column for column in ("caller_number", "lrn") if column in values])
+    _exclude_rows(db, file, has_selection="is_selected" in extras)
+    is_by_column = file.talk_sources[0].column is not None
+    query = f"SELECT median(talk_read) > 0 FROM {name}_text WHERE NOT says_answered"
+    has_ringing = is_by_column and "status" in file.columns and db.execute(query).fetchone() == (True,)
+    for column in values:
+        db.execute(f"ALTER TABLE {name}_text DROP COLUMN {column}")
+    return CallTable(file, rows, groups, has_ringing)
+
+
+def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], *, has_callers: bool) -> list[str]:
+    """Read the file into the table ``ours_text``; return the names of the columns other than ``kept``."""
+    columns, null, has_lrn = file.columns, "CAST(NULL AS VARCHAR)", "lrn" in file.columns
+    # Even beside the times of answer and end, a duration shows when summer time began or ended during a call.
+    talk = next((source for source in file.talk_sources if source.column is not None), None)
+    read = {
+        "start_read": file.time_sql("start"),
+        "answer_read": file.time_sql("answer"),
+        "end_read": file.time_sql("end"),
+        "talk_read": file.talk_sql(talk, is_whole_file=True) if talk else "CAST(NULL AS BIGINT)",
+        **{
+            f"{field}_digits": dialled_digits_sql(columns[field].sql) if field in columns else null
+            for field in ("called", *(["caller"] if has_callers else []), *(["lrn"] if has_lrn else []))
+        },
+    }
+    causes = (f"regexp_matches({column.sql}, '{TIMED_OUT}', 'i')" for column in file.roles.named_columns("cause"))
+    caller, call_id = columns.get("caller"), kept["call_id"]
+    values = {
+        **{name: name for name in ("start_read", "answer_read", "end_read", "talk_read")},
+        "number": file.numbering.plan.sql("called_digits"),
+        "call_key": f"CASE WHEN {call_id} <> '' THEN hash({call_id}) END",
+        "caller": last_digits_sql(caller.sql, caller.filled) if caller else null,
+        "says_answered": is_answered_sql(columns["status"]) if "status" in columns else "CAST(NULL AS BOOLEAN)",
+        "is_timed_out": " OR ".join(causes) or "FALSE",
+        "is_time_invalid": _is_time_invalid_sql(file),
+        "is_talk_invalid": _is_talk_invalid_sql(file),
+    }
+    if has_callers:
+        values["caller_number"] = (
+            f"nullif({file.callers_plan.sql('caller_digits')}, 0)" if caller else "CAST(-1 AS BIGINT)"
+        )
+    if has_lrn:
+        values["lrn"] = (
+            "try_cast('1' || nullif(regexp_extract(lrn_digits, '^\\+?1?([2-9][0-9]{9})$', 1), '') AS BIGINT)"
+        )
+    used = ["c0", *(column.sql for field, column in columns.items() if field in {"start", "answer", "end", "called"})]
+    db.execute(f"""
+        CREATE OR REPLACE TABLE {file.name}_text AS
+        SELECT {", ".join(f"{sql} AS {name}" for name, sql in (*kept.items(), *values.items()))}
+        FROM (SELECT *, {", ".join(f"{sql} AS {name}" for name, sql in read.items())} FROM {file.sheet.rows_sql()}
+            WHERE coalesce({", ".join(used)}) IS NOT NULL)
+    """)
+    return list(values)
+
+
+def _is_time_invalid_sql(file: CallFile) -> str:
+    """Return the SQL condition for a row without any time, or whose answer or needed end cannot be read."""
+    needed = ["answer", *(["end"] if file.talk_sources[0].column is None else [])]
+    invalid = (
+        f"CASE WHEN {field}_read IS NULL "
+        f"THEN NOT regexp_full_match(trim({file.columns[field].sql}), '{NO_TIME}', 'i') END"
+        for field in needed
+        if field in file.columns
+    )
+    return f"coalesce({' OR '.join(['coalesce(start_read, answer_read, end_read) IS NULL', *invalid])}, FALSE)"
+
+
+def _is_talk_invalid_sql(file: CallFile) -> str:
+    column = file.talk_sources[0].column
+    if column is None:
+        return "FALSE"
+    is_text = f"NOT regexp_full_match(trim({column.sql}), '{NO_VALUE}', 'i')"
+    return f"coalesce(CASE WHEN talk_read IS NULL THEN {is_text} ELSE abs(talk_read) > {TALK_MS_MAX} END, FALSE)"
+
+
+def _create_call_table(db: DuckDBPyConnection, file: CallFile, optional: list[str]) -> None:
+    has_answer, source = "answer" in file.columns, file.talk_sources[0]
+    # A file with neither answer times nor durations only has the time from start to end.
+    is_whole = not has_answer and source.column is None
+    is_answered = "FALSE" if has_answer else "end_ms > start_read" if is_whole else "talk_read > 0 OR says_answered"
+    answer = "start_read" if is_whole else "coalesce(end_ms - talk_read, start_read)"
+    # A file with a single time does not show how long a call rang: the difference is 0.
+    rang = "(coalesce(answer_ms, end_ms) - start_ms)"
+    more = {"caller_number": "CASE WHEN caller_number < 0 THEN -1 ELSE caller_number END AS caller_number"}
+    db.execute(f"""
+        CREATE TABLE {file.name} AS
+        WITH dated AS (
+            SELECT rowid AS row, *, {_after_midnight_sql(file, "answer")} AS answered,
+                {_after_midnight_sql(file, "end")} AS end_ms
+            FROM {file.name}_text
+        ),
+        timed AS (
+            SELECT *,
+                coalesce(start_read, CASE WHEN answered IS NULL THEN end_ms - coalesce(talk_read, 0) END) AS start_ms,
+                CASE WHEN NOT says_answered THEN NULL WHEN answered IS NOT NULL THEN answered
+                     WHEN {is_answered} THEN {answer} END AS answer_ms
+            FROM (SELECT * REPLACE (CASE WHEN NOT is_talk_invalid THEN talk_read END AS talk_read) FROM dated)
+        )
+        SELECT row, coalesce(start_ms, CASE WHEN answer_ms IS NULL THEN answered END) AS start_ms, answer_ms,
+            {_talk_sql(is_by_column=source.column is not None)} AS talk_ms,
+            {rang if has_answer else f"nullif({rang}, 0)"} AS rang_ms,
+            abs(number) AS number, number < {10**EXTENSION_DIGITS_MAX} AS is_national,
+            call_key, caller, is_timed_out
+            {"".join(f", {more.get(column, column)}" for column in optional)}
+        FROM timed
+    """)
+
+
+def _after_midnight_sql(file: CallFile, field: str) -> str:
+    """Return the SQL of the answer or end. If it has only a time of day, it may be on the day after the start."""
+    if field in file.columns and file.columns[field].is_joined:
+        return f"{field}_read + CASE WHEN {field}_read < start_read - {2 * HOUR_MS} THEN {DAY_MS} ELSE 0 END"
+    return f"{field}_read"
+
+
+def _talk_sql(*, is_by_column: bool) -> str:
+    """Return the SQL of the talk time in milliseconds, 0 for unanswered calls.
+
+    is_by_column: use the column of durations. Otherwise use the time from answer to end, corrected if summer time began
+    or ended during the call.
+    """
+    if is_by_column:
+        return "CASE WHEN answer_ms IS NULL THEN 0 ELSE greatest(coalesce(talk_read, end_ms - answer_ms, 0), 0) END"
+    # A call that ends up to an hour before its answer, or lasts an hour too long, includes a change of summer time.
+    return f"""CASE WHEN answer_ms IS NULL THEN 0
+        WHEN end_ms - answer_ms BETWEEN {-HOUR_MS} AND -1000 THEN end_ms - answer_ms + {HOUR_MS}
+        WHEN talk_read > 0 AND end_ms - answer_ms - talk_read BETWEEN {HOUR_MS - RINGING_MS_MAX} AND {HOUR_MS + 1000}
+            THEN greatest(end_ms - answer_ms - {HOUR_MS}, 0)
+        ELSE greatest(coalesce(end_ms - answer_ms, talk_read, 0), 0) END"""
+
+
+def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool) -> None:
+    """Move rows that are unreadable, not selected or internal to ``ours_excluded``. Raises InputError."""
+    name, has_no_number = file.name, f"coalesce(number, 0) < {10**EXTENSION_DIGITS_MAX}"
+    why = f"""CASE WHEN is_time_invalid AND ({has_no_number}) THEN '{NOT_A_CALL}'
+        WHEN is_time_invalid THEN 'without a valid time' WHEN number IS NULL THEN 'without a called number'
+        WHEN is_talk_invalid THEN 'with an invalid duration' END"""
+    # Two files that have nothing but extensions can still be compared.
+    has_external = db.execute(f"SELECT max(number) >= {10**EXTENSION_DIGITS_MAX} FROM {name}").fetchone() == (True,)
+    is_internal = (
+        "number = 0"
+        if file.choices.direction == "all" or not has_external
+        else f"{has_no_number} OR direction = '{INTERNAL}'"
+    )
+    kind = f"""CASE WHEN why IS NOT NULL THEN '{UNREADABLE}'
+        {f"WHEN NOT is_selected THEN '{OTHER_TRUNK}'" if has_selection else ""}
+        WHEN {is_internal}
+            THEN CASE WHEN direction = '{INBOUND}' THEN '{INBOUND}' ELSE '{INTERNAL}' END END"""
+    db.execute(f"""
+        CREATE TABLE {name}_excluded AS
+        WITH excluded AS (
+            SELECT row, {kind} AS kind, why
+            FROM (SELECT rowid AS row, * REPLACE (abs(number) AS number), {why} AS why FROM {name}_text)
+            WHERE kind IS NOT NULL
+        )
+        SELECT row, kind, why, CASE WHEN why = '{NOT_A_CALL}' THEN 0 ELSE (talk_ms + 999) // 1000 END AS seconds
+        FROM {name} JOIN excluded USING (row);
+        DELETE FROM {name} WHERE row IN (SELECT row FROM {name}_excluded)
+    """)
+    if db.execute(f"SELECT count(*) FROM {name}").fetchone() == (0,):
+        counts = db.execute(f"SELECT count(*), coalesce(why, kind) FROM {name}_excluded GROUP BY ALL").fetchall()
+        raise InputError(
+            "none of the rows can be read as a call",
+            where=file.sheet.name,
+            expected="a called number and a time",
+            actual=", ".join(f"{count} {reason}" for count, reason in counts),
+            hint="Specify the columns: --columns called=NAME --columns start=NAME",
+        )

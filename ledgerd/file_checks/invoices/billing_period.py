@@ -1,0 +1,269 @@
+"""Finds the billing period in the text of an invoice, as people write it.
+
+A period is two dates joined by a word or a dash, dates labelled as its start and end, or the name of a month. The dates
+on which the invoice was issued and is due are not part of it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
+from functools import lru_cache
+from itertools import pairwise
+from typing import Final, NamedTuple
+from zoneinfo import ZoneInfo
+
+from ledgerd.rating.periods import parse_period
+
+DAY: Final = timedelta(days=1)
+PERIOD_MAX: Final = timedelta(days=370)
+
+_MONTH_NAMES: Final = (
+    "january jan januar jänner janvier janv enero ene gennaio janeiro januari styczeń stycznia leden январь января",
+    "february feb februar février févr febrero febbraio fevereiro februari luty lutego únor февраль февраля",
+    "march mar märz mrz mars marzo março maart mrt marts marzec marca březen март марта",
+    "april apr avril avr abril abr aprile kwiecień kwietnia duben апрель апреля",
+    "may mai mayo maggio maio mei maj maja květen май мая",
+    "june jun juni juin junio giugno junho czerwiec czerwca červen июнь июня",
+    "july jul juli juillet juil julio luglio julho lipiec lipca červenec июль июля",
+    "august aug août agosto ago augustus augusti sierpień sierpnia srpen август августа",
+    "september sep sept septembre septiembre settembre setembro wrzesień września září сентябрь сентября",
+    "october oct oktober okt octobre octubre ottobre outubro październik października říjen октябрь октября",
+    "november nov novembre noviembre novembro listopad listopada ноябрь ноября",
+    "december dec dezember dez décembre déc diciembre dic dicembre dezembro desember grudzień grudnia декабрь декабря",
+)
+_MONTHS: Final = {name: number for number, names in enumerate(_MONTH_NAMES, 1) for name in names.split()}
+_MONTH: Final = rf"(?:{'|'.join(sorted(_MONTHS, key=len, reverse=True))})\b\.?"
+_DAY: Final = r"[0-9]{1,2}(?:st|nd|rd|th|er|\.)?"
+_YEAR: Final = r"20[0-9]{2}"
+_JOIN: Final = r" ?(?:[-\u2013\u2014~]|\.\.|to|until|till|through|thru|bis(?: zum)?|au|al?|hasta|até|t/m|tot|do|по) ?"
+_DATE: Final = re.compile(
+    rf"(?<![\w.])(?<![a-z0-9]/)(?<![a-z]-)(?:(?P<iso>{_YEAR}(?P<mark>[-/.])[0-9]{{1,2}}(?P=mark)[0-9]{{1,2}})"
+    rf"|(?P<numbers>[0-9]{{1,2}}(?P<sign>[-/.]) ?[0-9]{{1,2}}(?P=sign) ?(?:{_YEAR}|[0-9]{{2}}))"
+    rf"|(?P<day_first>{_DAY}[ /-]?(?:of |de )?{_MONTH},?[ /-]?(?:de )?(?:{_YEAR}|[0-9]{{2}}(?!:)))"
+    rf"|(?P<month_first>{_MONTH} {_DAY},? {_YEAR})"
+    rf"|(?P<month>{_MONTH},?[ /-]?(?:de |')?{_YEAR}|{_MONTH}[-'][2-9][0-9]"
+    rf"|[01]?[0-9][/.]{_YEAR}|{_YEAR}[-/][01][0-9](?![-/][0-9])))"
+    r"(?:[ t,]{1,2}(?P<time>[0-9]{1,2}:[0-9]{2}(?::[0-9]{2})?)(?:\.[0-9]+)?(?P<half> ?[ap]m)?)?(?![0-9]|[.,][0-9])"
+)
+_SHORT_RANGES: Final = (
+    (rf"({_DAY}){_JOIN}({_DAY}) ?((?:de )?{_MONTH},? (?:de )?{_YEAR})", r"\1 \3 - \2 \3"),
+    (rf"({_DAY} ?{_MONTH}){_JOIN}({_DAY} ?{_MONTH}),? ({_YEAR})", r"\1 \3 - \2 \3"),
+    (rf"({_MONTH} {_DAY}){_JOIN}({_MONTH} {_DAY}),? ({_YEAR})", r"\1 \3 - \2 \3"),
+    (rf"({_MONTH}) ({_DAY}){_JOIN}({_DAY}),? ({_YEAR})", r"\1 \2 \4 - \1 \3 \4"),
+    (rf"([0-9]{{1,2}}([./])[0-9]{{1,2}})\.?{_JOIN}([0-9]{{1,2}}\2[0-9]{{1,2}})\2({_YEAR})", r"\1\2\4 - \3\2\4"),
+    (rf"([0-9]{{1,2}})\.{_JOIN}([0-9]{{1,2}})(\.[0-9]{{1,2}}\.{_YEAR})", r"\1\3 - \2\3"),
+)
+"""Ranges that name the month or the year only once, and how to complete them."""
+_NOT_PERIOD: Final = re.compile(
+    r"issue|due|pay|invoice date|date of invoice|dated|tax point|print|creat|generat|next|contract|previous|since|"
+    r"advance|rental|subscription|recurring|rechnungsdatum|fällig|zahl|ausgestellt|émission|échéance|date de factur|"
+    r"emisión|vencimiento|fecha de factura|scadenza|factuurdatum|verval|(?:no|nr|number|nummer|ref)\b|#"
+)
+_PERIOD: Final = re.compile(
+    r"p[eé]r[ií]od|month|usage|calls|traffic|cycle|zeitraum|monat|mois|\bmes[e]?\b|maand|okres|období|период"
+)
+_START: Final = re.compile(r"\b(?:from|start\w*|begin\w*|vo[nm]|du|début|desde|inicio|dal|van|od)\b|anfang|beginn")
+_END: Final = re.compile(r"\b(?:to|until|till|through|end\w*|bis|au|fin|hasta|al|tot|do)\b|ende\b")
+_ZONE: Final = re.compile(
+    r"\b(?:(?:GMT|UTC) ?(?P<offset>[-+\u2212] ?[0-9]{1,2})(?::?(?P<minutes>[0-9]{2}))?(?![0-9])"
+    r"|(?P<name>(?:Africa|America|Asia|Atlantic|Australia|Europe|Pacific|US)/[A-Za-z_/]+)"
+    r"|(?P<short>UTC|GMT|BST|CES?T|MES?Z|EES?T|[ECMP][SD]T|AE[SD]T|SGT|HKT|JST|MSK|(?:Eastern|Central|Pacific) Time)\b)"
+    r"|:[0-9]{2} ?(?P<iso>[-+][01][0-9]):?(?P<iso_minutes>00|30|45)(?![0-9-])|:[0-9]{2}(?P<zulu>Z)\b"
+)
+_ZONE_NAMES: Final = {
+    short: name
+    for name, shorts in {
+        "UTC": "UTC GMT", "Europe/London": "BST", "Europe/Berlin": "CET CEST MEZ MESZ", "Europe/Athens": "EET EEST",
+        "America/New_York": "EST EDT Eastern", "America/Chicago": "CST CDT Central", "America/Denver": "MST MDT",
+        "America/Los_Angeles": "PST PDT Pacific", "Australia/Sydney": "AEST AEDT", "Asia/Singapore": "SGT",
+        "Asia/Hong_Kong": "HKT", "Asia/Tokyo": "JST", "Europe/Moscow": "MSK",
+    }.items()
+    for short in shorts.split()
+}  # fmt: skip
+
+
+class Period(NamedTuple):
+    """A span of local time."""
+
+    start: datetime
+    end: datetime
+    """Exclusive."""
+
+    @classmethod
+    def of_days(cls, first: date, last: date) -> Period:
+        """Return the period from the start of one day to the end of another."""
+        return cls(datetime.combine(first, time()), datetime.combine(last, time()) + DAY)
+
+    @classmethod
+    def from_option(cls, text: str) -> Period:
+        """Return the period in ``--period``: a month, a day, or two of them joined by ``..``. Raises ConfigError."""
+        ends = [parse_period(part, "--period") for part in text.split("..", 1)]
+        return cls.of_days(ends[0][0], ends[-1][1])
+
+    @property
+    def days(self) -> tuple[date, date]:
+        """Return the first and the last day."""
+        return self.start.date(), (self.end - timedelta(seconds=1)).date()
+
+    @property
+    def option(self) -> str:
+        """Return the days as ``--period`` takes them."""
+        first, last = self.days
+        is_month = first.day == 1 and (last + DAY).day == 1 and (last - first).days < 31
+        return f"{first:%Y-%m}" if is_month else f"{first}..{last}"
+
+    def bounds_ms(self, zone: tzinfo) -> tuple[int, int]:
+        """Return the start and the end in UTC milliseconds."""
+        start, end = (round(moment.replace(tzinfo=zone).timestamp() * 1000) for moment in self)
+        return start, end
+
+    def overlap(self, other: Period) -> timedelta:
+        """Return the time that is in both periods; negative: the time between them."""
+        return min(self.end, other.end) - max(self.start, other.start)
+
+    def __str__(self) -> str:
+        return "{} to {}".format(*self.days)
+
+
+class WrittenDate(NamedTuple):
+    """A date or a month in a text."""
+
+    readings: dict[str, Period]
+    """The day or month, by the order of its numbers: ``day-first`` and ``month-first``."""
+    time: timedelta | None
+    label: str
+    """The text between the date before and this one."""
+    is_month: bool
+
+
+class StatedPeriod(NamedTuple):
+    """A period that the text of an invoice may mean."""
+
+    period: Period
+    rank: int
+    """Higher if the text is clearer about it."""
+
+
+@lru_cache(maxsize=4096)
+def find_dates(text: str) -> tuple[WrittenDate, ...]:
+    """Return the dates and months in a text."""
+    if not re.search("[0-9]{2}", text):
+        return ()
+    text = " ".join(text.lower().split())
+    text = re.sub(r"([-/.]20[0-9]{2}|20[0-9]{2}-[0-9]{2}-[0-9]{2})[-\u2013](?=[0-9]+[-/.])", r"\1 - ", text)
+    for pattern, whole in _SHORT_RANGES:
+        text = re.sub(rf"(?<![\w./:-]){pattern}", whole, text)
+    dates, end = [], 0
+    for match in _DATE.finditer(text):
+        if readings := _read_date(match):
+            clock = [*map(int, (match["time"] or "0:0").split(":")), 0]
+            hours = clock[0] % 12 + 12 * ("p" in match["half"]) if match["half"] else clock[0]
+            offset = timedelta(hours=hours, minutes=clock[1], seconds=clock[2]) if match["time"] else None
+            dates.append(WrittenDate(readings, offset, text[end : match.start()], bool(match["month"])))
+            end = match.end()
+    return tuple(dates)
+
+
+def _read_date(match: re.Match[str]) -> dict[str, Period]:
+    text = next(filter(None, match.group("iso", "numbers", "day_first", "month_first", "month")))
+    numbers = [int(number) for number in re.findall("[0-9]+", text)]
+    named = [_MONTHS[word] for word in re.findall(r"[^\W\d]+", text) if word in _MONTHS]
+    if match["month"]:
+        year, month = (numbers[0], named[0]) if named else sorted(numbers, reverse=True)
+        orders = {"day-first": (year, month, 1)}
+    elif match["iso"]:
+        orders = {"day-first": (numbers[0], numbers[1], numbers[2])}
+    elif named:
+        orders = {"day-first": (numbers[1], named[0], numbers[0])}
+    else:
+        orders = {
+            "day-first": (numbers[2], numbers[1], numbers[0]),
+            "month-first": (numbers[2], numbers[0], numbers[1]),
+        }
+        orders |= {"year-first": (numbers[0], numbers[1], numbers[2])} if numbers[2] < 100 else {}
+    readings = {}
+    for order in ("day-first", "month-first", "year-first"):
+        year, month, day = orders.get(order, (0, 0, 0) if match["numbers"] else orders["day-first"])
+        with suppress(ValueError):
+            first = date(year % 2000 + 2000, month, day)
+            last = (first + 31 * DAY).replace(day=1) - DAY if match["month"] else first
+            readings[order] = Period.of_days(first, last)
+    return readings
+
+
+def find_periods(lines: Iterable[str], order: str = "") -> list[StatedPeriod]:
+    """Return every period that lines of text may state. order: of ambiguous dates, if the user named it."""
+    dates = [written for line in lines for written in _labelled_dates(line)]
+    periods, paired = list[StatedPeriod](), set[int]()
+    for index, (first, last) in enumerate(pairwise(dates)):
+        between = re.sub(
+            r"\(?(?:utc|gmt|ces?t|[ecmp][sd]t|z)\b[-+0-9:]*\)?|^ ?[-+][0-9]{2}:?[0-9]{2}", "", last.label
+        ).strip()
+        is_range = re.fullmatch(_JOIN, between) or (not between and _PERIOD.search(first.label))
+        is_labelled = (
+            _START.search(first.label[-40:]) and _END.search(between[-40:]) and not _NOT_PERIOD.search(between[-40:])
+        )
+        if (is_range or is_labelled) and index not in paired:
+            paired |= {index, index + 1}
+            periods += _spans(first, last, order, 2 + _weight(first.label))
+    for index, written in enumerate(dates):
+        if written.is_month and index not in paired and _weight(written.label) >= 0:
+            periods.append(StatedPeriod(written.readings["day-first"], _weight(written.label)))
+    return periods
+
+
+def _labelled_dates(line: str) -> Iterator[WrittenDate]:
+    for index, written in enumerate(find_dates(line)):
+        # A mark keeps the first date of a line from forming a range with the last one of the line above.
+        yield written if index else written._replace(label=f"¶ {written.label}")
+
+
+def _weight(label: str) -> int:
+    """Return 3 if the nearest telling word before a date is one for a period, -3 if one for another date, else 0."""
+    label = label.removeprefix("¶ ")[-50:]
+    against, towards = ([match.end() for match in words.finditer(label)] for words in (_NOT_PERIOD, _PERIOD))
+    if re.search("rental|advance|subscription|recurring|next|previous|contract", label[-30:]):
+        return -3
+    return 0 if not (against or towards) else 3 if max(towards, default=-1) > max(against, default=-1) else -3
+
+
+def _spans(first: WrittenDate, last: WrittenDate, given_order: str, rank: int) -> Iterator[StatedPeriod]:
+    """Yield the periods that two dates may mean."""
+    orders = [order for order in first.readings if order in last.readings]
+    for order in [given_order] if given_order in orders else orders:
+        start, final = first.readings[order].start + (first.time or timedelta()), last.readings[order]
+        # "1 November to 1 December" is one month, and so is a period that ends at 00:00 on 1 December.
+        is_round = not last.is_month and final.start.day == start.day and final.start.month != start.month
+        is_midnight = last.time == timedelta() and final.end.day != 1 and final.start > start
+        if last.time:
+            ends = [
+                final.start
+                + last.time
+                + timedelta(seconds=-last.time.seconds % 60 or 60 * (last.time.seconds % 3600 == 3540))
+            ]
+        elif is_round and last.time is not None:
+            ends = [final.start]
+        else:
+            ends = [final.start, final.end] if is_round else [final.end, final.start] if is_midnight else [final.end]
+        yield from (StatedPeriod(Period(start, end), rank) for end in ends if start < end <= start + PERIOD_MAX)
+
+
+def find_zone(lines: Sequence[str]) -> tzinfo | None:
+    """Return the time zone that is named beside a date, or as the time zone of the invoice."""
+    for line in lines:
+        match = _ZONE.search(line)
+        if match is None or not (
+            find_dates(line) or re.search(r"zone|times?\b|zeit|horaire|horari", line, re.IGNORECASE)
+        ):
+            continue
+        if offset := match["offset"] or match["iso"]:
+            hours, minutes = int(offset[1:]), int(match["minutes"] or match["iso_minutes"] or 0)
+            if hours <= 14:
+                return timezone(timedelta(hours=hours, minutes=minutes) * (1 if offset[0] == "+" else -1))
+            continue
+        with suppress(LookupError, ValueError, OSError):
+            return UTC if match["zulu"] else ZoneInfo(match["name"] or _ZONE_NAMES[match["short"].split()[0]])
+    return None

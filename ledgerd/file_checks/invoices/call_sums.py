@@ -1,0 +1,186 @@
+"""Adds up rated calls by what an invoice may group them by: prefix, destination, rate, day and telephone number."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import date, tzinfo
+from operator import add
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, name_option_in_hints
+from ledgerd.file_checks.calls.comparison import Comparison
+from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
+from ledgerd.rating.decks.increments import COMMON_INCREMENTS
+from ledgerd.rating.decks.price_conditions import country_code_sql, local_time_sql
+from ledgerd.rating.decks.price_list_reader import PriceListReader
+from ledgerd.tables.table_file import TableFile
+
+PARTY_DIGITS: Final = 8
+"""Telephone numbers are compared by this many last digits, so that national and international forms match."""
+
+
+class CallSums(NamedTuple):
+    """The totals of answered calls. Amounts are in 10^-4 of the currency."""
+
+    calls: int = 0
+    seconds: int = 0
+    billed: int = 0
+    """Billed seconds: those of each call, rounded up by the deck's increment."""
+    worth: int = 0
+    """Sum of billed seconds times the rate per minute in 10^-8."""
+    price: int = 0
+    unpriced: int = 0
+    """Number of calls without a rate."""
+    rounded: tuple[int, ...] = (0,) * len(COMMON_INCREMENTS)
+    """Billed seconds by each of COMMON_INCREMENTS."""
+    in_cents: tuple[int, ...] = (0, 0)
+    """The price if each call is rounded to the nearest cent, and up to a whole cent."""
+
+    def add(self, other: CallSums) -> CallSums:
+        """Return the sum of these totals and ``other``."""
+        calls, seconds, billed, worth, price, unpriced = map(add, self[:6], other[:6])
+        rounded, in_cents = tuple(map(add, self.rounded, other.rounded)), tuple(map(add, self.in_cents, other.in_cents))
+        return CallSums(calls, seconds, billed, worth, price, unpriced, rounded, in_cents)
+
+
+class CallGroup(NamedTuple):
+    """The totals of one carrier's calls that are alike in everything that the invoice distinguishes."""
+
+    side: str
+    """``ours`` or ``theirs``."""
+    prefixes: str
+    """The invoice's cell with the prefix of the called numbers; empty if none has it."""
+    destination: str
+    """The name in the deck, or the country code as ``+355`` if the deck has no name or no rate."""
+    rate: int | None
+    day: date | None
+    """None if the invoice's lines have no days."""
+    outcome: str
+    """``matched``, or how the other carrier's record differs."""
+    sums: CallSums
+    party: str = ""
+    """The last digits of the number that a line of the invoice names; empty if none does."""
+    country_code: str = ""
+    key: int = 0
+    """Identifies the group in the table ``SIDE_group``."""
+
+
+def party_key(text: str) -> str:
+    """Return the digits by which a telephone number on an invoice is compared."""
+    return "".join(filter(str.isdecimal, text))[-PARTY_DIGITS:].lstrip("0")
+
+
+def local_timestamp_sql(milliseconds: str, zone: tzinfo) -> str:
+    """Return the SQL of a time as a timestamp in a time zone."""
+    offset = zone.utcoffset(None)
+    local = (
+        local_time_sql(milliseconds, str(zone))
+        if offset is None
+        else f"{milliseconds} + {round(offset.total_seconds() * 1000)}"
+    )
+    return f"make_timestamp(({local}) * 1000)"
+
+
+def day_sql(milliseconds: str, zone: tzinfo) -> str:
+    """Return the SQL of the day of a time in a time zone."""
+    return f"CAST({local_timestamp_sql(milliseconds, zone)} AS DATE)"
+
+
+_KEYS: Final = "prefixes, destination, rate, day, outcome, party, country_code"
+
+
+def sum_calls(files: PricedFiles, lines: Sequence[InvoiceLine], zone: tzinfo, where: str) -> list[CallGroup]:
+    """Return the totals of each carrier's answered calls. lines: those for calls. where: the invoice, for errors."""
+    lengths = _load_prefixes(files, sorted({line.prefixes for line in lines} - {""}), where)
+    party = _party_sql(files, lines)
+    rounded = ", ".join(
+        f"sum({minimum} + (greatest(seconds - {minimum}, 0) + {step - 1}) // {step} * {step})"
+        for minimum, step, _ in COMMON_INCREMENTS
+    )
+    groups = []
+    for side in files.sides:
+        time, outcome = "answer_ms", "(SELECT NULL::BIGINT AS row, '' AS outcome)"
+        if isinstance(files, Comparison):
+            time = files.clocks.to_our_clock_sql(time) if side == "theirs" else time
+            outcome = f"(SELECT row_{side} AS row, coalesce(why, outcome) AS outcome FROM difference)"
+        day = day_sql(time, zone) if any(line.days for line in lines) else "NULL::DATE"
+        files.db.execute(f"""CREATE OR REPLACE TEMP VIEW {side}_invoiced AS
+            WITH call AS (SELECT row, answer_ms, caller_number, CAST(number AS VARCHAR) AS digits, {day} AS day,
+                    {party} AS party FROM {side} WHERE answer_ms IS NOT NULL),
+                line AS (SELECT row, arg_max(cell, length(prefix)) AS cell
+                    FROM (SELECT row, left(digits, length) AS prefix FROM call, (SELECT unnest({lengths}) AS length))
+                    JOIN invoiced_prefix USING (prefix) GROUP BY row)
+            SELECT row, answer_ms, caller_number, digits, seconds, billed, price, coalesce(cell, '') AS prefixes,
+                {country_code_sql("digits")} AS country_code, rate, day, coalesce(d.outcome, 'matched') AS outcome,
+                coalesce(nullif(destination, ''), '+' || country_code) AS destination, party
+            FROM {side}_price JOIN call USING (row) LEFT JOIN line USING (row) LEFT JOIN {outcome} d USING (row)""")
+        files.db.execute(f"""CREATE OR REPLACE TEMP TABLE {side}_group AS SELECT {_KEYS},
+                [count(*), sum(seconds), sum(coalesce(billed, seconds)), coalesce(sum(rate * billed), 0),
+                    coalesce(sum(price), 0), count(*) FILTER (price IS NULL)] AS sums, [{rounded}] AS rounded,
+                [coalesce(sum((price + 50) // 100), 0) * 100, coalesce(sum((price + 99) // 100), 0) * 100] AS in_cents
+            FROM {side}_invoiced GROUP BY ALL ORDER BY ALL""")
+        for key, *keys, party_digits, code, sums, by_increment, in_cents in files.db.execute(
+            f"SELECT rowid, * FROM {side}_group"
+        ).fetchall():
+            totals = CallSums._make([*sums, tuple(by_increment), tuple(in_cents)])
+            groups.append(CallGroup._make([side, *keys, totals, party_digits, code, key]))
+    return groups
+
+
+def create_line_calls(files: PricedFiles, keys: Sequence[Sequence[tuple[str, int]]]) -> None:
+    """Create the table ``line_call``. keys: for each line, the side and the key of its groups of calls."""
+    same = " AND ".join(f"call.{key} IS NOT DISTINCT FROM alike.{key}" for key in _KEYS.split(", "))
+    files.db.execute("CREATE OR REPLACE TEMP TABLE line_call (line BIGINT, side VARCHAR, row BIGINT)")
+    for side in files.sides:
+        lines = {key: line for line, groups in enumerate(keys) for own, key in groups if own == side}
+        files.db.execute(
+            f"""INSERT INTO line_call SELECT line, '{side}', row FROM {side}_invoiced call
+            JOIN {side}_group alike ON {same}
+            JOIN (SELECT unnest(CAST($1 AS BIGINT[])) AS key, unnest(CAST($2 AS BIGINT[])) AS line)
+                ON key = alike.rowid""",
+            [str(list(lines)), str(list(lines.values()))],
+        )
+
+
+def _party_sql(files: PricedFiles, lines: Sequence[InvoiceLine]) -> str:
+    """Return the SQL of the number by which the invoice groups calls: the caller's or the called one, as they match."""
+    parties = {party_key(line.party) for line in lines} - {""}
+    if not parties:
+        return "''"
+    files.db.execute(
+        "CREATE OR REPLACE TEMP TABLE invoiced_party AS SELECT unnest(string_split(?, ',')) AS digits",
+        [",".join(parties)],
+    )
+    columns = [f"ltrim(right(CAST({column} AS VARCHAR), {PARTY_DIGITS}), '0')" for column in ("caller", "number")]
+    matches = [
+        files.first_row(f"SELECT count(*) FROM invoiced_party WHERE digits IN (SELECT {column} FROM ours)")[0]
+        for column in columns
+    ]
+    if max(matches) < len(parties) / 2:
+        return "''"
+    column = columns[matches.index(max(matches))]
+    return f"CASE WHEN {column} IN (FROM invoiced_party) THEN {column} ELSE '' END"
+
+
+def _load_prefixes(files: PricedFiles, cells: Sequence[str], where: str) -> list[int]:
+    """Create the table ``invoiced_prefix`` with each prefix on the invoice and its cell; return their lengths."""
+    import duckdb
+
+    pairs: list[tuple[int, str]] = []
+    if cells:
+        # Invoices write prefixes, lists and ranges as rate decks do.
+        sheet = TableFile(where, Path(), ",", ("prefix", "rate"), -1, has_quotes=True)
+        with duckdb.connect() as db, name_option_in_hints("--invoice-columns"):
+            db.execute(
+                "CREATE TABLE price_list_text AS SELECT unnest(string_split(?, chr(10))) AS c0, '1' AS c1",
+                ["\n".join(cells)],
+            )
+            PriceListReader(db, sheet, {"prefix": [0], "rate": [1]}, "").load_rows()
+            pairs = db.execute("SELECT line, prefix FROM price_list_row").fetchall()
+    files.db.execute(
+        """CREATE OR REPLACE TEMP TABLE invoiced_prefix AS
+        SELECT unnest(string_split($1, chr(10))) AS cell, unnest(string_split($2, ',')) AS prefix""",
+        ["\n".join(cells[line] for line, _ in pairs), ",".join(prefix for _, prefix in pairs)],
+    )
+    return sorted({len(prefix) for _, prefix in pairs}) or [1]

@@ -1,0 +1,260 @@
+"""Checks a supplier's invoice against our own calls and the rate deck, and the supplier's calls if we have them.
+
+``check_invoice`` is the entry point. It reads the files in the most likely way, lets the invoice settle the guesses
+that it can, and prices the others.
+
+Source: docs/settle/invoices.md.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import date, tzinfo
+from pathlib import Path
+from typing import Final, Self
+
+import msgspec
+
+from ledger.errors import ConfigError
+from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
+from ledgerd.file_checks.calls.comparison import Comparison
+from ledgerd.file_checks.invoices.call_sums import create_line_calls
+from ledgerd.file_checks.invoices.document import read_document
+from ledgerd.file_checks.invoices.evidence import (
+    Fit,
+    amount_guesses,
+    may_adopt,
+    measure_fit,
+    settle_increment,
+    unit_guesses,
+)
+from ledgerd.file_checks.invoices.invoice_file import FINAL_AMOUNT
+from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
+from ledgerd.file_checks.invoices.line_check import CheckedLines, InvoiceFiles, LineCheck
+from ledgerd.file_checks.invoices.line_kinds import CALLS, CHARGE_KINDS
+from ledgerd.file_checks.invoices.totals import InvoiceReconciliation
+from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE, Assumption, Totals, price_guesses
+from ledgerd.file_checks.verdict.choices import Choices, add_options
+from ledgerd.file_checks.verdict.progress import listen_to_progress, report_progress
+from ledgerd.file_checks.verdict.reconciliation import Reconciliation
+from ledgerd.rating.decks.deck_guesses import INCREMENT
+from ledgerd.tables.file_reading import FileReading
+from ledgerd.tables.guesses import Alternative, Guess
+from ledgerd.tables.table_file import Files
+
+ADOPTIONS_MAX: Final = 4
+"""Number of guesses that the invoice may overturn, one after the other."""
+
+
+@dataclass(frozen=True, slots=True)
+class InvoiceCheck:
+    """The result of checking an invoice. Amounts are in 10^-4 of the currency. Close it to delete temporary files.
+
+    Attributes:
+        amount: what the invoice charges for calls, rounded to cents.
+        amount_ours: what our calls cost by the deck, rounded to cents.
+        lines: the lines for calls with their reasons, the largest difference first. They add up to both amounts.
+        others: the other charges and credits, which are not compared.
+        period: first and last day of the invoice; None if it states none and all calls count.
+        days: the days of our first and last answered call in the period.
+        zone: the time zone of these days.
+        choices: the user's choices, with those that the invoice settled.
+        assumptions: every guess, the provisional ones first.
+        readings: how each file was read, the invoice first.
+        invoice: what became of the invoice's lines.
+        calls: what became of the rows of each call file.
+        is_pdf: the lines were reconstructed from the layout of a PDF.
+        files: the rated calls, for further queries.
+    """
+
+    amount: int
+    amount_ours: int
+    currency: str
+    decimals: int
+    lines: list[CheckedLines]
+    others: list[InvoiceLine]
+    period: tuple[date, date] | None
+    days: tuple[date, date]
+    zone: tzinfo
+    choices: Choices
+    assumptions: list[Assumption]
+    readings: list[FileReading]
+    invoice: InvoiceReconciliation
+    calls: list[Reconciliation]
+    is_pdf: bool
+    files: PricedFiles
+
+    @property
+    def difference(self) -> int:
+        """Return the invoice's amount for calls less what our calls cost."""
+        return self.amount - self.amount_ours
+
+    @property
+    def is_provisional(self) -> bool:
+        """Return whether an open question may change the result."""
+        return any(assumption.is_provisional for assumption in self.assumptions)
+
+    @property
+    def comparison(self) -> Comparison | None:
+        """Return the comparison of both carriers' calls; None without a call file of the supplier."""
+        return self.files if isinstance(self.files, Comparison) else None
+
+    @property
+    def title(self) -> str:
+        """Return a title with the names of the invoice and the call files, and the period."""
+        calls = " and ".join(Path(side.sheet.name).name for side in self.files.sides.values())
+        first, last = self.period or self.days
+        return f"{self.readings[0].file} checked against {calls}, {first} to {last}"
+
+    def create_line_calls(self) -> None:
+        """Create the table ``line_call`` in ``files.db``, with the calls behind each line.
+
+        Its columns are ``line``, an index in ``lines``; ``side``, ``ours`` or ``theirs``; and the call's ``row``, by
+        which the views ``ours_invoiced`` and ``theirs_invoiced`` have its time, number, duration and price.
+        """
+        create_line_calls(self.files, [line.call_keys for line in self.lines])
+
+    def close(self) -> None:
+        """Delete the temporary files."""
+        self.files.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class _Trials:
+    """Runs the check with other choices, once for each."""
+
+    def __init__(self, inputs: InvoiceFiles) -> None:
+        self._inputs = inputs
+        self._results: dict[bytes, tuple[Totals, Fit] | ConfigError] = {}
+
+    def run(self, choices: Choices) -> tuple[Totals, Fit]:
+        """Return the totals, and how well the calls agree with the invoice. Raises ConfigError."""
+        key = msgspec.json.encode(choices)
+        if key not in self._results:
+            report_progress(f"Trying alternative reading {len(self._results) + 1}")
+            try:
+                with listen_to_progress(None), LineCheck(self._inputs, choices) as check:
+                    self._results[key] = check.totals(), measure_fit(check.pairs, check.style)
+            except ConfigError as error:
+                self._results[key] = error
+        if isinstance(result := self._results[key], ConfigError):
+            raise result
+        return result
+
+    def alternatives(self, guess: Guess, check: LineCheck) -> list[tuple[Alternative, Fit, bool]]:
+        """Return the alternatives that can be read, each with its fit and whether it moves the result materially."""
+        results = []
+        for alternative in () if guess.evidence else guess.alternatives:
+            try:
+                totals, fit = self.run(add_options(check.choices, alternative.options))
+            except ConfigError:
+                continue
+            moves = (
+                abs(totals.amounts[label] - amount) > abs(amount) * MATERIAL_SHARE
+                for label, amount in check.totals().amounts.items()
+            )
+            results.append((alternative, fit, any(moves)))
+        return results
+
+
+def check_invoice(
+    invoice: Files,
+    ours: Files,
+    decks: Files,
+    choices: Choices,
+    *,
+    theirs: Files | None = None,
+) -> InvoiceCheck:
+    """Check an invoice, and return the result, which the caller closes.
+
+    Args:
+        invoice: CSV, spreadsheets or PDF.
+        ours: our calls.
+        decks: the supplier's rate deck, and its amendments.
+        choices: how to read the files.
+        theirs: the supplier's calls.
+
+    Raises:
+        ConfigError: a file cannot be read; the error names it, and the column or line.
+    """
+    choices = choices.checked()
+    report_progress("Reading the invoice")
+    inputs = InvoiceFiles(read_document(invoice), ours, decks, theirs)
+    trials, adopted = _Trials(inputs), list[Guess]()
+    check = LineCheck(inputs, choices)
+    try:
+        while len(adopted) < ADOPTIONS_MAX and (better := _find_better_reading(check, trials)):
+            check.files.close()
+            check = LineCheck(inputs, add_options(check.choices, better[0].options))
+            adopted.append(better[1])
+        guesses = [*adopted, *(_settle(guess, check, trials) for guess in _open_guesses(check))]
+        return _result(check, price_guesses(guesses, check.choices, check.totals(), lambda other: trials.run(other)[0]))
+    except BaseException:
+        check.files.close()
+        raise
+
+
+def _open_guesses(check: LineCheck) -> list[Guess]:
+    fit = measure_fit(check.pairs, check.style)
+    guesses = [
+        settle_increment(guess, check.pairs, fit) if guess.subject == INCREMENT else guess for guess in check.guesses()
+    ]
+    guesses += list(unit_guesses(fit, guesses, is_unit_given=bool(check.choices.rate_unit)))
+    return [*guesses, *(() if "amount" in check.choices.invoice_columns else amount_guesses(fit))]
+
+
+def _find_better_reading(check: LineCheck, trials: _Trials) -> tuple[Alternative, Guess] | None:
+    """Return the alternative that the invoice shows most clearly to be right, and the settled guess that says so."""
+    fit, better = measure_fit(check.pairs, check.style), []
+    for guess in _open_guesses(check):
+        for alternative, other, _ in trials.alternatives(guess, check):
+            if may_adopt(guess, alternative) and (evidence := other.outweighs(fit)):
+                settled = Guess(
+                    guess.subject,
+                    f"{guess.subject}: assumed that {alternative.reading}",
+                    (),
+                    evidence,
+                    alternative.options,
+                )
+                better.append(((other.usage_gap or 0, -other.agreeing), alternative, settled))
+    return min(better, key=lambda option: option[0])[1:] if better else None
+
+
+def _settle(guess: Guess, check: LineCheck, trials: _Trials) -> Guess:
+    """Return a guess with the invoice as its evidence, or with the alternatives that the invoice does not rule out."""
+    if guess.subject in {INCREMENT, FINAL_AMOUNT}:
+        return guess
+    fit = measure_fit(check.pairs, check.style)
+    material = [
+        (alternative, fit.outweighs(other)) for alternative, other, moves in trials.alternatives(guess, check) if moves
+    ]
+    if material and all(evidence for _, evidence in material):
+        return guess._replace(evidence=material[0][1])
+    left = tuple(alternative for alternative, evidence in material if not evidence)
+    return guess._replace(alternatives=left) if left else guess
+
+
+def _result(check: LineCheck, assumptions: list[Assumption]) -> InvoiceCheck:
+    return InvoiceCheck(
+        amount=check.amount,
+        amount_ours=check.amount_ours,
+        currency=check.currency,
+        decimals=check.style.decimals,
+        lines=check.explain(),
+        others=[line for line in check.invoice_lines if line.kind in CHARGE_KINDS and line.kind != CALLS],
+        period=check.period,
+        days=check.days,
+        zone=check.zone,
+        choices=check.choices,
+        assumptions=assumptions,
+        readings=[check.invoice.reading(), *check.files.readings()],
+        invoice=check.reconciliation,
+        calls=check.files.reconciliations(),
+        is_pdf=check.invoice.is_pdf,
+        files=check.files,
+    )

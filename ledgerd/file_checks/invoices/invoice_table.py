@@ -1,0 +1,404 @@
+"""Reads the lines of an invoice, and decides which of them are for calls."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from datetime import date
+from decimal import ROUND_HALF_UP, Decimal
+from functools import cache
+from typing import Final, NamedTuple
+
+from ledger.errors import InputError
+from ledgerd.file_checks.invoices import line_kinds
+from ledgerd.file_checks.invoices.billing_period import Period, find_dates
+from ledgerd.file_checks.invoices.columns import InvoiceColumns, MinutesReading
+from ledgerd.file_checks.invoices.document import Row, Section
+from ledgerd.file_checks.invoices.line_kinds import CALLS, INBOUND, OTHER, TOTAL, UNREADABLE
+from ledgerd.file_checks.invoices.unused_columns import UnusedColumns
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.rating.decks.destination_names import MOBILE, country_of_code, parse_destination_name
+from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
+from ledgerd.tables.amounts import find_currency
+from ledgerd.tables.file_reading import ColumnReading
+
+HEADING_WORDS_MAX: Final = 8
+"""A longer line without figures is a sentence, and no heading."""
+_TIME_UNIT: Final = re.compile(r"min(?:s|ut\w*)?\.?|se[ck](?:s|onds?|unden)?\.?", re.IGNORECASE)
+_INBOUND_CELLS: Final = frozenset({"in", "i"})
+_LABELS: Final = {"valid_from": "from", "valid_to": "to", "number": "telephone number"}
+
+
+class InvoiceLine(NamedTuple):
+    """A line of an invoice. Amounts are in 10^-4 of the currency, and rates per minute in 10^-8."""
+
+    number: int
+    """As ``Row.number``."""
+    kind: str
+    """One of the kinds in ``line_kinds``."""
+    name: str
+    prefixes: str
+    """The cell with the prefixes; empty if the invoice has none."""
+    calls: int | None
+    seconds: Decimal | None
+    rate: int | None
+    amount: int
+    currency: str
+    days: tuple[date, date] | None = None
+    """First and last day of the line's calls; None: those of the whole invoice."""
+    party: str = ""
+    """The telephone number from or to which the calls were made."""
+    part: str = ""
+    """As ``Row.part``."""
+    is_doubtful: bool = False
+    """Nothing on the line shows for certain whether it is for calls."""
+
+    @property
+    def label(self) -> str:
+        """Return what the line is for: its name, number and days."""
+        days = " to ".join(dict.fromkeys(map(str, self.days or ())))
+        return ", ".join(filter(None, (self.name or self.prefixes, self.party, days))) or f"line {self.number}"
+
+
+class InvoiceTable:
+    """The sections of an invoice that have the same header.
+
+    Attributes:
+        columns: which column has what.
+        minutes: the reading of the durations that is used; None if there are none.
+        places: the number of decimals of the amounts.
+        is_negated: charges are written as negative amounts.
+        money_rows: the numbers of the rows whose amount is written with cents.
+    """
+
+    def __init__(self, sections: Sequence[Section], choices: Choices, where: str, calls: Period) -> None:
+        """Choose the columns. calls: the time of our calls, by which ambiguous dates are read. Raises InputError."""
+        self._choices, self._where, self._calls = choices, where, calls
+        self._rows = [row for section in sections for row in section.rows]
+        self._titles = {id(section.rows[0]): section.title for section in sections}
+        width = max(len(sections[0].names), *(len(row.cells) for row in self._rows))
+        names = [*sections[0].names, *[""] * width][:width]
+        self.names = tuple(name or f"column {number}" for number, name in enumerate(names, 1))
+        self._cells = [[*row.cells, *[""] * (width - len(row.cells))] for row in self._rows]
+        self.columns = InvoiceColumns(self.names, self._cells, choices.invoice_columns, where)
+        self._align_totals()
+        self.minutes: MinutesReading | None = next(iter(self.columns.minutes), None)
+        amounts = [amount.normalize() for amount in self._numbers("amount") if amount]
+        # An account statement writes charges as negative amounts; a credit note says what it is.
+        is_credit_note = any(line_kinds.mentions_credit(row.text) for row in self._rows[:1]) or any(
+            map(line_kinds.mentions_credit, self._titles.values())
+        )
+        self.is_negated = (
+            len(amounts) > 2 and sum(amount < 0 for amount in amounts) > 0.8 * len(amounts) and not is_credit_note
+        )
+        self._divisor = self.columns.amount_divisor(self.columns.chosen["amount"]) * (-1 if self.is_negated else 1)
+        decimals = max((-int(amount.as_tuple().exponent) for amount in amounts), default=0)
+        self.places = min(max(decimals + 2 * (abs(self._divisor) > 1), 2), CALL_PLACES)
+        self.money_rows = {
+            row.number for at, row in enumerate(self._rows) if re.search(r"[.,][0-9]", self._cell(at, "amount"))
+        }
+        # A column that is the same in all rows, such as the customer's name, says nothing about any of them.
+        self._labels = [at for at in self.columns.labels if len({row[at] for row in self._cells if row[at]}) > 1]
+        self._units = [at for at in self._labels if any(_TIME_UNIT.fullmatch(row[at]) for row in self._cells)]
+        self._directions = [
+            at for at in self._labels if any(row[at].lower() in {"out", "o", "outbound"} for row in self._cells)
+        ]
+        self._counts_outbound_only = choices.direction not in {"inbound", "all"}
+
+    def _align_totals(self) -> None:
+        """Move the amount of a total or a tax to the column of amounts if it stands under one without figures."""
+        amount, has_figures = self.columns.chosen["amount"], cache(self.columns.has_figures)
+        for row, cells in zip(self._rows, self._cells, strict=True):
+            filled = [at for at, cell in enumerate(cells) if cell]
+            if len(filled) != 2 or filled[1] <= amount or filled[1] not in row.numbers or has_figures(filled[1]):
+                continue
+            label, figure = (cells[at] for at in filled)
+            is_sum = line_kinds.is_total(label) or line_kinds.kind_by_words(label) == line_kinds.TAX
+            if is_sum and "%" not in figure and amount:
+                cells[:] = [""] * len(cells)
+                cells[self.columns.chosen.get("destination", 0)], cells[amount] = label, figure
+        self.columns.numbers.cache_clear()
+
+    def _numbers(self, field: str) -> Sequence[Decimal | None]:
+        if field == "amount":
+            return self.columns.amounts()
+        column = self.columns.chosen.get(field)
+        return [None] * len(self._rows) if column is None else self.columns.numbers(column)
+
+    def _cell(self, index: int, field: str) -> str:
+        return self._cells[index][self.columns.chosen[field]] if field in self.columns.chosen else ""
+
+    def seconds_by_row(self, reading: MinutesReading) -> dict[tuple[str, int], float]:
+        """Return the seconds in each row, by its part and number."""
+        return {
+            (row.part, row.number): float(seconds or 0)
+            for row, seconds in zip(self._rows, reading.seconds, strict=True)
+        }
+
+    def unused_columns(self, lines: Sequence[InvoiceLine]) -> UnusedColumns:
+        """Return the columns of amounts that are not read, as far as they concern the lines for calls."""
+        calls = {(line.part, line.number) for line in lines if line.kind == CALLS}
+        rows = [at for at, row in enumerate(self._rows) if (row.part, row.number) in calls]
+        tax = sum(line.amount for line in lines if line.kind == line_kinds.TAX) / 10**CALL_PLACES
+        return UnusedColumns(self.columns, self.minutes, rows, tax)
+
+    def describe_columns(self) -> tuple[ColumnReading, ...]:
+        """Return which columns were read."""
+        rivals = {"amount": tuple(self.names[column] for column in self.columns.rival_amounts)}
+        terms = self.columns.amount_terms()[1:]
+        added = {"amount": ", ".join(f"{'plus' if sign > 0 else 'less'} {name}" for name, sign in terms)}
+        readings = [
+            ColumnReading(
+                field, _LABELS.get(field, field), self.names[column], added.get(field, ""), rivals.get(field, ())
+            )
+            for field, column in sorted(self.columns.chosen.items(), key=lambda pair: pair[1])
+        ]
+        if self.minutes:
+            others = {self.names[other.column] for other in self.columns.minutes} - {self.names[self.minutes.column]}
+            name, unit = self.names[self.minutes.column], f"in {self.minutes.unit}"
+            readings.append(ColumnReading("talk", "duration", name, unit, tuple(sorted(others))))
+        return tuple(readings)
+
+    # -- lines ---------------------------------------------------------------------------------------------------------
+
+    def read_lines(self) -> list[InvoiceLine]:
+        """Return the lines that have an amount, or should have one."""
+        lines, country, section = list[InvoiceLine](), "", ""
+        parsed = list(self._parse_rows())
+        for index, (row, line) in enumerate(parsed):
+            if id(row) in self._titles:
+                # The header is repeated on each page; a title above it begins something new.
+                section = self._heading_kind(self._titles[id(row)]) or (
+                    section if row.part.startswith("page") and not self._titles[id(row)] else ""
+                )
+                country = self._titles[id(row)] if _is_country(self._titles[id(row)]) else country
+            if line is None:
+                if _is_country(row.text):
+                    country = row.text
+                elif len(row.text.split()) <= HEADING_WORDS_MAX and (
+                    self._heading_kind(row.text) or line_kinds.mentions_calls(row.text)
+                ):
+                    country, section = "", self._heading_kind(row.text)
+                continue
+            if _is_country(line.name) and _is_heading_with_total(
+                line, [below for _, below in parsed[index + 1 : index + 30]]
+            ):
+                country = line.name
+                lines.append(line._replace(kind=TOTAL))
+                continue
+            lines.append(line if line.kind else self._classify(line, self._cells[index], country, section))
+            section = "" if lines[-1].kind == TOTAL and not country else section
+        if self.minutes is None and any(line.kind == CALLS and not line.is_doubtful for line in lines):
+            # Beside lines that are clearly for calls, those that say nothing of calls probably are not.
+            return [
+                line._replace(kind=OTHER) if line.is_doubtful and not line_kinds.may_be_inbound(line.name) else line
+                for line in lines
+            ]
+        return lines
+
+    def _heading_kind(self, text: str) -> str:
+        kind = line_kinds.kind_by_words(text) if len(text.split()) <= HEADING_WORDS_MAX and ":" not in text[:-1] else ""
+        is_mixed = re.search(r"outbound|outgoing|\band\b|&", text, re.IGNORECASE)
+        is_for_calls = kind == OTHER and line_kinds.mentions_calls(text)
+        return kind if kind in {INBOUND, line_kinds.MESSAGES, OTHER} and not is_mixed and not is_for_calls else ""
+
+    def _parse_rows(self) -> Iterator[tuple[Row, InvoiceLine | None]]:
+        """Yield each row with its line, whose kind is still empty unless it is unreadable; None for text."""
+        amounts, rates, calls = (self._numbers(field) for field in ("amount", "rate", "calls"))
+        seconds = self.minutes.seconds if self.minutes else [None] * len(self._rows)
+        heading, days, divisor = (
+            find_currency(self.names[self.columns.chosen["amount"]]),
+            self._read_days(),
+            self._divisor,
+        )
+        country = ""
+        for index, row in enumerate(self._rows):
+            amount, rate, count, cell = amounts[index], rates[index], calls[index], self._cell(index, "amount")
+            name, country = self._line_name(index, country)
+            # Figures without an amount show a line that could not be read, unless they are free or a total.
+            has_figures = bool(re.search("[0-9]|^#", cell)) or (
+                bool(seconds[index]) and not cell and not line_kinds.is_total(name)
+            )
+            if amount is None and (not has_figures or find_dates(cell)):
+                yield row, None
+                continue
+            yield row, InvoiceLine(
+                number=row.number,
+                kind=UNREADABLE if amount is None else "",
+                name=name,
+                prefixes=prefixes if re.search("[0-9]", prefixes := self._cell(index, "prefix")) else "",
+                calls=None if count is None else int(count),
+                seconds=seconds[index],
+                rate=None if rate is None else _to_units(rate * self.columns.rate_factor, RATE_PLACES),
+                amount=_to_units((amount or Decimal(0)) / divisor, CALL_PLACES),
+                currency=find_currency(self._cell(index, "currency") or cell) or heading,
+                days=days[index],
+                party=party if re.search("[0-9]", party := self._cell(index, "number")) else "",
+                part=row.part,
+            )  # fmt: skip
+
+    def _line_name(self, index: int, country_above: str) -> tuple[str, str]:
+        """Return the name of a line with its country and network, which may be in other columns, and this country."""
+        name, cells = self._cell(index, "destination"), self._cells[index]
+        name = (re.fullmatch("[A-Z]{2}", name) and country_of_code(name)) or name
+        labels = [(self.names[column], cells[column]) for column in self.columns.labels]
+        if not name:
+            # The label of a total or a tax may stand in any column.
+            words = (
+                cell
+                for cell in cells
+                if re.search(r"[^\W\d]{3}", cell) and not find_currency(cell) and not find_dates(cell)
+            )
+            return next(words, ""), country_above
+        if total := next((cell for cell in cells if cell != name and line_kinds.is_total(cell)), ""):
+            return f"{total} {name}", ""
+        countries = [
+            country_of_code(cell) if re.search("country|iso|land", title, re.IGNORECASE) and len(cell) == 2 else cell
+            for title, cell in labels
+        ]
+        # A country may be named only in the first of its lines.
+        country = next(filter(_is_country, countries), country_above if any(not cell for _, cell in labels) else "")
+        parsed = parse_destination_name(name)
+        if not parsed.is_mobile:
+            name += next(
+                (
+                    f" {cell}"
+                    for _, cell in labels
+                    if parse_destination_name(cell).words == {MOBILE} and not parse_destination_name(cell).countries
+                ),
+                "",
+            )
+        is_other = line_kinds.is_total(name) or (country not in countries and not line_kinds.mentions_calls(name))
+        return (name if parsed.countries or is_other else f"{country} {name}".strip()), country
+
+    def _classify(self, line: InvoiceLine, cells: Sequence[str], country: str, section: str) -> InvoiceLine:
+        """Return a line with its kind. country, section: what the headings above it say."""
+        if line_kinds.is_total(line.name):
+            return line._replace(kind=TOTAL)
+        text = " | ".join([line.name, *(cells[column] for column in self._labels)])
+        kind = self._kind_by_cells(cells) or self._kind_by_words(line, text, section)
+        is_usage = line.seconds or line.calls or line_kinds.mentions_calls(line.name)
+        if country and is_usage and not kind and not parse_destination_name(line.name).countries:
+            line = line._replace(name=f"{country} {line.name}".strip())
+        for texts, chosen in ((self._choices.exclude_lines, OTHER), (self._choices.include_lines, CALLS)):
+            if any(part.lower() in line.label.lower() for part in texts):
+                return line._replace(kind=chosen)
+        kind, is_doubtful = (kind, False) if kind else self._kind_by_figures(line, text)
+        is_doubtful |= kind == CALLS and bool(line.amount) and line_kinds.may_be_inbound(text)
+        return line._replace(kind=kind, is_doubtful=is_doubtful)
+
+    def _kind_by_cells(self, cells: Sequence[str]) -> str:
+        """Return the kind that a column of units or directions states, if it is not outbound calls."""
+        if any(cells[at].lower() in _INBOUND_CELLS for at in self._directions) and self._counts_outbound_only:
+            return INBOUND
+        is_other = any(cells[at] and not _TIME_UNIT.fullmatch(cells[at]) for at in self._units)
+        return (line_kinds.kind_by_words(" ".join(cells)) or OTHER) if is_other else ""
+
+    def _kind_by_words(self, line: InvoiceLine, text: str, section: str) -> str:
+        """Return the kind that the words of a line state, if it is not outbound calls."""
+        kind = line_kinds.kind_by_words(line.name) or line_kinds.kind_by_words(text) or section
+        if kind in {INBOUND, line_kinds.MESSAGES}:
+            return kind if kind != INBOUND or self._counts_outbound_only else ""
+        # A department may be called Support: its minutes show that the line is for calls.
+        if self._has_minutes(line) and line.seconds != 60 and not line_kinds.mentions_calls(line.name):
+            return ""
+        is_whole = not self._has_minutes(line) and (line.seconds or 0) % 60 == 0
+        return kind or (OTHER if is_whole and line_kinds.names_numbers(text) else "")
+
+    def _has_minutes(self, line: InvoiceLine) -> bool:
+        return bool(line.seconds and self.minutes and not self.columns.is_quantity(self.minutes.column))
+
+    def _kind_by_figures(self, line: InvoiceLine, text: str) -> tuple[str, bool]:
+        """Return whether a line is for calls or another charge, and whether that is doubtful."""
+        is_placed = bool(line.prefixes or parse_destination_name(line.name).countries)
+        has_calls = (
+            line.calls and (line.seconds or self.minutes is None) and (line.calls > 1 or line.seconds or is_placed)
+        )
+        if self._has_minutes(line) or has_calls or (is_placed and line.amount <= 0):
+            return CALLS, False
+        if line_kinds.mentions_credit(line.name):
+            return OTHER, False
+        looks_like_calls = (
+            is_placed or line_kinds.mentions_calls(text) or (not line.name and bool(line.days or line.party))
+        )
+        if self.minutes is None and (line.calls or "calls" not in self.columns.chosen):
+            return CALLS if line.name or looks_like_calls else OTHER, not looks_like_calls
+        if not line.seconds:
+            return OTHER, looks_like_calls and bool(line.amount)
+        # A quantity with decimals is one of minutes.
+        is_whole = line.seconds % 60 == 0
+        is_calls = looks_like_calls or not is_whole
+        return CALLS if is_calls else OTHER, not is_calls and line.seconds > 60
+
+    # -- days ----------------------------------------------------------------------------------------------------------
+
+    def _read_days(self) -> list[tuple[date, date] | None]:
+        """Return the first and the last day of the calls in each row; None if it does not state them."""
+        if "valid_from" not in self.columns.chosen:
+            return [None] * len(self._rows)
+        dates = [
+            [*find_dates(self._cell(at, "valid_from")), *find_dates(self._cell(at, "valid_to"))]
+            for at in range(len(self._rows))
+        ]
+        written = [one for row in dates for one in row]
+        orders = [
+            order
+            for order in ("day-first", "month-first", "year-first")
+            if all(order in one.readings for one in written)
+        ]
+        if not orders:
+            raise InputError(
+                "the dates have inconsistent day and month order",
+                where=f"{self._where}, column {self.names[self.columns.chosen['valid_from']]}",
+            )
+        order = (
+            self._choices.dates
+            if self._choices.dates in orders
+            else max(
+                orders,
+                key=lambda order: sum(self._calls.overlap(one.readings[order]).total_seconds() > 0 for one in written),
+            )
+        )
+        days: list[tuple[date, date] | None] = []
+        for index, row in enumerate(dates):
+            if not row:
+                # A day may be named only in the first of its lines.
+                days.append(
+                    days[-1]
+                    if days and not self._cell(index, "valid_from") and "valid_to" not in self.columns.chosen
+                    else None
+                )
+                continue
+            first, last = row[0].readings[order].days[0], row[-1].readings[order].days[1]
+            is_exclusive = last > first and last.day == first.day == 1 and not row[-1].is_month
+            days.append((first, date.fromordinal(last.toordinal() - is_exclusive)) if first <= last else None)
+        is_one_date = len({span for span in days if span}) == 1 and all(span[0] == span[1] for span in days if span)
+        # The same day in all lines is the date of the invoice, unless the calls are all of that day.
+        return [None] * len(days) if is_one_date and (self._calls.end - self._calls.start).days > 3 else days
+
+
+def _is_country(text: str) -> bool:
+    """Return whether a text is only the name of a country."""
+    name = parse_destination_name(text)
+    return bool(name.countries) and name.words <= {"continued", "cont"}
+
+
+def _is_heading_with_total(line: InvoiceLine, below: Sequence[InvoiceLine | None]) -> bool:
+    """Return whether the line of a country is the sum of the lines below it, such as Fixed and Mobile."""
+    parts = []
+    for other in below:
+        if (
+            other is None
+            or not other.name
+            or parse_destination_name(other.name).countries
+            or line_kinds.is_total(other.name)
+        ):
+            break
+        parts.append(other.amount)
+        if line.rate is None and abs(sum(parts) - line.amount) <= 50 * len(parts) * (len(parts) > 1) and line.amount:
+            return True
+    return False
+
+
+def _to_units(value: Decimal, decimals: int) -> int:
+    return int(value.scaleb(decimals).quantize(Decimal(1), ROUND_HALF_UP))

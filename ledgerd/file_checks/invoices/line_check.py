@@ -1,0 +1,360 @@
+"""Compares the lines of an invoice with our rated calls, for one way of reading the files."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from datetime import date
+from fractions import Fraction
+from typing import Final, NamedTuple, Self
+
+from ledger.errors import InputError
+from ledger.util.time_units import HOUR_MS
+from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, rate_calls
+from ledgerd.file_checks.calls.comparison import Comparison
+from ledgerd.file_checks.invoices.call_sums import CallGroup, day_sql, sum_calls
+from ledgerd.file_checks.invoices.document import Document
+from ledgerd.file_checks.invoices.explanation import (
+    InvoiceStyle,
+    LineSums,
+    ListedPrice,
+    Reason,
+    explain_lines,
+    find_style,
+    round_amount,
+    round_reasons,
+    usage_lines,
+)
+from ledgerd.file_checks.invoices.invoice_file import NAMED_MAX, UNKNOWN_LINE, InvoiceFile
+from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
+from ledgerd.file_checks.invoices.line_groups import LineGroup, group_lines
+from ledgerd.file_checks.invoices.line_kinds import CALLS, CHARGE_KINDS, OTHER_CURRENCY
+from ledgerd.file_checks.invoices.period_choice import HourSums, choose_period, span_of
+from ledgerd.file_checks.invoices.totals import reconcile
+from ledgerd.file_checks.verdict.assumptions import Totals
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.rating.decks.destination_names import parse_destination_name
+from ledgerd.rating.money import TOTAL_PLACES
+from ledgerd.runtime.count_format import format_count
+from ledgerd.tables.guesses import Alternative, Guess
+from ledgerd.tables.table_file import Files
+
+LISTED_PRICES_MAX: Final = 100
+"""Number of prices of a destination that are compared with the invoice's price."""
+NAMES_MAX: Final = 3
+"""Number of names or line numbers that are shown of a long list."""
+BETTER_FIT_FACTOR: Final = 3
+"""Another reading of the invoice's durations replaces the likeliest one if it is this many times closer."""
+ROUNDING_S_MAX: Final = 60
+"""Billing increments add at most this to a call."""
+_DOLLARS: Final = frozenset({"AUD", "CAD", "NZD", "SGD", "HKD", "MXN"})
+
+CALL_REASONS: Final = {
+    "only_theirs": ("calls you do not have", "{} that only the supplier recorded"),
+    "only_ours": ("calls only you have", "{} that only you recorded"),
+    "answered": ("answered", "{} that only one side recorded as answered"),
+    "talk": ("talk", "{} that the supplier recorded with a different duration"),
+    "time-out": ("talk", "{} closed by a timeout on one side because the hang-up was not received"),
+    "called number": ("called number", "{} with a different called number"),
+    "origin": ("origin", "{} with a different caller origin in the supplier's records"),
+    "matched": ("talk", "durations that differ within the tolerance"),
+}
+
+
+class InvoiceFiles(NamedTuple):
+    """The inputs of a check."""
+
+    invoice: Document
+    ours: Files
+    decks: Files
+    theirs: Files | None
+
+
+class CheckedLines(NamedTuple):
+    """Lines of an invoice, compared with our calls. Amounts are in 10^-4 of the currency."""
+
+    lines: tuple[InvoiceLine, ...]
+    """Empty: calls that are not on the invoice, or the difference that rounding the lines leaves."""
+    name: str
+    calls: int | None
+    """Number of calls on the invoice; None if it has no such number."""
+    calls_ours: int
+    seconds: int | None
+    seconds_ours: int
+    """Billed seconds by the rate deck."""
+    amount: int
+    amount_ours: int
+    reasons: tuple[Reason, ...]
+    """The reasons for the difference; their amounts add up to it."""
+    call_keys: tuple[tuple[str, int], ...] = ()
+    """The side and key of each ``CallGroup``, for ``InvoiceCheck.create_line_calls``."""
+
+    @property
+    def difference(self) -> int:
+        """Return the invoice's amount less what our calls cost."""
+        return self.amount - self.amount_ours
+
+
+class LineCheck:
+    """Reads the files with one set of choices, and pairs the invoice's lines with calls. Close it after use.
+
+    Attributes:
+        files: our rated calls, or the comparison of both carriers' calls.
+        period: first and last day of the calls that are compared; None: all calls.
+        zone: the time zone of the invoice's days.
+        invoice_lines: all lines of the invoice.
+        pairs: the totals of each group of lines, and of its calls.
+        amount: what the invoice charges for calls, rounded to cents.
+        amount_ours: what our calls cost, rounded to cents.
+    """
+
+    def __init__(self, inputs: InvoiceFiles, choices: Choices) -> None:
+        """Read the files. Raises ConfigError that names the file, column or line."""
+        self.choices = choices
+        self.files: PricedFiles = (
+            Comparison(inputs.ours, inputs.theirs, inputs.decks, choices, has_details=True)
+            if inputs.theirs
+            else rate_calls(inputs.ours, inputs.decks, choices)
+        )
+        self._base = "theirs" if inputs.theirs else "ours"
+        try:
+            self._pair_lines(inputs.invoice)
+        except BaseException:
+            self.files.close()
+            raise
+
+    def _pair_lines(self, document: Document) -> None:
+        files, our_file = self.files, self.files.sides["ours"].sheet.name
+        rows = files.db.execute(f"""SELECT answer_ms // {HOUR_MS} * {HOUR_MS}, count(*), sum(coalesce(billed, seconds)),
+            coalesce(sum(price), 0) FROM ours_price JOIN ours USING (row) GROUP BY 1 ORDER BY 1""").fetchall()
+        if not rows:
+            raise InputError("the file contains no answered outbound calls", where=our_file)
+        hours = list(map(HourSums._make, rows))
+        self.invoice = InvoiceFile(document, self.choices, span_of(hours))
+        lines = self._read_lines(document.name)
+        period, self.zone, self._period_guesses = choose_period(self.invoice.text_lines(), lines, hours, self.choices)
+        self.period = period and period.days
+        if period is not None:
+            files.restrict_to_period(*period.bounds_ms(self.zone))
+        day = day_sql("answer_ms", self.zone)
+        self.days: tuple[date, date] = files.first_row(f"SELECT min({day}), max({day}) FROM ours")
+        if self.days[0] is None:
+            hint = "If the invoice is for another period, specify it, e.g. --period 2026-12"
+            raise InputError("no calls in the invoice period", our_file, period, span_of(hours), hint)
+        calls, self._listed = sum_calls(files, lines, self.zone, document.name), self._read_listed_prices()
+        self._groups = group_lines(lines, calls, filter(None, self._listed))
+        if self._drop_unlikely_counts() | self._choose_minutes(calls):
+            self._groups = group_lines(self._read_lines(document.name), calls, filter(None, self._listed))
+        self.pairs = [(LineSums.from_lines(usage_lines(group.lines)), group.sums(self._base)) for group in self._groups]
+        table = self.invoice.table
+        step_s = Fraction(table.minutes.step_s if table.minutes else 0)
+        self.style: InvoiceStyle = find_style([pair for pair in self.pairs if pair[0].lines], step_s, table.places)
+        self.reconciliation = reconcile(self.invoice_lines)
+        self.amount = round_amount(sum(line.amount for line in self.invoice_lines if line.kind == CALLS), TOTAL_PLACES)
+        self.amount_ours = round_amount(sum(call.sums.price for call in calls if call.side == "ours"), TOTAL_PLACES)
+
+    def _read_lines(self, where: str) -> list[InvoiceLine]:
+        """Read all lines, choose the currency, and return the lines that are compared. Raises InputError."""
+        lines, wanted = self.invoice.read_lines(), self.files.price_list.currency
+        if wanted in _DOLLARS and not any("US" in name for name in self.invoice.table.names):
+            lines = [line._replace(currency=wanted) if line.currency == "USD" else line for line in lines]
+        named = sorted({line.currency for line in lines if line.kind == CALLS and line.currency})
+        named = named or sorted({line.currency for line in lines if line.currency})[:1]
+        if wanted and named and wanted not in named:
+            hint = (
+                "Amounts are not converted. Use a rate deck in the invoice's currency, or select another amount "
+                "column with --invoice-columns amount=NAME"
+            )
+            raise InputError(
+                "the invoice and the rate deck use different currencies", where, wanted, ", ".join(named), hint
+            )
+        if not wanted and len(named) > 1:
+            hint = f"Specify the currency of the rate deck: --currency {named[0]}"
+            raise InputError("the invoice uses several currencies", where, actual=", ".join(named), hint=hint)
+        self.currency = wanted or next(iter(named), "")
+        self.invoice_lines = [
+            line._replace(kind=OTHER_CURRENCY)
+            if line.kind in CHARGE_KINDS and line.currency not in {"", self.currency}
+            else line
+            for line in lines
+        ]
+        return [line for line in self.invoice_lines if line.kind == CALLS]
+
+    def _choose_minutes(self, calls: Sequence[CallGroup]) -> bool:
+        """Choose the reading of the invoice's durations that agrees with the calls; return whether it changed."""
+        table = self.invoice.table
+        readings, first = table.columns.minutes, table.minutes
+        if first is None or (len(readings) == 1 and first.is_certain):
+            return False
+        paired = [(group, group.sums(self._base)) for group in self._groups if group.lines and group.calls]
+        gaps = []
+        for reading in readings:
+            seconds = table.seconds_by_row(reading)
+            invoiced = [sum(seconds.get((line.part, line.number), 0.0) for line in group.lines) for group, _ in paired]
+            gap = sum(abs(total - sums.billed) for total, (_, sums) in zip(invoiced, paired, strict=True))
+            gaps.append(float(gap / max(sum(invoiced), sum(sums.billed for _, sums in paired), 1)))
+        best = min(gaps)
+        chosen = readings[gaps.index(best)] if best * BETTER_FIT_FACTOR < gaps[0] else first
+        is_trusted = chosen.is_certain or (
+            table.columns.is_named("talk", chosen.column) and not table.columns.is_quantity(chosen.column)
+        )
+        # Figures that are nowhere near our minutes are probably something else.
+        table.minutes = chosen if is_trusted or gaps[readings.index(chosen)] < 0.7 or not calls else None
+        if table.minutes and (seconds_ours := sum(sums.seconds for _, sums in paired)):
+            # If the supplier rounds up more than the deck says, its actual minutes are closer to ours than the billed.
+            share = ROUNDING_S_MAX * sum(sums.calls for _, sums in paired) / seconds_ours
+            table.minutes = table.columns.find_rounded_up(chosen, readings, share) or chosen
+        return table.minutes is not first
+
+    def _drop_unlikely_counts(self) -> bool:
+        """Drop an unnamed column of calls if its figures are nowhere near our calls; return whether that happened."""
+        columns = self.invoice.table.columns
+        if "calls" not in columns.chosen or columns.is_named("calls", columns.chosen["calls"]):
+            return False
+        paired = [group for group in self._groups if group.lines and group.calls]
+        invoiced = sum(line.calls or 0 for group in paired for line in group.lines)
+        ours = sum(group.sums(self._base).calls for group in paired)
+        if ours / 1.5 <= invoiced <= ours * 1.5:
+            return False
+        columns.drop_calls()
+        return True
+
+    def _read_listed_prices(self) -> dict[str, list[ListedPrice]]:
+        """Return the prices that the deck has for each destination, or some of them if there are many."""
+        price = "[rate::VARCHAR, condition, minimum_s::VARCHAR, increment_s::VARCHAR]"
+        rows = self.files.db.execute(f"""SELECT destination, list(DISTINCT {price})[:{LISTED_PRICES_MAX}]
+            FROM price_list WHERE rate IS NOT NULL GROUP BY destination""").fetchall()
+        return {
+            name: [ListedPrice(int(rate), condition, int(least), int(step)) for rate, condition, least, step in prices]
+            for name, prices in rows
+        }
+
+    def guesses(self) -> list[Guess]:
+        """Return the choices between plausible readings that were made, in any of the files."""
+        return [
+            *self.files.guesses(),
+            *self._period_guesses,
+            *self.invoice.guesses(self.invoice_lines, self.reconciliation),
+            *self._unplaced_line_guesses(),
+        ]
+
+    def _unplaced_line_guesses(self) -> list[Guess]:
+        """Return a doubt about lines that name neither a country nor a destination of the deck, and have no calls."""
+        included = [text.lower() for text in self.choices.include_lines]
+        labels = dict.fromkeys(
+            line.label
+            for group in self._groups
+            if not (group.is_listed or group.calls)
+            for line in group.lines
+            if line.amount and line.name and not (line.is_doubtful or parse_destination_name(line.name).countries)
+        )
+        names = tuple(label for label in labels if not any(text in label.lower() for text in included))[:NAMED_MAX]
+        if not names:
+            return []
+        named = ", ".join(f'"{name}"' for name in names)
+        reading = f"{self.invoice.name}: {named} is treated as a call charge, although its destination is unknown"
+        other = Alternative("it is not a call charge", {"exclude_lines": names})
+        return [Guess(UNKNOWN_LINE, reading, (other,), confirm={"include_lines": names})]
+
+    def totals(self) -> Totals:
+        """Return the results that a guess may move."""
+        return Totals({"the cost of your calls": self.amount_ours, "the amount for calls": self.amount}, self.currency)
+
+    # -- differences ---------------------------------------------------------------------------------------------------
+
+    def explain(self) -> list[CheckedLines]:
+        """Return each group of lines with the reasons for its difference, the largest first."""
+        checked = [self._explain_group(group, self._listed) for group in self._groups]
+        checked = sorted((one for one in checked if one.lines or one.calls_ours), key=lambda one: -abs(one.difference))
+        amount = self.amount - sum(one.amount for one in checked)
+        amount_ours = self.amount_ours - sum(one.amount_ours for one in checked)
+        if amount or amount_ours:
+            reasons = (
+                Reason("rounding", amount - amount_ours, "the total and the individual lines are rounded separately"),
+            )
+            checked.append(
+                CheckedLines((), "Rounding", None, 0, None, 0, amount, amount_ours, reasons * (amount != amount_ours))
+            )
+        return checked
+
+    def _explain_group(self, group: LineGroup, listed: Mapping[str, list[ListedPrice]]) -> CheckedLines:
+        lines, places = group.lines, self.style.decimals
+        ours, known = group.sums("ours"), group.sums(self._base)
+        destinations = shorten_list(sorted({call.destination for call in group.calls}), ", ")
+        labels = dict.fromkeys(
+            f"{line.label}: {destinations}" if line.prefixes and not line.name and destinations else line.label
+            for line in lines
+        )
+        amount, price = (round_amount(units, places) for units in (sum(line.amount for line in lines), ours.price))
+        if not lines:
+            reasons = [
+                Reason(
+                    "not on the invoice",
+                    -known.price,
+                    f"{format_count(known.calls, 'call')} not on the invoice",
+                )
+            ]
+        elif not group.is_listed:
+            reasons = [Reason("no price", amount, "the rate deck has no destination with this name")]
+        else:
+            reasons = explain_lines(lines, known, _prices_of(group, listed), self.style)
+        if self._base == "theirs":
+            reasons += _explain_calls(group)
+        return CheckedLines(
+            lines=tuple(lines),
+            name=shorten_list(list(labels), " / ") or destinations,
+            calls=_sum_known([line.calls for line in lines]),
+            calls_ours=ours.calls,
+            seconds=_sum_known([None if line.seconds is None else round(line.seconds) for line in lines]),
+            seconds_ours=ours.billed,
+            amount=amount,
+            amount_ours=price,
+            reasons=tuple(round_reasons(reasons, amount - price, places)),
+            call_keys=tuple((call.side, call.key) for call in group.calls),
+        )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.files.close()
+
+
+def _prices_of(group: LineGroup, listed: Mapping[str, list[ListedPrice]]) -> list[ListedPrice]:
+    """Return the prices that the calls of a group may have."""
+    rates: defaultdict[str, set[int]] = defaultdict(set)
+    for call in group.calls:
+        rates[call.destination].update(() if call.rate is None else (call.rate,))
+    # Without a name, the deck's other prices cannot be told from those of other destinations.
+    return [
+        price
+        for name, own in rates.items()
+        for price in listed.get(name)
+        or [price for price in listed.get("", ()) if price.rate in own]
+        or [ListedPrice(rate, "", 1, 1) for rate in own]
+    ]
+
+
+def _explain_calls(group: LineGroup) -> list[Reason]:
+    """Return the reasons that are found by comparing the supplier's record of each call with ours."""
+    reasons = []
+    for outcome in dict.fromkeys(call.outcome for call in group.calls):
+        ours, theirs = group.sums("ours", outcome), group.sums("theirs", outcome)
+        if theirs.price != ours.price:
+            kind, text = CALL_REASONS.get(outcome, ("unexplained", "{} recorded differently in the two files"))
+            reasons.append(
+                Reason(
+                    kind, theirs.price - ours.price, text.format(format_count(max(ours.calls, theirs.calls), "call"))
+                )
+            )
+    return reasons
+
+
+def shorten_list(names: Sequence[str], between: str) -> str:
+    """Return the first names of a list, separated by ``between``, and ``...`` if there are more."""
+    return between.join([*names[:NAMES_MAX], *(["..."] if len(names) > NAMES_MAX else [])])
+
+
+def _sum_known(values: list[int | None]) -> int | None:
+    known = [value for value in values if value is not None]
+    return sum(known) if known else None

@@ -1,0 +1,175 @@
+"""Decides which of our calls an invoice is for: its period, and the time zone of its days."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta, tzinfo
+from itertools import accumulate
+from operator import add
+from typing import Final, NamedTuple
+
+from ledger.errors import InputError
+from ledger.util.time_units import HOUR_MS
+from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.file_checks.invoices.billing_period import Period, StatedPeriod, find_periods, find_zone
+from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.tables.guesses import Alternative, Guess
+
+PERIOD: Final = "period"
+INVOICE_ZONE: Final = "time zone of the invoice"
+"""The subjects of the guesses."""
+OFFSETS_H: Final = range(-12, 15)
+ALTERNATIVES_MAX: Final = 3
+CLEAR_RANK: Final = 2
+"""A period of a lower rank may be about something else than the calls."""
+
+
+class HourSums(NamedTuple):
+    """The totals of our answered calls in one hour."""
+
+    hour_ms: int
+    calls: int
+    billed: int
+    price: int
+
+
+class PeriodChoice(NamedTuple):
+    """The period whose calls are compared with an invoice."""
+
+    period: Period | None
+    """None: all calls."""
+    zone: tzinfo
+    guesses: list[Guess]
+
+
+def span_of(hours: Sequence[HourSums]) -> Period:
+    """Return the days from our first to our last call, in UTC."""
+    return Period.of_days(*(datetime.fromtimestamp(hours[at].hour_ms / 1000, UTC).date() for at in (0, -1)))
+
+
+def choose_period(
+    texts: Sequence[str], lines: Sequence[InvoiceLine], hours: Sequence[HourSums], choices: Choices
+) -> PeriodChoice:
+    """Return the period of an invoice with this text and these lines for calls. hours: our calls, in order."""
+    stated_zone = find_zone(texts)
+    given_zone = choices.invoice_timezone or ("" if stated_zone else choices.theirs_timezone or choices.timezone)
+    zone = parse_zone(given_zone, "--invoice-timezone") if given_zone else stated_zone or UTC
+    period, guesses = (
+        (Period.from_option(choices.period), [])
+        if choices.period
+        else _choose_stated(texts, lines, hours, choices.dates)
+    )
+    if period is not None and period.overlap(span_of(hours)) < timedelta():
+        hint = "If the invoice is for another period, specify it, e.g. --period 2026-12"
+        raise InputError("no calls in the invoice period", expected=period, actual=span_of(hours), hint=hint)
+    if period is not None and not given_zone and not stated_zone:
+        guesses += _guess_zone(period, lines, hours)
+    return PeriodChoice(period, zone, guesses)
+
+
+def _choose_stated(
+    texts: Sequence[str], lines: Sequence[InvoiceLine], hours: Sequence[HourSums], order: str
+) -> tuple[Period | None, list[Guess]]:
+    calls = span_of(hours)
+
+    def covered(period: Period) -> float:
+        """Return the share of the shorter one of this period and that of our calls that is in both."""
+        return max(period.overlap(calls) / min(period.end - period.start, calls.end - calls.start), 0)
+
+    stated = [one for one in find_periods(texts, order) if one.rank >= CLEAR_RANK or covered(one.period) > 1 / 2]
+    if all(line.days for line in lines):
+        days = Period.of_days(
+            min(line.days[0] for line in lines if line.days), max(line.days[1] for line in lines if line.days)
+        )
+        around = [
+            one
+            for one in stated
+            if one.period.start <= days.start
+            and days.end <= one.period.end
+            and one.period.end - one.period.start < days.end - days.start + timedelta(days=31)
+        ]
+        stated = around or [StatedPeriod(days, CLEAR_RANK)]
+    # Of two readings of the same dates, 11 to 12 January and 1 November to 1 December, the one of a month wins.
+    stated.sort(
+        key=lambda one: (covered(one.period) <= 1 / 2, not covered(one.period), -one.rank, not _is_monthly(one.period))
+    )
+    chosen = stated[0].period if stated else None
+    others = [one.period for one in stated[1:] if covered(one.period) and one.rank >= stated[0].rank - 1]
+    if chosen is None or 0 < covered(chosen) <= 1 / 2:
+        others += _busiest_months(hours)
+    elif stated[0].rank < CLEAR_RANK:
+        others.append(calls)
+    options = dict.fromkeys(period.option for period in others if period != chosen)
+    alternatives = tuple(
+        Alternative(f"it covers {option.replace('..', ' to ')}", {"period": option}) for option in options
+    )
+    reading = (
+        f"the invoice is assumed to cover {chosen}"
+        if chosen
+        else f"the invoice states no period, so all calls are included ({calls})"
+    )
+    guess = Guess(PERIOD, reading, alternatives[:ALTERNATIVES_MAX], confirm={"period": (chosen or calls).option})
+    return chosen, [guess] if alternatives else []
+
+
+def _is_monthly(period: Period) -> bool:
+    return 28 <= (period.end - period.start).days <= 32
+
+
+def _busiest_months(hours: Sequence[HourSums]) -> list[Period]:
+    """Return the months with the most calls, if the calls are of several."""
+    months = Counter[str]()
+    for hour in hours:
+        months[f"{datetime.fromtimestamp(hour.hour_ms / 1000, UTC):%Y-%m}"] += hour.calls
+    busiest = months.most_common(ALTERNATIVES_MAX) if len(months) > 1 else []
+    return [Period.from_option(month) for month, calls in busiest if calls > busiest[0][1] / 4]
+
+
+def _guess_zone(period: Period, lines: Sequence[InvoiceLine], hours: Sequence[HourSums]) -> list[Guess]:
+    """Return a guess if another time zone would bring calls into the period, or fits the days of the lines better."""
+    times = [hour.hour_ms for hour in hours]
+    running = [[0, *accumulate(hour[field] for hour in hours)] for field in (1, 2, 3)]
+    invoiced = _sum_by_days(period, lines)
+    has_calls, field = any(line.calls for line in lines), 1 if any(line.seconds for line in lines) else 2
+
+    def sums(days: Period, offset_h: int) -> list[int]:
+        first, last = (bisect_left(times, bound - offset_h * HOUR_MS) for bound in days.bounds_ms(UTC))
+        return [totals[last] - totals[first] for totals in running]
+
+    def gap(offset_h: int) -> tuple[int, int]:
+        pairs = [(sums(days, offset_h), billed) for days, billed in invoiced.items()]
+        calls, usage = (sum(abs(ours[at] - billed[at]) for ours, billed in pairs) for at in (0, field))
+        return calls * has_calls, usage
+
+    start_ms, end_ms = period.bounds_ms(UTC)
+    is_near = any(
+        start_ms - 14 * HOUR_MS <= time < start_ms or end_ms <= time < end_ms + 12 * HOUR_MS for time in times
+    )
+    by_distance = sorted(OFFSETS_H, key=abs)
+    moving = [offset for offset in by_distance if is_near and sums(period, offset) != sums(period, 0)]
+    offsets = [min(by_distance, key=gap)] if len(invoiced) > 1 else []
+    if moving:
+        offsets.append(min(moving, key=gap))
+        offsets.append(max(moving, key=lambda offset: abs(sums(period, offset)[2] - sums(period, 0)[2])))
+    alternatives = tuple(
+        # The sign in these names is the opposite of the usual one.
+        Alternative(f"they are in UTC{offset:+}", {"invoice_timezone": f"Etc/GMT{-offset:+}"})
+        for offset in dict.fromkeys(offsets)
+        if offset
+    )
+    reading = "the invoice states no time zone, so its dates are assumed to be in UTC"
+    return [Guess(INVOICE_ZONE, reading, alternatives, confirm={"invoice_timezone": "UTC"})] if alternatives else []
+
+
+def _sum_by_days(period: Period, lines: Sequence[InvoiceLine]) -> dict[Period, list[int]]:
+    """Return the invoice's calls, seconds and amount for each day; for the whole period unless all lines have one."""
+    is_daily = all(line.days and line.days[0] == line.days[1] for line in lines)
+    sums: dict[Period, list[int]] = {}
+    for line in lines:
+        days = Period.of_days(*line.days) if is_daily and line.days else period
+        own = (line.calls or 0, round(line.seconds or 0), line.amount)
+        sums[days] = list(map(add, sums.get(days, (0, 0, 0)), own))
+    return sums

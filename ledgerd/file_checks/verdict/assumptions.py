@@ -1,0 +1,126 @@
+"""Prices the guesses that were made while reading files, so that an amount is either right or visibly in doubt.
+
+An alternative reading is priced by running the whole check again with the options that select it. The other amount in a
+note is therefore exactly what the user gets by giving these options.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from fractions import Fraction
+from typing import Any, Final, NamedTuple
+
+from ledger.errors import ConfigError
+from ledgerd.file_checks.verdict.choices import Choices, add_options
+from ledgerd.file_checks.verdict.progress import listen_to_progress, report_progress
+from ledgerd.rating.money import format_total
+from ledgerd.tables.guesses import Alternative, Guess, format_options
+
+MATERIAL_SHARE: Final = Fraction(5, 1000)
+"""A result is provisional if another plausible reading moves it by more than this share."""
+SECONDS: Final = "seconds"
+"""The unit of totals if there is no rate deck."""
+
+
+class Totals(NamedTuple):
+    """The results that a guess may move."""
+
+    amounts: Mapping[str, int]
+    """By a label such as ``our amount``; in 10^-4 of the currency, or in seconds."""
+    unit: str
+    """The currency, which may be empty, or SECONDS."""
+
+    def format_amount(self, label: str) -> str:
+        """Return one of the amounts without its unit."""
+        amount = self.amounts.get(label, 0)
+        return str(amount) if self.unit == SECONDS else format_total(amount)
+
+
+class Assumption(NamedTuple):
+    """A guess, with the alternative that would move the result most."""
+
+    guess: Guess
+    is_provisional: bool = False
+    alternative: Alternative | None = None
+    label: str = ""
+    """Which of the totals the alternative moves most."""
+    amount: str = ""
+    other_amount: str = ""
+    unit: str = ""
+
+    def sentence(self, *, has_options: bool = True) -> str:
+        """Return the assumption for a report. has_options: name the options to give; a web page does not."""
+        guess, other = self.guess, self.alternative
+        if guess.evidence:
+            return f"{guess.reading}, because {guess.evidence}"
+        if other is None:
+            return guess.reading
+        amount = f"{self.other_amount} {self.unit}".strip()
+        effect = "unchanged" if self.other_amount == self.amount else f"{amount} instead of {self.amount}"
+        text = f"{guess.reading}. If {other.reading}, {self.label} is {effect}"
+        if not (has_options and self.is_provisional):
+            return text
+        confirm = f", or confirm with {format_options(guess.confirm)}" if guess.confirm else ""
+        return f"{text}: use {format_options(other.options)}{confirm}"
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the assumption for ``--json``."""
+        other = self.alternative
+        return {
+            "subject": self.guess.subject,
+            "reading": self.guess.reading,
+            "evidence": self.guess.evidence or None,
+            "alternative": other and other.reading,
+            "option": other and format_options(other.options),
+            "other_amount": self.other_amount or None,
+            "provisional": self.is_provisional,
+        }
+
+
+def price_guesses(
+    guesses: Iterable[Guess], choices: Choices, totals: Totals, evaluate: Callable[[Choices], Totals]
+) -> list[Assumption]:
+    """Return an assumption for each guess, the provisional ones first.
+
+    Args:
+        guesses: the guesses that were made.
+        choices: the choices with which the files were read.
+        totals: the result.
+        evaluate: returns the result for other choices. A ConfigError rules them out.
+    """
+    assumptions = [_price_guess(guess, choices, totals, evaluate) for guess in guesses]
+    return sorted(assumptions, key=lambda assumption: not assumption.is_provisional)
+
+
+def _price_guess(guess: Guess, choices: Choices, totals: Totals, evaluate: Callable[[Choices], Totals]) -> Assumption:
+    if guess.evidence or not guess.alternatives:
+        return Assumption(guess, is_provisional=not guess.evidence)
+    moves: list[tuple[Fraction, str, Alternative, Totals]] = []
+    for alternative in guess.alternatives:
+        report_progress(f"Pricing an alternative reading: {guess.subject}")
+        try:
+            with listen_to_progress(None):
+                other = evaluate(add_options(choices, alternative.options))
+        except ConfigError:
+            continue
+        for label, amount in totals.amounts.items():
+            share = Fraction(abs(other.amounts.get(label, 0) - amount), max(abs(amount), 1))
+            moves.append((share, label, alternative, other))
+    if not moves:
+        return Assumption(guess._replace(evidence="the files cannot be read in any other way"))
+    share, label, alternative, other = max(moves, key=lambda move: move[0])
+    return Assumption(
+        guess,
+        is_provisional=share > MATERIAL_SHARE,
+        alternative=alternative,
+        label=label,
+        amount=totals.format_amount(label),
+        other_amount=other.format_amount(label),
+        unit=totals.unit,
+    )
+
+
+def mark_provisional(verdict: str, assumptions: Iterable[Assumption]) -> str:
+    """Return a verdict, marked as provisional and with the open questions if there are any."""
+    subjects = dict.fromkeys(assumption.guess.subject for assumption in assumptions if assumption.is_provisional)
+    return f"Provisional (check: {', '.join(subjects)}). {verdict}" if subjects else verdict

@@ -1,0 +1,93 @@
+"""Reads and writes supplier profiles: TOML files with the choices that apply to a supplier's files every month.
+
+Source: docs/settle/browser-check.md, "Supplier profiles".
+"""
+
+from __future__ import annotations
+
+import tomllib
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import msgspec
+import tomlkit
+
+from ledger.errors import ConfigError
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.runtime.keyfile import read_small_file
+from ledgerd.runtime.spelling import suggest_name
+
+PROFILE_BYTES_MAX: Final = 64 * 1024
+NOT_SAVED: Final = ("period", "memory_mib")
+"""Choices that belong to one check, not to the supplier."""
+_LETTER: Final = "letter"
+_COMMENT: Final = "# A supplier profile for ledger-settle.\n"
+
+
+class Parties(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """The names and addresses in a dispute letter."""
+
+    sender: str = ""
+    supplier: str = ""
+
+
+class Profile(NamedTuple):
+    """The contents of a supplier profile."""
+
+    choices: Choices = Choices()
+    letter: Parties = Parties()
+
+    def with_options(self, options: dict[str, Any]) -> Choices:
+        """Return the choices, overridden by fields of ``Choices``. Columns are overridden one by one."""
+        # A column that the options name for both call files also overrides the profile's column for each of them.
+        both = options.get("columns", {})
+        changes = {
+            name: {field: column for field, column in getattr(self.choices, name).items() if field not in both}
+            for name in ("ours_columns", "theirs_columns")
+        }
+        for name, value in options.items():
+            is_columns = isinstance(value, dict)
+            changes[name] = changes.get(name, getattr(self.choices, name)) | value if is_columns else value
+        return msgspec.structs.replace(self.choices, **changes)
+
+
+def read_profile(path: Path) -> Profile:
+    """Read a profile. Raises ConfigError."""
+    return parse_profile(read_small_file(path, "profile", bytes_max=PROFILE_BYTES_MAX), str(path))
+
+
+def parse_profile(data: bytes, name: str) -> Profile:
+    """Parse the contents of a profile. Raises ConfigError that names the file and the key."""
+    try:
+        # Windows editors write a byte order mark, and some write UTF-16.
+        table = tomllib.loads(data.decode("utf-16" if data[:2] in {b"\xff\xfe", b"\xfe\xff"} else "utf-8-sig"))
+    except (ValueError, RecursionError) as error:
+        raise ConfigError("invalid supplier profile", where=name, expected="TOML in UTF-8", actual=error) from None
+    letter = table.pop(_LETTER, {})
+    known = [field for field in Choices.__struct_fields__ if field not in NOT_SAVED]
+    for key in table:
+        if key in NOT_SAVED:
+            raise ConfigError(
+                f"{key} applies to a single check and cannot be set in a profile", where=name, hint="Remove it"
+            )
+        if key not in known:
+            raise ConfigError("unknown key", where=name, expected=suggest_name(key, known), actual=key)
+    try:
+        profile = Profile(msgspec.convert(table, Choices).checked(), msgspec.convert(letter, Parties))
+        profile.choices.deck_terms()
+    except msgspec.ValidationError as error:
+        raise ConfigError(f"invalid value: {error}".replace("$.", ""), where=name) from None
+    except ConfigError as error:
+        key = error.where.removeprefix("--").replace("-", "_")
+        raise ConfigError.from_error(error, where=f"{name}: {key}") from None
+    return profile
+
+
+def format_profile(profile: Profile) -> str:
+    """Return the contents of a profile's file. Choices that are left to the program are omitted."""
+    defaults = msgspec.structs.asdict(Choices())
+    choices = msgspec.structs.asdict(profile.choices)
+    table = {name: value for name, value in choices.items() if name not in NOT_SAVED and value != defaults[name]}
+    if letter := msgspec.to_builtins(profile.letter):
+        table[_LETTER] = letter
+    return _COMMENT + tomlkit.dumps(table)

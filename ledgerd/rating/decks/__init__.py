@@ -1,0 +1,1 @@
+"""Reads rate decks, and rates calls with them in SQL."""

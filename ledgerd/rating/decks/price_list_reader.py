@@ -1,0 +1,629 @@
+"""Reads the rows of a price list, whatever its columns are called.
+
+The result is the SQL table ``price_list_row``, with a row for each prefix, price and condition (see
+``price_conditions``). The rate is null if calls to the prefix are blocked.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from ledger.errors import InputError
+from ledger.util.time_units import DAY_MS
+from ledgerd.rating.decks.increments import (
+    PER_SECOND,
+    CallRounding,
+    Increment,
+    RateUnit,
+    find_stated_unit,
+    parse_durations,
+    read_increment,
+)
+from ledgerd.rating.decks.prefix_ranges import expand_range
+from ledgerd.rating.decks.price_cells import price_sql
+from ledgerd.rating.decks.price_conditions import (
+    CALLERS_FROM,
+    CONDITION_KINDS,
+    CONDITION_WORDS,
+    FALLBACK_CONDITIONS,
+    country_code_sql,
+)
+from ledgerd.rating.decks.thousands_separators import single_prefix_pattern
+from ledgerd.rating.money import RATE_PLACES
+from ledgerd.tables.amounts import CURRENCY_SIGNS
+from ledgerd.tables.column_names import normalize_column_name, split_column_name
+from ledgerd.tables.file_reading import ColumnReading
+from ledgerd.tables.time_columns import MONTH_FIRST, NO_TIME, AmbiguousDateError, mixed_time_sql
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+    from ledgerd.tables.table_file import TableFile
+
+FOREVER_MS: Final = 2**62
+DATES_MAX: Final = 10_000
+"""Number of different dates that are read to detect their format."""
+TERMS_MAX: Final = 1_000
+"""Maximum number of different combinations of increment and unit in a deck."""
+_DATELESS: Final = "CAST(0 AS BIGINT)"
+
+_CENT_CELL: Final = re.compile(r"[0-9.,]+ ?(?:c|ct|cts|cents?|p|pence|¢)", re.IGNORECASE)
+_FIRST_RATE: Final = re.compile(r"initial|first|(?:price|rate)1(?![0-9])")
+"""Finds the name of a rate that applies only to the minimum duration."""
+_IMMEDIATE_WORDS: Final = "asap|now|immediate.*|current|sofort"
+"""What decks write instead of an effective date."""
+_DELETED: Final = "delet.*|remov.*|discontinu.*|withdrawn|closed|expired|inactive|disabled|inbound"
+_BLOCKED: Final = "block.*|barred|suspend.*|not available|unavailable|no route|reject.*"
+_ORIGIN: Final = r"\b(from|origin[a-z]*|callers?|cli)\b.{0,12}\b"
+_FROM: Final = (
+    ("no_number", r"\b(invalid|without|missing|unknown|no)( valid| a)* (cli|a.?number|number|caller|origin)\b"),
+    ("outside", rf"{_ORIGIN}((outside|non|not|extra|rest of)[ -]*(the )?(europe|eea|eer|eu|world)|row)\b"),
+    ("inside", rf"{_ORIGIN}(europe|eea|eer|eu)\b"),
+)
+"""The condition of a price, and the words of a row that show it."""
+_STATES_UNIT: Final = re.compile(
+    r"\b(?:rates?|prices?|preise?|tarif\w*|prix|precios?|charges) (?:\w+ ){0,3}"
+    r"(?:in|en|are|per|pro|par|por)\b(?!.*bill)|"
+    r"\b(?:pence|cents?) ?(?:per|/)",
+    re.IGNORECASE,
+)
+"""Finds a line above the table that states the unit of the rates, and not how calls are billed."""
+_IN_MINUTES: Final = re.compile(r"\((?:in )?min\w*\.?\)|\bminutes\b", re.IGNORECASE)
+_DESCRIBED_FIELDS: Final = (
+    "country", "destination", "fee", "minimum_charge", "minimum", "increment", "grace", "surcharge", "valid_from",
+    "valid_to", "status",
+)  # fmt: skip
+
+
+class DeckTerms(NamedTuple):
+    """The terms that the user states for a rate deck; None: as the deck says."""
+
+    increment: Increment | None = None
+    """For rows without one."""
+    unit: RateUnit | None = None
+    rounding: CallRounding | None = None
+
+
+NO_TERMS: Final = DeckTerms()
+
+
+class PriceColumns(NamedTuple):
+    """The columns that belong to one price, by field (see ``DECK_COLUMNS``). A row may have several prices."""
+
+    rate: str
+    condition: str = ""
+    """The calls that have this price; empty: all others."""
+    fee: str = "fee"
+    minimum: str = "minimum"
+    increment: str = "increment"
+    is_next: bool = False
+    """Whether this price is valid from the date in the row, and the row's other prices only until that date."""
+
+
+class PriceListReader:
+    """Finds the columns of a price list, and reads its rows.
+
+    Attributes:
+        unit: the unit of the rates.
+        increment: the increment of rows that have none; None if the user states none.
+        uses_default_increment: some rows have no increment of their own.
+        currency_texts: the texts that may name the currency of the rates, the most reliable first.
+        conditions: all conditions that prices have, such as ``weekend``.
+        region: words of the list that name the region of callers.
+        has_surcharge: prices for callers from other regions include a surcharge.
+    """
+
+    def __init__(
+        self,
+        db: DuckDBPyConnection,
+        sheet: TableFile,
+        candidates: dict[str, list[int]],
+        dates: str,
+        time_range: Callable[[], tuple[int, int]] | None = None,
+        terms: DeckTerms = NO_TERMS,
+    ) -> None:
+        """Prepare to read the table ``price_list_text``.
+
+        candidates: for each field, such as ``rate``, its columns, the most likely first. time_range: returns when the
+        first and last call began.
+        """
+        self._db = db
+        self.sheet = sheet
+        self._dates = dates
+        self._time_range = time_range
+        self._found = candidates
+        self.has_surcharge = False
+        self._constants = self._find_constant_columns()
+        self._country = candidates.get("country", [None])[0]
+        self._given_unit = terms.unit
+        self.increment = terms.increment
+        self._prices = self._find_prices()
+        self.unit = self._unit_of(self._prices[0].rate)
+        rate = self._prices[0].rate
+        first_cell = self._sample_cells(candidates[rate][0])[:1]
+        self.currency_texts = [self.column_name(rate), *first_cell, " ".join(sheet.names), " ".join(sheet.above)]
+        self.uses_default_increment = False
+        rows = [] if any(price.condition for price in self._prices) else self._row_conditions()
+        self._has_row_conditions = bool(rows)
+        self.conditions = [*(price.condition for price in self._prices if price.condition), *rows]
+        self.region = (
+            " ".join([*map(split_column_name, sheet.names), *self._origin_samples()]) if self.conditions else ""
+        )
+
+    def used_columns(self) -> set[int]:
+        """Return the numbers of the columns that were read, or are known to have no prices."""
+        facts = {fact for price in self._prices for fact in (price.rate, price.fee, price.minimum, price.increment)}
+        others = set(self._found) - {
+            "rate",
+            "surcharge",
+            "next_rate",
+            *(name for kind in CONDITION_KINDS for name in kind),
+        }
+        places = {self._found[fact][0] for fact in facts if fact in self._found}
+        # Of several fees, only the first is charged.
+        places |= {place for fact in others for place in self._found[fact][: 1 if fact == "fee" else None]}
+        return places | self._surcharge_columns()
+
+    def _surcharge_columns(self) -> set[int]:
+        return {self._found["surcharge"][0]} if self.has_surcharge else set()
+
+    def column_of(self, fact: str) -> int | None:
+        """Return the number of the column for a field; None if there is none."""
+        return self._found[fact][0] if fact in self._found else None
+
+    def column_name(self, fact: str) -> str:
+        """Return the name of the column for a field, such as ``rate``; empty if there is none."""
+        return self.sheet.names[self._found[fact][0]] if fact in self._found else ""
+
+    # -- columns of prices ---------------------------------------------------------------------------------------------
+
+    def _find_prices(self) -> list[PriceColumns]:
+        """Return the columns of each price that a row has. A row may have prices for several conditions or dates."""
+        found = self._found
+        for kind in CONDITION_KINDS:
+            special = [PriceColumns(name, name) for name in kind if name in found]
+            has_general = "rate" in found and all(found[price.rate][0] != found["rate"][0] for price in special)
+            if special:
+                is_complete = all(name in found or FALLBACK_CONDITIONS.get(name) in found for name in kind)
+                return [*([PriceColumns("rate")] if has_general and not is_complete else []), *special]
+        current = [place for place in found.get("rate", ()) if place not in found.get("next_rate", ())]
+        if "next_rate" in found and current:
+            found["rate"] = current
+            if _FIRST_RATE.search(normalize_column_name(self.column_name("rate"))):
+                return [PriceColumns("rate")]
+            if "valid_from" not in found:
+                # Without a date, nothing says when the other price applies.
+                del found["next_rate"]
+                return [PriceColumns("rate")]
+            later = PriceColumns("next_rate", "", "next_fee", "next_minimum", "next_increment", is_next=True)
+            return [PriceColumns("rate"), later]
+        if "surcharge" in found and any(re.search("[1-9]", cell) for cell in self._sample_cells(found["surcharge"][0])):
+            self.has_surcharge = True
+            return [PriceColumns("rate"), PriceColumns("rate", "outside"), PriceColumns("rate", "no_number")]
+        return [PriceColumns("rate")]
+
+    def _sample_cells(self, column: int) -> list[str]:
+        rows = self._db.execute(
+            f"SELECT trim(c{column}) FROM price_list_text WHERE trim(c{column}) <> '' LIMIT 200"
+        ).fetchall()
+        return [row[0] for row in rows]
+
+    # -- rows ---------------------------------------------------------------------------------------------------------
+
+    def load_rows(self, number: int = 0) -> None:
+        """Add the list to the table ``price_list_row``, a row for each prefix. Raises InputError.
+
+        number: index among several lists.
+        """
+        self._check_cells()
+        self._expand_ranges()
+        for price in self._prices:
+            query = self._rows_sql(price, number)
+            is_first = self._db.execute(
+                "SELECT count(*) FROM duckdb_tables() WHERE table_name = 'price_list_row'"
+            ).fetchone()
+            self._db.execute(
+                f"CREATE TABLE price_list_row AS {query}" if is_first == (0,) else f"INSERT INTO price_list_row {query}"
+            )
+
+    def _codes_sql(self, more: str = "") -> str:
+        """Return a query with a row for each prefix or range: ``line``, ``first``, ``last``, and ``more``."""
+        country = "''" if self._country is None else f"regexp_replace(c{self._country}, '\\.0+$|[^0-9]', '', 'g')"
+        # 44.0 is how a spreadsheet writes a prefix.
+        begin = "regexp_replace(split_part(code, '-', 1), '^00|\\.0{1,2}$|[^0-9]', '', 'g')"
+        low = f"CASE WHEN {is_plain_number_sql('code')} THEN code ELSE {begin} END"
+        high = "regexp_replace(split_part(code, '-', 2), '^00([0-9]{3})|[^0-9]', '\\1', 'g')"
+        # 4420-29 ends at 4429.
+        high = (
+            f"CASE WHEN length({high}) < length({begin}) THEN left({begin}, -length({high})) || {high} ELSE {high} END"
+        )
+        one = "'1' || " if self._lacks_country_code() else ""
+        return f"""SELECT * EXCLUDE (country, code), {one}country || {low} AS first,
+                CASE WHEN contains(rtrim(code, '-'), '-') THEN {one}country || {high} END AS last
+            FROM (SELECT rowid + {self.sheet.head_lines + 1} AS line, {country} AS country,
+                unnest({self._prefixes_sql()}) AS code, {more} FROM price_list_text)"""
+
+    def _expand_ranges(self) -> None:
+        """Create the table ``prefix_range`` with the prefixes of each range. Raises InputError for an invalid one."""
+        query = f"SELECT count(*) FROM price_list_text WHERE regexp_matches({self._column_sql('prefix')}, '-|to')"
+        ranges = []
+        if self._db.execute(query).fetchone() != (0,):
+            # A note below the table may have figures and the word "to".
+            is_note = f"""regexp_matches({self._column_sql("prefix")}, '\\pL{{3}}')
+                AND coalesce({self._column_sql(self._prices[0].rate)}, '') = '' AS is_note"""
+            query = f"""SELECT first, last, min(line) FROM ({self._codes_sql(is_note)})
+                WHERE last <> '' AND NOT is_note GROUP BY ALL ORDER BY 3"""
+            ranges = self._db.execute(query).fetchall()
+        rows = []
+        for first, last, line in ranges:
+            try:
+                rows.append(" ".join([first, last, *expand_range(first, last)]))
+            except ValueError as error:
+                where, expected = f"{self.sheet.name}, line {line}", "e.g. 4470-4479"
+                raise InputError("invalid prefix range", where=where, expected=expected, actual=error) from None
+        self._db.execute(
+            """CREATE OR REPLACE TEMP TABLE prefix_range AS SELECT cells[1] AS first, cells[2] AS last,
+                cells[3:] AS prefixes FROM (SELECT string_split(unnest(string_split(?, ',')), ' ') AS cells)""",
+            [",".join(rows)],
+        )
+
+    def _rows_sql(self, price: PriceColumns, number: int) -> str:
+        rate = self._amount_sql(price.rate)
+        if self.has_surcharge and price.condition:
+            rate = f"{rate} + coalesce({self._amount_sql('surcharge')}, 0)"
+        first_rate = self._amount_sql(price.rate) if self._has_first_rate() else "CAST(NULL AS BIGINT)"
+        if self._has_first_rate():
+            rate = self._amount_sql("next_rate")
+        is_deleted, is_blocked = self._is_deleted_and_blocked_sql()
+        from_ms, until_ms = self._validity_sql(price, is_deleted)
+        cells = f"""{self._column_sql("destination")} AS destination, {self._currency_sql()} AS currency,
+            trim({self._column_sql(price.rate)}) AS rate_text, {is_blocked} AS is_blocked,
+            CASE WHEN {is_blocked} THEN NULL ELSE {rate} END AS unit_rate, {first_rate} AS first_unit_rate,
+            {self._amount_sql(price.fee)} AS fee, {self._minimum_charge_sql()} AS least,
+            {self._terms_sql(price)} AS terms,
+            {from_ms} AS from_ms, {until_ms} AS until_ms, {self._condition_sql(price)} AS condition"""
+        per_minute = "(CAST({0} AS HUGEINT) * 120 + terms[{1}]) // (2 * terms[{1}])"
+        return f"""
+            SELECT * EXCLUDE (first, last, prefixes, terms, unit_rate, first_unit_rate),
+                terms[1] AS minimum_s, terms[2] AS increment_s, terms[3] AS grace_s, terms[4] = 1 AS has_increment,
+                CAST({per_minute.format("unit_rate", 5)} AS BIGINT) AS rate,
+                CAST({per_minute.format("first_unit_rate", 6)} AS BIGINT) AS first_rate,
+                CAST(unnest(coalesce(prefixes, [first])) AS VARCHAR) AS prefix, {number} AS part
+            FROM ({self._codes_sql(cells)}) LEFT JOIN prefix_range USING (first, last) WHERE first <> ''"""
+
+    def _column_sql(self, fact: str) -> str:
+        if fact not in self._found:
+            return "CAST(NULL AS VARCHAR)"
+        place = self._found[fact][0]
+        return self._constants.get(place, f"c{place}")
+
+    def _find_constant_columns(self) -> dict[int, str]:
+        """Return the columns that have the same text in all rows, such as the currency, each with this text in SQL.
+
+        Queries contain this text instead of the column: DuckDB then evaluates patterns only once, and not for each row.
+        """
+        places = sorted({place for found in self._found.values() for place in found})
+        ends = ", ".join(f"min(c{place}), max(c{place}), count(c{place}) = count(*)" for place in places)
+        values = self._db.execute(f"SELECT {ends} FROM price_list_text").fetchone() or ()
+        columns = zip(places, values[::3], values[1::3], values[2::3], strict=True)
+        return {
+            place: f"CAST('{least.replace(chr(39), 2 * chr(39))}' AS VARCHAR)"
+            for place, least, most, is_full in columns
+            if is_full and least is not None and least == most
+        }
+
+    def _prefixes_sql(self) -> str:
+        """Return the SQL expression that splits a cell into its prefixes and ranges."""
+        prefix = self._column_sql("prefix")
+        if self._has_joined_codes(prefix):
+            # Other rows of such a column may still have ranges, such as 4477-4479.
+            is_joined = (
+                f"{country_code_sql(f'ltrim({prefix}, chr(43))')} = split_part(ltrim({prefix}, chr(43)), '-', 1)"
+            )
+            prefix = f"CASE WHEN {is_joined} THEN replace({prefix}, '-', '') ELSE {prefix} END"
+        parted = f"regexp_replace({prefix}, '\\s*-\\s*|\\s+to\\s+', '-', 'g')"
+        listed = f"list_filter(regexp_split_to_array({parted}, '[,;/|\\s]+'), lambda one: one <> '')"
+        # Nearly all cells have only digits, which is tested first because that is fast.
+        where = f"{self.sheet.name}, column {self.column_name('prefix')}"
+        one = single_prefix_pattern(self._db, prefix, where, is_international=self._country is None)
+        codes = f"""CASE WHEN {is_plain_number_sql(prefix)} THEN [{prefix}]
+            WHEN regexp_full_match(trim({prefix}), '{one}') THEN [regexp_replace({prefix}, '[ ,]', '', 'g')]
+            ELSE {listed} END"""
+        # With a column of country codes, a row without area code has the price for the whole country.
+        return (
+            codes
+            if self._country is None
+            else f"CASE WHEN coalesce(trim({prefix}), '') = '' THEN [''] ELSE {codes} END"
+        )
+
+    def _has_joined_codes(self, prefix: str) -> bool:
+        """Return whether dashes join country and area codes, as in 1-876, and not the two ends of a range."""
+        from phonenumbers import COUNTRY_CODE_TO_REGION_CODE as KNOWN
+
+        rows = self._db.execute(f"""SELECT DISTINCT trim({prefix}) FROM price_list_text
+            WHERE regexp_full_match(trim({prefix}), '\\+?[0-9]+(-[0-9]+)+') LIMIT 1000""").fetchall()
+        codes = [row[0].lstrip("+").split("-") for row in rows]
+        return any(
+            int(code[0]) in KNOWN and (len(code) > 2 or len(code[0]) != len(code[1]) or code[0] > code[1])
+            for code in codes
+        )
+
+    def _lacks_country_code(self) -> bool:
+        """Return whether area codes of North America lack the leading 1."""
+        name = split_column_name(self.column_name("prefix"))
+        is_american = "npa" in name or "nxx" in name or "intrastate" in self.conditions
+        digits = [re.sub(r"\D", "", cell) for cell in self._sample_cells(self._found["prefix"][0])]
+        return is_american and bool(digits) and all(code[:1] not in {"", "0", "1"} for code in digits)
+
+    def _currency_sql(self) -> str:
+        """Return the SQL of a currency code; signs such as € are converted."""
+        text = f"replace(upper(trim({self._column_sql('currency')})), 'GBX', 'GBP')"
+        signs = " ".join(f"WHEN '{sign}' THEN '{name}'" for sign, name in CURRENCY_SIGNS.items())
+        return f"CASE {text} {signs} ELSE coalesce(nullif(regexp_replace({text}, '[^A-Z]', '', 'g'), ''), {text}) END"
+
+    # -- amounts ------------------------------------------------------------------------------------------------------
+
+    def _amount_sql(self, fact: str) -> str:
+        """Return the SQL of an amount in 10^-8 of the currency, from a text with any decimal separator."""
+        if fact not in self._found:
+            return "CAST(0 AS BIGINT)"
+        wide = f"CAST({price_sql(self._column_sql(fact))} AS DECIMAL(38, {RATE_PLACES}))"
+        factor = 10**RATE_PLACES // (100 if self._unit_of(fact).is_in_cents else 1)
+        amount = f"CAST(round({wide} * {factor}) AS BIGINT)"
+        return f"coalesce({amount}, 0)" if "fee" in fact else amount
+
+    def _check_cells(self) -> None:
+        """Raise InputError for a mistyped prefix, and for an unreadable fee that would otherwise count as none."""
+        prefix = self._column_sql("prefix")
+        # Digits, and no letters other than those that look like 0 or 1, or that stand alone between digits.
+        has_lookalike = f"regexp_full_match({prefix}, '[^A-Za-z]*(([OoIl]|[0-9][A-Za-z][0-9])[^A-Za-z]*)+')"
+        is_mistyped = f"{has_lookalike} AND regexp_matches({prefix}, '[0-9]')"
+        self._refuse_cells("prefix", is_mistyped, "invalid prefix", "e.g. 4420")
+        facts = {"minimum_charge", "next_rate", *(price.fee for price in self._prices)}
+        for fact in sorted((facts | {"surcharge"} if self.has_surcharge else facts) & self._found.keys()):
+            cell = self._column_sql(fact)
+            is_unreadable = f"{price_sql(cell)} IS NULL AND regexp_matches({cell}, '[0-9]|^#')"
+            if fact != "surcharge":
+                is_unreadable = f"({is_unreadable} OR {price_sql(cell)} < 0)"
+            is_rate_row = rf"regexp_matches({prefix}, '^\W*[0-9]')"
+            self._refuse_cells(fact, f"{is_unreadable} AND {is_rate_row}", "invalid price", "e.g. 0.0042")
+
+    def _refuse_cells(self, fact: str, condition: str, what: str, expected: str) -> None:
+        """Raise InputError with a field's cell in the first row that meets an SQL condition."""
+        query = f"SELECT rowid, {self._column_sql(fact)} FROM price_list_text WHERE {condition} ORDER BY rowid LIMIT 1"
+        if (bad := self._db.execute(query).fetchone()) is not None:
+            where = f"{self.sheet.name}, column {self.column_name(fact)}, line {bad[0] + self.sheet.head_lines + 1}"
+            raise InputError(what, where=where, expected=expected, actual=bad[1])
+
+    def _unit_of(self, fact: str) -> RateUnit:
+        """Return the unit of a field's amounts: as given, or as its name, its cells or the text above the table say."""
+        stated = detect_rate_unit(self.column_name(fact), self._sample_cells(self._found[fact][0]))
+        above = find_stated_unit(" ".join(filter(_STATES_UNIT.search, self.sheet.above)))
+        currencies = self._sample_cells(self._found["currency"][0])[:1] if "currency" in self._found else []
+        is_pence = any(cell == "GBp" or find_stated_unit(cell).is_in_cents for cell in currencies)
+        is_rate = "fee" not in fact and fact != "minimum_charge"
+        if self._given_unit is not None:
+            return self._given_unit if is_rate else RateUnit(60, stated.is_in_cents or self._given_unit.is_in_cents)
+        seconds = stated.seconds if stated.seconds != 60 or "min" in self.column_name(fact).lower() else above.seconds
+        return RateUnit(seconds, stated.is_in_cents or above.is_in_cents or is_pence)
+
+    def describe_columns(self) -> tuple[ColumnReading, ...]:
+        """Return which columns were read, and in which units."""
+        columns = [ColumnReading("prefix", "prefix", self.column_name("prefix"))]
+        for price in self._prices:
+            seconds, is_in_cents = self._unit_of(price.rate)
+            time = {60: "per minute", 0: "per increment"}.get(seconds, f"per {seconds} s")
+            time = f"per {self.column_name('unit')}" if "unit" in self._found and not self._given_unit else time
+            which = f" {CONDITION_WORDS[price.condition]}" if price.condition else " later" if price.is_next else ""
+            unit = f"in cents {time}" if is_in_cents else time
+            columns.append(ColumnReading(price.rate, f"rate{which}", self.column_name(price.rate), unit))
+        if self._has_first_rate():
+            columns.append(ColumnReading("next_rate", "rate after the minimum duration", self.column_name("next_rate")))
+        columns += [
+            ColumnReading(fact, fact.replace("_", " "), self.column_name(fact))
+            for fact in _DESCRIBED_FIELDS
+            if fact in self._found
+        ]
+        if self.increment and {"minimum", "increment"}.isdisjoint(self._found):
+            columns.append(ColumnReading("increment", "increment", "", str(self.increment)))
+        return tuple(dict.fromkeys(columns))
+
+    def _has_first_rate(self) -> bool:
+        """Return whether the minimum billed time has another price per minute than the time after it."""
+        return (
+            "next_rate" in self._found and not any(price.is_next for price in self._prices) and len(self._prices) == 1
+        )
+
+    def _minimum_charge_sql(self) -> str:
+        """Return the SQL of the minimum price of a call; null if its column has whole numbers, which are seconds."""
+        if "minimum_charge" not in self._found or self._has_minimum_seconds():
+            return "CAST(NULL AS BIGINT)"
+        return self._amount_sql("minimum_charge")
+
+    def _has_minimum_seconds(self) -> bool:
+        is_money = find_stated_unit(self.column_name("minimum_charge")).is_in_cents
+        return not is_money and all(cell.isdecimal() for cell in self._sample_cells(self._found["minimum_charge"][0]))
+
+    def _terms_sql(self, price: PriceColumns) -> str:
+        """Return the SQL of a row's terms, as ``_read_terms`` lists them. Raises InputError for unreadable ones."""
+        least, step = (
+            own if own in self._found else usual
+            for own, usual in ((price.minimum, "minimum"), (price.increment, "increment"))
+        )
+        if least not in self._found and "minimum_charge" in self._found and self._has_minimum_seconds():
+            least = "minimum_charge"
+        cells = [f"coalesce({self._column_sql(fact)}, '')" for fact in (least, step, "grace", "unit")]
+        key = " || '|' || ".join(cells)
+        rows = self._db.execute(f"""SELECT {key}, [{", ".join(cells)}], min(rowid) FROM price_list_text
+            WHERE regexp_matches({self._column_sql(price.rate)}, '[0-9]') GROUP BY ALL ORDER BY 3
+            LIMIT {TERMS_MAX + 1}""").fetchall()
+        if len(rows) > TERMS_MAX:
+            hint = "Specify the increment column: --columns increment=NAME"
+            raise InputError("too many different increments", self.sheet.name, f"at most {TERMS_MAX}", hint=hint)
+        terms = {}
+        for text, texts, row in rows:
+            try:
+                terms[text.replace("'", "''")] = self._read_terms(*texts)
+            except ValueError as error:
+                where = f"{self.sheet.name}, line {row + self.sheet.head_lines + 1}"
+                raise InputError("invalid increment", where=where, expected="e.g. 60 or 30/6", actual=error) from None
+        default = next(iter(terms.values())) if terms else self._read_terms("", "", "", "")
+        cases = " ".join(f"WHEN '{text}' THEN {values}" for text, values in terms.items() if values != default)
+        return f"CASE {key} {cases} ELSE {default} END" if cases else str(default)
+
+    def _read_terms(self, minimum: str, step: str, grace: str, unit: str) -> list[int]:
+        """Return the terms in the cells of a row. Raises ValueError with a cell that cannot be read.
+
+        They are the minimum, the step, the grace period, 1 if the increment is known, and the seconds that the rate and
+        the first rate pay for.
+        """
+        # A column may state its unit once: "Increment (minutes)".
+        minimum, step = (
+            f"{cell} min" if cell.isdecimal() and _IN_MINUTES.search(self.column_name(fact)) else cell
+            for fact, cell in (("minimum", minimum), ("increment", step))
+        )
+        own = read_increment(minimum, step)
+        self.uses_default_increment |= own is None
+        stated = own or self.increment
+        increment = stated or PER_SECOND
+        grace_s = max([increment.grace_s, *(parse_durations(grace) or ())])
+        own_unit = [] if self._given_unit else parse_durations(unit) or []
+        unit_s = next(filter(None, own_unit), self.unit.seconds)
+        paid_s = [unit_s or increment.step_s, unit_s or increment.minimum_s or increment.step_s]
+        return [increment.minimum_s, increment.step_s, grace_s, int(stated is not None), *paid_s]
+
+    # -- conditions and validity --------------------------------------------------------------------------------------
+
+    def _condition_sql(self, price: PriceColumns) -> str:
+        """Return the SQL of a price's condition, which is known from the column's name or from words in the row."""
+        if price.condition or not self._has_row_conditions:
+            return f"'{price.condition}'"
+        if "origin_prefix" in self._found:
+            return self._origin_codes_sql()
+        cases = " ".join(
+            f"WHEN regexp_matches({self._origin_text_sql()}, '{pattern}') THEN '{name}'" for name, pattern in _FROM
+        )
+        return f"CASE {cases} ELSE '' END"
+
+    def _row_conditions(self) -> list[str]:
+        """Return all conditions that are named in rows, and not by columns."""
+        if "origin_prefix" in self._found:
+            found = self._db.execute(f"SELECT DISTINCT {self._origin_codes_sql()} FROM price_list_text").fetchall()
+            # A rate for callers from one country takes precedence over one for a list that includes it.
+            return sorted((name for (name,) in found if name), key=lambda name: (name.count(","), name))
+        matches = [f"count(*) FILTER (regexp_matches({self._origin_text_sql()}, '{pattern}'))" for _, pattern in _FROM]
+        counts = self._db.execute(f"SELECT {', '.join(matches)} FROM price_list_text").fetchone() or ()
+        return [name for (name, _), count in zip(_FROM, counts, strict=True) if count]
+
+    def _origin_codes_sql(self) -> str:
+        """Return the SQL of the condition ``from CODES``, made from the column with the callers' prefixes.
+
+        The condition is empty in rows without such prefixes.
+        """
+        called = f"regexp_replace({self._column_sql('prefix')}, '^0+|[^0-9]', '', 'g')"
+        text = f"lower(trim({self._column_sql('origin_prefix')}))"
+        codes = f"array_to_string(regexp_extract_all({text}, '[0-9]+'), ',')"
+        return f"""CASE WHEN {text} IN ('local', 'domestic', 'national')
+                THEN '{CALLERS_FROM}' || {country_code_sql(called)}
+            WHEN regexp_matches({text}, '[0-9]') THEN '{CALLERS_FROM}' || {codes} ELSE '' END"""
+
+    def _origin_samples(self) -> list[str]:
+        """Return texts of some rows whose price is for certain callers."""
+        if not self._has_row_conditions or "origin_prefix" in self._found:
+            return []
+        pattern = "|".join(pattern for _, pattern in _FROM)
+        query = f"""SELECT {self._origin_text_sql()} AS words FROM price_list_text
+            WHERE regexp_matches(words, '{pattern}') LIMIT 100"""
+        return [row[0] for row in self._db.execute(query).fetchall()]
+
+    def _origin_text_sql(self) -> str:
+        """Return the SQL of the texts in a row that may name the callers' region."""
+        places = dict.fromkeys([*self._found.get("destination", ())[:1], *self._found.get("origin", ())])
+        texts = [
+            f"{chr(39)}from {chr(39)} || c{place}"
+            if split_column_name(self.sheet.names[place]).startswith("origin")
+            else f"c{place}"
+            for place in places
+        ]
+        return f"lower(concat_ws(' ', '', {', '.join(texts)}))" if texts else "''"
+
+    def _is_deleted_and_blocked_sql(self) -> tuple[str, str]:
+        """Return two SQL conditions: a price was deleted from the list, and calls to the prefix are blocked."""
+        deleted, blocked = ["FALSE"], ["FALSE"]
+        for place in self._found.get("status", ()):
+            text, name = f"lower(trim(c{place}))", split_column_name(self.sheet.names[place])
+            if re.search("reject|block|forbid", name):
+                blocked.append(f"coalesce({text} IN ('true', 'yes', 't', 'y', '1'), FALSE)")
+            elif "discontinu" in name:
+                deleted.append(f"coalesce({text} IN ('true', 'yes', 't', 'y', '1'), FALSE)")
+            elif re.search("enabled|active", name):
+                deleted.append(f"coalesce({text} IN ('false', 'no', 'f', 'n', '0'), FALSE)")
+            deleted.append(f"coalesce(regexp_full_match({text}, '{_DELETED}'), FALSE)")
+            blocked.append(f"coalesce(regexp_full_match({text}, '{_BLOCKED}'), FALSE)")
+        return f"({' OR '.join(deleted)})", f"({' OR '.join(blocked)})"
+
+    def _validity_sql(self, price: PriceColumns, is_deleted: str) -> tuple[str, str]:
+        """Return the SQL of the first and the last time at which a price is valid."""
+        from_ms, until_ms = self._date_sql("valid_from", _DATELESS), self._date_sql("valid_to", str(FOREVER_MS))
+        if is_deleted != "(FALSE)":
+            # The date of a deleted price is the day on which it ends.
+            from_ms, until_ms = (
+                f"CASE WHEN {is_deleted} THEN 0 ELSE {from_ms} END",
+                f"CASE WHEN {is_deleted} THEN {from_ms} ELSE {until_ms} END",
+            )
+        if not any(each.is_next for each in self._prices):
+            return from_ms, until_ms
+        has_next = f"{self._amount_sql('next_rate')} IS NOT NULL AND {from_ms} > 0"
+        if price.is_next:
+            return from_ms, f"CASE WHEN {has_next} THEN {until_ms} ELSE 0 END"
+        return (
+            f"CASE WHEN {has_next} THEN 0 ELSE {from_ms} END",
+            f"CASE WHEN {has_next} THEN {from_ms} ELSE {until_ms} END",
+        )
+
+    def _date_sql(self, fact: str, unknown: str) -> str:
+        if fact not in self._found:
+            return unknown
+        place = self._found[fact][0]
+        rows = self._db.execute(
+            f"SELECT DISTINCT c{place} FROM price_list_text WHERE c{place} IS NOT NULL LIMIT {DATES_MAX}"
+        ).fetchall()
+        where = f"{self.sheet.name}, column {self.sheet.names[place]}"
+        time = self._date_parser([row[0] for row in rows], where)(f"trim(c{place})")
+        bad = self._db.execute(f"""SELECT rowid, c{place} FROM price_list_text WHERE {time} IS NULL
+            AND NOT regexp_full_match(trim(c{place}), '|{NO_TIME}|{_IMMEDIATE_WORDS}', 'i') LIMIT 1""").fetchone()
+        if bad is not None:
+            line = bad[0] + self.sheet.head_lines + 1
+            raise InputError("invalid date", where=f"{where}, line {line}", expected="e.g. 2026-12-31", actual=bad[1])
+        if fact == "valid_to":
+            # The price is still valid on the last day.
+            time = f"{time} + CASE WHEN contains(c{place}, ':') THEN 0 ELSE {DAY_MS} END"
+        return f"coalesce({time}, {unknown})"
+
+    def _date_parser(self, texts: list[str], where: str) -> Callable[[str], str]:
+        """Return a function that converts the SQL of a text to the SQL of its date, in the format of ``texts``.
+
+        The texts may not show whether the day or the month comes first. In a list with prices by US state, the month
+        does. If all dates are before or after the calls in both cases, the order does not matter. Otherwise, raises
+        AmbiguousDateError.
+        """
+        try:
+            return mixed_time_sql(texts, where, self._dates)
+        except AmbiguousDateError as error:
+            is_american = "intrastate" in self._found
+            if not is_american and (self._time_range is None or not error.is_outside_period(*self._time_range())):
+                raise
+            return mixed_time_sql(texts, where, MONTH_FIRST)
+
+
+def detect_rate_unit(name: str, cells: Sequence[str]) -> RateUnit:
+    """Return the unit of a column's rates, as its name and its cells show it."""
+    unit = find_stated_unit(name)
+    return unit._replace(is_in_cents=True) if cells and all(map(_CENT_CELL.fullmatch, cells)) else unit
+
+
+def is_plain_number_sql(text: str) -> str:
+    """Return the SQL condition for a text that has only digits and no leading 0."""
+    return f"coalesce(regexp_full_match({text}, '[1-9][0-9]*'), FALSE)"

@@ -1,0 +1,250 @@
+"""Finds the terms of a rate deck that are not applied: figures in its titles, notes, comments and unused columns.
+
+They are not interpreted. Any amount, percentage or duration that may apply to calls puts the result in doubt.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from ledgerd.rating.decks.column_names import DECK_COLUMNS
+from ledgerd.rating.decks.deck_columns import (
+    FITTING_SHARE,
+    NO_COLUMN,
+    NOT_CHARGED,
+    NOT_SECONDS,
+    USUAL_SECONDS,
+    is_unnamed,
+)
+from ledgerd.rating.decks.deck_guesses import DECK_COLUMN
+from ledgerd.rating.decks.increments import (
+    find_stated_increments,
+    find_stated_rounding,
+    find_stated_seconds,
+    parse_durations,
+)
+from ledgerd.rating.decks.side_notes import CELL_CHARACTERS_MAX, read_side_notes
+from ledgerd.tables.amounts import CURRENCY
+from ledgerd.tables.column_names import guess_columns, split_column_name
+from ledgerd.tables.guesses import Alternative, Guess, format_options
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+    from ledgerd.rating.decks.price_list_reader import PriceListReader
+
+DECK_NOTE: Final = "rate deck note"
+"""The subject of the guesses about titles and notes."""
+QUOTED_MAX: Final = 3
+"""Number of sentences that are quoted."""
+COMMENT_COLUMNS_MAX: Final = 20
+COMMENTS_MAX: Final = 2_000
+"""Number of different comments that are read from a column, the longest first."""
+NAMED_SECONDS_MIN: Final = 6
+"""Smaller numbers in a column with an unknown name are bands or levels, and not seconds."""
+
+_SENTENCE_END: Final = re.compile(r"(?<=[\w%)]{2}[.;!])\s+(?=[A-Z][a-z ])")
+_SMALL: Final = r"(?<![0-9.,])(?=[0.,]*[1-9])[0-9](?:[.,][0-9]{1,6})?(?![0-9]|[.,][0-9])"
+"""An amount from 10 on is not one for each call."""
+_UNIT: Final = rf"(?:{CURRENCY.pattern}|[€$£]|euros?\b)"
+_AMOUNT: Final = re.compile(
+    rf"{_UNIT} ?{_SMALL}|{_SMALL} ?{_UNIT}|(?<![\w.])0[.,]0*[1-9][0-9]*(?![0-9]| ?%|\.[0-9])|"
+    r"(?<![\w.,])[1-9][0-9]?(?:[.,][0-9]+)? ?(?:¢|(?:p|c|ct|ppc|ppm|cents?|pence|c[eé]ntim\w+)\b(?!\.m))",
+    re.IGNORECASE,
+)
+_PERCENTAGE: Final = re.compile(r"[1-9][0-9.,]* ?(?:%|per ?cent|prozent)", re.IGNORECASE)
+_NOT_PER_CALL: Final = re.compile(
+    r"\b(?:payments?|disputes?|interest|overdue|credit limit|deposit|(?:per|a) month|monthly|monatlich|sms|"
+    r"exchange|notice|uptime|availability|sla|support|zahlung\w*|verzug\w*)\b",
+    re.IGNORECASE,
+)
+_OTHER_PERCENTAGE: Final = re.compile(
+    r"\b(?:vat|tax\w*|gst|mwst|ust|\w+steuer|tva|iva|btw|moms|asr|ner|cli|quality|increases|decreases)\b", re.IGNORECASE
+)
+_WITH_TAX: Final = re.compile(
+    r"(?<!not )\bin[ck]l\w*\.? (?:of )?(?:[0-9.,]+ ?% )?(?:vat|gst|mwst|ust|tva|iva|btw|moms)\b|\bttc\b", re.IGNORECASE
+)
+_ADJUSTMENT: Final = re.compile(
+    r"surcharge|discount|rebate|uplift|levy|rabatt|[fu]schlag|remise|descuento|sconto", re.IGNORECASE
+)
+_FREE: Final = re.compile(r"\bfree\b|not (?:charged|billed)|grace|kostenlos|gratu?i", re.IGNORECASE)
+_MINIMUM: Final = re.compile(r"\bminim|\bmin\.? (?:call )?(?:charge|cost|price)|mindest|at least", re.IGNORECASE)
+_FIGURE: Final = re.compile(r"\W{0,3}[0-9]+(?:[.,][0-9]+)? ?(?:\W|[A-Za-z]{1,7})?")
+_MONEY_NAME: Final = re.compile(r"\b(?:fees?|charges?|cents?|ct|pence|ppc|p|eur|usd|gbp)\b")
+_TIME_NAME: Final = re.compile(r"\b(?:free|grace|sec|secs|seconds|s)\b")
+_TERM_WORDS: Final = re.compile(
+    r"\b(?:fees?|set[ -]?up|connect\w*|flagfall|(?:per|each|every|a) call|minim\w*|min\.? charge)\b|gebühr|mindest",
+    re.IGNORECASE,
+)
+_EXCLUDING_TAX: Final = re.compile(r"\b(?:ex\w*|before|without|net of|zzgl|ohne|hors) (?:vat|tax|gst|mwst|ust|tva)\b")
+_BARE_INCREMENT: Final = re.compile(r"(?:^|[,(] ?)[0-9]{1,3} ?[/+] ?[0-9]{1,2}(?:$|[,)])")
+_NOT_BILLING: Final = re.compile(r"\b(?:acd|pdd|aloc|average|time-?out|ring\w*|old|previous\w*|was)\b", re.IGNORECASE)
+
+
+class Note(NamedTuple):
+    """Text that a deck has beside its rates."""
+
+    text: str
+    where: str = ""
+    """Words such as ``in Terms``; empty for the lines above and below the table."""
+    seconds: Collection[int] = ()
+    """For a comment on a row, the minimum, increment and grace period of that row."""
+
+
+class UnusedTerms:
+    """The figures of one deck that do not enter the prices of calls."""
+
+    def __init__(self, reader: PriceListReader, given: Collection[str]) -> None:
+        """Prepare the search. given: the fields whose column, or lack of one, the user has stated."""
+        self._reader, self._given, self._file = reader, given, Path(reader.sheet.name).name
+
+    def read_comments(
+        self, db: DuckDBPyConnection, rows: Sequence[Sequence[str]], used: Collection[int]
+    ) -> Iterator[Note]:
+        """Yield the different texts in the other columns, from all rows. used: the columns that have no comments."""
+        sheet, columns = self._reader.sheet, []
+        for column, name in enumerate(sheet.names):
+            cells = [row[column] for row in rows if row[column]]
+            is_numeric = cells and all(map(_FIGURE.fullmatch, cells))
+            if not (column in used or is_numeric or _is_other_figure(name)):
+                columns.append(column)
+        if not (columns := columns[:COMMENT_COLUMNS_MAX]):
+            return
+        texts = ", ".join(f"left(c{column}, {CELL_CHARACTERS_MAX})" for column in columns)
+        terms = "".join(f", c{column}" for column in self._columns_of_seconds())
+        query = f"""WITH cells AS (SELECT unnest({columns}) AS place, unnest([{texts}]) AS text {terms}
+                FROM {sheet.rows_sql()})
+            FROM (SELECT DISTINCT * FROM cells WHERE regexp_matches(text, '[0-9]|minute|second|vat', 'i'))
+            QUALIFY row_number() OVER (PARTITION BY place ORDER BY length(text) DESC, text) <= {COMMENTS_MAX}
+            ORDER BY ALL"""
+        for column, text, *own in db.execute(query).fetchall():
+            name = sheet.names[column]
+            yield Note(text.strip(), f"in {name if is_unnamed(name) else f'column {name}'}", _seconds_in(own))
+
+    def note_guesses(self, seconds: Collection[int], comments: Iterable[Note]) -> list[Guess]:
+        """Return doubts about the deck's texts. seconds: the minimums, increments and grace periods of the rows."""
+        sheet, doubts = self._reader.sheet, dict[str, Guess]()
+        # A label and its value may be in two cells.
+        lines = (Note(re.sub(r"(?<![0-9])[,;\t]+ ?", ", ", line)) for line in sheet.above)
+        for note in (*lines, *comments, *(Note(text, where) for where, text in read_side_notes(sheet))):
+            for text in (part.strip('" ') for part in _SENTENCE_END.split(note.text)):
+                find_field = self._field_of_aside if note.where else self._field_of_sentence
+                field = find_field(text, note.seconds or seconds)
+                if field and field not in self._given:
+                    quoted = f'"{text[:160]}" {note.where}'.rstrip()
+                    reading = f"{self._file} contains the note {quoted}, which is not applied"
+                    doubts[text] = self._doubt(DECK_NOTE, reading, field)
+                if len(doubts) == QUOTED_MAX:
+                    return list(doubts.values())
+        return list(doubts.values())
+
+    def _field_of_aside(self, text: str, seconds: Collection[int]) -> str:
+        """Return ``_field_of_sentence`` for a comment or another sheet, whose figures may be rates or statistics."""
+        field = self._field_of_sentence(f"Billing: {text}" if _BARE_INCREMENT.search(text) else text, seconds)
+        if field in {"minimum", "grace"}:
+            return "" if _NOT_BILLING.search(text) else field
+        return field if _TERM_WORDS.search(text) or _ADJUSTMENT.search(text) or _WITH_TAX.search(text) else ""
+
+    def _field_of_sentence(self, text: str, seconds: Collection[int]) -> str:
+        """Return the field for the term in a sentence; empty if it has none, or the rows have it too."""
+        if _NOT_PER_CALL.search(text) and not re.search(r"(?:per|each|every) call", text, re.IGNORECASE):
+            return ""
+        if _AMOUNT.search(text) and not find_stated_rounding(text):
+            field = "surcharge" if _ADJUSTMENT.search(text) else "minimum_charge" if _MINIMUM.search(text) else "fee"
+            return "" if self._reader.column_name(field) else field
+        if _PERCENTAGE.search(text) and (_ADJUSTMENT.search(text) or not _OTHER_PERCENTAGE.search(text)):
+            return "surcharge"
+        if _WITH_TAX.search(text):
+            return "surcharge"
+        stated = find_stated_seconds(text)
+        if stated and _FREE.search(text):
+            return "" if stated.issubset(seconds) else "grace"
+        stated |= {part for increment in find_stated_increments(text) for part in increment[:2]}
+        # The increment of rows that have none is a guess of its own.
+        return "" if self._reader.uses_default_increment or stated.issubset(seconds) else "minimum"
+
+    def column_guesses(self, rows: Sequence[Sequence[str]], used: Collection[int]) -> Iterator[tuple[int, Guess]]:
+        """Yield the columns of figures that may be terms, each with a doubt. used: those that are accounted for."""
+        names = self._reader.sheet.names
+        known = guess_columns(names, DECK_COLUMNS)
+        rates = {*known.get("rate", ()), *known.get("next_rate", ())} - set(known.get("fee", ()))
+        for column, name in enumerate(names):
+            cells = [row[column] for row in rows if re.search("[1-9]", row[column])]
+            is_numeric = cells and sum(map(bool, map(_FIGURE.fullmatch, cells))) >= FITTING_SHARE * len(cells)
+            # Further columns of rates are guesses of their own, but one figure for all destinations is no rate.
+            is_rate = column in rates and (len(set(cells)) > 1 or len(rows) == 1 or "rate" in self._given)
+            field = _field_of_column(name, cells) if is_numeric and column not in used and not is_rate else ""
+            if not field and cells and column not in used and self._may_have_seconds(rows, column):
+                reading = f"{self._file}: the values in {name}, such as {cells[0]}, are not applied"
+                options = {"price_columns": {"minimum": NO_COLUMN, "increment": name}}
+                other = Alternative("they are the billing increment", options)
+                yield column, Guess(DECK_COLUMN, reading, (other,), confirm=self._confirmation("minimum"))
+            if not field or field in self._given:
+                continue
+            reading = f"{self._file}: the values in {name}, such as {cells[0]}, are not applied"
+            if field == "surcharge" or self._reader.column_name(field):
+                yield column, self._doubt(DECK_COLUMN, reading, field)
+            else:
+                what = "a connection fee" if field == "fee" else "a grace period"
+                other = Alternative(f"they are {what}", {"price_columns": {field: name}})
+                yield column, Guess(DECK_COLUMN, reading, (other,), confirm=self._confirmation(field))
+
+    def _columns_of_seconds(self) -> list[int]:
+        columns = map(self._reader.column_of, ("minimum", "increment", "grace"))
+        return [column for column in columns if column is not None]
+
+    def _may_have_seconds(self, rows: Sequence[Sequence[str]], column: int) -> bool:
+        """Return whether an unused column may have minimums or increments other than those that are applied."""
+        name, applied = self._reader.sheet.names[column], self._columns_of_seconds()
+        # The increment of a deck that has none is a guess of its own.
+        if not applied or "minimum" in self._given or "increment" in self._given or _is_other_figure(name):
+            return False
+        durations = [parse_durations(row[column]) for row in rows]
+        if None in durations or _is_counter([value for own in durations for value in own or ()]):
+            return False
+        values = {value for own in durations for value in own or ()}
+        is_usual = all(value in USUAL_SECONDS or (is_unnamed(name) and value % 5 == 0) for value in values)
+        others = {
+            value
+            for row, own in zip(rows, durations, strict=True)
+            for value in set(own or ()) - _seconds_in(row[at] for at in applied)
+        }
+        return is_usual and max(others, default=0) >= (2 if is_unnamed(name) else NAMED_SECONDS_MIN)
+
+    def _confirmation(self, field: str) -> Mapping[str, dict[str, str]]:
+        # Naming one of these two columns ends the search for the other.
+        fields = ("minimum", "increment") if field == "minimum" else (field,)
+        return {"price_columns": {name: self._reader.column_name(name) or NO_COLUMN for name in fields}}
+
+    def _doubt(self, subject: str, reading: str, field: str) -> Guess:
+        confirm = self._confirmation(field)
+        advice = f"if this affects your calls, edit the deck accordingly, or confirm with {format_options(confirm)}"
+        return Guess(subject, f"{reading}: {advice}", confirm=confirm)
+
+
+def _seconds_in(cells: Iterable[str | None]) -> set[int]:
+    return {value for cell in cells for value in parse_durations(cell or "") or ()}
+
+
+def _is_counter(values: Sequence[int]) -> bool:
+    return len(values) > 1 and values[0] <= 1 and list(values) == list(range(values[0], values[0] + len(values)))
+
+
+def _is_other_figure(name: str) -> bool:
+    words = split_column_name(name)
+    return bool(NOT_CHARGED.search(words) or NOT_SECONDS.search(words))
+
+
+def _field_of_column(name: str, cells: Sequence[str]) -> str:
+    """Return the field that an unused column of figures is closest to; empty if it is no term of a price."""
+    words = _EXCLUDING_TAX.sub("", split_column_name(name))
+    if NOT_CHARGED.search(words) or _OTHER_PERCENTAGE.search(words):
+        return ""
+    if (_ADJUSTMENT.search(words) and not _MONEY_NAME.search(words)) or "%" in name + cells[0]:
+        return "surcharge"
+    if _MONEY_NAME.search(words) or any(map(_AMOUNT.search, cells)):
+        return "fee"
+    return "grace" if _TIME_NAME.search(words) else ""

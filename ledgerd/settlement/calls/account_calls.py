@@ -1,0 +1,206 @@
+"""Reads the calls of an account from the database of ``ledger-settle run``, in batches where they can be many.
+
+Source: docs/settle/balances.md, "How calls are billed".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, NamedTuple
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.rating.periods import Calendar, Days
+from ledgerd.settlement.accounts.books import Basis
+from ledgerd.settlement.accounts.directions import AssumedCalls, find_assumed
+from ledgerd.settlement.accounts.entries import SIDES, Side
+from ledgerd.settlement.accounts.lines import make_gap
+from ledgerd.settlement.accounts.views import Gap
+from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.calls.live_matching import ASSUMED_MARK, INCOMING
+from ledgerd.settlement.calls.open_records import SHIFT_MS_MAX
+from ledgerd.settlement.calls.partner_records import ChainEvent
+from ledgerd.settlement.messages.statement import StatementLine
+from ledgerd.settlement.messages.sum_tree import CallRow
+
+IS_INCOMING: Final = f"coalesce(direction = '{INCOMING}', FALSE)"
+"""SQL condition: we charge for the call. The direction of the partner's unmatched record is unknown until reported."""
+_NAME: Final = "coalesce(nullif(destination, ''), left(prefix, 6), '')"
+
+
+def is_answered_sql(side: str) -> str:
+    """Return the SQL condition for calls that one carrier recorded as answered. Even a call of 0 s may cost a fee.
+
+    side: ``ours`` or ``theirs``.
+    """
+    return f"(seconds_{side} > 0 OR price_{side} > 0)"
+
+
+IS_ANSWERED: Final = f"({is_answered_sql('ours')} OR {is_answered_sql('theirs')})"
+"""SQL condition: at least one carrier recorded the call as answered."""
+LACKS_PRICE: Final = "(seconds_ours > 0 AND price_ours IS NULL OR seconds_theirs > 0 AND price_theirs IS NULL)"
+_IS_BILLABLE: Final = f"partner = $partner AND outcome <> 'duplicate' AND {IS_ANSWERED}"
+
+
+def read_calendar(tables: DatabaseReader, partner: str) -> Calendar:
+    """Return when the billing days with a partner begin."""
+    if not tables.is_current_format:
+        return Calendar()
+    query = "SELECT first_day, zone FROM book.calendar WHERE partner = ? ORDER BY agreement"
+    return Calendar(tuple(tables.fetch_rows(query, [partner])))
+
+
+def billable_sql(tables: DatabaseReader, partner: str, days: Days) -> str:
+    """Return the SQL condition for the answered calls of a period in ``call_row``, with the parameter ``partner``."""
+    calendar = read_calendar(tables, partner)
+    low, high = calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1)
+    if not tables.is_current_format:
+        return f"{_IS_BILLABLE} AND epoch_ms(start) >= {low} AND epoch_ms(start) < {high}"
+    return f"{_IS_BILLABLE} AND billed_ms >= {low} AND billed_ms < {high} AND {_near_sql(low, high)}"
+
+
+def _near_sql(low_ms: int, high_ms: int) -> str:
+    """Return a condition that calls billed in a period meet, and by which DuckDB skips the rest of the history."""
+    return f"start_ms BETWEEN {low_ms - SHIFT_MS_MAX} AND {high_ms + SHIFT_MS_MAX}"
+
+
+def read_events(tables: DatabaseReader, partner: str = "") -> list[ChainEvent]:
+    """Return the transactions of agreements and statements with a partner, or with all, in the order of the chain."""
+    if not tables.is_current_format:
+        return []
+    query = "FROM book.event WHERE $1 IN ('', partner) ORDER BY height, position"
+    return [ChainEvent(*row) for row in tables.fetch_rows(query, [partner])]
+
+
+def day_sql(calendar: Calendar, today: int) -> str:
+    """Return the SQL of a call's billing day."""
+    first = min((first_day for first_day, _ in calendar.zones), default=today)
+    # "least": the last hour of a day with 25 hours would otherwise belong to the next one.
+    cases = [
+        f"WHEN billed_ms < {calendar.start_ms(day + 1)} THEN least((billed_ms + {offset}) // {DAY_MS}, {day})"
+        for day, offset in calendar.offset_changes((min(first, today) - 2, today + 2))
+    ]
+    return f"CASE {' '.join(cases)} ELSE billed_ms // {DAY_MS} END"
+
+
+def units_sql(amount: str) -> str:
+    """Return the SQL of an amount in 10^-4 of the currency; null counts as zero."""
+    return f"CAST(coalesce({amount}, 0) * 10000 AS BIGINT)"
+
+
+def _counted_sql(column: str, own: Side, basis: Basis) -> str:
+    """Return the SQL of a column, such as ``price``, of the record that counts: as ``CallGroup.counted``."""
+    sent = f"{column}_{'ours' if basis.sender == own else 'theirs'}"
+    if basis.is_legacy:
+        return sent
+    return f"CASE WHEN outcome <> 'matched' THEN {sent} WHEN {IS_INCOMING} THEN {column}_ours ELSE {column}_theirs END"
+
+
+class ChargedCalls:
+    """The calls of a period that a statement charges for, by the records that count."""
+
+    def __init__(self, tables: DatabaseReader, partner: str, days: Days, own: Side, basis: Basis) -> None:
+        record, seconds, price = (_counted_sql(column, own, basis) for column in ("record", "seconds", "price"))
+        self._tables, self._values = tables, {"partner": partner}
+        self._calls = f"""(SELECT {day_sql(read_calendar(tables, partner), days[1])} - {days[0]} AS day,
+                CASE WHEN {IS_INCOMING} THEN {own} ELSE {1 - own} END AS side, {record} AS record, {_NAME} AS name,
+                {seconds} AS seconds, {units_sql(price)} AS amount
+            FROM book.call_row WHERE {billable_sql(tables, partner, days)} AND ({seconds} > 0 OR {price} > 0))"""
+
+    def batches(self) -> Iterator[list[CallRow]]:
+        """Yield the calls in batches, in any order."""
+        query = f"SELECT 2 * day + side, record, name, seconds, amount FROM {self._calls}"
+        return self._tables.fetch_batches(query, self._values)
+
+    def lines(self) -> list[list[StatementLine]]:
+        """Return the totals by destination that each carrier charges."""
+        query = f"""SELECT side, name, count(*), CAST(sum(seconds) AS BIGINT), CAST(sum(amount) AS BIGINT)
+            FROM {self._calls} GROUP BY side, name"""
+        rows = self._tables.fetch_rows(query, self._values)
+        return [[StatementLine(*row[1:]) for row in rows if row[0] == side] for side in SIDES]
+
+
+def iter_calls(tables: DatabaseReader, partner: str, days: Days) -> Iterator[tuple[Any, ...]]:
+    """Yield the answered calls of a period in the order of their start, without holding them all in memory.
+
+    A row has the last block that changed the call, the start, whether we charge, destination, outcome and currency;
+    then record, seconds and price by our record, and by the partner's.
+    """
+    for day in range(days[0], days[1] + 1):
+        query = f"""SELECT coalesce(greatest(height_ours, height_theirs), 0), billed_ms, {IS_INCOMING}, {_NAME},
+                outcome, coalesce(currency, ''), record_ours, seconds_ours, price_ours,
+                record_theirs, seconds_theirs, price_theirs
+            FROM book.call_row WHERE {billable_sql(tables, partner, (day, day))}
+            ORDER BY billed_ms, record_ours, record_theirs"""
+        for rows in tables.fetch_batches(query, {"partner": partner}):
+            yield from rows
+
+
+def read_left_out(tables: DatabaseReader, days: Days) -> list[Gap]:
+    """Return our records of some days, in UTC, that name no partner."""
+    query = """SELECT why, CAST(sum(records) AS BIGINT), CAST(coalesce(sum(seconds), 0) AS BIGINT)
+        FROM book.unmatched WHERE day BETWEEN ? AND ? GROUP BY why ORDER BY why"""
+    return [make_gap(*row) for row in tables.fetch_rows(query, days)] if tables.is_current_format else []
+
+
+def read_assumed_calls(tables: DatabaseReader, partner: str, today: int, cut_off: int = 0) -> list[AssumedCalls]:
+    """Return by day the answered calls whose direction our trunks do not confirm, before and after a block."""
+    if not tables.is_current_format:
+        return []
+    # DuckDB turns the prefix into a range, by which it skips the calls of all other trunks.
+    rows = tables.fetch_rows(
+        f"""SELECT {day_sql(read_calendar(tables, partner), today)} AS day,
+                coalesce(max(greatest(height_ours, height_theirs)), 0), min(start_ms) // {DAY_MS}, count(*),
+                CAST(sum(greatest(seconds_ours, seconds_theirs)) AS BIGINT),
+                trim(substr(max(trunk), {len(ASSUMED_MARK) + 1}))
+            FROM book.call_row WHERE trunk LIKE '{ASSUMED_MARK}%' AND {_IS_BILLABLE}
+            GROUP BY day, greatest(height_ours, height_theirs) > {cut_off}""",
+        {"partner": partner},
+    )
+    return [AssumedCalls(*row) for row in rows]
+
+
+def read_gaps(tables: DatabaseReader, partner: str, days: Days) -> list[Gap]:
+    """Return the calls of a period that lack a price, a second record or a direction, and those that were left out."""
+    rows = tables.fetch_rows(
+        f"""SELECT CASE WHEN outcome = 'waiting' THEN 'waiting' ELSE 'unpriced' END AS kind, count(*),
+                CAST(sum(greatest(seconds_ours, seconds_theirs)) AS BIGINT)
+            FROM book.call_row WHERE {billable_sql(tables, partner, days)} AND (outcome = 'waiting' OR {LACKS_PRICE})
+            GROUP BY kind ORDER BY kind""",
+        {"partner": partner},
+    )
+    assumed = [each for each in read_assumed_calls(tables, partner, days[1]) if days[0] <= each.day <= days[1]]
+    return [*find_assumed(assumed), *(make_gap(*row) for row in rows), *read_left_out(tables, days)]
+
+
+class OwnRecord(NamedTuple):
+    """One of our records of a call with a partner."""
+
+    place: str
+    call_key: int | None
+    start_ms: int
+    was_answered: bool
+    """As it was recorded, or as it is corrected."""
+    billed_ms: int | None
+    """The duration as corrected and rounded up to seconds; 0 if unanswered, None if answered for no time."""
+
+
+def find_own_records(
+    tables: DatabaseReader, partner: str, days: Days, places: Sequence[str], call_keys: Sequence[int]
+) -> list[OwnRecord]:
+    """Return our records of a period that have one of these places or hashes of a Call-ID, without duplicates."""
+    calendar = read_calendar(tables, partner)
+    low, high = calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1)
+    rows = tables.fetch_rows(
+        f"""WITH calls AS (SELECT * EXCLUDE (start_ms) FROM book.call_row WHERE {_near_sql(low, high)}), wanted AS (
+                FROM book.seen WHERE partner = $partner AND is_ours AND {_near_sql(low, high)}
+                    AND (place IN (SELECT unnest(string_split($places, chr(10))))
+                        OR call_key IN (SELECT try_cast(unnest(string_split($keys, ' ')) AS BIGINT)))
+            )
+            SELECT place, call_key, start_ms, answer_ms IS NOT NULL OR seconds_ours > 0,
+                CASE WHEN seconds_ours > 0 OR NOT coalesce(price_ours > 0, FALSE) THEN 1000 * seconds_ours END
+            FROM wanted JOIN calls ON calls.partner = $partner AND record_ours = place
+            WHERE outcome <> 'duplicate' AND greatest(start_ms, billed_ms) >= {low}
+                AND least(start_ms, billed_ms) < {high}""",
+        {"partner": partner, "places": "\n".join(places), "keys": " ".join(map(str, call_keys))},
+    )
+    return [OwnRecord(*row) for row in rows]

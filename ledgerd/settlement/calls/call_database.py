@@ -1,0 +1,445 @@
+"""The database of ``ledger-settle run``: a DuckDB file that analysts can open. ``database_schema`` has its tables.
+
+New blocks are added in one transaction, so the service continues where it stopped after a crash.
+"""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from threading import Lock
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+
+from ledger.errors import ConfigError, StoreError, StoreLocked
+from ledger.partner_references import ReferenceSecret
+from ledger.util.time_units import DAY_MS
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.calls.database_schema import (
+    FORMAT_VERSION,
+    PUBLIC_COLUMNS,
+    SCHEMA,
+    SINCE_FORMAT_1,
+    SINCE_FORMAT_2,
+    VIEWS,
+)
+from ledgerd.settlement.calls.duplicates import DuplicateFinder
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+MEMORY_MIB: Final = 384
+IDLE_MEMORY_MIB: Final = 8
+BATCH_ROWS: Final = 1_024
+FILE_NAME: Final = "calls.duckdb"
+KEYS_SUFFIX: Final = ".index"
+"""Of the file by which duplicates are found."""
+COPY_STORAGE_VERSION: Final = "v1.0.0"
+"""The format of copies. DuckDB 1.1 and later can open them."""
+FOREVER_MS: Final = 9_000_000_000_000
+
+SYNC_POLL_S: Final = 0.05
+
+
+class ReadPosition(NamedTuple):
+    """The last block whose records were added to the database."""
+
+    height: int
+    time_ms: int
+    last_id: int
+    """The last ``id`` in the table ``record``."""
+
+
+class QueryCursor(Protocol):
+    """The part of a DuckDB connection that readers use."""
+
+    @property
+    def description(self) -> Sequence[tuple[Any, ...]]:
+        """Return the columns of the last query, each with its name first."""
+
+    def execute(self, query: str, parameters: Sequence[Any] | Mapping[str, Any] = (), /) -> QueryCursor:
+        """Start a query."""
+
+    def fetchall(self) -> list[Any]:
+        """Return all remaining rows."""
+
+    def fetchmany(self, size: int, /) -> list[Any]:
+        """Return the next rows."""
+
+
+class DatabaseReader(ABC):
+    """Reads the database of ``ledger-settle run``, which is attached as ``book``. Any thread can use it.
+
+    Attributes:
+        as_of_height: for a command, the final block when it began, for which it has already waited; otherwise None.
+    """
+
+    def __init__(self) -> None:
+        self.as_of_height: int | None = None
+        self._is_current_format = False
+
+    @abstractmethod
+    def cursor(self) -> AbstractContextManager[QueryCursor]:
+        """Return a connection for one query."""
+
+    @contextmanager
+    def _begin(self) -> Iterator[QueryCursor]:
+        with self.cursor() as cursor:
+            yield cursor.execute("BEGIN; FROM book.about")
+
+    def read_position(self) -> ReadPosition:
+        """Return the last block that was read."""
+        return ReadPosition(*self.fetch_rows("SELECT height, time_ms, last_id FROM book.about")[0])
+
+    @property
+    def is_current_format(self) -> bool:
+        """Return False for the database of an earlier release that this release's service has not opened yet."""
+        if not self._is_current_format:
+            self._is_current_format = self.fetch_rows("SELECT format FROM book.about") == [(FORMAT_VERSION,)]
+        return self._is_current_format
+
+    def wait_until_synced(self, height: int, timeout_s: float) -> bool:
+        """Return whether the calls reflect all records and messages up to a block; wait for that if necessary."""
+        deadline_s = time.monotonic() + timeout_s
+        query = "SELECT 1 FROM book.about WHERE synced_height >= ? AND reread_height IS NULL"
+        while not (self.is_current_format and self.fetch_rows(query, [height])):
+            if time.monotonic() >= deadline_s:
+                return False
+            time.sleep(SYNC_POLL_S)
+        return True
+
+    @contextmanager
+    def snapshot(self) -> Iterator[DatabaseReader]:
+        """Yield a reader for one thread, all of whose queries see the database as it is now."""
+        with self._begin() as cursor:
+            yield _Snapshot(cursor)
+
+    def fetch_rows(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> list[Any]:
+        """Return the result of a query."""
+        with self.cursor() as cursor:
+            return cursor.execute(query, values).fetchall()
+
+    def fetch_batches(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> Iterator[list[Any]]:
+        """Yield the result of a query in parts. A snapshot cannot run other queries meanwhile."""
+        with self.cursor() as cursor:
+            cursor.execute(query, values)
+            while rows := cursor.fetchmany(BATCH_ROWS):
+                yield rows
+
+    def differences(
+        self, after_ms: int = 0, until_ms: int = FOREVER_MS, *, partner: str = "", limit: int = 0
+    ) -> list[dict[str, Any]]:
+        """Return the differing calls that were found after ``after_ms`` and until ``until_ms``, the earliest first.
+
+        limit: return at most this many, the latest ones; 0: all.
+        """
+        ((wait_ms,),) = self.fetch_rows("SELECT wait_ms FROM book.about")
+        arrived = f"AND arrived_ms > {after_ms - wait_ms}" if self.is_current_format else ""
+        query = f"""SELECT {PUBLIC_COLUMNS} FROM book.call_row WHERE found_ms > ? AND found_ms <= ? {arrived}
+                AND outcome NOT IN ('matched', 'waiting') AND (? = '' OR partner = ?)
+            ORDER BY found DESC, start DESC, partner, record_ours, record_theirs
+            {f"LIMIT {limit}" if limit else ""}"""
+        return self.fetch_dicts(query, [after_ms, until_ms, partner, partner])[::-1]
+
+    def fetch_dicts(self, query: str, values: list[Any]) -> list[dict[str, Any]]:
+        """Return the result of a query, a dictionary for each row."""
+        with self.cursor() as cursor:
+            found = cursor.execute(query, values)
+            names = [column[0] for column in found.description]
+            rows = found.fetchall()
+        return [{name: _with_zone(value) for name, value in zip(names, row, strict=True)} for row in rows]
+
+
+class _Snapshot(DatabaseReader):
+    """Runs all queries in the transaction of one connection."""
+
+    def __init__(self, cursor: QueryCursor) -> None:
+        super().__init__()
+        self._cursor = cursor
+
+    def cursor(self) -> AbstractContextManager[QueryCursor]:
+        return nullcontext(self._cursor)
+
+
+class LocalReader(DatabaseReader):
+    """Reads a database that this process has open.
+
+    Attributes:
+        db: the DuckDB connection.
+    """
+
+    def __init__(self, db: DuckDBPyConnection) -> None:
+        super().__init__()
+        self.db = db
+        self._copying = Lock()
+
+    def cursor(self) -> AbstractContextManager[DuckDBPyConnection]:
+        """Return a connection for one query."""
+        return self.db.cursor()
+
+    def copy_to(self, path: Path) -> None:
+        """Write a copy of the database that other programs can open. Raises StoreError."""
+        import duckdb
+
+        with self._copying, self.cursor() as cursor:
+            try:
+                cursor.execute(f"ATTACH '{_quote(str(path))}' AS copied (STORAGE_VERSION '{COPY_STORAGE_VERSION}')")
+                path.chmod(0o600)
+                cursor.execute("COPY FROM DATABASE book TO copied")
+            except duckdb.Error as error:
+                raise StoreError(f"cannot write the database copy: {_first_line(error)}", where=str(path)) from None
+            finally:
+                with suppress(duckdb.Error):
+                    cursor.execute("DETACH copied")
+
+    def close(self) -> None:
+        """Close the database."""
+        self.db.close()
+
+
+@contextmanager
+def open_read_only(path: Path) -> Iterator[LocalReader]:
+    """Open the database of a service that is not running. Raises StoreLocked if it is open elsewhere, StoreError."""
+    import duckdb
+
+    with tempfile.TemporaryDirectory(prefix="ledger-settle-") as spill, _connect(spill) as db:
+        try:
+            db.execute(f"ATTACH '{_quote(str(path))}' AS book (READ_ONLY)")
+            # A file that was created just before a crash has no tables.
+            db.execute("FROM book.about")
+        except duckdb.Error as error:
+            if "lock" in str(error):
+                raise StoreLocked("another process has the database open", where=str(path)) from None
+            raise StoreError(f"cannot open the settlement database: {_first_line(error)}", where=str(path)) from None
+        yield LocalReader(db)
+
+
+class CallDatabase(LocalReader):
+    """The database of ``ledger-settle run``, opened for writing.
+
+    Attributes:
+        db: the connection; tables of the file are in ``book``, and temporary ones in memory, without a prefix.
+    """
+
+    def __init__(self, path: Path | None, chain_id: bytes, member_id: str, wait_ms: int) -> None:
+        """Open or create the file; None: in memory.
+
+        Raises StoreLocked if it is open elsewhere, ConfigError if it belongs to another chain or member, StoreError.
+        """
+        import duckdb
+
+        where = ":memory:" if path is None else str(path)
+        super().__init__(_connect(f"{where}.spill"))
+        self.wait_ms = wait_ms
+        self._keys_path = None if path is None else path.with_name(path.name + KEYS_SUFFIX)
+        self._duplicates: DuplicateFinder | None = None
+        self._changed_ms: dict[tuple[str, int], int] = {}
+        self._closed: set[tuple[str, int]] | None = None
+        """The partners and days in the table ``closed_day``, once they have been read."""
+        self._cursors, self._cursors_lock = 0, Lock()
+        self._deleted = None if path is None else path.with_name(f"{path.name}.deleted")
+        """Path of an empty file, which exists while the database file still contains deleted data."""
+        try:
+            if path is not None and self._deleted is not None and self._deleted.exists():
+                _compact(path)
+                self._deleted.unlink()
+            self.db.execute(f"ATTACH '{_quote(where)}' AS book")
+            self._create_or_check_tables(where, chain_id.hex(), member_id)
+            self.db.execute("UPDATE book.about SET wait_ms = ?", [wait_ms])
+        except duckdb.IOException as error:
+            self.db.close()
+            if "lock" in str(error):
+                hint = "Stop the other ledger-settle run process, or close the program that has the file open"
+                raise StoreLocked("another process has the database open", where=where, hint=hint) from None
+            raise StoreError(f"cannot open the settlement database: {_first_line(error)}", where=where) from None
+        except duckdb.Error as error:
+            self.db.close()
+            hint = "Move the file elsewhere; the service then rebuilds it from the chain"
+            raise StoreError(
+                f"cannot read the settlement database: {_first_line(error)}", where=where, hint=hint
+            ) from None
+        except BaseException:
+            self.db.close()
+            raise
+
+    def _create_or_check_tables(self, where: str, chain_id: str, member_id: str) -> None:
+        """Create the tables, or check that they are of this chain and member and update their format."""
+        made = self.db.execute("SELECT 1 FROM duckdb_tables() WHERE database_name = 'book'").fetchall()
+        if not made:
+            self.db.execute(f"USE book; BEGIN; {SCHEMA}")
+            self.db.execute("INSERT INTO about VALUES (2, ?, ?, 0, 0, 0, 0)", [chain_id, member_id])
+            self.db.execute("COMMIT; USE memory")
+        ((form, chain, member),) = self.db.execute("SELECT format, chain_id, member FROM book.about").fetchall()
+        if form < FORMAT_VERSION and (chain, member) == (chain_id, member_id):
+            changes = f"{SINCE_FORMAT_1 if form == 1 else ''}{SINCE_FORMAT_2}"
+            # Earlier formats kept matched records for some time. DuckDB cannot alter a table that it has just changed.
+            self.db.execute("DELETE FROM book.record WHERE NOT is_open")
+            self.db.execute(f"USE book; BEGIN; {changes} ALTER TABLE record DROP COLUMN is_open")
+            self.db.execute(f"UPDATE about SET format = {FORMAT_VERSION}; {VIEWS} COMMIT; USE memory")
+            form = FORMAT_VERSION
+        if (form, chain, member) != (FORMAT_VERSION, chain_id, member_id):
+            raise ConfigError(
+                "the database belongs to another chain, member or release",
+                where=where,
+                expected=f"{member_id} on chain {chain_id[:16]}, format {FORMAT_VERSION}",
+                actual=f"{member} on chain {chain[:16]}, format {form}",
+                hint="Move the file elsewhere; the service then rebuilds it from the chain",
+            )
+
+    @property
+    def duplicates(self) -> DuplicateFinder:
+        """Return what finds duplicates among new records. Raises sqlite3.Error."""
+        if self._duplicates is None:
+            self._duplicates = DuplicateFinder(self.db, self._keys_path)
+        return self._duplicates
+
+    def close(self) -> None:
+        """Close the database."""
+        if self._duplicates is not None:
+            self._duplicates.close()
+        super().close()
+
+    @contextmanager
+    def cursor(self) -> Iterator[DuckDBPyConnection]:
+        """Yield a connection for one query."""
+        with self._cursors_lock:
+            self._cursors += 1
+        try:
+            with self.db.cursor() as cursor:
+                yield cursor
+        finally:
+            with self._cursors_lock:
+                self._cursors -= 1
+
+    def release_memory(self) -> None:
+        """Give back the memory in which DuckDB caches the file, unless a query is running. Only for the writer."""
+        import duckdb
+
+        with self._cursors_lock:
+            if self._cursors:
+                return
+            ((used,),) = self.db.execute("SELECT sum(memory_usage_bytes) FROM duckdb_memory()").fetchall()
+            if used > IDLE_MEMORY_MIB << 20:
+                # This fails if too much of the memory is in use, which does no harm.
+                with suppress(duckdb.Error):
+                    self.db.execute(f"CHECKPOINT book; SET memory_limit = '{IDLE_MEMORY_MIB}MiB'")
+                self.db.execute(f"SET memory_limit = '{MEMORY_MIB}MiB'")
+
+    def closed_days(self, partner: str) -> set[int]:
+        """Return the days with a partner whose sums are stored."""
+        return {day for name, day in self._read_closed() if name == partner}
+
+    def _read_closed(self) -> set[tuple[str, int]]:
+        if self._closed is None:
+            self._closed = set(self.db.execute("SELECT partner, day FROM book.closed_day").fetchall())
+        return self._closed
+
+    def changed_ms(self, partner: str, day: int) -> int:
+        """Return when the calls of an open day last changed; 0 if not since the database was opened."""
+        return self._changed_ms.get((partner, day), 0)
+
+    def store_day_sums(self, partner: str, day: int, sums: bytes) -> None:
+        """Close a day with a partner. Raises StoreError."""
+        with self.transaction():
+            self._read_closed().add((partner, day))
+            self.db.execute("INSERT INTO book.closed_day VALUES (?, ?, ?)", [partner, day, sums])
+        self._changed_ms.pop((partner, day), None)
+
+    def reopen_days(self, days: set[tuple[str, int]]) -> None:
+        """Note in the present transaction that calls have changed. days: each with its partner."""
+        self._changed_ms.update(dict.fromkeys(days, now_ms()))
+        self.delete_day_sums(days)
+
+    def delete_day_sums(self, days: set[tuple[str, int]]) -> None:
+        """Delete the sums of some days in the present transaction. days: each with its partner."""
+        closed = self._read_closed()
+        if names := [f"{day} {partner}" for partner, day in days & closed]:
+            self.db.execute("DELETE FROM book.closed_day WHERE day || ' ' || partner IN (SELECT unnest(?))", [names])
+            closed.difference_update(days)
+
+    def delete_prefixes_without_key(self, links: Sequence[ReferenceSecret]) -> None:
+        """Delete the first digits of called numbers for days whose partner-reference keys were deleted.
+
+        The names of the destinations are kept. links: the partner-reference keys that still exist.
+
+        DuckDB does not erase deleted data from its file. The next start therefore replaces the file with a copy.
+        """
+        first_days: dict[str, int] = {}
+        for link in links:
+            first_days[link.member_id] = min(link.day, first_days.get(link.member_id, link.day))
+        changed = 0
+        query = "SELECT partner FROM book.settled UNION SELECT partner FROM book.record"
+        for (partner,) in self.db.execute(query).fetchall():
+            before_ms = first_days.get(partner, FOREVER_MS // DAY_MS) * DAY_MS
+            for table in ("record", "settled", "known_number"):
+                # Tokens of numbers can stay: without the deleted keys nobody can test which number they are of.
+                update = (
+                    f"UPDATE book.{table} SET prefix = NULL WHERE partner = ? AND start_ms < ? AND prefix IS NOT NULL"
+                )
+                changed += self.db.execute(update, [partner, before_ms]).fetchall()[0][0]
+        if changed and self._deleted is not None:
+            self._deleted.touch(mode=0o600)
+
+    def mark_synced(self, height: int) -> None:
+        """Record that the calls reflect all records and messages up to a block."""
+        self.db.execute("UPDATE book.about SET synced_height = $1 WHERE synced_height IS DISTINCT FROM $1", [height])
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Write all changes of a ``with`` block, or none. Raises StoreError."""
+        import duckdb
+
+        self.db.execute("BEGIN")
+        try:
+            yield
+            self.db.execute("COMMIT")
+        except BaseException as error:
+            self._closed = None
+            with suppress(Exception):
+                self.db.execute("ROLLBACK")
+            if isinstance(error, duckdb.Error):
+                raise StoreError(f"cannot write to the settlement database: {_first_line(error)}") from None
+            raise
+
+    def partner_record_due_ms(self) -> int | None:
+        """Return when the next waiting record becomes a difference, None if none is waiting."""
+        query = "SELECT min(final_ms) + $1 FROM book.record WHERE final_ms > $2 - $1"
+        ((due_ms,),) = self.db.execute(query, [self.wait_ms, self.read_position().time_ms]).fetchall()
+        return None if due_ms is None else int(due_ms)
+
+
+def _connect(spill_directory: str) -> DuckDBPyConnection:
+    """Return a connection to a new instance of DuckDB with one thread and limited memory."""
+    import duckdb
+
+    limits = {"threads": "1", "memory_limit": f"{MEMORY_MIB}MiB", "temp_directory": spill_directory}
+    db = duckdb.connect(config={**limits, "autoinstall_known_extensions": False})
+    db.execute("SET GLOBAL TimeZone = 'UTC'; SET enable_progress_bar = false")
+    return db
+
+
+def _compact(path: Path) -> None:
+    """Replace the database file with a copy, which does not contain deleted data."""
+    made = path.with_name(f"{path.name}.new")
+    made.unlink(missing_ok=True)
+    with _connect(f"{path}.spill") as db:
+        db.execute(f"ATTACH '{_quote(str(path))}' AS old; CHECKPOINT old; ATTACH '{_quote(str(made))}' AS made")
+        db.execute("COPY FROM DATABASE old TO made; DETACH made; DETACH old")
+    made.chmod(0o600)
+    made.replace(path)
+
+
+def _with_zone(value: Any) -> Any:
+    return value.replace(tzinfo=UTC) if isinstance(value, datetime) else value
+
+
+def _quote(text: str) -> str:
+    return text.replace("'", "''")
+
+
+def _first_line(error: Exception) -> str:
+    return str(error).partition("\n")[0]

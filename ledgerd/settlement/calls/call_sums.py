@@ -1,0 +1,222 @@
+"""Adds up the calls with a partner for its account, and stores the sums of days that no longer change.
+
+A day in UTC is *closed* while the table ``closed_day`` has its sums. Its calls are not read for the account then, so
+the cost of an account does not grow with its history. Whatever changes a call reopens its day in the same transaction.
+Stored sums are not used if they are too coarse for a later statement or dispute; the result is the same either way.
+
+Source: docs/settle/balances.md, "How calls are billed".
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Collection, Iterator, Sequence
+from operator import add
+from typing import Any, Final, Literal, NamedTuple
+
+import msgspec
+
+from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.rating.periods import Days
+from ledgerd.settlement.accounts.books import CallGroup, Sums
+from ledgerd.settlement.accounts.entries import Side, other_side
+from ledgerd.settlement.accounts.lines import make_gap
+from ledgerd.settlement.accounts.views import Gap
+from ledgerd.settlement.calls.account_calls import (
+    IS_ANSWERED,
+    IS_INCOMING,
+    LACKS_PRICE,
+    day_sql,
+    is_answered_sql,
+    read_calendar,
+    units_sql,
+)
+from ledgerd.settlement.calls.call_database import FOREVER_MS, CallDatabase, DatabaseReader
+
+QUIET_MS: Final = HOUR_MS
+"""A day is closed once it has ended and none of its calls has changed for this long."""
+_NAMED_SQL: Final = "named AS (SELECT unnest(string_split($named, ' ')))"
+_IS_NAMED: Final = "(record_ours IN (FROM named) OR record_theirs IN (FROM named))"
+
+
+class Breakdown(NamedTuple):
+    """Which calls with a partner must not be added together."""
+
+    partner: str
+    own: Side
+    cut_offs: Collection[int]
+    """The heights of statements."""
+    named: Collection[str]
+    """The records of the calls that disputes name."""
+    today: int
+
+
+class CallSums(NamedTuple):
+    """Calls that are billed alike. Pairs are in the order of the carriers' names; see ``CallGroup``."""
+
+    day: int
+    is_incoming: bool
+    currency: str
+    outcome: Literal["matched", "differs", "waiting"]
+    is_corrected: bool
+    records: tuple[str | None, str | None]
+    first_heights: tuple[int, int]
+    last_heights: tuple[int, int]
+    totals: tuple[int, ...]
+    """Calls, price difference, the ``Sums`` of each carrier, and calls and seconds that wait or lack a price."""
+
+
+def read_call_sums(tables: DatabaseReader, breakdown: Breakdown) -> list[CallSums]:
+    """Return the sums of all answered calls with a partner."""
+    closed = {} if _unknown_records(tables, breakdown) else _read_closed_days(tables, breakdown)
+    sums = [each for day in closed.values() for each in day]
+    first_days = [0, *(day + 1 for day in closed)]
+    for first, following in zip(first_days, [*closed, FOREVER_MS // DAY_MS], strict=True):
+        if first < following:
+            sums += _sum_calls(tables, breakdown, (first, following - 1))
+    return sums
+
+
+def make_call_groups(sums: Sequence[CallSums], breakdown: Breakdown) -> list[CallGroup]:
+    """Return the groups for the books, which do not depend on which days are closed."""
+    cut_offs, merged = _sorted_cut_offs(breakdown), dict[tuple[Any, ...], CallSums]()
+    for each in sums:
+        records = each.records if any(record in breakdown.named for record in each.records) else (None, None)
+        key = (*each[:5], records, *(bisect_left(cut_offs, height) for height in each.last_heights))
+        if (other := merged.get(key)) is None:
+            merged[key] = each._replace(records=records)
+        else:
+            first, second = map(max, each.last_heights, other.last_heights)
+            totals = tuple(map(add, each.totals, other.totals))
+            merged[key] = other._replace(last_heights=(first, second), totals=totals)
+    return [
+        CallGroup(
+            day=each.day,
+            charged_by=breakdown.own if each.is_incoming else other_side(breakdown.own),
+            currency=each.currency,
+            outcome=each.outcome,
+            heights=each.last_heights,
+            is_corrected=each.is_corrected,
+            recorded=(Sums(*each.totals[2:7]), Sums(*each.totals[7:12])),
+            calls=each.totals[0],
+            apart=each.totals[1],
+            records=each.records,
+        )
+        for each in merged.values()
+    ]
+
+
+def make_gaps(sums: Sequence[CallSums], days: Days) -> Iterator[Gap]:
+    """Yield the calls of a period that lack a price, and those that wait for the other carrier's record."""
+    chosen = [each for each in sums if days[0] <= each.day <= days[1]]
+    for kind in ("unpriced", "waiting"):
+        totals = [each.totals for each in chosen if (each.outcome == "waiting") == (kind == "waiting")]
+        if calls := sum(each[12] for each in totals):
+            yield make_gap(kind, calls, sum(each[13] for each in totals))
+
+
+def find_days_to_close(tables: CallDatabase, partner: str, time_ms: int) -> list[int]:
+    """Return the open days with a partner that have ended and are quiet, the earliest first."""
+    closed = tables.closed_days(partner)
+    query = "SELECT min(start_ms) FROM book.call_row WHERE partner = ? AND start_ms < ?"
+    end_day = (time_ms - QUIET_MS) // DAY_MS
+    ((first_ms,),) = tables.fetch_rows(query, [partner, min(closed, default=end_day) * DAY_MS])
+    days = range(min(closed, default=end_day) if first_ms is None else first_ms // DAY_MS, end_day)
+    return [day for day in days if day not in closed and tables.changed_ms(partner, day) <= time_ms - QUIET_MS]
+
+
+def reopen_coarse_days(tables: CallDatabase, breakdown: Breakdown) -> None:
+    """Reopen the days whose sums are too coarse for a new statement or dispute. Raises StoreError."""
+    partner, unknown = breakdown.partner, " ".join(_unknown_records(tables, breakdown))
+    closed = tables.closed_days(partner)
+    days = closed.difference(_read_closed_days(tables, breakdown))
+    if unknown and closed:
+        query = f"""WITH {_NAMED_SQL} SELECT DISTINCT start_ms // {DAY_MS} FROM book.call_row
+            WHERE partner = $partner AND {_IS_NAMED}"""
+        days.update(day for (day,) in tables.fetch_rows(query, {"partner": partner, "named": unknown}))
+    if days or unknown:
+        with tables.transaction():
+            tables.delete_day_sums({(partner, day) for day in days})
+            query = "INSERT INTO book.closed_record SELECT ?, unnest(string_split(nullif(?, ''), ' '))"
+            tables.db.execute(query, [partner, unknown])
+
+
+def close_day(tables: CallDatabase, breakdown: Breakdown, day: int) -> int:
+    """Store the sums of a day unless some of its calls still wait; return how many calls it has.
+
+    ``reopen_coarse_days`` must have been called with the same breakdown. Raises StoreError.
+    """
+    named = [*breakdown.named, *_known_records(tables, breakdown.partner).difference(breakdown.named)]
+    sums = _sum_calls(tables, breakdown._replace(named=named), (day, day))
+    if all(each.outcome != "waiting" for each in sums):
+        tables.store_day_sums(breakdown.partner, day, msgspec.msgpack.encode(sums))
+    return sum(each.totals[0] for each in sums)
+
+
+def _known_records(tables: DatabaseReader, partner: str) -> set[str]:
+    """Return the records whose calls all closed days have by themselves."""
+    query = "SELECT record FROM book.closed_record WHERE partner = ?"
+    return {record for (record,) in tables.fetch_rows(query, [partner])}
+
+
+def _unknown_records(tables: DatabaseReader, breakdown: Breakdown) -> set[str]:
+    return set(breakdown.named) - _known_records(tables, breakdown.partner) if breakdown.named else set()
+
+
+def _read_closed_days(tables: DatabaseReader, breakdown: Breakdown) -> dict[int, list[CallSums]]:
+    """Return the stored sums by day, in order, without the days in which a cut-off divides a sum."""
+    cut_offs, closed = _sorted_cut_offs(breakdown), {}
+    query = "SELECT day, sums FROM book.closed_day WHERE partner = ? ORDER BY day"
+    for day, data in tables.fetch_rows(query, [breakdown.partner]):
+        sums = msgspec.msgpack.decode(data, type=list[CallSums])
+        spans = (span for each in sums for span in zip(each.first_heights, each.last_heights, strict=True))
+        if all(bisect_left(cut_offs, first) == bisect_left(cut_offs, last) for first, last in spans):
+            closed[day] = sums
+    return closed
+
+
+def _sorted_cut_offs(breakdown: Breakdown) -> list[int]:
+    return sorted({0, *breakdown.cut_offs})
+
+
+def _sum_calls(tables: DatabaseReader, breakdown: Breakdown, days: Days) -> list[CallSums]:
+    """Add up the calls that began on some days in UTC."""
+    partner, own, _, named, today = breakdown
+    first, second = sides = ("ours", "theirs") if own == 0 else ("theirs", "ours")
+    sums = ", ".join(
+        f"""count(*) FILTER ({is_answered_sql(side)}), CAST(coalesce(sum(seconds_{side}), 0) AS BIGINT),
+            {units_sql(f"sum(price_{side})")}, count(*) FILTER (seconds_{side} > 0 AND price_{side} IS NULL),
+            CAST(coalesce(sum(seconds_{side}) FILTER (price_{side} IS NULL), 0) AS BIGINT)"""
+        for side in sides
+    )
+    is_gap = f"{IS_ANSWERED} AND (outcome = 'waiting' OR {LACKS_PRICE})"
+    records = [f"CASE WHEN {_IS_NAMED} THEN record_{side} END" if named else "NULL" for side in sides]
+    buckets = ", ".join(_bucket_sql(f"block_{side}", _sorted_cut_offs(breakdown)) for side in sides)
+    rows = tables.fetch_rows(
+        f"""WITH {_NAMED_SQL}, calls AS (
+                SELECT *, {records[0]} AS first_record, {records[1]} AS second_record,
+                    coalesce(height_ours, 0) AS block_ours, coalesce(height_theirs, 0) AS block_theirs
+                FROM book.call_row WHERE start_ms >= {days[0] * DAY_MS} AND start_ms < {(days[1] + 1) * DAY_MS}
+                -- Withdrawn calls stay, so that their adjustment has its cause.
+                    AND partner = $partner AND outcome <> 'duplicate' AND ({IS_ANSWERED} OR is_corrected)
+            )
+        SELECT {day_sql(read_calendar(tables, partner), today)} AS day, {IS_INCOMING} AS is_incoming,
+            coalesce(currency, '') AS money,
+            CASE WHEN {IS_ANSWERED} IS NOT TRUE THEN 'matched'
+                WHEN outcome IN ('matched', 'waiting') THEN outcome ELSE 'differs' END AS kind,
+            coalesce(is_corrected, FALSE) AS corrected, first_record, second_record,
+            min(block_{first}), min(block_{second}), max(block_{first}), max(block_{second}),
+            count(*), {units_sql("sum(abs(worth))")}, {sums}, count(*) FILTER ({is_gap}),
+            CAST(coalesce(sum(greatest(seconds_ours, seconds_theirs)) FILTER ({is_gap}), 0) AS BIGINT)
+        FROM calls GROUP BY day, is_incoming, money, kind, corrected, first_record, second_record, {buckets}""",
+        {"partner": partner, "named": " ".join(named)},
+    )
+    return [CallSums._make((*row[:5], row[5:7], row[7:9], row[9:11], row[11:])) for row in rows]
+
+
+def _bucket_sql(height: str, cut_offs: Sequence[int]) -> str:
+    """Return the SQL of a number that is equal for heights between the same two cut-offs: a binary search."""
+    middle = len(cut_offs) // 2
+    below = _bucket_sql(height, cut_offs[:middle]) if middle else str(cut_offs[middle])
+    above = _bucket_sql(height, cut_offs[middle + 1 :]) if middle + 1 < len(cut_offs) else str(-1 - cut_offs[middle])
+    return f"CASE WHEN {height} <= {cut_offs[middle]} THEN {below} ELSE {above} END"

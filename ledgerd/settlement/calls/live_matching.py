@@ -1,0 +1,367 @@
+"""Matches and prices the calls of two carriers as soon as their records are final.
+
+New records are compared with those unmatched ones that share a hash with them, so a step costs the same however many
+partners and calls the database has. The partner's records do not have called numbers: the numbers are taken from our
+records of the same calls. Waiting times are measured by the time of the blocks, not by this machine's clock.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import Counter, defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final, NamedTuple
+
+from ledger.cdr import Leg
+from ledger.errors import StoreError
+from ledger.partner_references import UNKNOWN_ORIGIN
+from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.runtime.logs import get_log
+from ledgerd.settlement.calls.call_database import CallDatabase
+from ledgerd.settlement.calls.call_prices import CallPricer, PriceError
+from ledgerd.settlement.calls.call_quality import add_quality
+from ledgerd.settlement.calls.open_records import CallLeg, find_by_call, find_by_number
+from ledgerd.settlement.calls.pairing import LegPair, Pairing, PartnerClock
+from ledgerd.settlement.calls.partner_records import ChainEvent, RecordToMatch
+from ledgerd.settlement.calls.partner_terms import Amendment, PartnerTerms, ReportedPrice
+from ledgerd.settlement.calls.rereading import find_known_numbers, reread_height, select_for_rereading
+from ledgerd.settlement.calls.step_results import SettledCall, StepResults, store_reported_prices
+
+OUTGOING: Final = "outgoing"
+INCOMING: Final = "incoming"
+STREAMING: Final = "streaming"
+"""Reason to ignore our own records: streaming sessions name no partner."""
+NO_PARTNER: Final = "no-partner"
+"""Reason to ignore our own records: they name no carrier with an agreement."""
+ASSUMED_MARK: Final = "(direction assumed)"
+"""Precedes the trunk of a call whose direction the assigned trunks do not confirm."""
+
+_NO_TERMS: Final = PartnerTerms("", 0)
+
+
+class HashedCalledNumber(NamedTuple):
+    """The first digits and the hashes of a called number, as an agent returned them for one of our calls."""
+
+    prefix: str
+    """The first digits; empty if they are unknown."""
+    number: int | None
+    """Hash of the called number, which is equal for all calls to this number on one day."""
+    first_minute: int
+    minutes: list[int]
+    """For each minute from ``first_minute`` on, a hash of the called number and the minute.
+
+    The partner's record has the hash for the minute in which the call began.
+    """
+    is_from_partner: bool
+    """Whether the call came from one of the partner's addresses."""
+    trunk: str = ""
+    """The trunk between the two carriers that the call used; empty if unknown."""
+    is_recognised: bool = False
+    """Whether the agent, as it is configured now, recognises the call as one with the partner."""
+    is_to_partner: bool = False
+    """Whether the call went to the partner, even if its leg is terminating."""
+    is_unassigned: bool = False
+    """Whether none of the partner's present trunks matches the call, so that the agent cannot tell its direction."""
+    trunk_direction: str | None = None
+    """The direction that the partner's trunks show; empty if they show none, None if the agent relies on the leg."""
+
+
+UNKNOWN_NUMBER: Final = HashedCalledNumber("", None, 0, [], is_from_partner=False)
+
+
+LookUpNumbers = Callable[[PartnerTerms, Sequence[RecordToMatch]], Sequence[HashedCalledNumber]]
+"""Returns the called numbers of our own records, in their order."""
+
+
+class LiveMatcher:
+    """Adds final records to the database, and matches and prices them."""
+
+    def __init__(self, tables: CallDatabase, look_up_numbers: LookUpNumbers) -> None:
+        self._tables, self._db, self._look_up_numbers = tables, tables.db, look_up_numbers
+        self._terms: dict[tuple[str, int], PartnerTerms] = {}
+        self._digits: dict[str, int] = {}
+        self._pricers: dict[tuple[str, int, str | None], CallPricer] = {}
+        """By partner, agreement and direction."""
+        self._price_errors: dict[tuple[str, int], str] = {}
+        """Why calls of this step have no prices, by partner and agreement."""
+        self._reported: dict[tuple[str, str], ReportedPrice] = {}
+        """The prices that partners reported, by partner and record."""
+        self._amendments: dict[str, Mapping[tuple[bool, str], Amendment]] = {}
+        self._clocks = defaultdict[str, PartnerClock](PartnerClock)
+
+    def set_terms(self, terms: Sequence[PartnerTerms]) -> None:
+        """Set the terms by which calls are compared and priced. Raises StoreError.
+
+        Calls without terms are compared with default tolerances, and have no prices.
+        """
+        self._amendments = {one.partner: one.amendments for one in terms if one.amendments}
+        priced = {
+            (one.partner, one.agreement): replace(one, reported_prices=(), changes=(), amendments={}) for one in terms
+        }
+        if priced != self._terms:
+            self._load_terms(priced)
+        reported = {(one.partner, price.place): price for one in terms for price in one.reported_prices}
+        changed = [
+            (partner, price)
+            for (partner, place), price in reported.items()
+            if self._reported.get((partner, place)) != price
+        ]
+        currencies = {(*key, way): _currency(one, way) for key, one in priced.items() for way in (INCOMING, OUTGOING)}
+        store_reported_prices(self._tables, changed, currencies)
+        self._reported = reported
+
+    def _load_terms(self, terms: dict[tuple[str, int], PartnerTerms]) -> None:
+        pricers = {key: pricer for key, pricer in self._pricers.items() if terms.get(key[:2]) == self._terms[key[:2]]}
+        for key, one in terms.items():
+            for direction, rows, conditions in (
+                (INCOMING, one.ours, one.conditions_ours),
+                (OUTGOING, one.theirs, one.conditions_theirs),
+            ):
+                if rows and (*key, direction) not in pricers:
+                    pricers[*key, direction] = CallPricer(rows, conditions, one.rounding)
+        self._terms, self._pricers = terms, pricers
+        self._digits = dict(sorted((each.partner, each.digits) for each in terms.values() if each.currency))
+
+    def add_records(
+        self, records: Sequence[RecordToMatch], height: int, time_ms: int, events: Sequence[ChainEvent] = ()
+    ) -> list[dict[str, Any]]:
+        """Add the records of final blocks up to ``height``, match them, and return the new differences.
+
+        time_ms: time of the last block, or the present time if there is no new block. It decides which records have
+        waited too long for the partner's record, and now count as differences.
+
+        Raises StoreError if the database cannot be written. None of the records is stored then.
+        """
+        before = self._tables.read_position()
+        # New differences must have a later time than earlier ones, because clients ask for those after a time.
+        time_ms = max(time_ms, before.time_ms + 1)
+        self._add(records, events, height, time_ms, f"height = {height}, time_ms = {time_ms}")
+        return self._tables.differences(before.time_ms)
+
+    def add_records_again(
+        self, records: Sequence[RecordToMatch], height: int, time_ms: int, events: Sequence[ChainEvent] = ()
+    ) -> None:
+        """Add those records of earlier blocks, up to ``height``, that ``rereading`` has removed. Raises StoreError."""
+        self._add(select_for_rereading(self._tables, records), events, height, time_ms, f"reread_height = {height + 1}")
+
+    def _add(
+        self, records: Sequence[RecordToMatch], events: Sequence[ChainEvent], height: int, time_ms: int, progress: str
+    ) -> None:
+        """Match records, and write the results in one transaction. progress: SQL that updates the table ``about``."""
+        import duckdb
+
+        last_id = self._tables.read_position().last_id
+        linked = [record for record in records if record.partner]
+        try:
+            results = self._match(linked, last_id, height, time_ms) if linked else None
+            with self._tables.transaction():
+                if results is not None:
+                    results.store(self._tables)
+                    add_quality(self._db, results.originals())
+                self._count_left_out([record for record in records if not record.partner])
+                for event in events:
+                    self._db.execute("INSERT OR IGNORE INTO book.event VALUES (?, ?, ?, ?, ?, ?)", list(event))
+                self._db.execute(f"UPDATE book.about SET {progress}, last_id = {last_id + len(linked)}")
+        except (duckdb.Error, sqlite3.Error, OSError) as error:
+            reason = str(error).partition("\n")[0]
+            raise StoreError(f"cannot write to the settlement database: {reason}") from None
+        for (partner, agreement), why in self._price_errors.items():
+            get_log("ledger-settle").warning("calls without prices", member_id=partner, agreement=agreement, why=why)
+        self._price_errors.clear()
+
+    def _match(self, records: Sequence[RecordToMatch], last_id: int, height: int, time_ms: int) -> StepResults:
+        """Pair new records with each other, and with the open records of the same calls."""
+        legs = self._make_legs(records, last_id, height, time_ms)
+        is_reread = reread_height(self._tables) is not None
+        duplicates = self._tables.duplicates.find(records, last_id + len(legs), time_ms, is_reread=is_reread)
+        fresh = [leg for index, leg in enumerate(legs) if index not in duplicates]
+        pairs = self._pair(fresh, time_ms) if fresh else []
+        paired = {leg.id for pair in pairs for leg in pair}
+        opened = [leg for leg in fresh if leg.id not in paired]
+        for leg in opened if self._reported else ():
+            self._add_reported_price(leg)
+        settled = [_make_duplicate(legs[index]) for index in sorted(duplicates)]
+        settled += [self._settle(ours, theirs, time_ms) for ours, theirs in pairs]
+        closed = [leg for pair in pairs for leg in pair if leg.id <= last_id]
+        return StepResults(records, legs, duplicates, opened, closed, settled)
+
+    def _pair(self, fresh: Sequence[CallLeg], time_ms: int) -> list[LegPair]:
+        partners = {leg.partner for leg in fresh}
+        unresolved = [number for partner in partners for number in self._clocks[partner].unresolved]
+        earlier = find_by_call(self._db, fresh, unresolved)
+        legs = _by_partner([*earlier, *fresh])
+        pairings = {partner: Pairing(self._clocks[partner], legs[partner], time_ms) for partner in sorted(partners)}
+        for pairing in pairings.values():
+            pairing.pair_by_call()
+        unpaired = [leg for leg in fresh if leg.id not in pairings[leg.partner].paired]
+        tolerance_ms = max(each.clock_tolerance_ms for each in (_NO_TERMS, *self._terms.values()))
+        more = _by_partner(find_by_number(self._db, unpaired, tolerance_ms, [leg.id for leg in earlier]))
+        for partner, pairing in pairings.items():
+            pairing.pair_by_number(more[partner], self._tables.wait_ms)
+        return [pair for pairing in pairings.values() for pair in pairing.pairs]
+
+    # -- new records ---------------------------------------------------------------------------------------------------
+
+    def _make_legs(self, records: Sequence[RecordToMatch], last_id: int, height: int, time_ms: int) -> list[CallLeg]:
+        """Return new records as corrected; our own ones have called numbers and prices."""
+        legs = [
+            CallLeg(
+                number, one.partner, one.agreement, one.is_ours, one.place, one.start_ms, one.answer_ms, one.talk_ms,
+                one.call_key, one.number_key, one.announced_key, one.origin, one.is_timed_out, one.transit_key,
+                time_ms, one.height or height,
+            )
+            for number, one in enumerate(records, last_id + 1)
+        ]  # fmt: skip
+        for leg in legs:
+            if leg.partner in self._amendments:
+                _amend(leg, self._amendments[leg.partner].get((leg.is_ours, leg.place)))
+            if not leg.is_ours:
+                leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), OUTGOING)
+        for index, called in self._find_numbers(records).items():
+            leg = legs[index]
+            is_terminating = records[index].leg == Leg.TERMINATING and not called.is_to_partner
+            leg.direction = INCOMING if called.is_from_partner or is_terminating else OUTGOING
+            leg.prefix, leg.trunk = called.prefix or None, called.trunk or None
+            if called.trunk_direction not in {None, leg.direction} and (called.trunk_direction or not is_terminating):
+                leg.trunk = f"{ASSUMED_MARK} {called.trunk}".rstrip()
+            leg.number, leg.first_minute, leg.minutes = called.number, called.first_minute, called.minutes
+            leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), leg.direction)
+            leg.units, leg.destination = self._price(leg, leg, leg.origin)
+        return legs
+
+    def _find_numbers(self, records: Sequence[RecordToMatch]) -> dict[int, HashedCalledNumber]:
+        """Return the called numbers of our own records, by their index."""
+        groups: dict[tuple[str, int, int], list[int]] = {}
+        for place, record in enumerate(records):
+            if record.is_ours:
+                groups.setdefault((record.partner, record.agreement, record.key_number), []).append(place)
+        numbers: dict[int, HashedCalledNumber] = {}
+        for (partner, agreement, _), places in groups.items():
+            terms = self._terms.get((partner, agreement)) or PartnerTerms(partner, agreement)
+            # Around the first day of an agreement, the partner's record may be priced by the other one.
+            terms = replace(terms, least_digits=self._digits.get(partner, 0))
+            numbers |= zip(places, self._look_up_numbers(terms, [records[place] for place in places]), strict=True)
+        # A call that is read again keeps its destination, even if its number was erased from the vault since, and its
+        # direction, even if its trunk was removed since.
+        unknown = {
+            place: records[place] for place, one in numbers.items() if one.is_unassigned or one == UNKNOWN_NUMBER
+        }
+        known = find_known_numbers(self._tables, list(unknown.values()))
+        for place, record in unknown.items():
+            if (found := known.get((record.partner, record.place))) is not None:
+                (prefix, direction, trunk), token = found, record.number_key
+                if numbers[place] == UNKNOWN_NUMBER:
+                    minute, minutes = record.start_ms // MINUTE_MS, [] if token is None else [token]
+                    numbers[place] = HashedCalledNumber(prefix, token, minute, minutes, is_from_partner=False)
+                numbers[place] = numbers[place]._replace(
+                    is_from_partner=direction == INCOMING,
+                    is_to_partner=direction == OUTGOING,
+                    trunk=trunk,
+                    trunk_direction=None,
+                )
+        return numbers
+
+    def _price(self, leg: CallLeg, ours: CallLeg, origin: int | None) -> tuple[int | None, str | None]:
+        """Return the price and destination of a record. ours: our record of the call, which has its number.
+
+        Each record is priced by the agreement of its own day, so that both carriers find the same two prices.
+        """
+        pricer = self._pricers.get((leg.partner, leg.agreement, ours.direction))
+        if pricer is None:
+            return None, None
+        try:
+            return pricer.price(ours.prefix, origin or UNKNOWN_ORIGIN, leg.answer_ms, leg.talk_ms)
+        except PriceError as error:
+            self._price_errors[leg.partner, leg.agreement] = str(error)
+            return None, None
+
+    def _add_reported_price(self, leg: CallLeg) -> None:
+        """Give an unmatched record of a partner the price that the partner reported, if any."""
+        price, terms = self._reported.get((leg.partner, leg.place)), self._terms.get((leg.partner, leg.agreement))
+        if price is not None and terms is not None and not leg.is_ours:
+            leg.units, leg.destination = 0 if leg.answer_ms is None else price.units, price.destination
+            leg.direction, leg.currency = price.direction, _currency(terms, price.direction)
+
+    # -- outcomes ------------------------------------------------------------------------------------------------------
+
+    def _settle(self, ours: CallLeg, theirs: CallLeg, time_ms: int) -> SettledCall:
+        """Return the outcome and the prices of a pair of records."""
+        agreement = ours.agreement if ours.direction == INCOMING else theirs.agreement
+        terms = self._terms.get((ours.partner, agreement))
+        units, destination = self._price(theirs, ours, theirs.origin or ours.origin)
+        why = _difference_reason(ours, theirs, (terms or _NO_TERMS).talk_tolerance_ms)
+        if why is None and units is not None and theirs.origin and ours.origin not in {None, theirs.origin}:
+            # The origin of the caller is the reason if the partner's record has another price with ours.
+            why = None if self._price(theirs, ours, ours.origin)[0] in {None, units} else "origin"
+        elif why == "called number" and (reported := self._reported.get((ours.partner, theirs.place))) is not None:
+            units = reported.units
+        our_height, their_height = ours.height or 0, theirs.height or 0
+        is_corrected = (ours.is_corrected and our_height >= their_height) or (
+            theirs.is_corrected and their_height >= our_height
+        )
+        return SettledCall(
+            ours.partner, "matched" if why is None else "differs", why, ours.direction, ours.start_ms, ours.prefix,
+            destination if ours.destination is None else ours.destination, ours.talk_ms, theirs.talk_ms, ours.units,
+            units, _currency(terms, ours.direction), ours.place, theirs.place, agreement, time_ms, ours.trunk,
+            theirs.start_ms - ours.start_ms, ours.height, theirs.height, bool(is_corrected), ours.transit_key,
+        )  # fmt: skip
+
+    def _count_left_out(self, records: Sequence[RecordToMatch]) -> None:
+        """Add our records that name no partner to the sums of their days."""
+        counts, seconds = Counter[tuple[int, str]](), Counter[tuple[int, str]]()
+        for record in records:
+            key = record.start_ms // DAY_MS, STREAMING if record.is_stream else NO_PARTNER
+            counts[key] += 1
+            seconds[key] += -(-record.talk_ms // 1000)
+        query = """INSERT INTO book.unmatched VALUES (?, ?, ?, ?) ON CONFLICT DO UPDATE
+            SET records = records + excluded.records, seconds = coalesce(seconds, 0) + excluded.seconds"""
+        for key, count in counts.items():
+            self._db.execute(query, [*key, count, seconds[key]])
+
+
+def _difference_reason(ours: CallLeg, theirs: CallLeg, tolerance_ms: int) -> str | None:
+    """Return why two records of a call differ; None if they agree. tolerance_ms: for the talk time."""
+    if (ours.answer_ms is None) != (theirs.answer_ms is None):
+        return "answered"
+    if abs(ours.talk_ms - theirs.talk_ms) > tolerance_ms:
+        return "time-out" if ours.is_timed_out or theirs.is_timed_out else "talk"
+    # The called numbers differ if the partner's hash is none of those that our number may have at that minute.
+    is_known = theirs.number_key is not None and 0 <= theirs.start_ms // MINUTE_MS - ours.first_minute < len(
+        ours.minutes
+    )
+    return "called number" if is_known and theirs.number_key not in ours.minutes else None
+
+
+def _make_duplicate(leg: CallLeg) -> SettledCall:
+    our_talk_ms, their_talk_ms = (leg.talk_ms, None) if leg.is_ours else (None, leg.talk_ms)
+    our_place, their_place = (leg.place, None) if leg.is_ours else (None, leg.place)
+    return SettledCall(
+        leg.partner, "duplicate", None, leg.direction, leg.start_ms, leg.prefix, leg.destination, our_talk_ms,
+        their_talk_ms, None, None, leg.currency, our_place, their_place, leg.agreement, leg.final_ms, leg.trunk, 0,
+        None, None, is_corrected=False, transit_key=None,
+    )  # fmt: skip
+
+
+def _by_partner(legs: Sequence[CallLeg]) -> defaultdict[str, list[CallLeg]]:
+    grouped = defaultdict[str, list[CallLeg]](list)
+    for leg in legs:
+        grouped[leg.partner].append(leg)
+    return grouped
+
+
+def _currency(terms: PartnerTerms | None, direction: str | None) -> str | None:
+    """Return the currency of the calls in one direction; None without terms."""
+    if terms is None:
+        return None
+    return terms.currency if direction == INCOMING else terms.their_currency or terms.currency
+
+
+def _amend(leg: CallLeg, amendment: Amendment | None) -> None:
+    """Apply a correction to a record."""
+    if amendment is None or leg.start_ms // DAY_MS not in amendment.days:
+        return
+    leg.height, leg.is_corrected = max(leg.height or 0, amendment.height), True
+    if amendment.talk_ms is not None:
+        leg.answer_ms = (leg.answer_ms or leg.start_ms) if amendment.talk_ms else None
+        leg.talk_ms, leg.is_timed_out = amendment.talk_ms, False

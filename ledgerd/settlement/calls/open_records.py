@@ -1,0 +1,127 @@
+"""The records that wait for the other carrier's record, and how they are found by the keys of new records.
+
+Source: docs/settle/partners.md, "Follow the calls".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.settlement.calls.bulk_insert import short_name
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+SHIFT_MS_MAX: Final = 2 * DAY_MS
+"""Two records that began further apart are never of one call."""
+SLOT_MS: Final = 10 * MINUTE_MS
+"""Only our records in the same slots of time as a new record of the partner are searched for its called number."""
+
+
+class CallLeg(msgspec.Struct, gc=False, rename=short_name):
+    """One carrier's record of a call, as corrected: a row of the table ``record``.
+
+    Most fields are those of ``RecordToMatch``. Those from ``direction`` on are only known for our own records, or if
+    the partner has reported them.
+    """
+
+    id: int
+    partner: str
+    agreement: int
+    is_ours: bool
+    place: str
+    start_ms: int
+    answer_ms: int | None
+    talk_ms: int
+    call_key: int | None
+    number_key: int | None
+    announced_key: int | None
+    origin: int | None
+    is_timed_out: bool | None
+    transit_key: int | None
+    final_ms: int
+    height: int | None
+    is_corrected: bool | None = False
+    direction: str | None = None
+    prefix: str | None = None
+    number: int | None = None
+    first_minute: int = 0
+    minutes: Sequence[int] = ()
+    trunk: str | None = None
+    units: int | None = None
+    """The price in 10^-4 of the currency."""
+    destination: str | None = None
+    currency: str | None = None
+
+
+_COLUMNS: Final = ", ".join(
+    "CAST(price * 10000 AS BIGINT)" if name == "units" else name for name in CallLeg.__struct_fields__
+)
+
+
+def integers_sql(parameter: str) -> str:
+    """Return a subquery of the integers in a parameter that ``join_integers`` made."""
+    return f"(SELECT try_cast(unnest(string_split({parameter}, ' ')) AS BIGINT))"
+
+
+def join_integers(values: Iterable[int | None]) -> str:
+    """Return integers as one parameter, which DuckDB reads much faster than a list. None is left out."""
+    return " ".join([str(value) for value in values if value is not None])
+
+
+def find_by_call(db: DuckDBPyConnection, fresh: Sequence[CallLeg], ids: Collection[int]) -> list[CallLeg]:
+    """Return the open records that have the Call-ID or announcement of a new one, and those with some ids."""
+    calls = join_integers({leg.call_key for leg in fresh} | {leg.announced_key for leg in fresh})
+    query = f"""WITH wanted AS MATERIALIZED {integers_sql("$1")} SELECT id FROM book.record
+        WHERE {_near_sql(fresh)} AND (call_key IN (FROM wanted) OR announced_key IN (FROM wanted))"""
+    return _read(db, {*ids, *(row[0] for row in db.execute(query, [calls]).fetchall())})
+
+
+def find_by_number(
+    db: DuckDBPyConnection, fresh: Sequence[CallLeg], tolerance_ms: int, known: Collection[int]
+) -> list[CallLeg]:
+    """Return the open records that may have the called number of a new record of the other carrier.
+
+    tolerance_ms: how far the clocks may be apart. known: ids to leave out.
+    """
+    if not fresh:
+        return []
+    theirs = [leg for leg in fresh if not leg.is_ours]
+    reach = range(-(tolerance_ms + MINUTE_MS) // SLOT_MS, (tolerance_ms + MINUTE_MS) // SLOT_MS + 2)
+    slots = {slot + step for slot in {leg.start_ms // SLOT_MS for leg in theirs} for step in reach}
+    query = f"""SELECT id FROM book.record
+            WHERE {_near_sql(fresh)} AND NOT is_ours AND number_key IN {integers_sql("$1")}
+        UNION ALL SELECT id FROM (
+            SELECT id, unnest(minutes) AS token FROM book.record
+            WHERE {_near_sql(fresh)} AND is_ours AND start_ms // {SLOT_MS} IN {integers_sql("$2")}
+        ) WHERE token IN {integers_sql("$3")}"""
+    minutes = msgspec.json.encode([token for leg in fresh for token in leg.minutes])[1:-1].decode().replace(",", " ")
+    values = [minutes, join_integers(slots), join_integers(leg.number_key for leg in theirs)]
+    return _read(db, {row[0] for row in db.execute(query, values).fetchall()}.difference(known))
+
+
+def _near_sql(fresh: Sequence[CallLeg]) -> str:
+    """Return the condition for records that may share a hash with new ones: each day has its own key for hashes."""
+    starts = [leg.start_ms for leg in fresh]
+    return f"start_ms BETWEEN {min(starts) - DAY_MS} AND {max(starts) + DAY_MS}"
+
+
+def _read(db: DuckDBPyConnection, ids: Collection[int]) -> list[CallLeg]:
+    if not ids:
+        return []
+    query = f"SELECT {_COLUMNS} FROM book.record WHERE {_has_id_sql(ids)} ORDER BY id"
+    return [CallLeg(*row) for row in db.execute(query, [join_integers(ids)]).fetchall()]
+
+
+def delete_records(db: DuckDBPyConnection, ids: Collection[int]) -> None:
+    """Delete open records."""
+    if ids:
+        db.execute(f"DELETE FROM book.record WHERE {_has_id_sql(ids)}", [join_integers(ids)])
+
+
+def _has_id_sql(ids: Collection[int]) -> str:
+    return f"id BETWEEN {min(ids)} AND {max(ids)} AND id IN {integers_sql('$1')}"

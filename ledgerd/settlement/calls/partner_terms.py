@@ -1,0 +1,86 @@
+"""What the service needs to know about an agreement, in order to match and price its calls."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from ledgerd.rating.decks.increments import CallRounding
+from ledgerd.settlement.messages.account_messages import BillingTerms
+from ledgerd.settlement.messages.rate_notices import SentNotice
+from ledgerd.settlement.messages.terms import PREFIX_DIGITS_MAX, PriceConditions, PriceRow
+
+AREA_DIGITS: Final = 4
+"""Number of digits of country and area code in North America, which show the state."""
+
+
+class TermsChange(NamedTuple):
+    """An agreement, rate notice or correction. The calls of its days are read again when it first appears."""
+
+    key: str
+    first_day: int
+    """With ``last_day``, the days in UTC that it affects."""
+    last_day: int | None
+    height: int
+    """The block with which it took effect."""
+    is_rate: bool
+
+
+class Amendment(NamedTuple):
+    """The last correction of a record."""
+
+    days: range
+    """The days that the correction names. It does not apply to a record of another day."""
+    height: int
+    talk_ms: int | None
+    """0: the call counts as unanswered. None: as recorded."""
+
+
+class ReportedPrice(NamedTuple):
+    """The destination and price that a partner reported for one of its own records; not a price from its price list."""
+
+    place: str
+    direction: str
+    """Whether the call was incoming or outgoing for us."""
+    destination: str
+    units: int
+    """The price in 10^-4 of the currency."""
+
+
+@dataclass(frozen=True, slots=True)
+class PartnerTerms:
+    """The terms of an agreement with a partner, and the prices that the partner reported."""
+
+    partner: str
+    agreement: int
+    currency: str = ""
+    talk_tolerance_ms: int = 2_000
+    clock_tolerance_ms: int = 300_000
+    ours: Sequence[PriceRow] = ()
+    """Our prices for the partner's calls."""
+    theirs: Sequence[PriceRow] = ()
+    """The partner's prices for our calls."""
+    reported_prices: Sequence[ReportedPrice] = ()
+    conditions_ours: PriceConditions | None = None
+    """Conditions of the prices in ``ours``; None if they have no conditions."""
+    conditions_theirs: PriceConditions | None = None
+    first_day: int = 0
+    billing: BillingTerms | None = None
+    """None if the agreement states none: ``currency`` then applies to both directions."""
+    rounding: CallRounding = field(default_factory=CallRounding)
+    their_currency: str = ""
+    """The currency in which the partner charges, if it is not ``currency``."""
+    changes: Sequence[TermsChange] = ()
+    amendments: Mapping[tuple[bool, str], Amendment] = field(default_factory=dict)
+    """The corrections by both carriers, by whether the record is ours, and its place."""
+    least_digits: int = 0
+    notices: Sequence[SentNotice] = field(default=(), compare=False)
+    """The rate notices of both carriers. The valid ones are applied to ``ours`` and ``theirs``."""
+
+    @property
+    def digits(self) -> int:
+        """Return how many digits of a called number are needed to price a call."""
+        longest = max((len(row.prefix) for rows in (self.ours, self.theirs) for row in rows), default=PREFIX_DIGITS_MAX)
+        has_conditions = self.conditions_ours is not None or self.conditions_theirs is not None
+        return max(longest, self.least_digits, AREA_DIGITS if has_conditions else 0)

@@ -1,0 +1,211 @@
+"""Reads calls from the chain again when an agreement, a rate notice or a correction changes them.
+
+The calls of the affected days are removed, and added again by the same steps as new ones. So the result is that of a
+new database. The progress is stored, so that the work continues after a restart.
+
+Source: docs/settle/partners.md, "Follow the calls".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.settlement.calls.bulk_insert import create_table
+from ledgerd.settlement.calls.call_database import FOREVER_MS, CallDatabase, DatabaseReader
+from ledgerd.settlement.calls.open_records import SHIFT_MS_MAX
+from ledgerd.settlement.calls.partner_records import RecordToMatch
+from ledgerd.settlement.calls.partner_terms import PartnerTerms, TermsChange
+
+EARLY_MS: Final = HOUR_MS
+"""A record may be in a block this long before its call began, if the carrier's clock is ahead."""
+ADDED_AGENT_DAYS: Final = 35
+"""Number of past days whose calls an added agent is asked for."""
+_LAST_DAY: Final = FOREVER_MS // DAY_MS
+
+
+def find_unapplied(tables: DatabaseReader, terms: Sequence[PartnerTerms]) -> list[tuple[str, TermsChange]]:
+    """Return the changes that the calls in the database do not reflect, each with its partner."""
+    applied = set(tables.fetch_rows("FROM book.applied"))
+    return [
+        (one.partner, change) for one in terms for change in one.changes if (one.partner, change.key) not in applied
+    ]
+
+
+def with_added_agents(
+    tables: DatabaseReader, terms: Sequence[PartnerTerms], agents: int, today: int
+) -> list[PartnerTerms]:
+    """Return the terms with a change for each partner whose calls were never read with this number of agents.
+
+    The change is about the recent days with calls whose called number no agent had: the added agent may have it.
+    """
+    key, applied = f"{agents} agents", set(tables.fetch_rows("FROM book.applied"))
+    latest = {one.partner: one for one in terms if (one.partner, key) not in applied}
+    if not latest or not agents:
+        return list(terms)
+    query = f"""SELECT partner, min(start_ms) // {DAY_MS}, max(start_ms) // {DAY_MS} FROM book.call_row
+        WHERE start_ms >= ? AND record_ours IS NOT NULL AND prefix IS NULL GROUP BY partner"""
+    days = {partner: days for partner, *days in tables.fetch_rows(query, [(today - ADDED_AGENT_DAYS) * DAY_MS])}
+    height, changed = tables.read_position().height, []
+    for one in terms:
+        first_day, last_day = days.get(one.partner, (_LAST_DAY, 0))
+        change = TermsChange(key, first_day, last_day, height, is_rate=False)
+        changed.append(replace(one, changes=[*one.changes, change]) if latest.get(one.partner) is one else one)
+    return changed
+
+
+def start_rereading(
+    tables: CallDatabase,
+    terms: Sequence[PartnerTerms],
+    first_key_days: Mapping[str, int],
+    height_since: Callable[[int], int],
+    check_block: Callable[[int], None],
+) -> None:
+    """Remove the calls that new changes affect, and note that they have to be read again.
+
+    first_key_days: for each partner, the first day whose records can be read. Earlier calls stay as they are.
+    height_since: returns the first block at or after a time.
+    check_block: raises an error if the node does not have the blocks from a height on. Nothing is removed then.
+    """
+    changes, position = find_unapplied(tables, terms), tables.read_position()
+    if not changes:
+        return
+    with tables.transaction():
+        _store_calendars(tables, [one for one in terms if any(partner == one.partner for partner, _ in changes)])
+        heights = []
+        for partner, change in changes:
+            tables.db.execute("INSERT INTO book.applied VALUES (?, ?)", [partner, change.key])
+            floor = first_key_days.get(partner, _LAST_DAY)
+            first, last = max(change.first_day, floor), _LAST_DAY if change.last_day is None else change.last_day
+            if position.height and first <= last and first * DAY_MS <= position.time_ms + EARLY_MS:
+                _remove_calls(tables, partner, first, last, floor)
+                heights.append(change.height)
+        if heights:
+            check_block(_restart(tables, heights, height_since))
+
+
+def _store_calendars(tables: CallDatabase, terms: Sequence[PartnerTerms]) -> None:
+    """Store the time zones of all agreements with some partners."""
+    query = "SELECT partner, first_day, zone FROM book.calendar WHERE list_contains(?, partner)"
+    partners = sorted({one.partner for one in terms})
+    before = set(tables.db.execute(query, [partners]).fetchall())
+    tables.db.execute("DELETE FROM book.calendar WHERE list_contains(?, partner)", [partners])
+    for one in terms:
+        zone = "UTC" if one.billing is None else one.billing.zone
+        tables.db.execute(
+            "INSERT INTO book.calendar VALUES (?, ?, ?, ?)", [one.partner, one.agreement, one.first_day, zone]
+        )
+    for partner, first_day, _ in before.symmetric_difference(tables.db.execute(query, [partners]).fetchall()):
+        _reopen_days(tables, partner, first_day, _LAST_DAY)
+
+
+def _reopen_days(tables: CallDatabase, partner: str, first_day: int, last_day: int) -> None:
+    """Reopen the days that may have a call with a record of a period."""
+    margin = SHIFT_MS_MAX // DAY_MS + 1
+    days = [day for day in tables.closed_days(partner) if first_day - margin <= day <= last_day + margin]
+    tables.reopen_days({(partner, day) for day in days})
+
+
+def _remove_calls(tables: CallDatabase, partner: str, first_day: int, last_day: int, floor_day: int) -> None:
+    """Remove the calls with a partner of which a record began on one of some days."""
+    db, named = tables.db, {"partner": partner}
+    window = f"BETWEEN {first_day * DAY_MS} AND {(last_day + 1) * DAY_MS - 1}"
+    theirs = "start_ms + coalesce(shift_ms, 0)"
+    near = f"start_ms BETWEEN {first_day * DAY_MS - SHIFT_MS_MAX} AND {(last_day + 1) * DAY_MS + SHIFT_MS_MAX}"
+    _reopen_days(tables, partner, first_day, last_day)
+    is_readable = f"least(start_ms, {theirs}) >= {floor_day * DAY_MS}"
+    # Pairs of which only one record is in the window are removed whole, or kept whole if the other cannot be read.
+    db.execute(
+        f"""CREATE OR REPLACE TEMP TABLE edge AS
+        SELECT unnest([record_ours, record_theirs]) AS place, unnest([start_ms, {theirs}]) AS record_ms,
+            {is_readable} AS is_removed
+        FROM book.settled WHERE partner = $partner AND {near} AND (start_ms {window}) <> ({theirs} {window})""",
+        named,
+    )
+
+    def is_removed(place: str) -> str:
+        return f"""partner = $partner AND {near} AND ({place} IN (SELECT place FROM edge WHERE is_removed)
+            OR (start_ms {window} AND {place} NOT IN (SELECT place FROM edge)))"""
+
+    paired = is_removed("coalesce(record_ours, record_theirs)")
+    for query in (
+        f"""INSERT INTO book.known_number SELECT partner, record_ours, start_ms, prefix, direction, trunk
+            FROM book.settled WHERE {paired} AND prefix IS NOT NULL""",
+        f"""INSERT INTO book.known_number SELECT partner, place, start_ms, prefix, direction, trunk
+            FROM book.record WHERE {is_removed("place")} AND prefix IS NOT NULL""",
+        f"DELETE FROM book.settled WHERE {paired}",
+        f"DELETE FROM book.record WHERE {is_removed('place')}",
+        f"DELETE FROM book.seen WHERE {is_removed('place')}",
+        f"DELETE FROM book.quality WHERE partner = $partner AND day BETWEEN {first_day} AND {last_day}",
+        f"""INSERT INTO book.reread SELECT $partner, least(min(record_ms), {first_day * DAY_MS}),
+            greatest(max(record_ms), {(last_day + 1) * DAY_MS - 1}), {first_day}, {last_day}
+            FROM edge WHERE is_removed""",
+    ):
+        db.execute(query, named)
+
+
+def _restart(tables: CallDatabase, heights: Sequence[int], height_since: Callable[[int], int]) -> int:
+    """Begin with the first block that may have a removed record, or one of ``heights``, and return its height.
+
+    An agreement's own block is included, because the database of release 1.0.0 has none of the events since then.
+    """
+    tables.db.execute("""DELETE FROM book.unmatched
+        WHERE EXISTS (FROM book.reread WHERE day BETWEEN first_day AND last_day)""")
+    ((from_ms, pending),) = tables.db.execute(
+        "SELECT min(from_ms), min(reread_height) FROM book.reread, book.about"
+    ).fetchall()
+    first_height = min(height_since(from_ms - EARLY_MS), *heights, pending or heights[0])
+    tables.db.execute("UPDATE book.about SET reread_height = ?", [max(first_height, 1)])
+    return int(max(first_height, 1))
+
+
+def reread_height(tables: DatabaseReader) -> int | None:
+    """Return the next block to read again; None if there is nothing to read again."""
+    ((height,),) = tables.fetch_rows("SELECT reread_height FROM book.about")
+    return None if height is None else int(height)
+
+
+def finish_rereading(tables: CallDatabase) -> None:
+    """Note that all removed calls were read again."""
+    with tables.transaction():
+        tables.db.execute("""DELETE FROM book.reread; DELETE FROM book.known_number;
+            UPDATE book.about SET reread_height = NULL""")
+
+
+def select_for_rereading(tables: CallDatabase, records: Sequence[RecordToMatch]) -> list[RecordToMatch]:
+    """Return those records of earlier blocks that the database lacks."""
+    windows = tables.fetch_rows("FROM book.reread")
+    selected = []
+    for record in records:
+        day = record.start_ms // DAY_MS
+        if any(record.partner in {"", partner} and first <= day <= last for partner, _, _, first, last in windows):
+            selected.append(record)
+        elif any(record.partner == partner and low <= record.start_ms <= high for partner, low, high, _, _ in windows):
+            # The quality of other days was not removed, and already has this call.
+            selected.append(record._replace(mos_milli=0))
+    seen = {row[:2] for row in _join(tables, "seen", [record for record in selected if record.partner])}
+    return [record for record in selected if (record.partner, record.place) not in seen]
+
+
+def find_known_numbers(
+    tables: CallDatabase, records: Sequence[RecordToMatch]
+) -> dict[tuple[str, str], tuple[str, str, str]]:
+    """Return the prefix, direction and trunk that records had before they were removed, by partner and place."""
+    rows = _join(tables, "known_number", records, ", prefix, direction, coalesce(trunk, '')")
+    return {(partner, place): (prefix, direction, trunk) for partner, place, prefix, direction, trunk in rows}
+
+
+def _join(tables: CallDatabase, table: str, records: Sequence[RecordToMatch], more: str = "") -> list[tuple[str, ...]]:
+    """Return partner, place and ``more`` columns of the rows that a table has for some records."""
+    if not records:
+        return []
+    wanted = [{"partner": record.partner, "place": record.place} for record in records]
+    create_table(tables.db, "wanted", {"partner": "VARCHAR", "place": "VARCHAR"}, wanted)
+    starts = [record.start_ms for record in records]
+    return tables.db.execute(
+        f"""SELECT partner, place{more} FROM book.{table} SEMI JOIN wanted USING (partner, place)
+        WHERE start_ms BETWEEN ? AND ?""",
+        [min(starts), max(starts)],
+    ).fetchall()

@@ -1,1 +1,0 @@
-"""Compares the call files of two carriers, for ``ledger-settle files``."""

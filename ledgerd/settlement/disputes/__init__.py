@@ -1,0 +1,1 @@
+"""Changes what was recorded or billed: disputes, arbitration, corrections, and credit and debit notes."""

@@ -1,0 +1,80 @@
+"""Applies the rate notices in two carriers' messages to the terms of their agreement.
+
+Source: docs/settle/rates.md, "Rules".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.settlement.calls.partner_terms import PartnerTerms, TermsChange
+from ledgerd.settlement.messages.rate_notices import AppliedNotice, RateNotice, RatePart, SentNotice, apply_notice
+from ledgerd.settlement.messages.settlement_client import Correspondence, ReceivedMessage
+from ledgerd.settlement.messages.terms import PriceRow
+
+_histories: dict[tuple[str, str, int], list[SentNotice]] = {}
+"""The notices by sender, addressee and agreement, as they were last applied. A large deck takes seconds, and the terms
+are read again after every message."""
+
+
+def with_rate_notices(terms: PartnerTerms, own: str, mail: Correspondence) -> PartnerTerms:
+    """Return the terms of an agreement with the valid rate notices of both carriers applied."""
+    ours = _apply_all(terms.ours, own, terms.partner, terms, mail)
+    theirs = _apply_all(terms.theirs, terms.partner, own, terms, mail)
+    # A call that began on the day before may have been answered after the notice.
+    changes = [
+        TermsChange(sent.id, sent.sent_ms // DAY_MS - 1, None, sent.height, is_rate=True)
+        for sent in (*ours, *theirs)
+        if not sent.applied.problem
+    ]
+    return replace(
+        terms,
+        ours=ours[-1].applied.rows if ours else terms.ours,
+        theirs=theirs[-1].applied.rows if theirs else terms.theirs,
+        changes=[*terms.changes, *changes],
+        notices=(*ours, *theirs),
+    )
+
+
+def notice_days_of(terms: PartnerTerms) -> int | None:
+    """Return the agreed notice period for increases; None if the agreement does not allow rate notices."""
+    return None if terms.billing is None else terms.billing.notice_days
+
+
+def _apply_all(
+    deck: Sequence[PriceRow], sender: str, addressee: str, terms: PartnerTerms, mail: Correspondence
+) -> list[SentNotice]:
+    key, history = (sender, addressee, terms.agreement), list[SentNotice]()
+    known = _histories.get(key, [])
+    for tx_id, message in mail.others.items():
+        notice = message.contents.rates
+        if message.sender != sender or not isinstance(notice, RateNotice) or notice.agreement != terms.agreement:
+            continue
+        if len(history) < len(known) and known[len(history)].id == tx_id.hex():
+            history.append(known[len(history)])
+        else:
+            known, rates = [], _rates_of(notice, message, mail)
+            if rates is None or not message.time_ms:
+                applied = AppliedNotice(deck, deck, [], "the notice is incomplete")
+            else:
+                applied = apply_notice(deck, notice, rates, sent_ms=message.time_ms, notice_days=notice_days_of(terms))
+            history.append(SentNotice(tx_id.hex(), sender, message.height, message.time_ms, notice, deck, applied))
+        deck = history[-1].applied.rows
+    if deck:
+        _histories[key] = history
+    return history
+
+
+def _rates_of(notice: RateNotice, message: ReceivedMessage, mail: Correspondence) -> list[PriceRow] | None:
+    """Return the rates of a notice; None unless all were on the chain before it, so that the notice period is real."""
+    rates = list[PriceRow]()
+    for tx_id in dict.fromkeys(notice.parts):
+        part = mail.others.get(tx_id)
+        if part is None or part.sender != message.sender or part.height > message.height:
+            return None
+        if not isinstance(part.contents.rates, RatePart):
+            return None
+        rates += [*part.contents.rates.rows, *part.contents.rates.conditional_rows]
+    return rates

@@ -1,1 +1,0 @@
-"""Agreements, statements and disputes with partners, on the chain and in encrypted messages."""

@@ -1,0 +1,65 @@
+"""Prepares users' comments for messages, which must not contain telephone numbers.
+
+Receivers refuse a comment with seven digits in a row. Ticket and invoice numbers, dates and amounts often have more,
+so their digits are grouped with an invisible character, which ``comment_text`` removes again.
+
+Source: docs/settle/disputes.md, "Open a dispute".
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+import msgspec
+
+from ledger.errors import ConfigError
+from ledgerd.settlement.messages.claims import COMMENT_CHARACTERS_MAX, Comment
+
+_JOINER: Final = "\u2060"
+_LONG_NUMBER: Final = re.compile(r"\d(?:[ ()./+-]*\d){6,}")
+_SIX_DIGITS: Final = re.compile(r"(?:\d\D*){5}\d(?=\D*\d)")
+_TELEPHONE_WORDS: Final = r"(?:tel|phone|mobile|mob|fax|sips?|cli|ani|dnis|did|msisdn|call|caller|from|to)"
+_NOT_TELEPHONE_NUMBERS: Final = re.compile(
+    rf"""
+    \b(?:19|20)\d\d-[01]\d-[0-3]\d(?:[ T][0-2]\d(?=:))?(?!\d)                       # 2027-01-04 09:12
+    | (?<![\d+./-])[0-3]?\d([./])[0-3]?\d\1(?:19|20)\d\d(?![./-]?\d)                 # 04.01.2027
+    | (?<![\d+./-])(?:[1-9]\d{{0,6}}|(?<=,)\d{{3}})\.\d{{2,4}}(?=\ ?(?-i:[A-Z]{{3}})\b)  # 12345.67 EUR
+    | \b(?:ticket|case|incident|invoice|order|ref|reference|note|tt|po)\b\.?         # ticket no. 20270104
+      (?:\ (?:no|nr|number|id)\b\.?)?[ :#]*\d+(?:[/-]\d+)*
+    | \#\d+(?:[/-]\d+)*                                                             # #20270104
+    | \b(?!{_TELEPHONE_WORDS}[\d_/-])[a-z]{{2,10}}[_/-]?\d+(?:[/-]\d+)*              # INC0012345, TT-2027-001234
+    """,
+    re.VERBOSE | re.IGNORECASE,
+)
+
+
+def normalize_comment(text: str) -> str:
+    """Return a comment as it is sent. Raises ConfigError if it is too long or may contain a telephone number."""
+    typed = comment_text(text).replace("\r\n", "\n").replace("\t", " ").strip()
+    too_long = ConfigError(
+        "the comment is too long", where="--words", expected=f"at most {COMMENT_CHARACTERS_MAX} characters"
+    )
+    if len(typed) > COMMENT_CHARACTERS_MAX:
+        raise too_long
+    words = _NOT_TELEPHONE_NUMBERS.sub(_group_digits, typed)
+    if len(words) > COMMENT_CHARACTERS_MAX:
+        raise too_long
+    if _LONG_NUMBER.search(words):
+        hint = 'Remove it. Write a ticket or invoice number as "ticket 20270104" or "#20270104"'
+        raise ConfigError("the comment must not contain a telephone number", where="--words", hint=hint)
+    try:
+        return msgspec.convert(words, Comment)
+    except msgspec.ValidationError:
+        raise ConfigError("the comment must not contain control characters", where="--words") from None
+
+
+def comment_text(words: str) -> str:
+    """Return a received comment as its author typed it."""
+    return words.replace(_JOINER, "")
+
+
+def _group_digits(match: re.Match[str]) -> str:
+    """Break up the digits of a number, and separate them from digits that follow it."""
+    is_followed = re.match(r"[ ()./+-]*\d", match.string[match.end() :])
+    return _SIX_DIGITS.sub(rf"\g<0>{_JOINER}", match[0]) + (_JOINER if is_followed else "")

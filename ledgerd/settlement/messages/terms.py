@@ -1,0 +1,225 @@
+"""The terms of an agreement between two carriers: price lists, currency, tolerances, rounding and deadlines.
+
+Both carriers and the chain have the same digest of the terms. Terms contain no free text and no telephone numbers: a
+prefix has at most ten digits.
+
+Source: docs/spec/protocol.md, "Letters".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from datetime import date
+from enum import IntEnum
+from hashlib import sha256
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
+
+from msgspec import Meta
+
+from ledger.codec import U32, Bytes32, Count, TimeMs, Wire, encode
+from ledger.errors import ConfigError
+from ledger.state_entries import Day
+from ledger.util.time_units import HOUR_MS
+from ledgerd.rating.decks.price_conditions import CALLERS_FROM, ORIGIN, REGIONS, PriceListConditions, region_codes
+from ledgerd.rating.decks.price_list_reader import FOREVER_MS
+from ledgerd.rating.periods import EPOCH, format_day
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+PREFIX_DIGITS_MAX: Final = 10
+PRICE_ROWS_MAX: Final = 300_000
+CODE_DIGITS_MAX: Final = 4
+"""Largest number of digits of a caller's prefix: records have no more of the caller's number."""
+CODES_MAX: Final = 100
+_TERMS, _DECK = b"ledgerd/settlement/terms/1\0", b"ledgerd/settlement/deck/1\0"
+_CONDITIONAL: Final = b"ledgerd/settlement/deck/2\0"
+_DIGITS: Final = re.compile(r"[0-9]")
+_NAME_DIGITS_MAX: Final = 6
+
+Prefix = Annotated[str, Meta(pattern=rf"^[1-9][0-9]{{0,{PREFIX_DIGITS_MAX - 1}}}\Z", max_length=PREFIX_DIGITS_MAX)]
+Destination = Annotated[
+    str, Meta(pattern=r"^(?!([^0-9]*[0-9]){7})[^\x00-\x1f\x7f]{0,60}\Z", max_length=60, description="a name")
+]
+"""The name of a destination. It has at most six digits, fewer than a telephone number."""
+Code = Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,3}\Z", max_length=CODE_DIGITS_MAX, description="first digits")]
+Condition = Annotated[
+    str,
+    Meta(
+        pattern=r"^(inside|outside|no_number|interstate|intrastate|indeterminate|day|evening|weekend|"
+        r"from [1-9][0-9]{0,3}(,[1-9][0-9]{0,3}){0,99})?\Z",
+        max_length=500,
+        description="the calls to which a rate applies",
+    ),
+]
+
+
+class Rounding(IntEnum):
+    """The rule by which prices of calls and totals are rounded."""
+
+    HALF_UP = 1
+
+
+class PriceRow(Wire, frozen=True):
+    """The price for a prefix; amounts are in 10^-8 of the currency."""
+
+    prefix: Prefix
+    from_ms: TimeMs
+    until_ms: TimeMs | None
+    """Null: valid until further notice."""
+    rate: Count
+    """Per minute."""
+    fee: Count
+    """Per answered call."""
+    minimum_s: U32
+    increment_s: Annotated[int, Meta(ge=1, le=86_400)]
+    destination: Destination
+
+
+class ConditionalPriceRow(PriceRow, frozen=True):
+    """A price that has a condition, a first rate or a minimum price of a call. Since version 3 of the protocol."""
+
+    first_rate: Count
+    """Price per minute for the minimum billed time; ``rate`` is for the time after it."""
+    least: Count
+    """Minimum price of an answered call."""
+    condition: Condition
+    """The calls that have this price (see ``price_conditions``); empty: those that meet no other condition."""
+
+
+class PriceConditions(Wire, frozen=True):
+    """The region, time zone and holidays for the conditions of a price list. Since version 3 of the protocol."""
+
+    inside: Annotated[list[Code], Meta(max_length=100)]
+    """First digits of callers' numbers that are inside the region."""
+    zone: Annotated[
+        str, Meta(pattern=r"^(?!([^0-9]*[0-9]){3})[A-Za-z0-9_+/-]{1,40}\Z", max_length=40, description="a time zone")
+    ]
+    holidays: Annotated[list[Day], Meta(max_length=400)]
+
+
+class PriceListDigest(Wire, frozen=True):
+    """The digest and length of a price list, by which terms refer to it."""
+
+    digest: Bytes32
+    rows: Annotated[int, Meta(ge=1, le=PRICE_ROWS_MAX)]
+
+
+class Terms(Wire, frozen=True):
+    """The terms of an agreement. The chain has only their digest."""
+
+    version: Literal[1, 2]
+    """2: the agreement also has ``BillingTerms``. Release 1.0.0 cannot read such an offer, and so cannot accept it."""
+    salt: Bytes32
+    """Random; in version 2 the digest of the billing terms."""
+    currency: Annotated[str, Meta(pattern=r"^[A-Z]{3}\Z", max_length=3, description="a currency such as EUR")]
+    decks: Annotated[list[PriceListDigest | None], Meta(min_length=2, max_length=2)]
+    """Price lists of both carriers, in the order of their names; null for a carrier that accepts no calls."""
+    talk_tolerance_ms: Annotated[int, Meta(ge=0, le=60_000)]
+    """Talk times that differ by no more are equal."""
+    clock_tolerance_ms: Annotated[int, Meta(ge=0, le=HOUR_MS)]
+    """How far the two clocks may be apart."""
+    call_places: Annotated[int, Meta(ge=0, le=8)]
+    """Decimals of the price of a call."""
+    total_places: Annotated[int, Meta(ge=0, le=8)]
+    rounding: Rounding
+    dispute_days: Annotated[int, Meta(ge=1, le=366)]
+    """Days allowed for objecting to a statement: a contractual term that is recorded and shown, but not enforced."""
+
+
+def terms_digest(terms: Terms) -> bytes:
+    """Return the digest by which an offer names its terms."""
+    return sha256(_TERMS + encode(terms)).digest()
+
+
+def price_list_digest(rows: Sequence[PriceRow], conditions: PriceConditions | None = None) -> PriceListDigest:
+    """Return the digest of a price list. Its rows must be in the order of ``price_rows_for_terms``."""
+    data = _DECK + encode(list(rows)) if conditions is None else _CONDITIONAL + encode([conditions, list(rows)])
+    return PriceListDigest(sha256(data).digest(), len(rows))
+
+
+def conditions_from_terms(conditions: PriceConditions, rows: Sequence[PriceRow]) -> PriceListConditions:
+    """Convert the price conditions in terms to ``PriceListConditions``, by which calls are priced."""
+    names = dict.fromkeys(row.condition for row in rows if isinstance(row, ConditionalPriceRow) and row.condition)
+    holidays = tuple(map(format_day, conditions.holidays))
+    codes = tuple(conditions.inside)
+    region = next((region for region in REGIONS if codes == region_codes(region)), "")
+    return PriceListConditions(tuple(names), region, conditions.zone, holidays, codes)
+
+
+def conditions_for_terms(conditions: PriceListConditions) -> PriceConditions:
+    """Convert the price conditions of a price list to the form that terms contain."""
+    codes = region_codes(conditions.region) if not set(ORIGIN).isdisjoint(conditions.names) else ()
+    days = sorted({(date.fromisoformat(day) - EPOCH).days for day in conditions.holidays})
+    return PriceConditions(list(codes), conditions.zone, days)
+
+
+def price_rows_for_terms(db: DuckDBPyConnection, where: str, *, has_conditions: bool = False) -> list[PriceRow]:
+    """Convert the SQL table ``price_list`` to rows for terms. Raises ConfigError if terms cannot contain one of them.
+
+    where: name of the file, for errors. has_conditions: return each row as ``ConditionalPriceRow``, because some prices
+    have a condition, a first rate or a minimum price.
+    """
+    more = ", coalesce(first_rate, rate), coalesce(least, 0), condition" if has_conditions else ""
+    found = db.execute(f"""SELECT prefix, from_ms, until_ms, rate, fee, minimum_s, increment_s, destination{more}
+        FROM price_list WHERE rate IS NOT NULL ORDER BY prefix, from_ms, condition""").fetchall()
+    if len(found) > PRICE_ROWS_MAX:
+        raise ConfigError("too many rates", where=where, expected=f"at most {PRICE_ROWS_MAX}", actual=len(found))
+    for row in found:
+        if len(row[0]) > PREFIX_DIGITS_MAX:
+            raise ConfigError(
+                "a prefix is as long as a full telephone number",
+                where=where,
+                expected=f"at most {PREFIX_DIGITS_MAX} digits",
+                actual=f"{row[0][:4]}... with {len(row[0])} digits",
+                hint="Remove it: rate decks sent to a partner must not contain subscribers' numbers",
+            )
+    _check_blocked_prefixes(db, where)
+    for *_, condition in found if has_conditions else ():
+        codes = re.findall("[0-9]+", condition)
+        if len(codes) > CODES_MAX or any(len(code) > CODE_DIGITS_MAX for code in codes):
+            raise ConfigError(
+                "a rate has too many caller prefixes, or one that is too long",
+                where=where,
+                expected=f"up to {CODES_MAX} caller prefixes of at most {CODE_DIGITS_MAX} digits",
+                actual=condition[:100],
+            )
+    return [_make_price_row(row) for row in found]
+
+
+def _check_blocked_prefixes(db: DuckDBPyConnection, where: str) -> None:
+    """Raise ConfigError if a prefix with a price includes a blocked prefix.
+
+    Terms contain only prefixes with a price, so calls to the blocked prefix would have that price.
+    """
+    found = db.execute("""SELECT blocked.prefix, priced.prefix
+        FROM (SELECT *, unnest(range(1, length + 1)) AS digits FROM price_list WHERE rate IS NULL) blocked
+        JOIN price_list priced ON priced.prefix = left(blocked.prefix, digits) AND priced.rate IS NOT NULL
+            AND priced.from_ms < blocked.until_ms AND priced.until_ms > blocked.from_ms
+        WHERE priced.prefix <> blocked.prefix OR blocked.condition <> ''
+        ORDER BY blocked.prefix, priced.length DESC LIMIT 1""").fetchone()
+    if found is not None:
+        blocked, priced = found
+        raise ConfigError(
+            "an agreement cannot contain a blocked prefix within a priced prefix",
+            where=where,
+            actual=f"{blocked} is blocked, and {priced} has a rate",
+            hint=(
+                f"Remove {blocked}, so that these calls are charged at the rate for {priced}, or replace "
+                f"{priced} with the longer prefixes that you have rates for"
+            ),
+        )
+
+
+def _make_price_row(row: tuple[Any, ...]) -> PriceRow:
+    prefix, from_ms, until_ms, rate, fee, minimum_s, increment_s, destination, *more = row
+    if len(_DIGITS.findall(destination)) > _NAME_DIGITS_MAX:
+        destination = _DIGITS.sub("", destination)
+    name = "".join(each if each.isprintable() else " " for each in destination)[:60]
+    until = None if until_ms >= FOREVER_MS else until_ms
+    if more and more[-1].startswith(CALLERS_FROM):
+        # Sorted, so that their order cannot encode anything else.
+        more[-1] = CALLERS_FROM + ",".join(sorted(set(more[-1].removeprefix(CALLERS_FROM).split(","))))
+    kind = ConditionalPriceRow if more else PriceRow
+    return kind(prefix, from_ms, until, rate, fee, minimum_s, increment_s, name, *more)

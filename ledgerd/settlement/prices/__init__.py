@@ -1,1 +1,0 @@
-"""Reads price lists, and calculates the prices of calls."""

@@ -1,1 +1,0 @@
-"""What every reader of call files, rate decks and invoices shares: choices, guesses and reconciliations."""

@@ -1,0 +1,87 @@
+"""Collects the evidence that an account has calls in the wrong direction, or with the wrong partner.
+
+Source: docs/settle/balances.md, "Amounts in doubt".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.rating.periods import Days, overlaps
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.accounts.books import BilledStatement, CallGroup
+from ledgerd.settlement.accounts.directions import find_assumed, find_one_sided, find_reversed, is_to_be_billed
+from ledgerd.settlement.accounts.entries import other_side
+from ledgerd.settlement.accounts.views import Gap
+from ledgerd.settlement.calls.account_calls import read_assumed_calls
+from ledgerd.settlement.calls.call_sums import make_call_groups, read_call_sums
+from ledgerd.settlement.statements.account_state import AccountState
+
+
+def find_doubts(account: AccountState, days: Days | None = None) -> Iterator[Gap]:
+    """Yield the reasons why the amount of an open period is in doubt; with None, why any amount of the account is."""
+    books, today = account.books, account.calendar.day_of(now_ms())
+    # The partner has confirmed the direction of the calls that an agreed statement has billed.
+    cut_off = max((each.height for each in books.in_force), default=0)
+    assumed = read_assumed_calls(account.tables, account.partner, today, cut_off)
+    yield from find_assumed([each for each in assumed if is_to_be_billed(books, each.day, each.height, days)])
+    statements = [
+        each
+        for each in _statements_to_compare(account)
+        if days is None or overlaps(each.days, days) or each.days[0] in books.closed_by
+    ]
+    groups = _groups_at_cut_offs(account, statements)
+    for statement in statements:
+        first_day, _ = _utc_days(account, statement.days)
+        yield from find_reversed(groups, statement, first_day, is_outdated=_is_outdated(account, statement))
+    yield from find_one_sided(books, days, today)
+
+
+def _statements_to_compare(account: AccountState) -> Iterator[BilledStatement]:
+    """Yield the partner's statements that still show its view of the calls, and outdated ones in the account."""
+    partner, books, history = other_side(account.own), account.closed, account.history
+    listed = {sent.digest: sent for sent in history.latest_pending().values()}
+    pending = [
+        BilledStatement(sent.digest, sent.days, sent.basis, sent.cut_off, sent.entries)
+        for sent in (listed | {sent.digest: sent for sent in history.pending(partner).values()}).values()
+        if books.open_parts(sent.days) == [sent.days]
+    ]
+    for statement in (*books.in_force, *pending):
+        is_wanted = (
+            statement.digest in listed if _is_outdated(account, statement) else statement.basis.sender == partner
+        )
+        # Release 1.0.0 dates calls by its own clock, so its statement may have other calls.
+        if is_wanted and not statement.basis.is_legacy:
+            yield statement
+
+
+def _is_outdated(account: AccountState, statement: BilledStatement) -> bool:
+    """Return whether an agreement or a correction has had the calls of a statement read again since it was made."""
+    first, last = _utc_days(account, statement.days)
+    return any(
+        change.height > statement.height
+        and change.first_day <= last
+        and (change.last_day is None or first <= change.last_day)
+        for terms in account.terms
+        for change in terms.changes
+    )
+
+
+def _utc_days(account: AccountState, days: Days) -> Days:
+    return account.calendar.start_ms(days[0]) // DAY_MS, (account.calendar.start_ms(days[1] + 1) - 1) // DAY_MS
+
+
+def _groups_at_cut_offs(account: AccountState, statements: Sequence[BilledStatement]) -> Sequence[CallGroup]:
+    """Return the calls in groups that do not mix those of a statement with later ones."""
+    groups, breakdown = account.books.groups, account.breakdown
+    cut_offs = {
+        each.height
+        for each in statements
+        if each.height not in breakdown.cut_offs
+        and any(each.days[0] <= group.day <= each.days[1] and max(group.heights) > each.height for group in groups)
+    }
+    if not cut_offs:
+        return groups
+    breakdown = breakdown._replace(cut_offs={*breakdown.cut_offs, *cut_offs})
+    return make_call_groups(read_call_sums(account.tables, breakdown), breakdown)

@@ -1,0 +1,68 @@
+"""Decides when the settlement service stores the sums of past days (see ``calls.call_sums``)."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from typing import Final
+
+from ledger.errors import LedgerError
+from ledger.util.time_units import HOUR_MS
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.logs import get_log
+from ledgerd.settlement.calls.call_database import CallDatabase
+from ledgerd.settlement.calls.call_sums import close_day, find_days_to_close, reopen_coarse_days
+from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.statements.account_state import AccountState
+
+INTERVAL_MS: Final = HOUR_MS
+STEP_CALLS: Final = 1_000_000
+"""A step ends with the day in which it has added up this many calls, so that new blocks do not wait long."""
+QUERY_CALLS: Final = 25_000
+"""Closing a day costs as much as this many calls besides its own."""
+
+
+class DayCloser:
+    """Closes days in small steps. It must be used by the thread that adds records."""
+
+    def __init__(self, settlement: SettlementClient, tables: CallDatabase) -> None:
+        self._settlement, self._tables = settlement, tables
+        self._due_ms = 0
+        self._days: Iterator[int] = iter(())
+        self._checked = set[str]()
+        """The partners whose closed days are fine enough for all statements and disputes."""
+
+    def note_messages(self) -> None:
+        """Note that there may be new statements or disputes."""
+        self._checked.clear()
+
+    def take_step(self, partners: Collection[str]) -> None:
+        """Close some days, if any are due."""
+        if now_ms() >= self._due_ms:
+            self._due_ms, self._days = now_ms() + INTERVAL_MS, self._close_all(sorted(partners))
+        calls = 0
+        for count in self._days:
+            calls += count + QUERY_CALLS
+            if calls >= STEP_CALLS:
+                return
+
+    def _close_all(self, partners: list[str]) -> Iterator[int]:
+        """Close the days that are due, and yield the number of calls of each."""
+        for partner in partners:
+            try:
+                yield from self._close_days_with(partner)
+            except LedgerError as error:
+                get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
+
+    def _close_days_with(self, partner: str) -> Iterator[int]:
+        tables = self._tables
+        is_checked = partner in self._checked or not tables.closed_days(partner)
+        if is_checked and not find_days_to_close(tables, partner, now_ms()):
+            return
+        account = AccountState(self._settlement, tables, partner, 0)
+        # Statements that are not agreed yet count as well, so that agreeing to one reopens no day.
+        sent = filter(None, map(account.history.find, account.mail.statements))
+        breakdown = account.breakdown._replace(cut_offs={*account.breakdown.cut_offs, *(one.cut_off for one in sent)})
+        reopen_coarse_days(tables, breakdown)
+        self._checked.add(partner)
+        for day in find_days_to_close(tables, partner, now_ms()):
+            yield close_day(tables, breakdown, day)

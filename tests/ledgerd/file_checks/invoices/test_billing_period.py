@@ -1,0 +1,70 @@
+"""The billing period and its time zone, as people write them."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from ledgerd.file_checks.invoices.billing_period import Period, find_zone
+from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
+from ledgerd.file_checks.invoices.period_choice import HourSums, choose_period
+from ledgerd.file_checks.verdict.choices import Choices
+
+LINE = InvoiceLine(1, "calls", "Germany", "", None, None, None, 0, "")
+HOURS = [
+    HourSums(int(datetime(2026, 10, 29, 12, tzinfo=UTC).timestamp() + day * 86_400) * 1000, 1, 60, 100)
+    for day in range(40)
+]
+NOVEMBER = """Period: 2026-11-01 to 2026-11-30
+Issued: 02 Dec 2026   Payment due: 16 Dec 2026 | Period: 01 Nov 2026 - 30 Nov 2026
+Invoice date 02/12/2026 | Service month: November 2026
+Billing period: 2026-11-01 00:00:00 - 2026-12-01 00:00:00 (GMT)
+From: 2026-11-01 00:00:00 | To: 2026-11-30 23:59:59
+Period start  2026-11-01 00:00:00 | Period end  2026-11-30 00:00:00
+2026-11-01T00:00:00Z - 2026-11-30T23:59:59Z
+Start date: 11/01/2026 12:00 AM  End date: 11/30/2026 11:59 PM
+Usage 01/11/2026-01/12/2026
+November 1st - 30th, 2026
+Nov 1 - Dec 1, 2026
+1 - 30 November 2026
+01-Nov-26 to 30-Nov-26
+Abrechnungszeitraum 01.-30.11.2026 | Rechnungsdatum 02.12.2026
+Leistungszeitraum vom 1. November 2026 bis 30. November 2026
+Periodo: del 1 al 30 de noviembre de 2026
+Billing month 11/2026
+Period 2026-11
+Nov-26
+Rental period: 01/12/2026 - 31/12/2026 | Call period: 01/11/2026 - 30/11/2026"""
+
+
+@pytest.mark.parametrize("text", NOVEMBER.splitlines())
+def test_billing_period_is_parsed_from_each_spelling(text):
+    assert choose_period(text.split(" | "), [LINE], HOURS, Choices()).period == Period.from_option("2026-11")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Issued: 02 Dec 2026 - Due: 16 Dec 2026",
+        "Invoice date: 2026-12-02 | Due date: 2026-12-16",
+        "Invoice no. 2026/12",
+        "Date 02.12.2026",
+    ],
+)
+def test_issue_and_due_dates_are_not_taken_for_the_billing_period(text):
+    period, _, (guess,) = choose_period(text.split(" | "), [LINE], HOURS, Choices())
+    assert (period, guess.alternatives[0].options) == (None, {"period": "2026-11"})
+
+
+@pytest.mark.parametrize(
+    ("text", "hours"),
+    [
+        ("2026-11-01 - 2026-11-30 (GMT-5)", -5),
+        ("Time zone: Asia/Kolkata", 5.5),
+        ("All times are CET", 1),
+        ("2026-11-01 00:00 +02:00", 2),
+    ],
+)
+def test_time_zone_is_detected_from_the_invoice_text(text, hours):
+    assert datetime(2026, 11, 20, tzinfo=find_zone(["EST Telecom Ltd", text])).utcoffset() == timedelta(hours=hours)

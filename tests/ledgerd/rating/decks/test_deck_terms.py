@@ -1,0 +1,166 @@
+"""Increments, units, rounding and currencies of rate decks, columns without a known name, and what stays a guess."""
+
+from __future__ import annotations
+
+import duckdb
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ledger.errors import ConfigError
+from ledgerd.file_checks.calls.call_file_pricing import rate_calls
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.rating.decks.increments import Increment, read_increment
+from ledgerd.rating.decks.prefix_ranges import expand_range
+from ledgerd.rating.decks.price_list import load_price_list
+from ledgerd.tables.guesses import format_options
+
+
+def rate(folder, deck, seconds=61, **options):
+    """Return the charge of a call to a UK mobile in 10^-4, and the options that the deck's guesses offer."""
+    (folder / "deck.csv").write_text(deck)
+    (folder / "ours.csv").write_text(f"answer,billsec,called\n2026-12-10T10:00:00Z,{seconds},+447700900123\n")
+    with rate_calls(folder / "ours.csv", folder / "deck.csv", Choices(**options)) as calls:
+        offered = [format_options(other.options) for guess in calls.price_list.guesses for other in guess.alternatives]
+        return calls.first_row("SELECT price FROM ours_price")[0], offered
+
+
+def load(folder, deck, currency=""):
+    (folder / "deck.csv").write_text(deck)
+    with duckdb.connect() as db:
+        return load_price_list(db, folder / "deck.csv", folder, columns={}, currency=currency)
+
+
+def test_increments_are_parsed_in_all_common_notations():
+    spellings = {
+        (60, 1, 0): ("60/1", "60+1", "60-1", "0-60-1", "60 / 1 sec", "60s/1s", "1 min/1 s", "60:1", "60,1", "Jan-60"),
+        (30, 6, 0): ("30/6", "30 6", "30x6", "2026-06-30", "30-Jun", "30 then 6"),
+        (60, 60, 0): ("60", "60.0", "1 min", "per minute", "1/1 min", "Minute"),
+        (1, 1, 0): ("1", "0", "per second", "1/1", "2026-01-01 00:00:00"),
+        (30, 6, 3): ("3-30-6",),
+    }
+    for expected, texts in spellings.items():
+        assert {text: read_increment("", text) for text in texts} == dict.fromkeys(texts, Increment(*expected))
+
+
+@pytest.mark.parametrize(
+    ("deck", "charge"),
+    [
+        ("Prefix,Cost,MCD,Pulse\n44,0.06,60,6\n", 660),
+        ("Prefix,Interval 1,Interval N,Price 1,Price N,Forbidden\n44,60,1,0.12,0.06,0\n447,60,1,1,1,1\n", None),
+        ("Prefix,Interval 1,Interval N,Price 1,Price N,Forbidden\n44,60,1,0.12,0.06,0\n", 1210),
+        ("Prefix,Price per unit,Billing unit\n44,0.03,30\n", 900),
+        ("Prefix,Rate,RateUnit,RateIncrement\n33,0.06,60s,1s\n44,0.006,6s,6s\n", 660),
+        ("All prices in pence per minute\nCode,Rate,Step\n44,6.0,60/30\n", 900),
+        ("Calls are rounded up to 2 decimals\nCode,Rate,Increment\n44,0.06,1\n", 700),
+        ("Code,Rate,Increment,Grace time\n44,0.06,1,90\n", 0),
+        ("Country code,Prefix,Rate,Increment\n44,44,0.01,1\n44,447,0.06,1\n", 610),
+        ("Code,Rate,Step\n4400000000-4499999999,0.01,1\n4470000000-4479999999,0.06,1\n", 610),
+        ("Nr;Maa;Suunta;Rate;Step\n1;France;33;0,01;1\n2;Germany;49;0,01;1\n3;United Kingdom;44;0,06;1\n", 610),
+        ("Code;Name;Hinta;Laskutus\n33;France;0,01;1/1\n44;UK;0,06;60/60\n", 1200),
+        ("0.01,33,France,1,1\n0.06,44,United Kingdom,6,30\n", 660),
+    ],
+)
+def test_terms_are_read_without_a_doubt(deck, charge, tmp_path):
+    assert rate(tmp_path, deck) == (charge, [])
+
+
+@pytest.mark.parametrize(
+    ("deck", "option", "choices", "charges"),
+    [
+        (
+            "Code;Rate;Avaus;Jakso\n44;0,06;0,02;30+1\n",
+            "--price-columns fee=Avaus",
+            {"price_columns": {"fee": "Avaus"}},
+            (610, 810),
+        ),
+        ("Billing 60/30\nCode,Rate\n44,0.06\n", "--increment 60/30", {"increment": "60/30"}, (610, 900)),
+        ("Code,Rate\n44,0.06\n", "--increment 60/60", {"increment": "60/60"}, (610, 1200)),
+        ("Code,Rate,Step\n44,6.0,1\n", "--rate-unit cents", {"rate_unit": "cents"}, (61_000, 610)),
+        ("Code,Rate,Step\n44,0.0001,1\n", "--rate-unit second", {"rate_unit": "second"}, (1, 61)),
+        (
+            "Code,Rate,Step,Avaus\n44,0.06,1,0.02\n",
+            "--price-columns fee=Avaus",
+            {"price_columns": {"fee": "Avaus"}},
+            (610, 810),
+        ),
+        (
+            "44,UK,0.06,0.02,1/1\n33,FR,0.05,0.02,1/1\n",
+            "--price-columns fee=none",
+            {"price_columns": {"fee": "none"}},
+            (810, 610),
+        ),
+        (
+            "Code,Rate,Cost,Step\n44,0.06,0.12,1\n",
+            "--price-columns rate=Cost",
+            {"price_columns": {"rate": "Cost"}},
+            (610, 1220),
+        ),
+    ],
+)
+def test_a_guess_offers_the_option_that_settles_it(deck, option, choices, charges, tmp_path):
+    assert rate(tmp_path, deck) == (charges[0], [option])
+    assert rate(tmp_path, deck, **choices) == (charges[1], [])
+
+
+@pytest.mark.parametrize(("rounding", "charge"), [("2", 600), ("2-up", 700), ("3", 610)])
+def test_each_call_is_rounded(rounding, charge, tmp_path):
+    assert rate(tmp_path, "Code,Rate,Step\n44,0.06,1\n", call_rounding=rounding)[0] == charge
+
+
+@pytest.mark.parametrize(
+    ("deck", "what"),
+    [("Code,Rate,Step\n33,0.1,1\n44,0.1,ask\n", "invalid increment"), ("Code,Rate\n33,0.1\n4479-4470,0.1\n", "range")],
+)
+def test_unreadable_terms_are_refused_by_line(deck, what, tmp_path):
+    with pytest.raises(ConfigError, match=f"line 3: .*{what}"):
+        load(tmp_path, deck)
+
+
+@pytest.mark.parametrize(
+    "deck",
+    ["Code,Rate (GBP)\n44,0.1\n", "Code,Rate\n44,£0.1\n", "Rates in GBP\nCode,Rate\n44,0.1\n", "Code,Pence\n44,1\n"],
+)
+def test_deck_currency_is_detected_and_cannot_be_overridden(deck, tmp_path):
+    assert load(tmp_path, deck).currency == "GBP"
+    with pytest.raises(ConfigError, match="the rate deck contains no rates in this currency"):
+        load(tmp_path, deck, "EUR")
+
+
+def test_lrn_deck_is_detected_from_its_header_or_title(tmp_path):
+    decks = ("LRN Prefix,Rate\n", "LRN deck, December\nCode,Rate\n", "Non-LRN deck\nCode,Rate\n", "Code,Rate\n")
+    assert [load(tmp_path, f"{deck}1212,0.1\n").is_by_lrn for deck in decks] == [True, True, False, False]
+
+
+def test_every_row_is_accounted_for(tmp_path):
+    deck = load(tmp_path, "Code,Rate,Status\n44,0.1,\n33,,\n,0.2,\n49,0,Blocked\n1,0.1,\n")
+    assert deck.read[0].endswith("5 rows = 2 with a rate + 1 blocked + 1 without a prefix + 1 without a rate")
+    assert "deck.csv: ignored 1 row without a rate, starting at line 3" in deck.notes
+
+
+@given(st.lists(st.integers(0, 9_999), min_size=2, max_size=2).map(sorted))
+def test_a_range_covers_each_of_its_numbers_once(ends):
+    prefixes = expand_range(*(f"{end:04}" for end in ends))
+    covered = [number for p in prefixes for number in range(int(p.ljust(4, "0")), int(p.ljust(4, "9")) + 1)]
+    assert covered == list(range(ends[0], ends[1] + 1))
+    assert len(prefixes) <= 100
+
+
+def test_the_narrowest_list_of_callers_wins(tmp_path):
+    deck = 'Prefix,Origination Prefixes,Rate,Step\n44,,0.09,60\n44,"33, 44",0.02,60\n44,local,0.01,60\n'
+    (tmp_path / "deck.csv").write_text(deck)
+    calls = [
+        f"2026-12-10T1{at}:00:00Z,60,+447700900123,{caller}"
+        for at, caller in enumerate(("+442079460991", "+33199001001"))
+    ]
+    (tmp_path / "ours.csv").write_text("\n".join(["answer,billsec,called,caller", *calls]))
+    with rate_calls(tmp_path / "ours.csv", tmp_path / "deck.csv", Choices()) as rated:
+        assert rated.db.execute("SELECT price FROM ours_price ORDER BY row").fetchall() == [(100,), (200,)]
+    # An agreement has no such rule, so whoever offers the deck is told.
+    assert any("several rates for callers from 44" in note for note in load(tmp_path, deck).notes)
+    assert not any("several rates" in note for note in load(tmp_path, deck.replace("33, 44", "33, 49")).notes)
+
+
+@pytest.mark.parametrize(("sign", "currency"), [("R$", "BRL"), ("A$", "AUD"), ("CA$", "CAD"), ("US$", "USD")])
+def test_dollar_sign_prefix_determines_the_currency(sign, currency, tmp_path):
+    assert load(tmp_path, f"Prefix,Rate ({sign})\n44,0.06\n").currency == currency

@@ -1,0 +1,222 @@
+"""What came of a dispute, from the chain's steps and the letters: also where a letter is not what it should be."""
+
+from __future__ import annotations
+
+import time
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+from msgspec.structs import replace
+
+from ledger.crypto import PrivateKey
+from ledger.errors import ConfigError
+from ledger.state.disputes import allowed_steps, award_digest
+from ledger.state_entries import DisputeReason, DisputeRules, DisputeStage, DisputeState, OverdueOutcome
+from ledgerd.cli.settle.dispute import describe_dispute
+from ledgerd.rating.money import parse_amount
+from ledgerd.settlement.disputes.arbitration import is_signed_by, sign_award
+from ledgerd.settlement.disputes.disputes import parse_reason, summarize_dispute
+from ledgerd.settlement.history.dispute_history import (
+    DisputeCase,
+    disputed_records,
+    find_dispute,
+    make_ruling,
+    read_disputes,
+)
+from ledgerd.settlement.messages.claims import Award, CallSide, Claim, DisputedCall, SignedAward, award_document_digest
+from ledgerd.settlement.messages.encrypted_messages import MessageContents, StatementWithSecret
+from ledgerd.settlement.messages.settlement_client import Correspondence, ReceivedMessage, SettlementClient
+from ledgerd.settlement.messages.statement import Charge, Statement, StatementPeriod, statement_digest
+from ledgerd.settlement.messages.sum_tree import EMPTY
+
+NOW_MS = time.time_ns() // 1_000_000
+ARBITER = PrivateKey.from_seed(b"an arbiter")
+RULES = DisputeRules(30, OverdueOutcome.ACCEPTED, ARBITER.public_key)
+PERIOD = StatementPeriod(bytes(32), ["alfa", "bravo"], 1, 1, 20_808, 20_808, "EUR")
+STATEMENT = Statement(1, bytes(32), PERIOD, [Charge(EMPTY, bytes(32))] * 2, [])
+CALL = DisputedCall(1, "UK mobile", [CallSide(b"\1" * 32, 3, 61, 215), CallSide(b"\2" * 32, 4, 121, 430)])
+ID, OPENED, COUNTERED = b"\x0d" * 32, b"\x01" * 32, b"\x02" * 32
+CLAIM = Claim(None, DisputeReason.DURATION, statement_digest(STATEMENT), 215, 215, 1, [CALL], [], "look at your traces")
+OFFER = replace(CLAIM, dispute_id=ID, amount=100, calls=[], words="")
+STATE = DisputeState(
+    ID,
+    0,
+    0,
+    DisputeReason.DURATION,
+    CLAIM.statement,
+    OPENED,
+    DisputeStage.WAITING,
+    NOW_MS,
+    NOW_MS + 30 * 86_400_000,
+    RULES,
+)
+
+
+class FakeClient:
+    """What the chain and the letters tell ``alfa``."""
+
+    member_id = "alfa"
+
+    def __init__(
+        self, state: DisputeState, letters: dict[bytes, tuple[str, MessageContents]], *steps: tuple[Any, ...]
+    ) -> None:
+        self._state = state
+        others = {name: ReceivedMessage(sender, 5, contents) for name, (sender, contents) in letters.items()}
+        sent = {CLAIM.statement: StatementWithSecret(STATEMENT, bytes(32))}
+        self.mail = Correspondence([], {}, 0, sent, others)
+        self._steps = [
+            {
+                "sender": sender,
+                "addressee": "bravo" if sender == "alfa" else "alfa",
+                "height": 6 + number,
+                "time_ms": NOW_MS + number,
+                "step": step,
+                "dispute_id": ID.hex(),
+                "document": None if document is None else document.hex(),
+            }
+            for number, (sender, step, document) in enumerate([("alfa", "open", OPENED), *steps])
+        ]
+
+    def partners(self) -> set[str]:
+        return {"bravo"}
+
+    def correspondence(self, _partner: str) -> Correspondence:
+        return self.mail
+
+    def disputes_with(self, _partner: str) -> list[DisputeState]:
+        return [self._state]
+
+    def dispute_steps_with(self, _partner: str) -> list[dict[str, Any]]:
+        return self._steps
+
+    def case(self) -> DisputeCase:
+        (found,) = read_disputes(cast("SettlementClient", self), "bravo")
+        return found
+
+
+def letter(claim: Claim, sender: str = "alfa") -> tuple[str, MessageContents]:
+    return sender, MessageContents(claim=claim)
+
+
+def test_unanswered_claim_is_accepted_if_the_agreement_says_so() -> None:
+    told = FakeClient(replace(STATE, due_ms=NOW_MS - 1), {OPENED: letter(CLAIM)})
+    case = told.case()
+    assert (case.state.stage, case.result) == (DisputeStage.ACCEPTED, 215)
+    ruling = make_ruling(case, told.mail)
+    assert (ruling.outcome, ruling.day, ruling.whole, ruling.result) == ("settled", 20_808, 215, 215)
+    assert [call.amounts for call in ruling.calls] == [(215, 430)]
+    assert disputed_records([case], told.mail) == ({f"{'01' * 32}/3", f"{'02' * 32}/4"}, 0)
+
+
+def test_counter_offer_replaces_the_claimed_amount() -> None:
+    state = replace(STATE, said_by=1, document=COUNTERED)
+    letters = {OPENED: letter(CLAIM), COUNTERED: letter(OFFER, "bravo")}
+    case = FakeClient(state, letters, ("bravo", "counter", COUNTERED)).case()
+    shown = summarize_dispute("alfa", case)
+    assert (shown.claimed, shown.standing, shown.result) == ("0.0215", "0.01", None)
+    assert shown.turn == ["accept", "reject", "counter", "withdraw"]
+    assert [one.words for one in shown.course] == ["look at your traces", ""]
+    accepted = case._replace(state=replace(state, stage=DisputeStage.ACCEPTED, due_ms=None))
+    assert (accepted.result, accepted.currency) == (100, "EUR")
+
+
+@pytest.mark.parametrize(
+    "claim",
+    [
+        replace(CLAIM, amount=216),
+        replace(CLAIM, whole=900, amount=900),
+        replace(CLAIM, statement=bytes(32)),
+        replace(CLAIM, reason=DisputeReason.VOLUME),
+        OFFER,
+    ],
+)
+def test_inconsistent_claim_is_ignored(claim: Claim) -> None:
+    case = FakeClient(replace(STATE, due_ms=NOW_MS - 1), {OPENED: letter(claim)}).case()
+    assert case.claim is None
+    assert make_ruling(case, Correspondence([], {}, 0)) is None
+    assert summarize_dispute("bravo", case).claimed is None
+
+
+def test_claim_from_the_wrong_member_or_a_mismatched_offer_is_ignored() -> None:
+    assert FakeClient(STATE, {OPENED: letter(CLAIM, "bravo")}).case().claim is None
+    letters = {OPENED: letter(CLAIM), COUNTERED: letter(replace(OFFER, whole=50, amount=1), "bravo")}
+    state = replace(STATE, said_by=1, document=COUNTERED, stage=DisputeStage.ACCEPTED, due_ms=None)
+    assert FakeClient(state, letters, ("bravo", "counter", COUNTERED)).case().result == 0
+
+
+def test_dispute_stays_open_until_the_signed_award_is_received() -> None:
+    award = Award(1, bytes(32), bytes(32), ID, 80, "half")
+    digest = award_document_digest(award)
+    signed = SignedAward(award, ARBITER.sign(award_digest(bytes(32), ID, digest)))
+    assert is_signed_by(signed, ARBITER.public_key)
+    assert not is_signed_by(replace(signed, award=replace(award, amount=81)), ARBITER.public_key)
+    state = replace(STATE, stage=DisputeStage.DECIDED, document=digest, due_ms=None)
+    step = ("bravo", "decide", digest)
+    unknown = FakeClient(state, {OPENED: letter(CLAIM)}, step)
+    assert (unknown.case().result, make_ruling(unknown.case(), unknown.mail).outcome) == (None, "open")
+    case = FakeClient(state, {OPENED: letter(CLAIM), COUNTERED: ("bravo", MessageContents(award=signed))}, step).case()
+    assert case.result == 80
+
+
+def test_disputes_are_found_by_the_beginning_of_their_ids() -> None:
+    told = cast("SettlementClient", FakeClient(STATE, {OPENED: letter(CLAIM)}))
+    assert find_dispute(told, "0D0d").state == STATE
+    for name in ("", "ff"):
+        with pytest.raises(ConfigError, match="no such dispute"):
+            find_dispute(told, name)
+
+
+def test_next_step_is_described() -> None:
+    case = FakeClient(STATE, {OPENED: letter(CLAIM)}).case()
+    until = "If neither carrier acts by"
+    assert describe_dispute(summarize_dispute("bravo", case))[-1].startswith(
+        f"You may accept, reject or counter. {until}"
+    )
+    assert describe_dispute(summarize_dispute("bravo", case))[-1].endswith("the claim is accepted.")
+    assert describe_dispute(summarize_dispute("alfa", case))[-1].startswith(f"You may withdraw. {until}")
+    over = case._replace(state=replace(STATE, stage=DisputeStage.WITHDRAWN, due_ms=None))
+    assert describe_dispute(summarize_dispute("alfa", over))[-1] == "Closed (withdrawn): alfa is credited 0.00 EUR."
+    assert 'alfa claims 0.0215 EUR: "look at your traces"' in describe_dispute(summarize_dispute("alfa", over))[2]
+
+
+def test_allowed_steps_depend_on_the_stage_and_the_side() -> None:
+    names = [
+        [step.name for step in allowed_steps(replace(STATE, stage=stage), own)]
+        for own in (0, 1)
+        for stage in DisputeStage
+    ]
+    assert names[: DisputeStage.ACCEPTED - 1] == [["WITHDRAW"], ["WITHDRAW", "REFER"], ["WITHDRAW", "DECIDE"]]
+    assert names[7:10] == [
+        ["ACCEPT", "REJECT", "COUNTER"],
+        ["ACCEPT", "COUNTER", "REFER"],
+        ["ACCEPT", "COUNTER", "DECIDE"],
+    ]
+    assert not any(names[3:7] + names[10:])
+
+
+@pytest.mark.parametrize(
+    ("text", "units"),
+    [("12.50", 125_000), ("12,5", 125_000), ("1,234", 12_340_000), ("1.234,50", 12_345_000), ("1 234.5", 12_345_000),
+     ("0,0423", 423), ("0", 0), ("1,234,567.89", 12_345_678_900)],
+)  # fmt: skip
+def test_amounts_are_parsed_in_common_number_formats(text: str, units: int) -> None:
+    assert parse_amount(text) == units
+
+
+def test_invalid_amount_or_unknown_reason_is_refused() -> None:
+    for text in ("", "-1", "0.00001", "NaN", "1e99", "twelve", "9" * 30):
+        with pytest.raises(ConfigError, match="invalid amount"):
+            parse_amount(text)
+    assert parse_reason(" Double Count") is parse_reason("double_count") is DisputeReason.DOUBLE_COUNT
+    with pytest.raises(ConfigError, match="unknown reason"):
+        parse_reason("length")
+
+
+def test_an_award_is_bounded_by_what_is_in_dispute() -> None:
+    """In the currency, as the arbiter has typed it, and not in the units of letters."""
+    rules, claim = SimpleNamespace(arbiter=ARBITER.public_key), SimpleNamespace(whole=125_000)
+    hearing: Any = SimpleNamespace(dispute=SimpleNamespace(rules=rules), claim=claim)
+    with pytest.raises(ConfigError) as refused:
+        sign_award(hearing, ARBITER, 125_001, "")
+    assert (refused.value.expected, refused.value.actual) == ("at most 12.5000", "12.5001")
