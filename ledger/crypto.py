@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, decode_ds
 
 from ledger.codec import encode
 from ledger.errors import BadSignature, ConfigError
+from ledger.texts import Command, Text
 
 ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 """The order n of P-256 (FIPS 186-5)."""
@@ -156,7 +157,7 @@ class PrivateKey:
                 "unsupported private key",
                 where=where,
                 expected="an unencrypted P-256 private key in PEM format",
-                hint="Generate a new key with: ledgerctl keygen FILE",
+                hint=Text("Generate a new key", Text(" with: ", Command("ledgerctl keygen FILE"))),
             )
         return cls(key)
 

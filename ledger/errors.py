@@ -32,7 +32,12 @@ If a peer sent the cause of an error, [REJECT] means that the peer is penalised,
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Self
+from typing import Any, ClassVar, Literal, Self
+
+from ledger.texts import Setting, Text
+
+SettingFault = Literal["invalid", "required", "conflict"]
+"""What is wrong with a setting: its value, that it is missing, or that it does not fit the files or other settings."""
 
 
 class LedgerError(Exception):
@@ -43,36 +48,61 @@ class LedgerError(Exception):
         where: the field, file, block or address concerned; may be empty.
         expected: what would have been right; may be empty.
         actual: what was found, already printable; may be empty.
-        hint: what to do about it; may be empty.
+        hint: what to do about it, worded for a terminal; may be empty.
+        setting: the setting concerned, if ``where`` was given as one.
+        reason: what is wrong with that setting.
+        hint_text: the hint with its settings and commands as data, for interfaces that word them differently.
     """
 
     code: ClassVar[str] = "error"
     """Stable machine-readable name, used as the RFC 9457 problem type."""
 
-    def __init__(self, what: str, where: str = "", expected: object = "", actual: object = "", hint: str = "") -> None:
+    def __init__(
+        self,
+        what: str,
+        where: str | Setting = "",
+        expected: object = "",
+        actual: object = "",
+        hint: str | Text = "",
+        *,
+        reason: SettingFault = "invalid",
+    ) -> None:
         self.what = what
-        self.where = where
+        self.where = str(where)
+        self.setting = where if isinstance(where, Setting) else None
+        self.reason = reason
         self.expected = _printable(expected)
         self.actual = _printable(actual)
-        self.hint = hint
+        self.hint_text = hint if isinstance(hint, Text) else Text(hint)
         super().__init__(self.sentence())
+
+    @property
+    def hint(self) -> str:
+        """Return the hint as it is worded for a terminal."""
+        return str(self.hint_text)
+
+    def replace_hint(self, hint: Text) -> None:
+        """Give the error another hint."""
+        self.hint_text = hint
+        self.args = (self.sentence(),)
 
     @classmethod
     def from_error(cls, error: LedgerError, **changes: Any) -> Self:
         """Return an error of this class with the attributes of another, except for ``changes``."""
-        attributes = {name: getattr(error, name) for name in ("what", "where", "expected", "actual", "hint")}
-        return cls(**attributes | changes)
+        attributes = {name: getattr(error, name) for name in ("what", "expected", "actual")}
+        copy = cls(**attributes | {"where": error.setting or error.where, "hint": error.hint_text} | changes)
+        copy.reason = error.reason
+        return copy
+
+    def summary(self) -> str:
+        """Return what happened, with the expected and the actual value."""
+        values = [f"{name} {value}" for name, value in (("expected", self.expected), ("found", self.actual)) if value]
+        return f"{self.what} ({', '.join(values)})" if values else self.what
 
     def sentence(self) -> str:
         """Return the error as one readable line."""
-        text = f"{self.where}: {self.what}" if self.where else self.what
-        if self.expected and self.actual:
-            text += f" (expected {self.expected}, found {self.actual})"
-        elif self.expected:
-            text += f" (expected {self.expected})"
-        elif self.actual:
-            text += f" (found {self.actual})"
-        return f"{text}. {self.hint}" if self.hint else text
+        text, hint = f"{self.where}: {self.summary()}" if self.where else self.summary(), self.hint
+        return f"{text}. {hint}" if hint else text
 
 
 def _printable(value: object) -> str:
@@ -145,7 +175,9 @@ class AllowanceExceeded(UnusableTransaction):
 
     code = "allowance-exceeded"
 
-    def __init__(self, what: str, *, until_ms: int, expected: object = "", actual: object = "", hint: str = "") -> None:
+    def __init__(
+        self, what: str, *, until_ms: int, expected: object = "", actual: object = "", hint: str | Text = ""
+    ) -> None:
         self.until_ms = until_ms
         super().__init__(what, where="allowance", expected=expected, actual=actual, hint=hint)
 

@@ -20,6 +20,7 @@ from ledger.rules.written_rule_compiler import check_written_rules
 from ledger.state.governance_payloads import TransactionContext
 from ledger.state.state import State, StateKey
 from ledger.state_entries import ProtocolEntry, WrittenRules, WrittenRulesEntry
+from ledger.texts import Command, Text
 
 FIXED_PARAMETERS: Final = ("slot_ms", "epoch_slots")
 """Parameters that no decision can change, since the time of every block follows from them."""
@@ -153,11 +154,12 @@ def apply_signed_decision(state: State, amendment: SignedDecision, context: Tran
     keys = [state.key_with_role(consent.key_id, Role.GOVERN) for consent in amendment.consents]
     # [IGNORE] Members with two thirds of the weight want it. First the sum, which costs nothing
     if not has_two_thirds(state, {key.member_id for key in keys if key is not None}):
-        expected, hint = (
-            "signatures from members with two thirds of the voting weight",
-            "Other members can approve it with: ledgerctl upgrade approve",
+        raise UnusableTransaction(
+            "not enough approvals",
+            where="consents",
+            expected="signatures from members with two thirds of the voting weight",
+            hint=Text("Other members can approve it", Text(" with: ", Command("ledgerctl upgrade approve"))),
         )
-        raise UnusableTransaction("not enough approvals", "consents", expected, "", hint)
     for index, consent in enumerate(amendment.consents):
         # [IGNORE] Each of them signed it
         if consenting_member(state, decision_id, consent) is None:

@@ -55,10 +55,13 @@ from ledger.state.numbering import (
 from ledger.state.state import State
 from ledger.state.statements import StatementDigest, apply_statement, check_statement
 from ledger.state_entries import Proposal, ProposalAction
+from ledger.texts import Command, Text
 from ledger.transaction import Kind
 
 VERSIONS: Final = range(1, VERSION_NEWEST + 1)
 """The versions that this program knows."""
+
+LATER_PROTOCOL_HINT: Final = Text("It requires a later protocol version", Text(": see ", Command("ledgerctl upgrade")))
 
 
 class AddedKind(NamedTuple):
@@ -135,7 +138,7 @@ def read_payload(
                 "this action is not enabled on this chain",
                 where="proposal.action",
                 actual=first.action.name,
-                hint="It requires a later protocol version: see ledgerctl upgrade",
+                hint=LATER_PROTOCOL_HINT,
             )
         return first
     # [REJECT] There is exactly one item

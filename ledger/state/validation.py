@@ -37,7 +37,7 @@ from ledger.rules.record_checks_in_c import (
     start_record_check,
 )
 from ledger.signatures import SignatureToVerify
-from ledger.state.protocol_versions import is_in_use, read_payload, role_of, shorten_payload
+from ledger.state.protocol_versions import LATER_PROTOCOL_HINT, is_in_use, read_payload, role_of, shorten_payload
 from ledger.state.state import State
 from ledger.state_entries import KeyEntry
 from ledger.transaction import (
@@ -418,7 +418,7 @@ def check_envelope_fields(envelope: Envelope, count: int, *, chain_id: bytes, ve
             "this transaction kind is not enabled on this chain",
             where="envelope.kind",
             expected=", ".join(kind.name.lower() for kind in Kind if is_in_use(kind, version)),
-            hint="It requires a later protocol version: see ledgerctl upgrade",
+            hint=LATER_PROTOCOL_HINT,
         )
     # [REJECT] The lifetime is within the bound
     if not 0 < envelope.expires_ms - envelope.created_ms <= LIFETIME_MS_MAX:

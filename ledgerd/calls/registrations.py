@@ -209,7 +209,7 @@ class Registrations:
         check_times(registration, now_ms=now_ms)
         certificate = registration.card
         if certificate is None:
-            hint = "The carrier that serves the number can issue one with: ledgerctl numbers certificate"
+            hint = "Ask the carrier that serves the number to issue one"
             raise FieldError("a number certificate is required", where="card", hint=hint)
         carrier = self._verified_certificate_issuer(certificate, registration.number, now_ms)
         # Without a member's name it is valid only at the carrier itself, or others could pass it on as their own.

@@ -5,7 +5,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
+
+from msgspec import UNSET
 
 from ledger.errors import (
     AllowanceExceeded,
@@ -26,7 +29,8 @@ from ledger.errors import (
     StoreVersion,
     UnusableTransaction,
 )
-from ledgerd.schemas.submissions import Problem
+from ledger.texts import Setting
+from ledgerd.schemas.submissions import HintPart, Problem
 
 URN: Final = "urn:ledgerd:problem:"
 
@@ -254,14 +258,33 @@ def problem_of(error: LedgerError) -> Problem:
     # ``ledgerd.node`` has another class for this error, with the same code.
     kinds = Overloaded.__mro__ if error.code == Overloaded.code else type(error).__mro__
     title = next((TITLES[kind] for kind in kinds if kind in TITLES), "Internal error")
+    field = error.setting.name if error.setting else error.where
+    hint = error.hint_text.worded(_name_field)
+    is_plain_hint = error.hint_text.plain() == hint
     return Problem(
         type=URN + error.code,
         title=title,
         status=status_of(error),
-        detail=error.sentence(),
+        detail=LedgerError.from_error(error, where=field, hint=hint).sentence(),
         rule=error.rule if isinstance(error, RuleViolation) else "",
-        field=error.where,
+        field=field,
         expected=error.expected,
         actual=error.actual,
-        hint=error.hint,
+        hint=hint,
+        reason=error.reason if error.setting else "",
+        summary="" if is_plain_hint and not error.setting else error.summary(),
+        hint_parts=UNSET if is_plain_hint else hint_parts(error.hint_text.without_terminal(lambda _: True)),
     )
+
+
+def hint_parts(parts: Iterable[str | Setting]) -> list[HintPart]:
+    """Return the words and settings of a hint as the API sends them."""
+    return [
+        HintPart(text=part) if isinstance(part, str) else HintPart(field=part.name, value=part.value)
+        for part in parts
+        if part
+    ]
+
+
+def _name_field(setting: Setting) -> str:
+    return f"{setting.name}={setting.value}" if setting.value else setting.name

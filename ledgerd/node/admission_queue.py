@@ -29,6 +29,7 @@ from ledger.state.protocol_versions import role_of
 from ledger.state.state import State
 from ledger.state.transition import check_payload
 from ledger.state.validation import CheckedTransaction
+from ledger.texts import Command, Text
 from ledger.transaction import Kind, read_envelope, tx_id_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.node.record_packer import Overloaded, Submission
@@ -127,9 +128,9 @@ class AllowanceCheck:
                 until_ms=until_ms,
                 expected=f"at most {limit} bytes per day",
                 actual=f"{limit - spare + pending} bytes used, and {tx.size} more requested",
-                hint=(
-                    f"Retry after {format_time(until_ms)}, or ask the members to raise the allowance: "
-                    "ledgerctl propose allowance"
+                hint=Text(
+                    f"Retry after {format_time(until_ms)}, or ask the members to raise the allowance",
+                    Text(": ", Command("ledgerctl propose allowance")),
                 ),
             )
 

@@ -31,6 +31,7 @@ from ledger.state.decision import (
 )
 from ledger.state.state import State
 from ledger.storage.store import KeySpace, Store
+from ledger.texts import Command, Text
 from ledger.transaction import Kind
 from ledgerd.node.governance_turns import find_signer, is_turn_to_submit
 from p2p.limits import DECISIONS_MAX
@@ -176,7 +177,7 @@ class DecisionStore:
                 where="decision.last_epoch",
                 expected=f">= {epoch}",
                 actual=decision.last_epoch,
-                hint="Propose it again for a future epoch: ledgerctl upgrade propose",
+                hint=Text("Propose it again for a future epoch", Text(": ", Command("ledgerctl upgrade propose"))),
             )
 
     def _check_all_added(self, before: set[bytes], decisions: Sequence[DecisionConsents]) -> None:
@@ -187,7 +188,10 @@ class DecisionStore:
                 "too many open decisions",
                 where="decisions",
                 expected=f"at most {MEMBER_DECISIONS_MAX} approved by the same members, and {DECISIONS_MAX} in total",
-                hint="Withdraw your approval of another decision first: ledgerctl upgrade withdraw",
+                hint=Text(
+                    "Withdraw your approval of another decision first",
+                    Text(": ", Command("ledgerctl upgrade withdraw")),
+                ),
             )
 
     def take_rows(self) -> list[tuple[bytes, bytes | None]]:
@@ -227,9 +231,9 @@ class DecisionStore:
     def _check_signature(self, signed: KeySignature, digest: bytes) -> None:
         # [REJECT] Its signature holds
         if not is_valid_signature(self.state.keys[signed.key_id].public_key, digest, signed.signature):
-            hint = (
-                "The signature is for a different decision or chain. Sign the decision shown by ledgerctl "
-                "upgrade status"
+            hint = Text(
+                "The signature is for a different decision or chain",
+                Text(". Sign the decision shown by ", Command("ledgerctl upgrade status")),
             )
             raise BadSignature("invalid signature", where="decisions", actual=signed.key_id, hint=hint)
 

@@ -18,6 +18,7 @@ from ledger.errors import ConfigError
 from ledger.genesis import Genesis
 from ledger.state.daily_record_digests import will_allow_snapshots
 from ledger.storage.store import MemoryStore, Store
+from ledger.texts import Command, Text
 from ledgerd.config.options import Address, NodeConfig
 from ledgerd.http.access import host_check_middleware
 from ledgerd.http.errors import Joining
@@ -117,7 +118,7 @@ def make_progress_api(joining: SnapshotJoin, hosts: tuple[str, ...]) -> web.Appl
 
     async def refuse(_request: web.Request) -> web.Response:
         progress = joining.progress
-        return problem_response(Joining(progress.sentence(), hint=progress.hint))
+        return problem_response(Joining(progress.sentence(), hint=Text(Command(progress.hint))))
 
     app = web.Application(middlewares=[log_requests, problem_middleware, host_check_middleware(hosts)])
     app.router.add_get("/healthz", get_health)

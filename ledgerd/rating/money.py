@@ -11,12 +11,14 @@ from itertools import cycle, islice
 from typing import Final
 
 from ledger.errors import ConfigError
+from ledger.texts import Setting
 
 RATE_PLACES: Final = 8
 """Decimals of a price per minute in a price list."""
 CALL_PLACES: Final = 4
 """Decimals of the price of a call."""
 TOTAL_PLACES: Final = 2
+AMOUNT: Final = Setting("amount")
 
 
 def to_call_units(amount: Decimal | int) -> int:
@@ -41,10 +43,10 @@ def format_price(call_units: int) -> str:
     return str(Decimal(call_units).scaleb(-CALL_PLACES))
 
 
-def parse_amount(amount: str, where: str = "--amount") -> int:
+def parse_amount(amount: str, where: str | Setting = AMOUNT) -> int:
     """Return an amount that a user typed, in 10^-4 of the currency. Raises ConfigError.
 
-    The decimal separator may be a point or a comma. where: name of the option or field, for errors.
+    The decimal separator may be a point or a comma. where: the setting or key, for errors.
     """
     text = "".join(amount.split())
     comma, point = text.rfind(","), text.rfind(".")

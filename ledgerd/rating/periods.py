@@ -10,6 +10,7 @@ from typing import Final, Literal, NamedTuple
 from zoneinfo import ZoneInfo
 
 from ledger.errors import ConfigError
+from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 
 EPOCH: Final = date(1970, 1, 1)
@@ -21,11 +22,13 @@ Days = tuple[int, int]
 """The first and the last day of a period, as days since 1970."""
 Cycle = Literal["day", "week", "half-month", "month"]
 
+PERIOD: Final = Setting("period", option="PERIOD")
+
 _DAY: Final = "[0-9]{4}-[0-9]{2}-[0-9]{2}"
 _EXAMPLES: Final = "2027-01, 2027-01-04, 2027-W02, 2027-01-H1 or 2027-01-05..2027-01-31"
 
 
-def parse_period(period: str, where: str = "PERIOD") -> tuple[date, date]:
+def parse_period(period: str, where: str | Setting = PERIOD) -> tuple[date, date]:
     """Return the first and the last day of a month, day, ISO week, half month or range of days. Raises ConfigError."""
     try:
         first, last = _parse_dates(period)
@@ -135,9 +138,9 @@ class Calendar(NamedTuple):
                 yield days[0] + index, offset
 
 
-def parse_holiday(text: str) -> str:
-    """Check the day in an option ``--holiday``, such as 2026-12-25, and return it. Raises ConfigError."""
+def parse_holiday(text: str, where: Setting) -> str:
+    """Check the date of a holiday, such as 2026-12-25, and return it. Raises ConfigError."""
     try:
         return date.fromisoformat(text).isoformat()
     except ValueError:
-        raise ConfigError("invalid date", where="--holiday", expected="e.g. 2026-12-25", actual=text) from None
+        raise ConfigError("invalid date", where=where, expected="e.g. 2026-12-25", actual=text) from None

@@ -12,6 +12,7 @@ from typing import Any, Final, TypeVar
 
 import ledgerd
 from ledger.errors import ConfigError, LedgerError
+from ledger.texts import Command, Text
 from ledgerd.client import node_requests
 from ledgerd.client.base_client import DEFAULT_URL
 from ledgerd.client.errors import on_one_line
@@ -57,12 +58,13 @@ class ApiFault(LedgerError):
         status: int,
         problem: dict[str, Any] | None = None,
         where: str = "",
-        hint: str = "",
+        hint: str | Text = "",
         **facts: Any,
     ) -> None:
         self.status = status
         self.problem = problem or {}
-        super().__init__(on_one_line(what), where=on_one_line(where), hint=on_one_line(hint), **facts)
+        hint = on_one_line(hint) if isinstance(hint, str) else hint
+        super().__init__(on_one_line(what), where=on_one_line(where), hint=hint, **facts)
 
 
 class Client(ledgerd.Client):
@@ -136,7 +138,10 @@ def response_fault(status: int, body: bytes, where: str) -> ApiFault:
 def _to_api_fault(error: ledgerd.NodeError) -> ApiFault:
     # The client's own hints are for programmers; TOKEN_HINTS are for users of commands.
     is_told = not error.problem or bool(error.problem.get("hint"))
-    hint = error.hint if is_told else TOKEN_HINTS.get(error.status, "")
+    hint = Text(error.hint) if is_told else Text(Command(TOKEN_HINTS.get(error.status, "")))
+    if isinstance(parts := error.problem.get("hint_parts"), list):
+        words = (part.get("text", "") for part in parts if isinstance(part, dict))
+        hint = Text(Command(error.hint), otherwise=on_one_line("".join(map(str, words))))
     return ApiFault(
         error.what,
         status=error.status,

@@ -14,6 +14,7 @@ from ledger.codec import Wire, encode
 from ledger.crypto import PrivateKey, hash_of
 from ledger.errors import ConfigError, LedgerError
 from ledger.state.decision import KeySignature
+from ledger.texts import Command, Text
 from ledger.transaction import Kind, Transaction, make_transaction, tx_id_of
 from ledgerd.remote.api_client import ApiFault, Client
 from ledgerd.remote.quorum import describe_missing_votes
@@ -33,7 +34,7 @@ class TransactionProgress:
 
     state: str
     height: int | None
-    missing_votes: str = ""
+    missing_votes: Text | None = None
     """If it is still waiting: a sentence on the producers whose votes are missing."""
 
 
@@ -92,7 +93,12 @@ class TransactionSubmitter:
                     where="--key",
                     expected=f"a member's {self.role} key",
                     actual=key_id,
-                    hint="Compare the output of ledgerctl key show FILE with ledgerctl key list",
+                    hint=Text(
+                        "Compare the output of ",
+                        Command("ledgerctl key show FILE"),
+                        " with ",
+                        Command("ledgerctl key list"),
+                    ),
                 )
             if found["standing"] != "active" or self.role not in found["roles"]:
                 raise ConfigError(
@@ -191,13 +197,27 @@ def not_final_error(progress: TransactionProgress, tx_id: str, expires: str) -> 
         return LedgerError(
             "the transaction expired, either because it was no longer valid or because no block was sealed",
             where=tx_id,
-            hint="Run ledgerctl status to see what has changed, then sign the transaction again",
+            hint=Text(
+                "Run ",
+                Command("ledgerctl status"),
+                " to see what has changed, then sign the transaction again",
+                otherwise="Reload the page to see what has changed, then try again",
+            ),
         )
     return LedgerError(
         "timed out waiting for finality",
         where=tx_id,
         expected="status final",
         actual=progress.state,
-        hint=f"It can still be included until {expires}: see ledgerctl show tx {tx_id}. "
-        + (progress.missing_votes or "Check the producers with ledgerctl doctor"),
+        hint=Text(
+            f"It can still be included until {expires}",
+            Text(": see ", Command(f"ledgerctl show tx {tx_id}")),
+            ". ",
+            progress.missing_votes
+            or Text(
+                "Check the producers with ",
+                Command("ledgerctl doctor"),
+                otherwise="Ask the operator to check the producers",
+            ),
+        ),
     )

@@ -8,9 +8,12 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
+from ledger.texts import Command, Text
 from ledgerd.remote.api_client import Client
 
-CLOSE_HINT: Final = "If your partner has left permanently, you can close the chain on your own: ledgerctl close"
+CLOSE_HINT: Final = Text(
+    "If your partner has left permanently, you can close the chain on your own", Text(": ", Command("ledgerctl close"))
+)
 
 
 def member_weights(answer: Mapping[str, Any]) -> dict[str, int]:
@@ -38,10 +41,10 @@ def missing_approval_lines(weights: Mapping[str, int], approved: Collection[str]
     missing = describe_missing_approvals(weights, approved)
     if not missing:
         return []
-    return [f"Waiting for approval from {missing}", *([CLOSE_HINT] if len(weights) == 2 else [])]
+    return [f"Waiting for approval from {missing}", *([str(CLOSE_HINT)] if len(weights) == 2 else [])]
 
 
-def describe_missing_votes(client: Client) -> str:
+def describe_missing_votes(client: Client) -> Text | None:
     """Return a sentence on the producers without whose votes nothing becomes final; empty if a quorum is voting."""
     view = client.get("/v1/producers")
     voters = {voter["member_id"]: voter["last_vote_height"] or 0 for voter in view["voting"]["producers"]}
@@ -53,5 +56,5 @@ def describe_missing_votes(client: Client) -> str:
     ):
         if len(voters) - len(missing) < view["quorum"]:
             text = f"Finality requires votes from {view['quorum']} of {len(voters)} producers; {state}: "
-            return text + ", ".join(sorted(missing)) + (f". {CLOSE_HINT}" if len(voters) == 2 else "")
-    return ""
+            return Text(text, ", ".join(sorted(missing)), Text(". ", CLOSE_HINT) if len(voters) == 2 else "")
+    return None

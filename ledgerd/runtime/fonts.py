@@ -13,9 +13,11 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
+from ledger.texts import Setting, Text
 
 LATIN: Final = frozenset(chr(code) for code in (*range(0x20, 0x7F), *range(0xA0, 0x100)))
 """Letters that PDF readers can show without a font in the file."""
+FONT_PACKAGES: Final = "fonts-dejavu-core, fonts-noto-core or fonts-noto-cjk"
 FONT_EXTENSIONS: Final = frozenset({".ttf", ".otf", ".ttc"})
 
 
@@ -55,9 +57,14 @@ def find_fonts(text: str, user_fonts: Iterable[Path] = (), folders: Iterable[Pat
     letters_left = "".join(sorted(map(chr, wanted)))[:20]
     raise ConfigError(
         "no installed font supports these characters",
-        where="--pdf",
+        where=Setting("pdf"),
         actual=letters_left,
-        hint="Specify a font with --font FILE, or install fonts-dejavu-core, fonts-noto-core or fonts-noto-cjk",
+        hint=Text(
+            "Specify a font with ",
+            Setting("font", "FILE"),
+            f", or install {FONT_PACKAGES}",
+            otherwise=f"Ask the operator to install {FONT_PACKAGES}",
+        ),
     )
 
 

@@ -67,6 +67,15 @@ class RecordIn(Struct):
     """The fields that `party_commitment` commits to. They are stored only in this node's vault."""
 
 
+class HintPart(Struct, frozen=True, omit_defaults=True):
+    """A part of a hint: either words, or a field of the request."""
+
+    text: str = ""
+    field: str = ""
+    value: str = ""
+    """The value that the hint suggests for the field."""
+
+
 class ProblemDetails(Struct, kw_only=True, omit_defaults=True):
     """The description of an error."""
 
@@ -84,6 +93,12 @@ class ProblemDetails(Struct, kw_only=True, omit_defaults=True):
     actual: str = ""
     hint: str = ""
     """How to fix the problem."""
+    reason: Literal["", "invalid", "required", "conflict"] = ""
+    """If `field` is one that the user sets: its value is invalid, is missing, or conflicts with other data."""
+    summary: str = ""
+    """With `reason` or `hint_parts`: the error message without the field and the hint."""
+    hint_parts: list[HintPart] | UnsetType = UNSET
+    """If the hint names fields or commands: the hint for a form, with its fields apart and without the commands."""
 
 
 class Refusal(ProblemDetails):

@@ -13,6 +13,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError, InputError
+from ledger.texts import Setting, Text
 from ledgerd.tables.amounts import CURRENCY
 
 _WITH_TAX: Final = re.compile(
@@ -112,7 +113,11 @@ def guess_columns(names: Sequence[str], vocabulary: ColumnVocabulary) -> dict[st
 
 
 def find_columns(
-    names: Sequence[str], vocabulary: ColumnVocabulary, user_columns: Mapping[str, str], where: str, hint: str = ""
+    names: Sequence[str],
+    vocabulary: ColumnVocabulary,
+    user_columns: Mapping[str, str],
+    where: str,
+    hint: str | Text = "",
 ) -> dict[str, list[int]]:
     """Return the columns for each field: the one that the user named, else all possible ones, the most likely first.
 
@@ -141,6 +146,11 @@ def find_columns(
                 where=where,
                 expected=f"a column named e.g. {', '.join(vocabulary.names[group[0]][:4])}",
                 actual=", ".join(name for name in names if name)[:400],
-                hint=f"Specify the column with --columns {group[0]}=NAME",
+                hint=column_hint(group[0]),
             )
     return found
+
+
+def column_hint(field: str) -> Text:
+    """Return the hint for an error about a column that was not found."""
+    return Text("Specify the column with ", Setting("columns", key=field), otherwise="Rename the column in the file")

@@ -63,7 +63,7 @@ def extract_tables(file: Path, folder: Path) -> list[tuple[str, Path]]:
         hint = "The file may be damaged or truncated. Request a new copy"
         raise InputError("cannot decompress the file", where=str(file), actual=error, hint=hint) from None
     except EncodingError as error:
-        raise InputError(error.what, where=str(file), expected=error.expected, hint=error.hint) from None
+        raise InputError(error.what, where=str(file), expected=error.expected, hint=error.hint_text) from None
     except OSError as error:
         raise access_error(error, file, folder) from None
 

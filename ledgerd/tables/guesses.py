@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple
+
+from ledger.texts import Setting, Text
 
 OptionValue = str | tuple[str, ...] | dict[str, str]
 _NO_OPTIONS: Final[Mapping[str, OptionValue]] = MappingProxyType({})
@@ -35,18 +36,25 @@ class Guess(NamedTuple):
     """Completes "because ..."."""
     confirm: Mapping[str, OptionValue] = _NO_OPTIONS
     """The settings that state the reading that was chosen."""
+    advice: Text | None = None
+    """How to resolve a doubt that has no alternatives."""
+
+    def statement(self) -> Text:
+        """Return the reading with its advice."""
+        return Text(self.reading) if self.advice is None else with_advice(self.reading, self.advice)
 
 
-def option_name(field: str) -> str:
-    """Return the option for a field of ``Choices``: ``--strip-prefix`` for ``strip_prefix``."""
-    return "--" + field.replace("_", "-")
+def with_advice(statement: str, advice: Text) -> Text:
+    """Return a statement, followed by advice for the readers who have the settings that it names."""
+    return Text(statement, Text(": ", *advice.parts, otherwise=advice.otherwise and f": {advice.otherwise}"))
 
 
-def format_options(options: Mapping[str, OptionValue]) -> str:
-    """Return fields of ``Choices`` as they are typed on a command line: ``--country 1``."""
-    words = []
-    for field, value in options.items():
-        values = [f"{key}={name}" for key, name in value.items()] if isinstance(value, dict) else value
-        for text in [values] if isinstance(values, str) else values:
-            words += [option_name(field), shlex.quote(text)]
-    return " ".join(words)
+def settings_text(options: Mapping[str, OptionValue]) -> Text:
+    """Return settings with their values, as part of a message: ``--country 1`` in a terminal."""
+    settings = list[Setting]()
+    for name, value in options.items():
+        if isinstance(value, dict):
+            settings += [Setting(name, column, key=field) for field, column in value.items()]
+        else:
+            settings += [Setting(name, item) for item in ([value] if isinstance(value, str) else value)]
+    return Text.join(" ", settings)

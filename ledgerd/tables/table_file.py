@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError, InputError
+from ledger.texts import Setting, Text
 from ledgerd.tables.column_names import ColumnVocabulary, guess_columns, normalize_column_name
 from ledgerd.tables.csv_rows import unwrap_single_cell
 from ledgerd.tables.files import HEAD_BYTES, access_error, extract_tables, find_and_repair_quotes, rewrite_lines
@@ -282,5 +283,7 @@ def _find_header(
         where=str(file),
         expected="a table with " + ", ".join(group[0] for group in vocabulary.needed),
         actual=next((line.strip() for line in lines if line.strip()), "nothing")[:200],
-        hint="Add a header row, or specify the columns with --columns FIELD=COLUMN",
+        hint=Text(
+            "Add a header row", Text(", or specify the columns with ", Setting("columns", "COLUMN", key="FIELD"))
+        ),
     )

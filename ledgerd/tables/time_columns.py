@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from zoneinfo import ZoneInfo
 
 from ledger.errors import FieldError, InputError
+from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.tables.cell_lookup import NO_VALUE, DistinctValues, lookup_sql, quote_sql
 from ledgerd.tables.cell_values import clean_cell
@@ -81,7 +82,8 @@ class AmbiguousDateError(InputError):
     """A column has dates such as 10/12/2026, and none of them shows whether the month comes first."""
 
     def __init__(self, where: str, example: str, days: dict[str, list[date]]) -> None:
-        hint = "Use " + " or ".join(f"--dates {order}" for order in days)
+        orders = Text.join(" or ", (Setting("dates", order) for order in days))
+        hint = Text("Use ", *orders.parts, otherwise="Write the dates as YYYY-MM-DD")
         super().__init__("ambiguous date", where=where, actual=example, hint=hint)
         self._days = days
 

@@ -145,11 +145,12 @@ async def refuse_bad_input(alpha, deck, folder):
         assert not COMMAND_OR_OPTION.search(await alpha.page.get_by_role("main").inner_text())
 
     ours = alpha.page.get_by_label("Your rate deck")
-    await refused("Rate decks: at least one rate deck is required")
+    await refused("Your rate deck: at least one rate deck is required")
+    await expect(ours).to_have_attribute("aria-invalid", "true")
     await alpha.page.get_by_label("The partner's rate deck").set_input_files(deck)
     for text, message in (
         ("Dear customer\n", "ours.csv"),
-        ("prefix,rate,currency\n44,0.01,USD\n", 'set "Partner\'s currency" to EUR'),
+        ("prefix,rate,currency\n44,0.01,USD\n", "set “Partner's currency” to EUR"),
     ):
         (folder / "ours.csv").write_text(text)
         await ours.set_input_files(folder / "ours.csv")
@@ -157,7 +158,10 @@ async def refuse_bad_input(alpha, deck, folder):
     await ours.set_input_files([])
     await alpha.page.get_by_text("More terms").click()
     await alpha.page.get_by_label("Billing time zone").fill("Mars")
-    await refused("Billing time zone: ")
+    await alpha.page.get_by_text("More terms").click()
+    await refused("Billing time zone: unknown time zone")
+    await expect(alpha.page.locator("[aria-invalid]")).to_have_attribute("name", "billing_timezone")
+    await expect(alpha.page.get_by_label("Billing time zone")).to_be_focused()
     await alpha.page.get_by_label("Billing time zone").fill("")
 
 

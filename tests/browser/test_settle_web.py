@@ -198,6 +198,8 @@ async def test_unsuitable_files_are_refused_and_a_check_can_be_cancelled(page, s
     await expect(page.get_by_role("alert")).to_contain_text("menu.csv")
     settings = page.get_by_role("region", name="Settings: Supplier's calls")
     await expect(settings.get_by_label("Called number").locator("option")).to_contain_text(["Dish", "Price"])
+    await expect(page.get_by_role("alert")).to_contain_text("the “Called number” list under “Supplier's calls”")
+    await expect(page.locator(".wanted")).to_have_text(re.compile("^Called number"))
     await page.reload()
 
 

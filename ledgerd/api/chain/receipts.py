@@ -13,6 +13,7 @@ from aiohttp import hdrs, web
 from ledger.cdr import CallRecord, read_record, record_key_of
 from ledger.commitment import check_field
 from ledger.errors import FieldError, InvalidProof
+from ledger.texts import Command, Text
 from ledgerd.api import views
 from ledgerd.api.chain.endpoints import record_position
 from ledgerd.api.chain.transparency_log import check_history_ready
@@ -79,14 +80,20 @@ async def _revealed_fields(
     is_own = member_id == context.node.member_id and context.writer is not None
     view = await context.writer.private_view(record_key_of(member_id, record)) if is_own and context.writer else None
     if view is None:
-        hint = "If they are in an agent's vault, run: ledger-agent vault disclose RECORD_KEY --receipt FILE"
+        hint = Text(
+            "If they are in an agent's vault, run: ",
+            Command("ledger-agent vault disclose RECORD_KEY --receipt FILE"),
+            otherwise="If they are in an agent's vault, its operator can disclose them",
+        )
         raise NotFound("this node does not have the record's private fields", where="reveal", hint=hint)
     if reveal == "all":
         names = tuple(name for name in names if name in view.fields)
     try:
         revealed = [RevealedField(*view.prove(name)) for name in names]
     except FieldError as error:
-        raise NotFound(error.what, where=f"reveal.{error.where}", expected=error.expected, hint=error.hint) from None
+        raise NotFound(
+            error.what, where=f"reveal.{error.where}", expected=error.expected, hint=error.hint_text
+        ) from None
     if not revealed:
         raise NotFound("all private fields have been erased", where="reveal")
     for revealed_field in revealed:

@@ -18,6 +18,7 @@ from aiohttp import web
 
 from consensus.rows import read_final_point
 from ledger.errors import EncodingError, LedgerError, StoreDamaged, StoreError
+from ledger.texts import Command, Text
 from ledger.util.caches import drop_oldest
 from ledgerd.api.chain.checkpoints import NOTES_ROW, SignedCheckpoints
 from ledgerd.api.context import CONTEXT, Context
@@ -179,7 +180,13 @@ async def post_cosignatures(request: web.Request) -> Cosigned:
     notes = request.app[NOTES]
     key = _log_key(notes)
     if not notes.witnesses:
-        raise NotConfigured("no witnesses are configured", where="witnesses", hint="Start the node with --witnesses")
+        raise NotConfigured(
+            "no witnesses are configured",
+            where="witnesses",
+            hint=Text(
+                "Start the node with ", Command("--witnesses"), otherwise="Ask the operator of this node to enable it"
+            ),
+        )
     body = await read_body(request, content_type="text/plain", bytes_max=NOTE_BYTES_MAX)
     height, count = await notes.cosign(body, await _final_block(request.app[CONTEXT].reader), key)
     return Cosigned(height=height, cosignatures=count)
@@ -190,7 +197,11 @@ def _log_key(notes: SignedCheckpoints) -> LogKey:
         raise NotConfigured(
             "this node has no checkpoint signing key",
             where="checkpoint_key",
-            hint="Start the node with --checkpoint-key",
+            hint=Text(
+                "Start the node with ",
+                Command("--checkpoint-key"),
+                otherwise="Ask the operator of this node to enable it",
+            ),
         )
     return notes.key
 

@@ -16,6 +16,7 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError
+from ledger.texts import Setting, Text
 from ledgerd.agent.routing.seen_trunks import Assignment, PartnerTrunks
 from ledgerd.api.context import CONTEXT
 from ledgerd.http.access import read_body
@@ -37,6 +38,7 @@ from ledgerd.settlement.service.page_requests import (
     OfferRequest,
     OfferStepRequest,
     RateNoticeRequest,
+    RequestErrorDetails,
     RequestPage,
     SignatureRequest,
     WebPageRequest,
@@ -466,10 +468,22 @@ async def _ask_service(request_page: RequestPage, page_request: WebPageRequest) 
     """Return the response of the settlement service. Raises its error as NotFound or ChangeNotAllowed."""
     reply = await request_page(page_request)
     if reply.fault is not None:
-        fault = reply.fault
-        kind = NotFound if fault.is_missing else ChangeNotAllowed
-        raise kind(fault.what, where=fault.where, expected=fault.expected, actual=fault.actual, hint=fault.hint)
+        raise _to_api_error(reply.fault)
     return reply
+
+
+def _to_api_error(fault: RequestErrorDetails) -> NotFound | ChangeNotAllowed:
+    kind = NotFound if fault.is_missing else ChangeNotAllowed
+    parts = [Setting(part.field, part.value) if part.field else part.text for part in fault.hint_parts]
+    return kind(
+        fault.what,
+        where=fault.where if fault.reason is None else Setting(fault.where),
+        expected=fault.expected,
+        actual=fault.actual,
+        # The service of release 1.1.0 sends no parts.
+        hint=Text(*parts) if parts else fault.hint,
+        reason=fault.reason or "invalid",
+    )
 
 
 async def _service_response(

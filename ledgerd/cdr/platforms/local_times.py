@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from zoneinfo import ZoneInfo
 
 from ledger.errors import ConfigError, FieldError
+from ledger.texts import Setting
 from ledgerd.cdr.platforms.base import TIME_MS_MAX, decimal_seconds_to_ms
 from ledgerd.tables.cell_values import mask_text
 from ledgerd.tables.dates import (
@@ -55,7 +56,7 @@ class CallTimes(NamedTuple):
     end_ms: int
 
 
-def parse_zone(name: object, where: str) -> tzinfo:
+def parse_zone(name: object, where: str | Setting) -> tzinfo:
     """Return a time zone by its name. Raises ConfigError for an unknown one."""
     if name == "UTC":
         return UTC

@@ -11,6 +11,7 @@ import typer
 from ledger.errors import InvalidProof, StoreDamaged
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, chain_id_of, genesis_from_json
 from ledger.storage.durable_files import store_error_of
+from ledger.texts import Setting, Text
 from ledgerd.audit.archive.archive_file import ArchiveReader, Span, archive_name, count_complete_files, span_of_file
 from ledgerd.audit.archive.storage import ArchiveStorage, check_chain_id, open_storage
 from ledgerd.audit.archive.verify import verify_archive
@@ -77,10 +78,10 @@ def _is_intact(storage: ArchiveStorage, span: Span, genesis: Genesis | None) -> 
                 verify_archive(found, genesis)
     except (StoreDamaged, InvalidProof) as error:
         if genesis is None:
-            error.hint = "Run the same command with --check to replace damaged files"
+            error.replace_hint(Text("Run the same command with ", Setting("check"), " to replace damaged files"))
             raise
         # The hint is not needed: the file is replaced now.
-        error.hint = ""
+        error.replace_hint(Text())
         typer.echo(f"replaced: {error.sentence()}", err=True)
         return False
     return True

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
+from ledger.texts import Text
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.file_owner import keep_owner
 from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, expand_option_classes
@@ -487,7 +488,11 @@ def _describe_price_list(pin: PriceListDigest, mail: Correspondence) -> str:
     if pin.digest not in mail.prices:
         return f"{pin.rows:,} rates (not all received yet)"
     given = mail.conditions.get(pin.digest)
-    how = "" if given is None else describe_conditions(conditions_from_terms(given, mail.prices[pin.digest]))
+    how = (
+        ""
+        if given is None
+        else Text(describe_conditions(conditions_from_terms(given, mail.prices[pin.digest]))).plain()
+    )
     return f"{pin.rows:,} rates" + (f"; {how}" if how else "")
 
 

@@ -12,6 +12,7 @@ from typing import IO, TYPE_CHECKING, Annotated, Any
 import typer
 
 from ledger.errors import ConfigError, EncodingError
+from ledger.texts import Setting
 
 if TYPE_CHECKING:
     from ledgerd.cdr.databases.address import DatabaseAddress
@@ -114,14 +115,12 @@ class FileOptions:
 
     def to_choices(self, **more: Any) -> Choices:
         """Return the options as choices. more: the fields for a command's own options. Raises ConfigError."""
-        from ledgerd.tables.guesses import option_name
-
         given = {name: value for name, value in (vars(self) | more).items() if not name.endswith("profile")}
         values = {name: value for name, value in given.items() if value not in (None, "", ())}
         for name, value in values.items():
             if isinstance(value, list):
                 is_columns = name.endswith("columns")
-                values[name] = parse_column_names(value, option_name(name)) if is_columns else tuple(value)
+                values[name] = parse_column_names(value, str(Setting(name))) if is_columns else tuple(value)
         return self._read_profile().with_options(values).checked()
 
     def write_profile(self, choices: Choices) -> None:

@@ -1,15 +1,13 @@
 // Sends requests to the node that served this page.
 
-const COMMAND_OR_OPTION = /\b(?:ledgerctl|ledger-(?:agent|settle|verify)|systemctl) [a-z]|(?:^|\s)--[a-z]/;
+import { problemHint, problemText } from "./problems.js";
 
 /** A node's answer with an error status; its problem document has the details. */
 export class ApiError extends Error {
   constructor(status, document) {
-    // A hint that names a command or an option is of no use in a browser.
-    const dropped = COMMAND_OR_OPTION.test(document?.hint ?? "") ? document.hint : "";
-    super(document?.detail?.replace(dropped, "").trim() || document?.title || `The node returned HTTP status ${status}`);
+    super((document && problemText(document)) || document?.title || `The node returned HTTP status ${status}`);
     this.status = status;
-    this.document = { ...document, ...(dropped && { hint: "" }) };
+    this.document = { ...document, ...(document?.hint_parts && { hint: problemHint(document) }) };
   }
 }
 

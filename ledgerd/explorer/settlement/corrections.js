@@ -36,13 +36,13 @@ const openCorrection = ([correction]) => { location.hash = `#/settlement/correct
 const kindField = () => field("Change", select("kind", [["correct", "Correct the duration"], ["withdraw", "Withdraw"]]));
 
 function correctionsForm(accounts, query) {
-  const send = ({ file, words, ...values }, form) => submitForm(form, "/corrections", readUpload(file).then((upload) => ({ ...values, reason: words, file: upload })), openCorrection);
+  const send = ({ file, ...values }, form) => submitForm(form, "/corrections", readUpload(file).then((upload) => ({ ...values, file: upload })), openCorrection);
   return signingForm("Correct your records", send,
     h("div", { class: "fields-grid" }, partnerAndPeriodFields(accounts, query), kindField()),
     h("div", { class: "answer-fields" }, field("File of calls (CSV or Excel)", h("input", { type: "file", name: "file", required: true }))),
     h("p", { class: "note" }, `The file must have one row per call and a "record" or "call_id" column. To correct ` +
       `durations, add a "seconds" column. You can also correct a single call on that call's page.`),
-    h("div", { class: "answer-fields" }, commentField("Reason for the correction", { required: true })),
+    h("div", { class: "answer-fields" }, commentField("Reason for the correction", { name: "reason", required: true })),
     h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Send the corrections")));
 }
 
@@ -54,11 +54,11 @@ export function callCorrectionForm(call) {
   // The account's time zone or the partner's clock may put the call on a neighbouring day.
   const [first, last] = [-1, 1].map((days) => f.utcDay(Date.parse(call.start) + days * 86_400_000));
   const send = (values, form) => submitForm(form, "/corrections", {
-    partner: call.partner, period: `${first}..${last}`, kind: values.kind, reason: values.words,
+    partner: call.partner, period: `${first}..${last}`, kind: values.kind, reason: values.reason,
     changes: [{ record: call.record_ours, seconds: seconds.disabled ? null : Number(values.seconds) }],
   }, openCorrection);
   return signingForm("Correct your record", send, h("div", { class: "fields-grid" }, kind, field("Duration, seconds", seconds)),
-    h("div", { class: "answer-fields" }, commentField("Reason for the correction", { required: true })),
+    h("div", { class: "answer-fields" }, commentField("Reason for the correction", { name: "reason", required: true })),
     h("p", { class: "filter-end" }, h("button", null, "Send the correction"), muted("The original record stays on " +
       `the ledger. ${call.partner} will see the correction and can dispute it.`)));
 }

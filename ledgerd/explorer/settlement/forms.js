@@ -2,6 +2,7 @@
 
 import { field } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
+import { problemText } from "../lib/problems.js";
 import { errorText, periodName, requestSettlement } from "./settlement_api.js";
 
 /** Duration of a request that waits for a result: proxies may close longer ones after a minute. */
@@ -61,17 +62,32 @@ export async function submitStep(path, body) {
 /** Submit `body` (or a promise of it) for a form, and call `done` with the result. Errors appear in the form. */
 export const submitForm = (form, path, body, done) => runForm(form, async () => done(await submitStep(path, await body)));
 
+/** Show an error in a form. If it is about one of the form's fields, name that by its label and highlight it. */
+function showError(form, error) {
+  const controlOf = (name) => form.querySelector(`[name="${CSS.escape(name)}"]`);
+  // A remark in brackets is not part of the field's name.
+  const labelOf = (name) => controlOf(name)?.closest("label")?.querySelector("span")?.textContent.split(" (")[0];
+  const problem = error.document ?? {};
+  showProblem(form, errorText(problem.summary ? { message: problemText(problem, labelOf), document: problem } : error));
+  const control = problem.field && controlOf(problem.field);
+  if (!control) return;
+  control.setAttribute("aria-invalid", "true");
+  control.closest("details")?.setAttribute("open", "");
+  control.focus({ preventScroll: true });
+}
+
 /** Run `action` with the buttons of a form disabled. Errors appear in the form. */
 export async function runForm(form, action) {
   const status = form.querySelector("[data-status]");
   const buttons = [...form.querySelectorAll("button:enabled")];
   for (const button of buttons) button.disabled = true;
+  for (const control of form.querySelectorAll("[aria-invalid]")) control.removeAttribute("aria-invalid");
   setContent(status, h("p", { class: "soft" }, "Submitting… This takes a few seconds."));
   try {
     await action();
     setContent(status);
   } catch (error) {
-    showProblem(form, errorText(error));
+    showError(form, error);
   } finally {
     for (const button of buttons) button.disabled = false;
   }

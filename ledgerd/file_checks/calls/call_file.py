@@ -12,13 +12,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import InputError
+from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.calls.column_contents import FIRST_CELLS, Column, Sample
 from ledgerd.file_checks.calls.column_roles import CALL_TIMES, ColumnRoles, have_same_numbers, is_named_utc
 from ledgerd.file_checks.calls.numbering import NumberEvidence, Numbering
 from ledgerd.file_checks.calls.talk_sources import TalkSource, find_talk_sources, other_columns, other_units, spans_ms
-from ledgerd.tables.column_names import find_columns
+from ledgerd.tables.column_names import column_hint, find_columns
 from ledgerd.tables.file_reading import ColumnReading, FileReading
 from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import DialPlan, dialled_digits_sql
@@ -63,7 +64,12 @@ class CallFile:
         self._db, self.name, self.choices, self.own = db, name, choices, choices.for_side(name)
         self.sheet = open_table(files, CALL_COLUMNS, folder, list(self.own.columns.values()))
         self.file = Path(self.sheet.name).name
-        hint = "To name the columns of each file separately, use --ours-columns and --theirs-columns"
+        hint = Text(
+            "To name the columns of each file separately, use ",
+            Setting("ours_columns"),
+            " and ",
+            Setting("theirs_columns"),
+        )
         named = find_columns(
             self.sheet.names, CALL_COLUMNS._replace(needed=()), self.own.columns, self.sheet.name, hint
         )
@@ -88,7 +94,7 @@ class CallFile:
 
     def _missing(self, what: str, field: str) -> InputError:
         columns = ", ".join(self.sheet.names)[:400]
-        hint = f"Specify the column with --columns {field}=NAME"
+        hint = column_hint(field)
         return InputError(what, where=self.sheet.name, actual=columns, hint=hint)
 
     def _check_columns(self, named_called: Sequence[Column]) -> None:
@@ -99,7 +105,7 @@ class CallFile:
                 where=f"{self.sheet.name}, column {named_called[0].name}",
                 expected="e.g. +442079460101",
                 actual=next(iter(named_called[0].filled), "nothing"),
-                hint="Specify the correct column with --columns called=NAME",
+                hint=Text("Specify the correct column with ", Setting("columns", key="called")),
             )
         if "called" not in self.columns:
             raise self._missing("no called number column found", "called")

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from ledger.errors import ConfigError
+from ledger.texts import Setting, Text
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.call_selection import exclude_calls, select_own_calls, selection_sql
 from ledgerd.file_checks.calls.call_table import CallTable, load_call_table
@@ -38,6 +39,7 @@ from ledgerd.rating.decks.price_conditions import CURRENCY_TIME_ZONES, HOURS, Pr
 from ledgerd.rating.decks.price_list import PriceList, load_price_list
 from ledgerd.rating.decks.sql_rating import price_calls
 from ledgerd.runtime.count_format import format_count
+from ledgerd.tables.column_names import column_hint
 from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
 from ledgerd.tables.table_file import Files, refuse_long_lines
@@ -89,7 +91,11 @@ class PricedFiles:
         except duckdb.OutOfMemoryException as error:
             self.close()
             raise ConfigError(
-                "not enough memory", where="--memory-mib", actual=error, hint="Raise the memory limit"
+                "not enough memory",
+                where=Setting("memory_mib"),
+                actual=error,
+                hint="Raise the memory limit",
+                reason="conflict",
             ) from None
         except duckdb.IOException as error:
             self.close()
@@ -109,7 +115,7 @@ class PricedFiles:
         report_progress("Detecting the columns")
         opened = {}
         for name, paths in files.items():
-            with name_option_in_hints(f"--{name}-columns"):
+            with columns_of_role(name):
                 opened[name] = CallFile(self.db, name, paths, self.new_temporary_folder(name), choices)
         extras = self._choose_columns(opened)
         for file in opened.values():
@@ -122,7 +128,7 @@ class PricedFiles:
         report_progress("Reading the calls")
         self.sides: dict[str, CallTable] = {}
         for name, file in opened.items():
-            with name_option_in_hints(f"--{name}-columns"):
+            with columns_of_role(name):
                 has_callers = self.has_callers or self._has_details
                 self.sides[name] = load_call_table(self.db, file, extras[name], has_callers=has_callers)
         report_progress("Matching and rating the calls" if len(opened) > 1 else "Rating the calls")
@@ -130,7 +136,7 @@ class PricedFiles:
         self._price()
 
     def _load_deck(self, price_list: Files, ours: CallFile) -> PriceList:
-        with name_option_in_hints("--price-columns"):
+        with columns_of_role("price"):
             return load_price_list(
                 self.db,
                 price_list,
@@ -172,12 +178,15 @@ class PricedFiles:
         """Return whether calls are rated by their location routing number. Raises ConfigError if no file has it."""
         having = [name for name, side in self.sides.items() if "lrn" in side.file.columns]
         choice, is_stated = self.choices.rate_by, self.price_list.is_by_lrn
-        advice = "specify the column with --columns lrn=NAME"
         if choice == "lrn" and not having:
-            raise ConfigError("no call file has an LRN column", where="--rate-by", hint=advice.capitalize())
+            raise ConfigError(
+                "no call file has an LRN column", where=Setting("rate_by"), hint=column_hint("lrn"), reason="conflict"
+            )
         if not choice and is_stated and not having:
             reading = "the rate deck uses LRNs, but no call file has an LRN column, so ported numbers may be misrated"
-            self._guesses.append(Guess(RATING_BY_LRN, f"{reading}: {advice}, or confirm with --rate-by number"))
+            column, confirm = Setting("columns", key="lrn"), Setting("rate_by", "number")
+            advice = Text("specify the column with ", column, ", or confirm with ", confirm)
+            self._guesses.append(Guess(RATING_BY_LRN, reading, advice=advice))
         elif not choice and is_stated:
             self._guesses.append(Guess(RATING_BY_LRN, "calls are rated by LRN", evidence="the rate deck specifies it"))
         elif not choice and having and self.price_list.lengths:
@@ -244,7 +253,8 @@ class PricedFiles:
             guesses += zone_guesses(files, self.choices, self._zone_offset_ms, has_rate_change=has_rate_change)
         if self.has_callers and not any("caller" in file.columns for file in files.values()):
             reading = "the rates depend on the caller, but no call file contains caller numbers"
-            guesses.append(Guess("callers", f"{reading}: specify the column with --columns caller=NAME"))
+            advice = Text("specify the column with ", Setting("columns", key="caller"))
+            guesses.append(Guess("callers", reading, advice=advice))
         return [*guesses, *self.price_list.guesses, *find_doubts(self)]
 
     def _has_rate_change(self) -> bool:
@@ -308,16 +318,12 @@ def rate_calls(ours: Files, price_list: Files, choices: Choices) -> PricedFiles:
 
 
 @contextmanager
-def name_option_in_hints(option: str) -> Iterator[None]:
-    """Replace ``--columns`` by ``option``, such as ``--ours-columns``, in the hints of errors.
-
-    This applies to each ConfigError that is raised in the ``with`` block.
-    """
+def columns_of_role(role: str) -> Iterator[None]:
+    """Make the hints of errors in the ``with`` block name the columns of one role, such as ``ours_columns``."""
     try:
         yield
     except ConfigError as error:
-        error.hint = error.hint.replace("--columns", option)
-        error.args = (error.sentence(),)
+        error.replace_hint(error.hint_text.with_setting_renamed("columns", f"{role}_columns"))
         raise
 
 

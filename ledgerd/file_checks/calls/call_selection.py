@@ -10,6 +10,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
+from ledger.texts import Setting, Text
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, INBOUND_CONTEXT, OUTBOUND
 from ledgerd.file_checks.verdict.choices import Condition, parse_condition
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, OTHER_TRUNK
@@ -57,13 +58,21 @@ def selection_sql(files: Sequence[CallFile], where: Sequence[str]) -> dict[str, 
         }
         if not columns:
             names = ", ".join(files[0].sheet.names)[:400]
-            raise ConfigError("no such column", where="--where", expected=names, actual=conditions[0].column)
+            raise ConfigError(
+                "no such column", where=Setting("where"), expected=names, actual=conditions[0].column, reason="conflict"
+            )
         tests = {file: _matches_sql(column.sql, conditions) for file, column in columns.items()}
         tests = {file: test for file, test in tests.items() if file.sample.distinct(f"CASE WHEN {test} THEN 'y' END")}
         if not tests and not is_negated:
             file, column = next(iter(columns.items()))
             values = ", ".join(file.sample.distinct(f"trim({column.sql})", EXCLUDED_VALUES_MAX))[:400]
-            raise ConfigError("no row has this value", where="--where", expected=values, actual=conditions[0].value)
+            raise ConfigError(
+                "no row has this value",
+                where=Setting("where"),
+                expected=values,
+                actual=conditions[0].value,
+                reason="conflict",
+            )
         for file, test in tests.items():
             selected.setdefault(file.name, []).append(f"NOT {test}" if is_negated else test)
     return {name: " AND ".join(tests) for name, tests in selected.items()}
@@ -130,8 +139,10 @@ def select_own_calls(db: DuckDBPyConnection, side: CallTable, direction: str, wh
     if (column := side.file.columns.get("direction")) and direction != "all":
         query = f"SELECT DISTINCT direction FROM {name} JOIN {name}_text texts ON texts.rowid = row"
         if not direction and db.execute(query).fetchall() == [(INBOUND,)]:
-            advice = "if the supplier bills them, confirm with --direction inbound"
-            return [Guess(DIRECTION, f"all calls in {side.file.file} are marked as inbound but were rated: {advice}")]
+            advice = Text("if the supplier bills them, confirm with ", Setting("direction", "inbound"))
+            return [
+                Guess(DIRECTION, f"all calls in {side.file.file} are marked as inbound but were rated", advice=advice)
+            ]
         _exclude_direction(db, name, OUTBOUND if direction == INBOUND else INBOUND, is_matched=False)
         if not direction and any(map(AMBIGUOUS_DIRECTION.fullmatch, column.values)):
             other = Alternative("they are the supplier's calls", {"direction": INBOUND})

@@ -26,6 +26,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
+from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.file_checks.calls.call_labels import TIMED_OUT, direction_sql, is_answered_sql
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
@@ -257,5 +258,7 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
             where=file.sheet.name,
             expected="a called number and a time",
             actual=", ".join(f"{count} {reason}" for count, reason in counts),
-            hint="Specify the columns: --columns called=NAME --columns start=NAME",
+            hint=Text(
+                "Specify the columns with ", Setting("columns", key="called"), " and ", Setting("columns", key="start")
+            ),
         )

@@ -18,6 +18,7 @@ from itertools import combinations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
+from ledger.texts import Setting
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.call_selection import exclude_calls, select_matched_calls
 from ledgerd.file_checks.calls.column_choice import choose_by_agreement
@@ -349,7 +350,11 @@ def _check_two_files(ours: Files, theirs: Files) -> None:
         except OSError:
             continue
         if is_same:
-            where = "--theirs" if other in as_file_list(theirs) else "--ours"
+            where = Setting("theirs" if other in as_file_list(theirs) else "ours")
             raise ConfigError(
-                "the same file was specified twice", where=where, expected="two different files", actual=str(other)
+                "the same file was specified twice",
+                where=where,
+                expected="two different files",
+                actual=str(other),
+                reason="conflict",
             )

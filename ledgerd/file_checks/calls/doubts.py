@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from ledger.texts import Setting, Text
 from ledgerd.file_checks.calls.call_table import NOT_A_CALL
 from ledgerd.file_checks.calls.numbering import COUNTRY, has_possible_length
 from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE
@@ -56,11 +57,11 @@ def find_doubts(files: RatedCalls) -> Iterator[Guess]:
             yield from _impossible_numbers(files, side)
         file, source = side.file, side.file.talk_sources[0]
         if side.has_ringing and source.column is not None:
-            advice = f"if the talk time is in another column, use --{file.name}-columns talk=NAME"
+            advice = Text("if the talk time is in another column, use ", Setting(f"{file.name}_columns", key="talk"))
             reading = (
                 f"unanswered calls in {file.file} also have a {source.column.name} value, so durations include ringing"
             )
-            yield Guess("ringing", f"{reading}: {advice}")
+            yield Guess("ringing", reading, advice=advice)
         if source.begun == "start" and not _has_same_durations(files):
             yield Guess("ringing", f"{file.file} contains only start and end times, so durations include ringing")
 
@@ -111,12 +112,14 @@ def _unrated_calls(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
             "are not charged"
         )
         column = side.file.columns["called"].name
-        advice = f"if the dialled numbers are not in {column}, use --{name}-columns called=NAME"
-        yield Guess(f"{INTERNAL} calls", f"{reading}: {advice}")
+        advice = Text(f"if the dialled numbers are not in {column}, use ", Setting(f"{name}_columns", key="called"))
+        yield Guess(f"{INTERNAL} calls", reading, advice=advice)
         return
     reading = f"the rate deck has no rate for {format_count(count, 'call')} in {side.file.file}, e.g. to {example}"
-    advice = f". {national:,} of the numbers lack a country code: use --country" if national else ""
-    yield Guess(f"calls {WITHOUT_RATE}", reading + _estimate(files, name, seconds) + advice)
+    reading += _estimate(files, name, seconds)
+    if national:
+        reading += f". {national:,} of the numbers lack a country code"
+    yield Guess(f"calls {WITHOUT_RATE}", reading, advice=Text("use ", Setting("country")) if national else None)
 
 
 def _impossible_numbers(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
@@ -134,7 +137,15 @@ def _impossible_numbers(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
         yield Guess(
             COUNTRY,
             f"numbers such as {impossible[0][2]} in {side.file.file} do not match any numbering plan, and were rated "
-            f"by their first digits ({calls}, {cost}): use --country or --strip-prefix, or confirm with --country none",
+            f"by their first digits ({calls}, {cost})",
+            advice=Text(
+                "use ",
+                Setting("country"),
+                " or ",
+                Setting("strip_prefix"),
+                ", or confirm with ",
+                Setting("country", "none"),
+            ),
         )
 
 
@@ -178,10 +189,10 @@ def doubts_on_matches(files: RatedCalls) -> Iterator[Guess]:
     count, why = files.first_row(query) or (0, "")
     if count >= MISREAD_CALLS and count > MISREAD_SHARE * pairs:
         differ = f"{count:,} of the {pairs:,} matched calls differ in {_DIFFERENCE_WORDS.get(why, why)}"
-        yield Guess("matches", differ + _describe_misread_column(files, why))
+        yield _doubt_on_column(files, why, differ)
 
 
-def _describe_misread_column(files: RatedCalls, why: str) -> str:
+def _doubt_on_column(files: RatedCalls, why: str, differ: str) -> Guess:
     field = {"origin": "caller", "called number": "called"}.get(why, "talk")
     columns = " and ".join(
         f"{', '.join(filter(None, (column.column, column.format)))} ({reading.file})"
@@ -192,5 +203,6 @@ def _describe_misread_column(files: RatedCalls, why: str) -> str:
     (ratio,) = files.first_row("""SELECT median(b.talk_ms / a.talk_ms) FROM pair JOIN ours a ON a.row = pair.ours
         JOIN theirs b ON b.row = pair.theirs WHERE a.talk_ms > 0 AND b.talk_ms > 0""")
     factor = f", typically by a factor of {ratio:.3g}" if why == "talk" and ratio else ""
-    advice = f"if either is wrong, use --ours-columns {field}=NAME or --theirs-columns {field}=NAME"
-    return f"{factor}, so the amounts may be wrong. The columns compared are {columns}: {advice}"
+    ours, theirs = (Setting(f"{side}_columns", key=field) for side in ("ours", "theirs"))
+    reading = f"{differ}{factor}, so the amounts may be wrong. The columns compared are {columns}"
+    return Guess("matches", reading, advice=Text("if either is wrong, use ", ours, " or ", theirs))

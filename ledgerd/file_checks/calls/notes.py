@@ -5,6 +5,7 @@ from __future__ import annotations
 import filecmp
 from typing import TYPE_CHECKING, Final
 
+from ledger.texts import Text
 from ledgerd.file_checks.calls.doubts import are_unrelated
 from ledgerd.rating.decks.price_conditions import describe_condition, describe_conditions
 from ledgerd.rating.money import format_total
@@ -24,7 +25,7 @@ def describe_files(files: PricedFiles) -> list[str]:
     return [*(side.file.reading().sentence() for side in files.sides.values()), *files.price_list.read]
 
 
-def comparison_notes(comparison: Comparison) -> list[str]:
+def comparison_notes(comparison: Comparison) -> list[str | Text]:
     """Return what is unusual about a comparison without putting its amounts in doubt, one sentence each."""
     notes = notes_on_prices(comparison)
     ours, theirs = (side.sheet.name for side in comparison.sides.values())
@@ -53,7 +54,7 @@ def notes_on_rows(files: PricedFiles) -> list[str]:
     return notes
 
 
-def notes_on_prices(files: PricedFiles) -> list[str]:
+def notes_on_prices(files: PricedFiles) -> list[str | Text]:
     """Return the rate deck's notes, and a sentence on what its rates depend on."""
     notes = list(files.price_list.notes)
     if differ := describe_conditions(files.conditions):
@@ -61,7 +62,7 @@ def notes_on_prices(files: PricedFiles) -> list[str]:
             f"{name}: " + ", ".join(f"{count:,} {describe_condition(condition)}" for condition, count in met.items())
             for name, met in files.calls_by_condition.items()
         )
-        notes.append(f"{differ} ({counts})")
+        notes.append(Text(differ, f" ({counts})"))
     return notes
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import IO, Any, Final
 from zoneinfo import ZoneInfo
 
+from ledger.texts import Setting, Text
 from ledgerd.file_checks.calls.comparison import CallDifference, Comparison, OutcomeTotals
 from ledgerd.file_checks.calls.notes import comparison_notes, describe_files
 from ledgerd.file_checks.calls.supplier_charges import ChargeTotals, WrongCharge
@@ -140,7 +141,7 @@ class ComparisonReport:
         return f"{f'{text} {self.comparison.price_list.currency}'.strip()}, {relation}"
 
     @cached_property
-    def notes(self) -> list[str]:
+    def notes(self) -> list[str | Text]:
         """Return the open assumptions, and what else is unusual."""
         provisional = assumption_sentences(self.assumptions, is_provisional=True)
         return [*provisional, *self._source_notes, *comparison_notes(self.comparison)]
@@ -150,7 +151,7 @@ class ComparisonReport:
         comparison = self.comparison
         tables = [reconciliation_table(comparison.reconciliations()), *report_tables(comparison, rows)]
         settled = assumption_sentences(self.assumptions, is_provisional=False)
-        read = [*describe_files(comparison), *settled, describe_clock_offset(comparison)]
+        read: list[str | Text] = [*describe_files(comparison), *settled, describe_clock_offset(comparison)]
         return Report(comparison.title, self.verdict, tables, self.notes, read)
 
     def to_json(self) -> dict[str, Any]:
@@ -165,7 +166,7 @@ class ComparisonReport:
             "reconciliation": {name: reconciliation.to_json() for name, reconciliation in reconciliations},
             "assumptions": [assumption.to_json() for assumption in self.assumptions],
             "read": describe_files(comparison),
-            "notes": self.notes,
+            "notes": list(map(str, self.notes)),
         }
 
 
@@ -173,7 +174,7 @@ def _compare(
     ours: Files, theirs: Files, price_list: Files | None, choices: Choices, *, has_details: bool = False
 ) -> Comparison:
     """Return the comparison of the calls in ``choices.period``, whose days are those of the user's time zone."""
-    ends = [parse_period(end, "--period") for end in choices.period.split("..", 1)] if choices.period else None
+    ends = [parse_period(end, Setting("period")) for end in choices.period.split("..", 1)] if choices.period else None
     days = (ends[0][0], ends[-1][1]) if ends else None
     comparison = Comparison(ours, theirs, price_list, choices, has_details=has_details)
     if days is not None:
@@ -370,7 +371,7 @@ def write_comparison_workbook(result: ComparisonReport, path: Path) -> None:
             is_amount = name.startswith("amount")
             sheet.write_row(row, 0, [name, Decimal(value) if is_amount else value], money if is_amount else None)
         for row, note in enumerate([report.title, report.verdict, *report.notes, *report.read], len(figures) + 1):
-            sheet.write_string(row, 0, note)
+            sheet.write_string(row, 0, str(note))
         destinations = (
             (*total[:5], *map(_decimal_amount, (*total[5:], total.price_theirs - total.price_ours)))
             for total in comparison.destinations()

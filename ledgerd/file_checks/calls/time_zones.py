@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
+from ledger.texts import Setting, Text
 from ledger.util.time_units import HOUR_MS
 from ledgerd.tables.guesses import Alternative, Guess
 
@@ -68,8 +69,10 @@ def zone_guesses(
     names = " and ".join(file.file for file in files.values())
     if any(has_known_zone(file, choices) for file in files.values()):
         if offset_ms:
-            advice = "one of the time zones is wrong; check --timezone and --theirs-timezone"
-            yield Guess(TIME_ZONE, f"the same calls are {abs(offset_ms) / HOUR_MS:g} h apart in {names}: {advice}")
+            advice = Text(
+                "one of the time zones is wrong; check ", Setting("timezone"), " and ", Setting("theirs_timezone")
+            )
+            yield Guess(TIME_ZONE, f"the same calls are {abs(offset_ms) / HOUR_MS:g} h apart in {names}", advice=advice)
         return
     reading = f"times in {names} are read as UTC"
     if offset_ms:

@@ -15,6 +15,7 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 from zoneinfo import ZoneInfo
 
+from ledger.texts import Setting
 from ledgerd.rating.periods import parse_period
 
 DAY: Final = timedelta(days=1)
@@ -100,7 +101,7 @@ class Period(NamedTuple):
     @classmethod
     def from_option(cls, text: str) -> Period:
         """Return the period in ``--period``: a month, a day, or two of them joined by ``..``. Raises ConfigError."""
-        ends = [parse_period(part, "--period") for part in text.split("..", 1)]
+        ends = [parse_period(part, Setting("period")) for part in text.split("..", 1)]
         return cls.of_days(ends[0][0], ends[-1][1])
 
     @property

@@ -8,7 +8,7 @@ from operator import add
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, name_option_in_hints
+from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, columns_of_role
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.rating.decks.increments import COMMON_INCREMENTS
@@ -171,7 +171,7 @@ def _load_prefixes(files: PricedFiles, cells: Sequence[str], where: str) -> list
     if cells:
         # Invoices write prefixes, lists and ranges as rate decks do.
         sheet = TableFile(where, Path(), ",", ("prefix", "rate"), -1, has_quotes=True)
-        with duckdb.connect() as db, name_option_in_hints("--invoice-columns"):
+        with duckdb.connect() as db, columns_of_role("invoice"):
             db.execute(
                 "CREATE TABLE price_list_text AS SELECT unnest(string_split(?, chr(10))) AS c0, '1' AS c1",
                 ["\n".join(cells)],

@@ -15,6 +15,7 @@ from statistics import median
 from typing import Final, NamedTuple
 
 from ledger.errors import InputError
+from ledger.texts import Setting, Text
 from ledgerd.file_checks.invoices.billing_period import find_dates
 from ledgerd.file_checks.invoices.column_names import INVOICE_COLUMNS
 from ledgerd.file_checks.invoices.line_kinds import is_total, mentions_calls
@@ -88,7 +89,9 @@ class InvoiceColumns:
         named = {field: name for field, name in given.items() if name.lower() != NO_COLUMN}
         terms = _split_sum(named.get("amount", ""), names)
         named |= {"amount": terms[0][0]} if terms else {}
-        find = partial(find_columns, names, INVOICE_COLUMNS, where=where, hint="Check --invoice-columns")
+        find = partial(
+            find_columns, names, INVOICE_COLUMNS, where=where, hint=Text("Check ", Setting("invoice_columns"))
+        )
         further = [(find({"amount": name})["amount"][0], sign) for name, sign in terms[1:]]
         self.added_amounts = [column for column, sign in further if sign > 0]
         self.deducted_amounts = [column for column, sign in further if sign < 0]
@@ -105,7 +108,7 @@ class InvoiceColumns:
         self._choose_prefix()
         self.minutes = self._choose_figures()
         if "amount" not in self.chosen:
-            hint = "Specify it with --invoice-columns amount=NAME"
+            hint = Text("Specify it with ", Setting("invoice_columns", key="amount"))
             raise InputError("no amount column found", where=where, actual=", ".join(filter(None, names)), hint=hint)
         self._add_band_amounts()
         self.labels = self._free(_has_words)

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.errors import InputError
+from ledger.texts import Setting, Text
 from ledgerd.file_checks.invoices.column_names import INVOICE_COLUMNS
 from ledgerd.file_checks.invoices.pdf_rows import is_pdf, read_pdf_rows
 from ledgerd.tables.column_names import guess_columns
@@ -111,7 +112,7 @@ def _read_rows(file: Path, path: Path, part: str) -> Iterator[Row]:
         try:
             for cells in reader:
                 if reader.line_num > ROWS_MAX:
-                    hint = "If this is the supplier's call list, specify it with --theirs"
+                    hint = Text("If this is the supplier's call list, specify it with ", Setting("theirs"))
                     raise InputError("too many lines for an invoice", str(file), f"at most {ROWS_MAX:,}", hint=hint)
                 row = tuple(" ".join(cell[:CELL_CHARACTERS_MAX].split()) for cell in cells[:COLUMNS_MAX])
                 if any(row):

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from statistics import median
 from typing import Final, NamedTuple
 
+from ledger.texts import Setting, Text
 from ledgerd.file_checks.invoices.call_sums import CallSums
 from ledgerd.file_checks.invoices.explanation import InvoiceStyle, LineSums, price_deviation
 from ledgerd.file_checks.invoices.invoice_file import AMOUNT_COLUMN, FINAL_AMOUNT, UNKNOWN_LINE
@@ -146,8 +147,8 @@ def settle_increment(guess: Guess, pairs: Pairs, fit: Fit) -> Guess:
 def unit_guesses(fit: Fit, guesses: Sequence[Guess], *, is_unit_given: bool) -> Iterator[Guess]:
     """Yield a doubt if the invoice and our figures differ by so much that a unit is probably misread."""
     if fit.paired_gap is not None and fit.paired_gap >= GROSS_GAP:
-        advice = "check the duration unit in both files, and specify yours with --duration-unit"
-        yield Guess("duration unit", f"the invoice's minutes and yours differ by a factor of ten or more: {advice}")
+        advice = Text("check the duration unit in both files, and specify yours with ", Setting("duration_unit"))
+        yield Guess("duration unit", "the invoice's minutes and yours differ by a factor of ten or more", advice=advice)
     if (
         is_unit_given
         or not fit.price_ratio
@@ -170,8 +171,10 @@ def amount_guesses(fit: Fit) -> Iterator[Guess]:
     low, high = PLAUSIBLE_PRICE_RATIOS
     if fit.price_ratio and not low <= fit.price_ratio <= high:
         reading = f"most invoice lines charge {fit.price_ratio:.3g} times what their minutes cost at the deck's rates"
-        advice = "check the currencies, and specify the amount column with --invoice-columns amount=NAME"
-        yield Guess(AMOUNT_COLUMN, f"{reading}: {advice}")
+        advice = Text(
+            "check the currencies, and specify the amount column with ", Setting("invoice_columns", key="amount")
+        )
+        yield Guess(AMOUNT_COLUMN, reading, advice=advice)
 
 
 def may_adopt(guess: Guess, alternative: Alternative) -> bool:

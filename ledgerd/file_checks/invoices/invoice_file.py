@@ -16,6 +16,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError, InputError
+from ledger.texts import Setting, Text
 from ledgerd.file_checks.invoices.billing_period import Period, find_dates
 from ledgerd.file_checks.invoices.columns import join_names
 from ledgerd.file_checks.invoices.document import Document, Section
@@ -81,7 +82,7 @@ class InvoiceFile:
         """Return all lines, in the order of the tables. Raises ConfigError if none is for calls."""
         main = _with_calls(mark_unnamed_totals(self.table.read_lines()))
         if not any(line.kind == CALLS for line in main):
-            hint = "If a line is a call charge, include it with --include-lines TEXT"
+            hint = Text("If a line is a call charge, include it with ", Setting("include_lines", "TEXT"))
             names = ", ".join(line.label for line in main[:NAMED_MAX])
             raise InputError(
                 "the invoice contains no lines for outbound calls", where=self._document.name, actual=names, hint=hint

@@ -9,6 +9,7 @@ from fractions import Fraction
 from typing import Final, NamedTuple, Self
 
 from ledger.errors import InputError
+from ledger.texts import Setting, Text
 from ledger.util.time_units import HOUR_MS
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, rate_calls
 from ledgerd.file_checks.calls.comparison import Comparison
@@ -29,7 +30,7 @@ from ledgerd.file_checks.invoices.invoice_file import NAMED_MAX, UNKNOWN_LINE, I
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.file_checks.invoices.line_groups import LineGroup, group_lines
 from ledgerd.file_checks.invoices.line_kinds import CALLS, CHARGE_KINDS, OTHER_CURRENCY
-from ledgerd.file_checks.invoices.period_choice import HourSums, choose_period, span_of
+from ledgerd.file_checks.invoices.period_choice import OTHER_PERIOD_HINT, HourSums, choose_period, span_of
 from ledgerd.file_checks.invoices.totals import reconcile
 from ledgerd.file_checks.verdict.assumptions import Totals
 from ledgerd.file_checks.verdict.choices import Choices
@@ -139,7 +140,7 @@ class LineCheck:
         day = day_sql("answer_ms", self.zone)
         self.days: tuple[date, date] = files.first_row(f"SELECT min({day}), max({day}) FROM ours")
         if self.days[0] is None:
-            hint = "If the invoice is for another period, specify it, e.g. --period 2026-12"
+            hint = OTHER_PERIOD_HINT
             raise InputError("no calls in the invoice period", our_file, period, span_of(hours), hint)
         calls, self._listed = sum_calls(files, lines, self.zone, document.name), self._read_listed_prices()
         self._groups = group_lines(lines, calls, filter(None, self._listed))
@@ -161,15 +162,16 @@ class LineCheck:
         named = sorted({line.currency for line in lines if line.kind == CALLS and line.currency})
         named = named or sorted({line.currency for line in lines if line.currency})[:1]
         if wanted and named and wanted not in named:
-            hint = (
+            hint = Text(
                 "Amounts are not converted. Use a rate deck in the invoice's currency, or select another amount "
-                "column with --invoice-columns amount=NAME"
+                "column with ",
+                Setting("invoice_columns", key="amount"),
             )
             raise InputError(
                 "the invoice and the rate deck use different currencies", where, wanted, ", ".join(named), hint
             )
         if not wanted and len(named) > 1:
-            hint = f"Specify the currency of the rate deck: --currency {named[0]}"
+            hint = Text("Specify the currency of the rate deck: ", Setting("currency", named[0]))
             raise InputError("the invoice uses several currencies", where, actual=", ".join(named), hint=hint)
         self.currency = wanted or next(iter(named), "")
         self.invoice_lines = [

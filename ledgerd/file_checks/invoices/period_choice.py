@@ -11,6 +11,7 @@ from operator import add
 from typing import Final, NamedTuple
 
 from ledger.errors import InputError
+from ledger.texts import Setting, Text
 from ledger.util.time_units import HOUR_MS
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.file_checks.invoices.billing_period import Period, StatedPeriod, find_periods, find_zone
@@ -25,6 +26,10 @@ OFFSETS_H: Final = range(-12, 15)
 ALTERNATIVES_MAX: Final = 3
 CLEAR_RANK: Final = 2
 """A period of a lower rank may be about something else than the calls."""
+
+OTHER_PERIOD_HINT: Final = Text(
+    "If the invoice is for another period, specify it, e.g. with ", Setting("period", "2026-12")
+)
 
 
 class HourSums(NamedTuple):
@@ -56,14 +61,14 @@ def choose_period(
     """Return the period of an invoice with this text and these lines for calls. hours: our calls, in order."""
     stated_zone = find_zone(texts)
     given_zone = choices.invoice_timezone or ("" if stated_zone else choices.theirs_timezone or choices.timezone)
-    zone = parse_zone(given_zone, "--invoice-timezone") if given_zone else stated_zone or UTC
+    zone = parse_zone(given_zone, Setting("invoice_timezone")) if given_zone else stated_zone or UTC
     period, guesses = (
         (Period.from_option(choices.period), [])
         if choices.period
         else _choose_stated(texts, lines, hours, choices.dates)
     )
     if period is not None and period.overlap(span_of(hours)) < timedelta():
-        hint = "If the invoice is for another period, specify it, e.g. --period 2026-12"
+        hint = OTHER_PERIOD_HINT
         raise InputError("no calls in the invoice period", expected=period, actual=span_of(hours), hint=hint)
     if period is not None and not given_zone and not stated_zone:
         guesses += _guess_zone(period, lines, hours)

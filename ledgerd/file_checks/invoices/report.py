@@ -13,6 +13,7 @@ from itertools import islice
 from pathlib import Path
 from typing import IO, Any, Final
 
+from ledger.texts import Text
 from ledgerd.file_checks.calls.comparison import CallDifference
 from ledgerd.file_checks.calls.notes import comparison_notes, describe_files, notes_on_prices, notes_on_rows
 from ledgerd.file_checks.calls.report import SHEET_ROWS_MAX, SHOWN_ROWS, calls_table, with_plus_sign
@@ -59,7 +60,7 @@ def invoice_verdict(check: InvoiceCheck) -> str:
     return mark_provisional(verdict, check.assumptions)
 
 
-def describe_reading(check: InvoiceCheck) -> list[str]:
+def describe_reading(check: InvoiceCheck) -> list[str | Text]:
     """Return sentences that say how each file was read, and which guesses are settled or do not matter."""
     first, last = check.period or check.days
     period = (
@@ -71,9 +72,9 @@ def describe_reading(check: InvoiceCheck) -> list[str]:
     return [check.readings[0].sentence(), *describe_files(check.files), period, *settled]
 
 
-def invoice_notes(check: InvoiceCheck) -> list[str]:
+def invoice_notes(check: InvoiceCheck) -> list[str | Text]:
     """Return the open questions and other warnings, one sentence each."""
-    notes = assumption_sentences(check.assumptions, is_provisional=True)
+    notes: list[str | Text] = [*assumption_sentences(check.assumptions, is_provisional=True)]
     first, last = check.days
     if check.period is not None and ((first - check.period[0]).days > 1 or (check.period[1] - last).days > 1):
         notes.append(f"your calls cover only {first} to {last}")
@@ -244,7 +245,7 @@ def invoice_json(check: InvoiceCheck) -> dict[str, Any]:
         | {"invoice": _invoice_parts_json(check)},
         "assumptions": [assumption.to_json() for assumption in check.assumptions],
         "read": describe_reading(check),
-        "notes": invoice_notes(check),
+        "notes": list(map(str, invoice_notes(check))),
     }
 
 
@@ -277,6 +278,6 @@ def write_invoice_workbook(check: InvoiceCheck, path: Path) -> None:
             write_sheet(book, "Calls", CALL_COLUMNS, rows)
         about = book.add_worksheet("About")
         for row, text in enumerate(
-            [check.title, invoice_verdict(check), *invoice_notes(check), *describe_reading(check)]
+            [check.title, invoice_verdict(check), *map(str, invoice_notes(check)), *map(str, describe_reading(check))]
         ):
             about.write_string(row, 0, text)

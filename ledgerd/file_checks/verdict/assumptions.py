@@ -11,10 +11,11 @@ from fractions import Fraction
 from typing import Any, Final, NamedTuple
 
 from ledger.errors import ConfigError
+from ledger.texts import Text
 from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.file_checks.verdict.progress import listen_to_progress, report_progress
 from ledgerd.rating.money import format_total
-from ledgerd.tables.guesses import Alternative, Guess, format_options
+from ledgerd.tables.guesses import Alternative, Guess, settings_text
 
 MATERIAL_SHARE: Final = Fraction(5, 1000)
 """A result is provisional if another plausible reading moves it by more than this share."""
@@ -48,30 +49,30 @@ class Assumption(NamedTuple):
     other_amount: str = ""
     unit: str = ""
 
-    def sentence(self, *, has_options: bool = True) -> str:
-        """Return the assumption for a report. has_options: name the options to give; a web page does not."""
+    def sentence(self, *, has_options: bool = True) -> Text:
+        """Return the assumption for a report. has_options: name the settings that decide it; a page has buttons."""
         guess, other = self.guess, self.alternative
         if guess.evidence:
-            return f"{guess.reading}, because {guess.evidence}"
+            return Text(guess.statement(), f", because {guess.evidence}")
         if other is None:
-            return guess.reading
+            return guess.statement()
         amount = f"{self.other_amount} {self.unit}".strip()
         effect = "unchanged" if self.other_amount == self.amount else f"{amount} instead of {self.amount}"
-        text = f"{guess.reading}. If {other.reading}, {self.label} is {effect}"
+        text = Text(guess.statement(), f". If {other.reading}, {self.label} is {effect}")
         if not (has_options and self.is_provisional):
             return text
-        confirm = f", or confirm with {format_options(guess.confirm)}" if guess.confirm else ""
-        return f"{text}: use {format_options(other.options)}{confirm}"
+        confirm = Text(", or confirm with ", settings_text(guess.confirm)) if guess.confirm else ""
+        return Text(text, ": use ", settings_text(other.options), confirm)
 
     def to_json(self) -> dict[str, Any]:
         """Return the assumption for ``--json``."""
         other = self.alternative
         return {
             "subject": self.guess.subject,
-            "reading": self.guess.reading,
+            "reading": str(self.guess.statement()),
             "evidence": self.guess.evidence or None,
             "alternative": other and other.reading,
-            "option": other and format_options(other.options),
+            "option": other and str(settings_text(other.options)),
             "other_amount": self.other_amount or None,
             "provisional": self.is_provisional,
         }

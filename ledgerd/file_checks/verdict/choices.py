@@ -12,11 +12,12 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.errors import ConfigError
+from ledger.texts import Setting
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.rating.decks.increments import parse_increment_option, parse_rate_unit_option, parse_rounding_option
 from ledgerd.rating.decks.price_list_reader import DeckTerms
 from ledgerd.rating.periods import parse_holiday, parse_period
-from ledgerd.tables.guesses import OptionValue, option_name
+from ledgerd.tables.guesses import OptionValue
 
 NONE: Final = "none"
 """As ``country`` or ``strip_prefix``: take the numbers as they are written."""
@@ -53,7 +54,7 @@ class CallFileChoices(NamedTuple):
 
 
 class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """How to read call files, rate decks and an invoice. `ledger-settle invoice --help` describes each option."""
+    """How to read call files, rate decks and an invoice. ``ledger-settle invoice --help`` describes each option."""
 
     # Column names by field, such as ``called``.
     columns: dict[str, str] = {}
@@ -112,28 +113,29 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
         )
 
     def checked(self) -> Choices:
-        """Return the choices in their standard spelling. Raises ConfigError that names the option of an invalid one."""
+        """Return the choices in their standard spelling. Raises ConfigError for an invalid one."""
         for name, allowed in ALLOWED_VALUES.items():
             if (value := getattr(self, name)) and value not in allowed:
                 expected = f"one of {', '.join(allowed)}"
-                raise ConfigError("invalid value", where=option_name(name), expected=expected, actual=value)
+                raise ConfigError("invalid value", where=Setting(name), expected=expected, actual=value)
         for name in ("timezone", "theirs_timezone", "invoice_timezone"):
             if zone := getattr(self, name):
-                parse_zone(zone, option_name(name))
+                parse_zone(zone, Setting(name))
         for name in ("talk_tolerance", "time_tolerance"):
             if not 0 <= (seconds := getattr(self, name)) <= TOLERANCE_S_MAX:
                 expected = f"0 to {TOLERANCE_S_MAX} seconds"
-                raise ConfigError("invalid tolerance", where=option_name(name), expected=expected, actual=seconds)
+                raise ConfigError("invalid tolerance", where=Setting(name), expected=expected, actual=seconds)
         for prefix in self.strip_prefix:
             if not re.fullmatch(rf"[0-9]{{1,12}}[#*]?|{NONE}", prefix):
-                raise ConfigError("invalid prefix", where="--strip-prefix", expected="digits, e.g. 4401", actual=prefix)
+                raise ConfigError(
+                    "invalid prefix", where=Setting("strip_prefix"), expected="digits, e.g. 4401", actual=prefix
+                )
         for condition in self.where:
             parse_condition(condition)
         for end in self.period.split("..", 1) if self.period else ():
-            parse_period(end, "--period")
-        return msgspec.structs.replace(
-            self, country=_parse_country(self.country), holiday=tuple(map(parse_holiday, self.holiday))
-        )
+            parse_period(end, Setting("period"))
+        holidays = tuple(parse_holiday(day, Setting("holiday")) for day in self.holiday)
+        return msgspec.structs.replace(self, country=_parse_country(self.country), holiday=holidays)
 
 
 class Condition(NamedTuple):
@@ -149,7 +151,9 @@ def parse_condition(text: str) -> Condition:
     """Parse ``COLUMN=VALUE`` or ``COLUMN!=VALUE``. Raises ConfigError."""
     column, equals, value = text.partition("=")
     if not (equals and column.removesuffix("!").strip()):
-        raise ConfigError("invalid condition", where="--where", expected="COLUMN=VALUE, e.g. trunk=alpha", actual=text)
+        raise ConfigError(
+            "invalid condition", where=Setting("where"), expected="COLUMN=VALUE, e.g. trunk=alpha", actual=text
+        )
     return Condition(column.removesuffix("!").strip(), value.strip(), column.endswith("!"))
 
 
@@ -162,7 +166,7 @@ def _parse_country(text: str) -> str:
     digits = text.removeprefix("+")
     code = int(digits) if re.fullmatch("[0-9]{1,3}", digits) else country_code_for_region(text.upper())
     if code not in COUNTRY_CODE_TO_REGION_CODE:
-        raise ConfigError("unknown country", where="--country", expected="a calling code, e.g. 44", actual=text)
+        raise ConfigError("unknown country", where=Setting("country"), expected="a calling code, e.g. 44", actual=text)
     return str(code)
 
 

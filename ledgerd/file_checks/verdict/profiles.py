@@ -78,7 +78,7 @@ def parse_profile(data: bytes, name: str) -> Profile:
     except msgspec.ValidationError as error:
         raise ConfigError(f"invalid value: {error}".replace("$.", ""), where=name) from None
     except ConfigError as error:
-        key = error.where.removeprefix("--").replace("-", "_")
+        key = error.setting.name if error.setting else error.where
         raise ConfigError.from_error(error, where=f"{name}: {key}") from None
     return profile
 

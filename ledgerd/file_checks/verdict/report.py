@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from html import escape
 from typing import Final, NamedTuple
 
+from ledger.texts import Text
 from ledgerd.file_checks.verdict.assumptions import Assumption
 from ledgerd.file_checks.verdict.reconciliation import Reconciliation
 
@@ -41,16 +42,18 @@ class Report(NamedTuple):
     verdict: str
     tables: Sequence[Table]
     """The first one is the reconciliation. Tables without rows are not shown."""
-    notes: Sequence[str]
+    notes: Sequence[str | Text]
     """What may be wrong."""
-    read: Sequence[str]
+    read: Sequence[str | Text]
     """How the files were read."""
 
     def sections(self) -> list[Table | tuple[str, list[str]]]:
         """Return what follows the verdict, in order: tables, and headings with their sentences."""
         tables = [table for table in self.tables if table.rows]
         notes, read = (
-            [(heading, [line if line.endswith((".", "?")) else f"{line}." for line in lines])] if lines else []
+            [(heading, [line if line.endswith((".", "?")) else f"{line}." for line in map(str, lines)])]
+            if lines
+            else []
             for heading, lines in (("Notes", self.notes), ("How the files were read", self.read))
         )
         return [*tables[:1], *notes, *tables[1:], *read]
@@ -71,7 +74,7 @@ def reconciliation_table(reconciliations: Sequence[Reconciliation]) -> Table:
     return Table("Reconciliation", ("", *names), rows)
 
 
-def assumption_sentences(assumptions: Iterable[Assumption], *, is_provisional: bool) -> list[str]:
+def assumption_sentences(assumptions: Iterable[Assumption], *, is_provisional: bool) -> list[Text]:
     """Return the sentences of the provisional assumptions, for the notes, or of the others, for ``Report.read``."""
     return [assumption.sentence() for assumption in assumptions if assumption.is_provisional == is_provisional]
 

@@ -10,32 +10,13 @@ from typing import Final
 from ledger.errors import ConfigError
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.invoices.document import read_document
+from ledgerd.file_checks.web.controls import FIELDS, capitalise
 from ledgerd.file_checks.web.messages import ColumnChoice, FileColumns
-from ledgerd.file_checks.web.settings import capitalise, without_options
+from ledgerd.file_checks.web.wording import page_text
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
 from ledgerd.tables.file_reading import FileReading
 from ledgerd.tables.table_file import open_table
 
-_CALL_FIELDS: Final = {
-    "start": "Start", "called": "Called number", "talk": "Duration", "answer": "Answer", "end": "End",
-    "start_time": "Time of day", "caller": "Caller", "status": "Status", "direction": "Direction", "call_id": "Call-ID",
-    "lrn": "Routing number (LRN)",
-}  # fmt: skip
-FIELDS: Final = {
-    "invoice": {
-        "destination": "Destination", "amount": "Amount", "talk": "Duration", "calls": "Calls", "rate": "Rate",
-        "prefix": "Prefix", "number": "Telephone number", "valid_from": "First day", "valid_to": "Last day",
-        "currency": "Currency",
-    },
-    "ours": _CALL_FIELDS,
-    "price": {
-        "prefix": "Prefix", "rate": "Rate", "destination": "Destination", "country": "Country code",
-        "fee": "Connection fee", "minimum": "Minimum duration", "increment": "Increment", "valid_from": "Valid from",
-        "valid_to": "Valid to", "minimum_charge": "Minimum charge", "surcharge": "Surcharge", "currency": "Currency",
-    },
-    "theirs": _CALL_FIELDS | {"charge": "Charge", "billed": "Billed duration"},
-}  # fmt: skip
-"""The label of each field that can be given a column, by role. The first ones are shown if a file is refused."""
 MAIN_FIELDS: Final = 3
 _WITH_NONE: Final = frozenset({"invoice", "price"})
 
@@ -52,7 +33,7 @@ def column_lists(readings: Sequence[FileReading]) -> dict[str, FileColumns]:
             columns.setdefault(used.field, ColumnChoice(used.field, label, used.column, used.format, is_used=True))
         unused = [ColumnChoice(field, label) for field, label in labels.items() if field not in columns]
         remarks = [
-            without_options(f"{file.file}: {remark}" if len(files) > 1 else remark)
+            page_text(f"{file.file}: {remark}" if len(files) > 1 else remark)
             for file in files
             for remark in file.remarks
         ]

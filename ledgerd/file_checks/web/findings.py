@@ -15,8 +15,9 @@ from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.file_checks.verdict.report import Table
 from ledgerd.file_checks.web.call_table import has_charges
 from ledgerd.file_checks.web.checked_files import CheckedFiles, Line, Usage
+from ledgerd.file_checks.web.controls import capitalise
 from ledgerd.file_checks.web.messages import Answer, Chart, Figure, Findings, PageLine, PageTable, Question
-from ledgerd.file_checks.web.settings import as_sentence, capitalise, without_options
+from ledgerd.file_checks.web.wording import as_sentence, page_text
 from ledgerd.rating.money import CALL_PLACES, TOTAL_PLACES
 from ledgerd.runtime.count_format import format_count
 
@@ -80,8 +81,8 @@ def describe_findings(checked: CheckedFiles) -> Findings:
         tone="provisional" if provisional else "bad" if differs else "good",
         figures=_figures(checked),
         questions=[_question(assumption, checked.choices) for assumption in provisional],
-        notes=[without_options(note) for note in report.notes if note not in shown],
-        settled=[without_options(text) for text in report.read if text not in shown],
+        notes=[page_text(note) for note in report.notes if note not in shown],
+        settled=[page_text(text) for text in report.read if text not in shown],
         reconciliations=list(map(_page_table, tables[:reconciliations])),
         details=list(map(_page_table, tables[reconciliations:])),
         days=_day_chart(checked),
@@ -103,7 +104,7 @@ def _question(assumption: Assumption, choices: Choices) -> Question:
     answers += [
         Answer(as_sentence(other.reading)[:-1], add_options(choices, other.options)) for other in guess.alternatives
     ]
-    return Question(without_options(assumption.sentence(has_options=False)), answers)
+    return Question(page_text(assumption.sentence(has_options=False)), answers)
 
 
 def _figures(checked: CheckedFiles) -> list[Figure]:

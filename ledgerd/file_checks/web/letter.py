@@ -10,9 +10,9 @@ from fpdf import FPDF, FontFace
 
 from ledger.errors import ConfigError
 from ledgerd.file_checks.web.checked_files import CheckedFiles, Line
+from ledgerd.file_checks.web.controls import capitalise
 from ledgerd.file_checks.web.findings import describe_reasons, format_amount, format_minutes, total_seconds
 from ledgerd.file_checks.web.messages import WritePackage
-from ledgerd.file_checks.web.settings import capitalise
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.fonts import find_fonts
 

@@ -153,5 +153,5 @@ class Outcome(Struct, kw_only=True):
     findings: Findings | None = None
     refusal: str = ""
     settings: list[str] = []
-    """The fields of ``Choices`` that the refusal points to."""
+    """The controls that the refusal points to, such as ``country`` or ``ours_columns.called``."""
     files: dict[str, FileColumns] = {}

@@ -21,9 +21,10 @@ from aiohttp.typedefs import Handler, Middleware
 from ledger.errors import ConfigError
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.profiles import PROFILE_BYTES_MAX, Parties, Profile, format_profile, parse_profile
+from ledgerd.file_checks.web.controls import ROLE_NAMES, page_controls
 from ledgerd.file_checks.web.messages import ROLES, ListCalls, WritePackage
 from ledgerd.file_checks.web.open_checks import FILES_MAX, IDLE_MINUTES, PACKAGE_FILE, OpenCheck, OpenChecks
-from ledgerd.file_checks.web.settings import ROLE_NAMES, page_settings
+from ledgerd.file_checks.web.wording import page_error
 from ledgerd.http.access import BODY_MEMORY, BodyMemory, Tokens, host_check_middleware, read_body
 from ledgerd.http.errors import ApiError, Forbidden, NotFound
 from ledgerd.http.json_responses import json_response, problem_middleware, raw_response
@@ -81,7 +82,7 @@ def create_app(*, token: str, bytes_max: int, memory_mib: int) -> web.Applicatio
 
 def _describe_form(bytes_max: int) -> dict[str, object]:
     limits = {"bytes_max": bytes_max, "files_max": FILES_MAX}
-    return {**limits, "profile_bytes_max": PROFILE_BYTES_MAX, "roles": ROLE_NAMES, "settings": page_settings()}
+    return {**limits, "profile_bytes_max": PROFILE_BYTES_MAX, "roles": ROLE_NAMES, "settings": page_controls()}
 
 
 def _constant(document: object) -> Handler:
@@ -212,7 +213,7 @@ async def _read_profile(request: web.Request) -> web.Response:
     try:
         profile = parse_profile(data, request.query.get("name", "profile"))
     except ConfigError as error:
-        raise ApiError(error.sentence()) from None
+        raise ApiError(page_error(error)) from None
     # The page has lists for each call file, and none for both.
     sides = {f"{side}_columns": profile.choices.for_side(side).columns for side in ("ours", "theirs")}
     return json_response(_ProfileBody(msgspec.structs.replace(profile.choices, columns={}, **sides), profile.letter))
@@ -224,5 +225,5 @@ async def _write_profile(request: web.Request) -> web.Response:
     try:
         parse_profile(data, "The profile was not saved")
     except ConfigError as error:
-        raise ApiError(error.sentence()) from None
+        raise ApiError(page_error(error)) from None
     return raw_response(data, content_type="application/toml")

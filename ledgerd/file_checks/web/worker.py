@@ -21,7 +21,7 @@ from ledgerd.file_checks.web.dispute_package import write_package
 from ledgerd.file_checks.web.findings import describe_findings
 from ledgerd.file_checks.web.messages import ListCalls, Outcome, Reply, Request, RunCheck
 from ledgerd.file_checks.web.open_checks import FILES_DIRECTORY, PACKAGE_FILE
-from ledgerd.file_checks.web.settings import settings_in, without_options
+from ledgerd.file_checks.web.wording import controls_to_highlight, page_error
 from ledgerd.runtime.logs import format_traceback
 from ledgerd.runtime.process_channel import Channel
 
@@ -52,8 +52,9 @@ class Worker:
         try:
             checked = self._open.enter_context(check_files(files, request.choices))
         except LedgerError as error:
-            text = error.sentence()
-            return Outcome(refusal=without_options(text), settings=settings_in(text), files=unread_column_lists(files))
+            return Outcome(
+                refusal=page_error(error), settings=controls_to_highlight(error), files=unread_column_lists(files)
+            )
         report_progress("Preparing the results")
         outcome = Outcome(findings=describe_findings(checked), files=column_lists(checked.readings))
         self._checked = checked
@@ -69,7 +70,7 @@ def _reply(worker: Worker, request: Request) -> Reply:
     try:
         return Reply(result=msgspec.Raw(msgspec.json.encode(worker.answer(request))))
     except LedgerError as error:
-        return Reply(refusal=without_options(error.sentence()))
+        return Reply(refusal=page_error(error))
     except Exception as error:  # noqa: BLE001 - the page has to be told, whatever failed
         # The traceback is without the error's words, which may quote the files.
         sys.stderr.write(f"a check failed: {format_traceback(error)}\n")

@@ -12,6 +12,7 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from ledger.errors import InputError
+from ledger.texts import Setting, Text
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
 from ledgerd.rating.decks.destination_names import country_codes_of
 from ledgerd.rating.decks.increments import parse_durations
@@ -68,7 +69,7 @@ class DeckColumns:
         self._names, self._rows, self._given = names, rows, set(user_columns)
         self._cells = [[row[column] for row in rows if row[column]] for column in range(len(names))]
         named = {field: name for field, name in user_columns.items() if name.lower() != NO_COLUMN}
-        self.candidates = find_columns(names, DECK_COLUMNS, named, where, "Check --price-columns")
+        self.candidates = find_columns(names, DECK_COLUMNS, named, where, Text("Check ", Setting("price_columns")))
         for field in user_columns.keys() - named.keys():
             self.candidates.pop(field, None)
         self.doubts: list[ColumnDoubt] = []
@@ -78,7 +79,9 @@ class DeckColumns:
         self._choose_rate()
         for fields, what in ((("prefix",), "prefix"), (("rate", *_CONDITION_FIELDS), "rate")):
             if self.candidates.keys().isdisjoint(fields):
-                hint = f"Specify it with --columns {fields[0]}=NAME"
+                hint = Text(
+                    "Specify it with ", Setting("columns", key=fields[0]), otherwise="Rename the column in the file"
+                )
                 actual = ", ".join(filter(None, names))
                 raise InputError(f"no {what} column found", where=where, actual=actual, hint=hint)
         self._choose_country_code()

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from ledger.texts import Setting, Text
 from ledgerd.rating.decks.deck_columns import NO_COLUMN, ColumnDoubt
 from ledgerd.rating.decks.increments import PER_MINUTE, PER_SECOND, RateUnit, find_stated_increments
 from ledgerd.rating.money import RATE_PLACES
@@ -96,8 +97,8 @@ def term_guesses(db: DuckDBPyConnection, reader: PriceListReader, terms: DeckTer
         other = Alternative(f"they are per {reader.column_name('increment')}", {"rate_unit": "increment"})
         yield Guess(RATE_UNIT, reading, (other,), confirm={"rate_unit": "minute"})
     elif re.search(r"hour|stunde|heure|\b10+\b", reader.column_name("rate"), re.IGNORECASE):
-        advice = "convert them to per-minute rates, or confirm with --rate-unit minute"
-        yield Guess(RATE_UNIT, f"{reading}, although their column is named {reader.column_name('rate')}: {advice}")
+        advice = Text("convert them to per-minute rates", Text(", or confirm with ", Setting("rate_unit", "minute")))
+        yield Guess(RATE_UNIT, f"{reading}, although their column is named {reader.column_name('rate')}", advice=advice)
 
 
 def _may_be_per_increment(reader: PriceListReader) -> bool:

@@ -9,6 +9,7 @@ import re
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
+from ledger.texts import Setting
 from ledgerd.rating.money import CALL_PLACES
 
 INCREMENT_S_MAX: Final = 3_600
@@ -162,7 +163,7 @@ def parse_increment_option(text: str) -> Increment:
     """Return the increment in ``--increment``. Raises ConfigError."""
     increment = read_increment("", text) if parse_durations(text) else None
     if increment is None:
-        raise ConfigError("invalid increment", where="--increment", expected="e.g. 60/60 or 30/6", actual=text)
+        raise ConfigError("invalid increment", where=Setting("increment"), expected="e.g. 60/60 or 30/6", actual=text)
     return increment
 
 
@@ -199,7 +200,7 @@ def parse_rate_unit_option(text: str) -> RateUnit:
     match = re.fullmatch(r"(cents|pence)?/?(minute|second|increment)?", text.strip().lower())
     if match is None or not any(match.groups()):
         expected = "minute, second or increment, optionally in cents, e.g. cents/minute"
-        raise ConfigError("invalid unit", where="--rate-unit", expected=expected, actual=text)
+        raise ConfigError("invalid unit", where=Setting("rate_unit"), expected=expected, actual=text)
     return RateUnit({"second": 1, "increment": 0}.get(match[2], 60), bool(match[1]))
 
 
@@ -214,5 +215,5 @@ def parse_rounding_option(text: str) -> CallRounding:
     match = re.fullmatch(rf"([0-{CALL_PLACES}])(-up)?", text.strip().lower())
     if match is None:
         expected = f"0 to {CALL_PLACES} decimal places, e.g. 2 or 2-up"
-        raise ConfigError("invalid rounding", where="--call-rounding", expected=expected, actual=text)
+        raise ConfigError("invalid rounding", where=Setting("call_rounding"), expected=expected, actual=text)
     return CallRounding(int(match[1]), bool(match[2]))

@@ -11,6 +11,8 @@ from collections import Counter, defaultdict
 from functools import cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from ledger.texts import Setting, Text
+
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
@@ -114,7 +116,7 @@ def describe_condition(condition: str) -> str:
     return known or (f"for callers {condition[:SHOWN_CHARACTERS]}" if condition else "for all other callers")
 
 
-def describe_conditions(conditions: PriceListConditions) -> str:
+def describe_conditions(conditions: PriceListConditions) -> str | Text:
     """Return a sentence that says on what the prices of a list depend; empty if they have no conditions."""
     names = set(conditions.names)
     if names & set(ORIGIN):
@@ -124,9 +126,9 @@ def describe_conditions(conditions: PriceListConditions) -> str:
         return "rates depend on the US states of the calling and called numbers"
     if names & set(HOURS):
         first, last = DAY_HOURS
-        days = ", ".join(conditions.holidays) or "none; specify them with --holiday"
+        days = ", ".join(conditions.holidays) or Text("none", Text("; specify them with ", Setting("holiday")))
         hours = f"daytime is Monday to Friday, {first}:00 to {last}:00 in {conditions.zone}"
-        return f"rates depend on the time of day: {hours}; holidays: {days}"
+        return Text(f"rates depend on the time of day: {hours}; holidays: ", days)
     return "rates depend on the prefix of the caller's number" if names else ""
 
 

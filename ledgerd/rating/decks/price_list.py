@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
+from ledger.texts import Setting, Text
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
 from ledgerd.rating.decks.deck_columns import DeckColumns
 from ledgerd.rating.decks.deck_guesses import column_guesses, is_rated_by_lrn, stated_currency, term_guesses
@@ -34,6 +35,7 @@ from ledgerd.rating.decks.unused_terms import UnusedTerms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.tables.column_names import split_column_name
 from ledgerd.tables.file_reading import FileReading
+from ledgerd.tables.guesses import with_advice
 from ledgerd.tables.table_file import Files, TableFile, as_file_list, open_table
 
 if TYPE_CHECKING:
@@ -74,7 +76,7 @@ class PriceList:
 
     currency: str
     lengths: tuple[int, ...]
-    notes: tuple[str, ...]
+    notes: tuple[str | Text, ...]
     read: tuple[str, ...] = ()
     conditions: tuple[str, ...] = ()
     region: str = ""
@@ -126,11 +128,11 @@ def load_price_list(
     conditions = tuple(dict.fromkeys(name for reader in readers for name in reader.conditions))
     stated = next(filter(None, (find_stated_rounding(line) for sheet in sheets for line in sheet.above)), None)
     if terms is None:
-        notes += [guess.reading for guess in guesses]
+        notes += [guess.statement() for guess in guesses]
         notes += ["agreements do not support a grace period, so short calls are also charged"] if has_grace else []
         notes += _note_shared_callers(db) if conditions else []
     elif terms.increment and not any(reader.uses_default_increment for reader in readers):
-        notes.append("--increment is ignored because the rate deck specifies its own increments")
+        notes.append(Text(Setting("increment"), " is ignored because the rate deck specifies its own increments"))
     return PriceList(
         currency=chosen,
         lengths=tuple(lengths),
@@ -166,7 +168,7 @@ class _Deck(NamedTuple):
     reader: PriceListReader
     reading: FileReading
     guesses: list[Guess]
-    notes: list[str]
+    notes: list[str | Text]
 
 
 def _load_deck(
@@ -191,13 +193,13 @@ def _load_deck(
     db.execute(f"CREATE TABLE price_list_text AS SELECT {cells} FROM {sheet.rows_sql()}")
     reader = PriceListReader(db, sheet, columns.candidates, *options)
     reader.load_rows(number)
-    counted, notes = _account_for_rows(db, reader, number, used)
+    counted, row_notes = _account_for_rows(db, reader, number, used)
     remarks = (*sheet.describe_parts(), counted)
     reading = FileReading("price", Path(sheet.name).name, sheet.names, reader.describe_columns(), remarks)
     db.execute("DROP TABLE price_list_text")
     unused, accounted = UnusedTerms(reader, user_columns), reader.used_columns() | columns.doubted
     doubts = dict(unused.column_guesses(rows, accounted))
-    notes += _notes_on_unused_columns(sheet, rows, accounted | doubts.keys())
+    notes: list[str | Text] = [*row_notes, *_notes_on_unused_columns(sheet, rows, accounted | doubts.keys())]
     terms = db.execute(f"SELECT DISTINCT minimum_s, increment_s, grace_s FROM price_list_row WHERE part = {number}")
     seconds = {value for row in terms.fetchall() for value in row}
     claimed = {found[0] for field, found in columns.candidates.items() if field not in {"origin", "status"}}
@@ -229,7 +231,7 @@ def _account_for_rows(
     ]
 
 
-def _notes_on_unused_columns(sheet: TableFile, rows: Sequence[Sequence[str]], used: set[int]) -> tuple[str, ...]:
+def _notes_on_unused_columns(sheet: TableFile, rows: Sequence[Sequence[str]], used: set[int]) -> list[Text]:
     """Return a note if columns that may have amounts, billing increments or conditions were not used.
 
     used: numbers of the columns that were used.
@@ -240,8 +242,10 @@ def _notes_on_unused_columns(sheet: TableFile, rows: Sequence[Sequence[str]], us
         cells = [row[place] for row in rows if row[place] and not _NOTHING.fullmatch(row[place])]
         if cells and (_TERMS.search(split_column_name(sheet.names[place])) or all(map(_AMOUNT.fullmatch, cells))):
             found.append(sheet.names[place])
-    hint = "if one of them is a rate or a billing term, specify it, e.g. --price-columns fee=NAME"
-    return (f"the rate deck has unused columns ({', '.join(found)}): {hint}",) if found else ()
+    advice = Text(
+        "if one of them is a rate or a billing term, specify it, e.g. with ", Setting("price_columns", key="fee")
+    )
+    return [with_advice(f"the rate deck has unused columns ({', '.join(found)})", advice)] if found else []
 
 
 def _choose_currency(db: DuckDBPyConnection, readers: Sequence[PriceListReader], wanted: str) -> str:
@@ -257,10 +261,10 @@ def _choose_currency(db: DuckDBPyConnection, readers: Sequence[PriceListReader],
     rows = db.execute("SELECT DISTINCT currency FROM price_list_row WHERE currency <> '' ORDER BY 1").fetchall()
     known, where = [currency for (currency,) in rows], readers[0].sheet.name
     if len(known) > 1 and not wanted:
-        hint = f"Choose one: --currency {known[0]}"
+        hint = Text("Choose one: ", Setting("currency", known[0]), otherwise="Keep only one currency in the file")
         raise InputError("the rate deck contains several currencies", where=where, actual=", ".join(known), hint=hint)
     if wanted and known and wanted not in known:
-        hint = "--currency selects rates and does not convert them"
+        hint = Text("Rates are not converted", Text(": ", Setting("currency"), " only selects among them"))
         raise InputError(
             "the rate deck contains no rates in this currency",
             where=where,

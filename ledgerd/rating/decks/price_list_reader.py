@@ -33,7 +33,7 @@ from ledgerd.rating.decks.price_conditions import (
 from ledgerd.rating.decks.thousands_separators import single_prefix_pattern
 from ledgerd.rating.money import RATE_PLACES
 from ledgerd.tables.amounts import CURRENCY_SIGNS
-from ledgerd.tables.column_names import normalize_column_name, split_column_name
+from ledgerd.tables.column_names import column_hint, normalize_column_name, split_column_name
 from ledgerd.tables.file_reading import ColumnReading
 from ledgerd.tables.time_columns import MONTH_FIRST, NO_TIME, AmbiguousDateError, mixed_time_sql
 
@@ -460,7 +460,7 @@ class PriceListReader:
             WHERE regexp_matches({self._column_sql(price.rate)}, '[0-9]') GROUP BY ALL ORDER BY 3
             LIMIT {TERMS_MAX + 1}""").fetchall()
         if len(rows) > TERMS_MAX:
-            hint = "Specify the increment column: --columns increment=NAME"
+            hint = column_hint("increment")
             raise InputError("too many different increments", self.sheet.name, f"at most {TERMS_MAX}", hint=hint)
         terms = {}
         for text, texts, row in rows:

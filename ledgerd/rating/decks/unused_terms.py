@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from ledger.texts import Text
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
 from ledgerd.rating.decks.deck_columns import (
     FITTING_SHARE,
@@ -29,7 +30,7 @@ from ledgerd.rating.decks.increments import (
 from ledgerd.rating.decks.side_notes import CELL_CHARACTERS_MAX, read_side_notes
 from ledgerd.tables.amounts import CURRENCY
 from ledgerd.tables.column_names import guess_columns, split_column_name
-from ledgerd.tables.guesses import Alternative, Guess, format_options
+from ledgerd.tables.guesses import Alternative, Guess, settings_text
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -221,8 +222,9 @@ class UnusedTerms:
 
     def _doubt(self, subject: str, reading: str, field: str) -> Guess:
         confirm = self._confirmation(field)
-        advice = f"if this affects your calls, edit the deck accordingly, or confirm with {format_options(confirm)}"
-        return Guess(subject, f"{reading}: {advice}", confirm=confirm)
+        or_confirm = Text(", or confirm with ", *settings_text(confirm).parts)
+        advice = Text("if this affects your calls, edit the deck accordingly", or_confirm)
+        return Guess(subject, reading, confirm=confirm, advice=advice)
 
 
 def _seconds_in(cells: Iterable[str | None]) -> set[int]:

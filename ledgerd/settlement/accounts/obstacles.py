@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from typing import NamedTuple
 
+from ledger.texts import Setting
 from ledgerd.rating.money import format_amount, format_total, parse_amount, round_total
 from ledgerd.rating.periods import Days, format_period, overlaps
 from ledgerd.settlement.accounts.books import Books
@@ -122,11 +123,13 @@ def is_lifted(obstacle: Obstacle, approval: Approval) -> bool:
         case "unpriced":
             return int(obstacle.value) <= approval.unpriced
         case "difference":
-            return approval.force or _covers(approval.difference, obstacle.value, "--accept-difference")
+            return approval.force or _covers(
+                approval.difference, obstacle.value, Setting("difference", option="--accept-difference")
+            )
         case "unexplained":
-            return _covers(approval.unexplained, obstacle.value, "--accept-unexplained")
+            return _covers(approval.unexplained, obstacle.value, Setting("unexplained", option="--accept-unexplained"))
     return False
 
 
-def _covers(accepted: str, needed: str, where: str) -> bool:
+def _covers(accepted: str, needed: str, where: Setting) -> bool:
     return bool(accepted) and Decimal(format_amount(parse_amount(accepted, where))) >= Decimal(needed)

@@ -21,6 +21,7 @@ from ledger.crypto import check_public_key
 from ledger.errors import ConfigError, LedgerError
 from ledger.state.agreements import Offer
 from ledger.state_entries import Day, DisputeRules, OverdueOutcome
+from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.rating.decks.increments import parse_rounding_option
@@ -49,7 +50,7 @@ class Deck(NamedTuple):
     rows: list[PriceRow]
     conditions: PriceConditions | None
     currency: str
-    notes: list[str]
+    notes: list[Text]
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +66,7 @@ class DraftOffer:
     decks: list[Deck]
 
     @property
-    def notes(self) -> list[str]:
+    def notes(self) -> list[Text]:
         """Return what the user should check about how the files were read."""
         return list(dict.fromkeys(note for deck in self.decks for note in deck.notes))
 
@@ -74,10 +75,18 @@ def draft_offer(
     own: str, partner: str, proposed: ProposedTerms, *, prices: Path | None, their_prices: Path | None
 ) -> DraftOffer:
     """Read the rate decks and check the terms, without sending anything. Raises ConfigError."""
-    first_day = parse_day(proposed.first_day, "--from") if proposed.first_day else now_ms() // DAY_MS + 1
+    first_day = (
+        parse_day(proposed.first_day, Setting("first_day", option="--from"))
+        if proposed.first_day
+        else now_ms() // DAY_MS + 1
+    )
     disputes = DisputeRules(proposed.answer_days, OverdueOutcome[proposed.unanswered.upper()], _arbiter(proposed))
     if prices is None and their_prices is None:
-        raise ConfigError("at least one rate deck is required, either yours or the partner's", where="--prices")
+        raise ConfigError(
+            "at least one rate deck is required, either yours or the partner's",
+            where=Setting("prices"),
+            reason="required",
+        )
     ours = _read_deck(prices, proposed.currency, proposed)
     theirs = _read_deck(their_prices, proposed.their_currency or proposed.currency, proposed)
     order = 1 if own < partner else -1
@@ -111,13 +120,13 @@ def send_offer(settlement: SettlementClient, draft: DraftOffer) -> Offer:
     )
 
 
-def parse_day(text: str, option: str) -> int:
+def parse_day(text: str, where: str | Setting) -> int:
     """Return a date as days since 1970. Raises ConfigError."""
     try:
         return msgspec.convert((date.fromisoformat(text) - EPOCH).days, Day)
     except (ValueError, msgspec.ValidationError):
         expected = "e.g. 2026-12-01, between 1970 and 2099"
-        raise ConfigError("invalid date", where=option, expected=expected, actual=text) from None
+        raise ConfigError("invalid date", where=where, expected=expected, actual=text) from None
 
 
 def _arbiter(proposed: ProposedTerms) -> bytes | None:
@@ -127,15 +136,15 @@ def _arbiter(proposed: ProposedTerms) -> bytes | None:
         key = bytes.fromhex(proposed.arbiter)
         check_public_key(key)
     except (ValueError, LedgerError):
-        raise ConfigError("invalid public key", where="--arbiter", expected="66 hexadecimal digits") from None
+        raise ConfigError("invalid public key", where=Setting("arbiter"), expected="66 hexadecimal digits") from None
     return key
 
 
 def _read_deck(path: Path | None, currency: str, proposed: ProposedTerms) -> Deck:
     import duckdb
 
-    holidays = tuple(map(parse_holiday, proposed.holidays))
-    zone = str(parse_zone(proposed.timezone, "--timezone")) if proposed.timezone else ""
+    holidays = tuple(parse_holiday(day, Setting("holidays", option="--holiday")) for day in proposed.holidays)
+    zone = str(parse_zone(proposed.timezone, Setting("timezone"))) if proposed.timezone else ""
     if path is None:
         return Deck([], None, "", [])
     with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, duckdb.connect() as db:
@@ -147,7 +156,9 @@ def _read_deck(path: Path | None, currency: str, proposed: ProposedTerms) -> Dec
     conditions = PriceListConditions(
         deck.conditions, deck.region, zone or CURRENCY_TIME_ZONES.get(deck.currency, "UTC"), holidays
     )
-    notes = [f"{path.name}: {note}" for note in (*deck.notes, describe_conditions(conditions)) if note]
+    # An offer has none of the settings of the file checks, so their advice is left out.
+    remarks = [*(Text(note).plain() for note in deck.notes), describe_conditions(conditions)]
+    notes = [Text(f"{path.name}: ", remark) for remark in remarks if remark]
     return Deck(rows, conditions_for_terms(conditions) if has_conditions else None, deck.currency, notes)
 
 
@@ -159,11 +170,19 @@ def _currencies(ours: Deck, theirs: Deck, proposed: ProposedTerms) -> list[str]:
     ]
     if not all(re.fullmatch(r"[A-Z]{3}", name) for name in names):
         actual = " and ".join(sorted(set(names) - {""})) or "none"
-        raise ConfigError("a currency is required", where="--currency", expected="e.g. EUR", actual=actual)
-    if names[0] != names[1] and not proposed.their_currency:
-        hint = f"If you and the partner charge in different currencies, set --their-currency to {names[1]}"
         raise ConfigError(
-            "the rate decks have different currencies", "--currency", actual=" and ".join(names), hint=hint
+            "a currency is required", where=Setting("currency"), expected="e.g. EUR", actual=actual, reason="required"
+        )
+    if names[0] != names[1] and not proposed.their_currency:
+        hint = Text(
+            "If you and the partner charge in different currencies, set ", Setting("their_currency"), f" to {names[1]}"
+        )
+        raise ConfigError(
+            "the rate decks have different currencies",
+            Setting("currency"),
+            actual=" and ".join(names),
+            hint=hint,
+            reason="conflict",
         )
     return names
 
@@ -180,13 +199,17 @@ def _billing_terms(proposed: ProposedTerms, currencies: list[str]) -> BillingTer
     )
     if not any(stated) and proposed.notice_days is None:
         return None
-    zone = str(parse_zone(proposed.billing_timezone or "UTC", "--billing-timezone"))
+    zone = str(parse_zone(proposed.billing_timezone or "UTC", Setting("billing_timezone")))
     if not is_known_zone(zone):
-        raise ConfigError("unknown time zone", "--billing-timezone", "e.g. Europe/Vienna", proposed.billing_timezone)
+        raise ConfigError(
+            "unknown time zone", Setting("billing_timezone"), "e.g. Europe/Vienna", proposed.billing_timezone
+        )
     # An amount has four decimals, so a percentage parsed like one is in millionths.
-    ppm = parse_amount(proposed.dispute_threshold_percent.removesuffix("%") or "0", "--dispute-threshold-percent")
+    ppm = parse_amount(
+        proposed.dispute_threshold_percent.removesuffix("%") or "0", Setting("dispute_threshold_percent")
+    )
     if ppm > 1_000_000:
-        raise ConfigError("must be between 0 and 100", where="--dispute-threshold-percent")
+        raise ConfigError("must be between 0 and 100", where=Setting("dispute_threshold_percent"))
     return BillingTerms(
         salt=secrets.token_bytes(32),
         cycle=proposed.cycle or "month",
@@ -194,6 +217,6 @@ def _billing_terms(proposed: ProposedTerms, currencies: list[str]) -> BillingTer
         currencies=currencies,
         rounding="up" if parse_rounding_option(proposed.call_rounding or "4").is_up else "half-up",
         threshold_ppm=ppm,
-        threshold=parse_amount(proposed.dispute_threshold or "0", "--dispute-threshold"),
+        threshold=parse_amount(proposed.dispute_threshold or "0", Setting("dispute_threshold")),
         notice_days=proposed.notice_days,
     )

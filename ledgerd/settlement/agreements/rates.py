@@ -17,6 +17,7 @@ import msgspec
 from msgspec.structs import astuple
 
 from ledger.errors import ConfigError
+from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS
 from ledgerd.rating.decks.price_conditions import describe_condition
 from ledgerd.rating.decks.price_list import load_price_list
@@ -247,11 +248,13 @@ def _parse_effective_day(text: str) -> int:
     try:
         day = (date.fromisoformat(text) - EPOCH).days
     except ValueError:
-        raise ConfigError("invalid date", where="--effective", expected="e.g. 2027-02-01", actual=text) from None
+        raise ConfigError("invalid date", where=Setting("effective"), expected="e.g. 2027-02-01", actual=text) from None
     today = now_ms() // DAY_MS
     if not today <= day <= today + 2 * 366:
         hint = "Rates for past days require a new agreement" if day < today else ""
-        raise ConfigError("must be between today and two years from now", where="--effective", actual=text, hint=hint)
+        raise ConfigError(
+            "must be between today and two years from now", where=Setting("effective"), actual=text, hint=hint
+        )
     return day
 
 
@@ -272,4 +275,4 @@ def _read_rates(file: Path, terms: PartnerTerms, *, is_complete: bool) -> tuple[
         raise ConfigError("the file contains no rates", where=str(file))
     if terms.conditions_ours is not None and not isinstance(rows[0], ConditionalPriceRow):
         rows = [ConditionalPriceRow(*astuple(row), row.rate, 0, "") for row in rows]  # type: ignore[call-arg]
-    return rows, list(deck.notes)
+    return rows, [Text(note).plain() for note in deck.notes]

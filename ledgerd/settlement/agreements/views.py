@@ -6,7 +6,6 @@ Source: docs/settle/partners.md, "Agree with a partner".
 from __future__ import annotations
 
 import csv
-import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -17,6 +16,7 @@ import msgspec
 
 from ledger.state.agreements import pair_of
 from ledger.state_entries import AgreementEntry, DisputeRules
+from ledger.texts import Text
 from ledger.util.time_units import DAY_MS
 from ledgerd.rating.decks.price_conditions import describe_condition, describe_conditions
 from ledgerd.rating.money import RATE_PLACES, format_amount
@@ -43,8 +43,6 @@ _COLUMNS: Final = (
     "prefix", "destination", "rate", "fee", "minimum", "increment", "valid from", "valid to", "currency",
 )  # fmt: skip
 _CONDITION_COLUMNS: Final = ("rate during the minimum duration", "minimum charge", "calls")
-_ADVICE_ON_OPTIONS: Final = re.compile(r"[,:;] [^,:;]* --[a-z][^;]*")
-"""A clause of a note that names a command-line option."""
 
 
 class OfferStepView(msgspec.Struct, frozen=True):
@@ -190,7 +188,7 @@ def describe_draft(settlement: SettlementClient, draft: DraftOffer) -> OfferDeta
         for name, deck in zip(pair_of(own, draft.partner), draft.decks, strict=True)
         if deck.rows
     ]
-    notes = [_ADVICE_ON_OPTIONS.sub("", note) for note in draft.notes]
+    notes = [note.plain() for note in draft.notes]
     return OfferDetails(summary, _describe_terms(draft.terms, draft.billing, draft.disputes), decks, notes, "")
 
 
@@ -293,4 +291,4 @@ def _describe_deck(
         condition = describe_condition(condition) if condition else ""
         rates.append(DeckRate(row.prefix, row.destination, condition, price, row.from_ms, row.until_ms))
     described = "" if conditions is None else describe_conditions(conditions_from_terms(conditions, rows))
-    return DeckView(name, currency, count, _ADVICE_ON_OPTIONS.sub("", described), rates)
+    return DeckView(name, currency, count, Text(described).plain(), rates)

@@ -253,7 +253,7 @@ class CallDatabase(LocalReader):
         except duckdb.IOException as error:
             self.db.close()
             if "lock" in str(error):
-                hint = "Stop the other ledger-settle run process, or close the program that has the file open"
+                hint = "Stop the other settlement service, or close the program that has the file open"
                 raise StoreLocked("another process has the database open", where=where, hint=hint) from None
             raise StoreError(f"cannot open the settlement database: {_first_line(error)}", where=where) from None
         except duckdb.Error as error:

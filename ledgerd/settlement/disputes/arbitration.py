@@ -21,6 +21,7 @@ from ledger.state.agreements import EncryptedMessage
 from ledger.state.disputes import DisputeStep, Step, award_digest
 from ledger.state.validation import record_keys
 from ledger.state_entries import AgreementEntry, DisputeEntry, DisputeStage, DisputeState, KeyEntry
+from ledger.texts import Setting
 from ledger.transaction import tx_id_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.receipts.receipt import ReceiptFacts, verify_receipt
@@ -140,14 +141,14 @@ def sign_award(evidence: VerifiedEvidence, key: PrivateKey, amount: int, comment
         expected = evidence.dispute.rules.arbiter
         raise ConfigError(
             "the key does not belong to the agreed arbiter",
-            where="--key",
+            where=Setting("key"),
             expected="none" if expected is None else expected.hex(),
             actual=key.public_key.hex(),
         )
     if amount > evidence.claim.whole:
         raise ConfigError(
             "the amount exceeds the disputed amount",
-            where="--award",
+            where=Setting("award"),
             expected=f"at most {format_price(evidence.claim.whole)}",
             actual=format_price(amount),
         )
@@ -166,7 +167,7 @@ def decode_award(data: bytes) -> SignedAward:
     try:
         return from_readable(parse_json(data), SignedAward)
     except (EncodingError, ValueError) as error:
-        raise ConfigError(f"invalid award: {error}", where="AWARD") from None
+        raise ConfigError(f"invalid award: {error}", where=Setting("award", option="AWARD")) from None
 
 
 def is_signed_by(signed: SignedAward, arbiter: bytes) -> bool:

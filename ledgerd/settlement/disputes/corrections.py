@@ -14,6 +14,7 @@ from typing import Final, Literal, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_reference_tokens
+from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.settlement.accounts.views import CorrectionView
@@ -200,9 +201,9 @@ def send_changed_records(
     actor: str,
 ) -> list[CorrectionView]:
     """Send a correction, in as many messages as it needs, and return them. Raises LedgerError."""
-    words = normalize_comment(reason)
+    words = normalize_comment(reason, Setting("reason"))
     if not words:
-        raise ConfigError("a reason is required", where="--reason")
+        raise ConfigError("a reason is required", where=Setting("reason"), reason="required")
     ordered, messages = sorted(records, key=lambda record: record.start_ms), []
     for first in range(0, len(ordered), CORRECTED_RECORDS_MAX):
         part = ordered[first : first + CORRECTED_RECORDS_MAX]

@@ -17,6 +17,7 @@ from ledger.errors import ConfigError
 from ledger.state import disputes
 from ledger.state.disputes import DisputeOpening, DisputeStep, Step, allowed_steps, is_over
 from ledger.state_entries import DISPUTES_PER_MEMBER_MAX, DisputeReason, DisputeStage, DisputeState
+from ledger.texts import Setting
 from ledgerd.rating.money import format_amount, parse_amount
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.schemas.types import choices
@@ -128,7 +129,7 @@ def parse_reason(name: str) -> DisputeReason:
     )
     if found is None:
         expected = ", ".join(reason_name(reason) for reason in REASONS)
-        raise ConfigError("unknown reason", where="--reason", expected=expected, actual=name)
+        raise ConfigError("unknown reason", where=Setting("reason"), expected=expected, actual=name)
     return found
 
 
@@ -169,7 +170,13 @@ def open_dispute(
             calls = _choose_calls(account, days, why, choice, records)
         elif not amount:
             hint = "Specify the amount you are claiming, or select calls by outcome or destination"
-            raise ConfigError("this reason requires an amount or a filter", where="--reason", actual=reason, hint=hint)
+            raise ConfigError(
+                "this reason requires an amount or a filter",
+                where=Setting("reason"),
+                actual=reason,
+                hint=hint,
+                reason="conflict",
+            )
         whole = sum(call.gain_for(account.own) for call in calls) if calls else parse_amount(amount)
         currency = _claim_currency(account, days, calls)
         if whole <= 0:
@@ -205,7 +212,9 @@ def _choose_calls(
         raise _no_calls_error(partner, reason, chosen.unpriced, has_disputes=bool(account.cases))
     if len({account.billing_on(days[1]).currencies[call.charged_by] for call in calls}) > 1:
         hint = "Open a dispute for each direction"
-        raise ConfigError("these calls are charged in two currencies", where="--direction", hint=hint)
+        raise ConfigError(
+            "these calls are charged in two currencies", where=Setting("direction"), hint=hint, reason="required"
+        )
     return _nameable(calls)
 
 
@@ -218,7 +227,7 @@ def _claim_currency(account: AccountState, days: Days, calls: Sequence[DisputedC
             "only an amount"
         )
         hint = "Select the calls in one direction, or propose a debit note in the currency of your claim"
-        raise ConfigError(text, where="--amount", hint=hint)
+        raise ConfigError(text, where=Setting("amount"), hint=hint, reason="conflict")
     return currencies[calls[0].charged_by if calls else 0]
 
 
@@ -280,10 +289,11 @@ def answer_dispute(
     if taken is Step.ACCEPT and amount and parse_amount(amount) != standing:
         raise ConfigError(
             "does not match the current claim or offer",
-            where="--amount",
+            where=Setting("amount"),
             expected=f"{format_amount(standing)} {case.currency}",
             actual=f"{format_amount(parse_amount(amount))} {case.currency}",
             hint="Review the dispute again",
+            reason="conflict",
         )
     messages = [signed_step(name, step.lower(), actor)]
     if taken is Step.COUNTER:
@@ -445,9 +455,10 @@ def _check_claimed_amount(amount: int, maximum: int, currency: str) -> None:
     if amount > maximum:
         raise ConfigError(
             "the amount exceeds the disputed amount",
-            where="--amount",
+            where=Setting("amount"),
             expected=f"at most {format_amount(maximum)} {currency}",
             actual=f"{format_amount(amount)} {currency}",
+            reason="conflict",
         )
 
 

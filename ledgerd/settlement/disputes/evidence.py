@@ -24,6 +24,7 @@ from ledger.state.agreements import EncryptedMessage
 from ledger.state.disputes import DisputeStep
 from ledger.state.validation import record_keys
 from ledger.state_entries import Day
+from ledger.texts import Setting, Text
 from ledger.transaction import Envelope
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.receipts.receipt_file import read_member_and_record
@@ -151,7 +152,12 @@ def encode_evidence(evidence: Evidence) -> bytes:
             where=evidence.dispute_id.hex()[:8],
             expected=f"at most {EVIDENCE_BYTES_MAX} bytes",
             actual=f"{len(data)} bytes with {len(evidence.receipts)} receipts",
-            hint="Include fewer calls, e.g. --calls 50 for the 50 most expensive",
+            hint=Text(
+                "Include fewer calls, e.g. ",
+                Setting("calls", "50"),
+                " for the 50 most expensive",
+                otherwise="Ask the operator to export the evidence for the most expensive calls only",
+            ),
         )
     return data
 
@@ -196,7 +202,7 @@ def _download_receipt(settlement: SettlementClient, side: CallSide) -> str:
             return client.get_bytes(f"/v1/records/{side.record_place}/receipt").decode()
         except LedgerError as error:
             fault = fault or error
-    raise fault or ConfigError("no node is configured", where="--node")
+    raise fault or ConfigError("no node is configured", where=Setting("node"), reason="required")
 
 
 def _find_day_reference_keys(

@@ -5,9 +5,10 @@ Source: docs/settle/balances.md, "Credit and debit notes".
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Final, Literal
 
 from ledger.errors import ConfigError
+from ledger.texts import Setting
 from ledgerd.rating.money import format_amount, format_total, parse_amount, round_total
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
@@ -21,6 +22,7 @@ from ledgerd.settlement.messages.comments import normalize_comment
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 
+_REASON: Final = Setting("words", option="--reason")
 NoteStep = Literal["accept", "reject", "withdraw"]
 
 
@@ -40,18 +42,26 @@ def propose_note(
     currency: one of the agreement's; empty: the one in which we charge. Raises LedgerError.
     """
     settlement.check_member(partner)
-    units, words, own = parse_amount(amount), normalize_comment(comment), member_index(settlement.member_id, partner)
+    units, words, own = (
+        parse_amount(amount),
+        normalize_comment(comment, _REASON),
+        member_index(settlement.member_id, partner),
+    )
     if not 0 < units == round_total(units) <= AMOUNT_MAX:
         expected = f"0.01 to {format_total(AMOUNT_MAX)}, with at most two decimal places"
-        raise ConfigError("invalid amount", where="--amount", expected=expected, actual=amount)
+        raise ConfigError("invalid amount", where=Setting("amount"), expected=expected, actual=amount)
     if not words:
-        raise ConfigError("a reason is required", where="--reason")
+        raise ConfigError("a reason is required", where=_REASON, reason="required")
     currencies = _agreed_currencies(settlement, partner)
     currency = currency.upper() or currencies[own]
     if currency not in currencies:
         expected = " or ".join(sorted(set(currencies)))
         raise ConfigError(
-            "the agreement does not use this currency", where="--currency", expected=expected, actual=currency
+            "the agreement does not use this currency",
+            where=Setting("currency"),
+            expected=expected,
+            actual=currency,
+            reason="conflict",
         )
     to = own if kind == "debit" else other_side(own)
     note = Note(*days, to, currency, units, words, clean_actor(actor), now_ms())
@@ -76,7 +86,13 @@ def answer_note(
         )
     if amount and parse_amount(amount) != case.note.amount:
         expected = f"{format_amount(case.note.amount)} {case.note.currency}"
-        raise ConfigError("the note has a different amount", where="--amount", expected=expected, actual=amount)
+        raise ConfigError(
+            "the note has a different amount",
+            where=Setting("amount"),
+            expected=expected,
+            actual=amount,
+            reason="conflict",
+        )
     answer = NoteAnswer(case.note_id, step, clean_actor(actor), now_ms())
     settlement.send_messages(partner, [MessageContents(account=answer)])
     # The partner may have answered first.
@@ -89,7 +105,10 @@ def _find_note(settlement: SettlementClient, partner: str, note_id: str) -> Note
     if len(matches) != 1:
         expected = ", ".join(case.note_id.hex()[:ID_DIGITS_SHOWN] for case in matches or cases)
         raise ConfigError(
-            "ambiguous note id" if matches else "no such note", where="ID", expected=expected, actual=note_id
+            "ambiguous note id" if matches else "no such note",
+            where=Setting("id", option="ID"),
+            expected=expected,
+            actual=note_id,
         )
     return matches[0]
 

@@ -12,6 +12,7 @@ from ledger.errors import ConfigError
 from ledger.state.agreements import Offer, pair_of
 from ledger.state.disputes import dispute_at
 from ledger.state_entries import DisputeStage, DisputeState
+from ledger.texts import Command, Setting, Text
 from ledger.util.time_units import DAY_MS
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
@@ -153,8 +154,13 @@ def find_dispute(settlement: SettlementClient, dispute_id: str, partner: str = "
     if len(found) != 1 or not dispute_id:
         expected = ", ".join(case.state.dispute_id.hex()[:8] for case in found or cases) or "a dispute"
         what = "ambiguous dispute id" if len(found) > 1 else "no such dispute"
-        hint = "Run ledger-settle dispute list to see all disputes"
-        raise ConfigError(what, where="ID", expected=expected, actual=dispute_id, hint=hint)
+        hint = Text(
+            "Run ",
+            Command("ledger-settle dispute list"),
+            " to see all disputes",
+            otherwise="The Disputes page lists all disputes",
+        )
+        raise ConfigError(what, where=Setting("id", option="ID"), expected=expected, actual=dispute_id, hint=hint)
     return found[0]
 
 

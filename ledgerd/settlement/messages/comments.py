@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import ConfigError
+from ledger.texts import Setting
 from ledgerd.settlement.messages.claims import COMMENT_CHARACTERS_MAX, Comment
 
 _JOINER: Final = "\u2060"
@@ -32,13 +33,14 @@ _NOT_TELEPHONE_NUMBERS: Final = re.compile(
     """,
     re.VERBOSE | re.IGNORECASE,
 )
+WORDS: Final = Setting("words")
 
 
-def normalize_comment(text: str) -> str:
+def normalize_comment(text: str, where: Setting = WORDS) -> str:
     """Return a comment as it is sent. Raises ConfigError if it is too long or may contain a telephone number."""
     typed = comment_text(text).replace("\r\n", "\n").replace("\t", " ").strip()
     too_long = ConfigError(
-        "the comment is too long", where="--words", expected=f"at most {COMMENT_CHARACTERS_MAX} characters"
+        "the comment is too long", where=where, expected=f"at most {COMMENT_CHARACTERS_MAX} characters"
     )
     if len(typed) > COMMENT_CHARACTERS_MAX:
         raise too_long
@@ -47,11 +49,11 @@ def normalize_comment(text: str) -> str:
         raise too_long
     if _LONG_NUMBER.search(words):
         hint = 'Remove it. Write a ticket or invoice number as "ticket 20270104" or "#20270104"'
-        raise ConfigError("the comment must not contain a telephone number", where="--words", hint=hint)
+        raise ConfigError("the comment must not contain a telephone number", where=where, hint=hint)
     try:
         return msgspec.convert(words, Comment)
     except msgspec.ValidationError:
-        raise ConfigError("the comment must not contain control characters", where="--words") from None
+        raise ConfigError("the comment must not contain control characters", where=where) from None
 
 
 def comment_text(words: str) -> str:

@@ -33,6 +33,7 @@ from ledger.state_entries import (
     StatementEntry,
 )
 from ledger.storage.durable_files import replace_file
+from ledger.texts import Command, Setting, Text
 from ledger.transaction import Kind, tx_id_of
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.rating.periods import DAYS_MAX
@@ -264,10 +265,10 @@ class SettlementClient:
         if version < ORIGIN_SINCE:
             raise ConfigError(
                 "conditional rates require a newer protocol version",
-                where="--prices",
+                where=Setting("prices"),
                 expected=f"version {ORIGIN_SINCE}",
                 actual=version,
-                hint="The members can upgrade the protocol with ledgerctl upgrade",
+                hint=Text("The members can upgrade the protocol", Text(" with ", Command("ledgerctl upgrade"))),
             )
 
     def find_open_offer(self, partner: str, terms: str, mail: Correspondence) -> OfferWithTerms:
@@ -289,9 +290,22 @@ class SettlementClient:
         if not chosen or len(terms) < 8:
             names = ", ".join(one.offer.terms.hex()[:16] for one in standing)
             hint = (
-                "Run ledger-settle agreement show to list the offers" if standing else f"Ask {partner} for a new offer"
+                Text(
+                    "Run ",
+                    Command("ledger-settle agreement show"),
+                    " to list the offers",
+                    otherwise="The Agreements page lists the offers",
+                )
+                if standing
+                else f"Ask {partner} for a new offer"
             )
-            raise ConfigError("there is no such offer", where="TERMS", expected=names, actual=terms, hint=hint)
+            raise ConfigError(
+                "there is no such offer",
+                where=Setting("terms", option="TERMS"),
+                expected=names,
+                actual=terms,
+                hint=hint,
+            )
         return chosen[-1]
 
     def accept_offer(self, partner: str, terms: str) -> AgreementEntry:
@@ -421,7 +435,9 @@ class SettlementClient:
         names = sorted(each["member_id"] for each in self.signer.get("/v1/members")["members"])
         if partner not in names or partner == self.member_id:
             expected = ", ".join(name for name in names if name != self.member_id)
-            raise ConfigError("no such partner", where="MEMBER", expected=expected, actual=partner)
+            raise ConfigError(
+                "no such partner", where=Setting("partner", option="MEMBER"), expected=expected, actual=partner
+            )
 
     def submit_statement(self, payload: StatementDigest) -> None:
         """Record the digest of a statement on the chain."""
@@ -456,7 +472,10 @@ class SettlementClient:
         """Return the public key for encrypting messages to a member. Raises ConfigError if it has none."""
         found: MailboxEntry | None = self._state_entry(f"mailbox/{partner}", MailboxEntry)
         if found is None:
-            hint = "Ask the member to enable offers on its Agreements page, or to run ledger-settle agreement mailbox"
+            hint = Text(
+                "Ask the member to enable offers on its Agreements page",
+                Text(", or to run ", Command("ledger-settle agreement mailbox")),
+            )
             raise ConfigError("this member has no mailbox yet", where=partner, hint=hint)
         return found.public_key
 

@@ -21,6 +21,7 @@ from typing import Any, Final
 import msgspec
 
 from ledger.errors import LedgerError, StoreError, StoreLocked
+from ledger.texts import Command, Setting, Text
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.control_socket import SOCKET_NAME, socket_address
 from ledgerd.runtime.logs import get_log
@@ -86,7 +87,7 @@ class DatabaseResponse(msgspec.Struct, frozen=True):
             raise StoreError(
                 "the settlement service is running an earlier release",
                 where="statement",
-                hint="Restart ledger-settle run",
+                hint=Text("Restart ", Command("ledger-settle run"), otherwise="Ask the operator to restart it"),
             )
         return self.lines
 
@@ -149,9 +150,10 @@ def _connect_or_open(folder: Path, stack: ExitStack) -> socket.socket | LocalRea
         if (connection := _connect(folder)) is not None:
             return stack.enter_context(connection)
         if not (folder / FILE_NAME).exists():
-            hint = (
-                "ledger-settle run creates the database. If the service uses another directory, specify it "
-                "with --folder"
+            hint = Text(
+                Command("ledger-settle run"),
+                " creates the database. If the service uses another directory, specify it with ",
+                Setting("folder"),
             )
             raise StoreError("the settlement database does not exist yet", where=str(folder), hint=hint)
         try:
@@ -203,7 +205,7 @@ def _send_request(connection: socket.socket, request: DatabaseRequest, folder: P
 
 
 def _no_response(folder: Path, error: Exception) -> StoreError:
-    return StoreError(f"ledger-settle run is not responding: {error}", where=str(folder))
+    return StoreError(f"the settlement service is not responding: {error}", where=str(folder))
 
 
 def answer_request(request: DatabaseRequest, folder: Path, tables: LocalReader) -> DatabaseResponse:

@@ -15,6 +15,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoM
 from prometheus_client.registry import Collector
 
 from ledger.errors import ConfigError
+from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.config.options import Address
 from ledgerd.runtime.clock import now_ms
@@ -160,4 +161,4 @@ def serve_metrics(collector: Collector, address: Address) -> None:
     try:
         start_http_server(address.port, address.host, registry)
     except OSError as error:
-        raise ConfigError(f"cannot listen: {error.strerror}", where=f"--metrics {address}") from None
+        raise ConfigError(f"cannot listen: {error.strerror}", where=Setting("metrics", str(address))) from None

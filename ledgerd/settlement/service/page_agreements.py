@@ -6,11 +6,9 @@ Source: docs/settle/partners.md, "Agree with a partner".
 from __future__ import annotations
 
 import os
-import re
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
@@ -35,23 +33,6 @@ from ledgerd.settlement.service.page_errors import NoSuchObject
 from ledgerd.settlement.service.page_requests import BrowserKey, WebPageRequest
 from ledgerd.settlement.service.page_responses import MessageToSign
 from ledgerd.settlement.service.page_signing import uploaded_file
-
-_LABELS: Final = {
-    "--from": "First day",
-    "--prices": "Rate decks",
-    "--currency": "Currency",
-    "--their-currency": "Partner's currency",
-    "--arbiter": "Arbiter's public key",
-    "--timezone": "Time zone for time-of-day rates",
-    "--holiday": "Holidays",
-    "--billing-timezone": "Billing time zone",
-    "--call-rounding": "Rounding per call",
-    "--dispute-threshold": "Dispute threshold, amount",
-    "--dispute-threshold-percent": "Dispute threshold, percent",
-    "TERMS": "",
-}
-"""The label of the form field for each option that an error may name."""
-_OPTION: Final = re.compile(r"--[a-z-]+|^TERMS$")
 
 
 class Agreements(msgspec.Struct, frozen=True):
@@ -114,17 +95,16 @@ class AgreementPages:
         offer = request.offer
         assert offer is not None
         self._settlement.check_member(offer.partner)
-        with _labelled_errors():
-            with ExitStack() as files:
-                ours, theirs = (
-                    None if upload is None else files.enter_context(uploaded_file(upload))
-                    for upload in (offer.prices, offer.their_prices)
-                )
-                own = self._settlement.member_id
-                draft = draft_offer(own, offer.partner, offer.terms, prices=ours, their_prices=theirs)
-            if offer.is_preview:
-                return describe_draft(self._settlement, draft)
-            terms = send_offer(self._governing(offer.browser_key), draft).terms
+        with ExitStack() as files:
+            ours, theirs = (
+                None if upload is None else files.enter_context(uploaded_file(upload))
+                for upload in (offer.prices, offer.their_prices)
+            )
+            own = self._settlement.member_id
+            draft = draft_offer(own, offer.partner, offer.terms, prices=ours, their_prices=theirs)
+        if offer.is_preview:
+            return describe_draft(self._settlement, draft)
+        terms = send_offer(self._governing(offer.browser_key), draft).terms
         _log_step("propose", offer.partner, request.actor)
         # The offer is final. Failing now would make the user send it twice.
         with suppress(LedgerError):
@@ -137,15 +117,14 @@ class AgreementPages:
         state = self._describe(partner, offer_id).offer.state
         if state != ("agreed" if answer.step == "end" else "open"):
             raise ConfigError("the state of this offer has changed", actual=state, hint="Reload the page")
-        with _labelled_errors():
-            if answer.step == "decline":
-                decline_offer(self._settlement, partner, offer_id, comment=answer.words, actor=request.actor)
-            elif answer.step == "end":
-                self._governing(answer.browser_key).end_agreement(partner)
-            else:
-                entry = self._governing(answer.browser_key).accept_offer(partner, offer_id)
-                with suppress(LedgerError):
-                    record_step(self._settlement, partner, entry.terms, "accept", actor=request.actor)
+        if answer.step == "decline":
+            decline_offer(self._settlement, partner, offer_id, comment=answer.words, actor=request.actor)
+        elif answer.step == "end":
+            self._governing(answer.browser_key).end_agreement(partner)
+        else:
+            entry = self._governing(answer.browser_key).accept_offer(partner, offer_id)
+            with suppress(LedgerError):
+                record_step(self._settlement, partner, entry.terms, "accept", actor=request.actor)
         _log_step(answer.step, partner, request.actor)
         return self._describe(partner, offer_id)
 
@@ -177,17 +156,3 @@ class AgreementPages:
 
 def _log_step(step: str, partner: str, actor: str) -> None:
     get_log("ledger-settle").info("agreement step submitted from explorer", step=step, partner=partner, actor=actor)
-
-
-@contextmanager
-def _labelled_errors() -> Iterator[None]:
-    """Replace the options that an error names with the labels of the form."""
-
-    def relabel(text: str, quote: str = '"') -> str:
-        return _OPTION.sub(lambda match: quote + _LABELS[match[0]] + quote if match[0] in _LABELS else match[0], text)
-
-    try:
-        yield
-    except ConfigError as error:
-        where = relabel(error.where, "")
-        raise ConfigError(relabel(error.what), where, error.expected, error.actual, relabel(error.hint)) from None

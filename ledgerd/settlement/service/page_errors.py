@@ -1,35 +1,42 @@
-"""Rewords errors for the browser, where users have forms instead of commands and options."""
+"""Converts errors for the API and its pages, whose users have request fields instead of commands and options."""
 
 from __future__ import annotations
 
-import re
-from typing import Final
+from collections.abc import Iterator
+
+import msgspec
 
 from ledger.errors import LedgerError
-from ledgerd.settlement.service.page_requests import RequestErrorDetails
-
-_COMMAND: Final = re.compile(r"\b(?:ledger-settle|ledger-agent|ledgerctl|systemctl) (?!run\b)[a-z]")
-_SERVICE: Final = re.compile(r"\bledger-settle run\b")
-_OPTION: Final = re.compile(r"--(?=[a-z])")
-_FIELDS: Final = {"--words": "comment", "--pdf": "PDF", "MEMBER": "partner", "PERIOD": "period", "ID": "dispute"}
+from ledgerd.http.errors import hint_parts
+from ledgerd.settlement.service.page_requests import RequestErrorDetails, WebPageRequest
 
 
 class NoSuchObject(LedgerError):
     """The call, task or notice that a request names does not exist."""
 
 
-def make_error_details(error: LedgerError) -> RequestErrorDetails:
-    """Convert an error for a page: options become names of form fields."""
-    what, where, expected = (
-        _SERVICE.sub("the settlement service", _OPTION.sub("", text))
-        for text in (error.what, _FIELDS.get(error.where, error.where), error.expected)
+def make_error_details(error: LedgerError, fields: frozenset[str]) -> RequestErrorDetails:
+    """Return an error for a response. fields: those of the request; advice on other settings is left out."""
+    return RequestErrorDetails(
+        what=error.what,
+        where=error.setting.name if error.setting else error.where,
+        expected=error.expected,
+        actual=error.actual,
+        hint=error.hint_text.plain(),
+        is_missing=isinstance(error, NoSuchObject),
+        reason=error.reason if error.setting else None,
+        hint_parts=hint_parts(error.hint_text.without_terminal(lambda setting: setting.name in fields)),
     )
-    is_missing = isinstance(error, NoSuchObject)
-    return RequestErrorDetails(what, where, expected, error.actual, hint_for_page(error.hint), is_missing)
 
 
-def hint_for_page(hint: str) -> str:
-    """Return a hint without the sentences that tell the user to run a command or to pass an option."""
-    kept = [text for text in re.split(r"(?<=[.;]) ", hint) if not _COMMAND.search(text) and not _OPTION.search(text)]
-    text = _SERVICE.sub("the settlement service", " ".join(kept).rstrip(";"))
-    return text[:1].upper() + text[1:]
+def body_fields(request: WebPageRequest) -> frozenset[str]:
+    """Return the names of the fields that a user can set in the body of a request."""
+    bodies = (request.claim, request.step, request.balance, request.correction, request.note, request.note_step)
+    bodies_of_agreements = (request.rates, request.offer, request.offer_step)
+    return frozenset(name for body in (*bodies, *bodies_of_agreements) for name in _field_names(body))
+
+
+def _field_names(body: object) -> Iterator[str]:
+    for name in body.__struct_fields__ if isinstance(body, msgspec.Struct) else ():
+        yield name
+        yield from _field_names(getattr(body, name))

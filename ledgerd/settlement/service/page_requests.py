@@ -14,11 +14,13 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from ledger.errors import SettingFault
 from ledgerd.agent.routing.seen_trunks import Assignment
 from ledgerd.http.errors import ServiceDown
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.control_socket import socket_address
 from ledgerd.runtime.logs import get_log
+from ledgerd.schemas.submissions import HintPart
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.calls.overview import CallQuery
 
@@ -216,7 +218,7 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class RequestErrorDetails(msgspec.Struct, frozen=True, omit_defaults=True):
-    """An error in a response, with the fields of ``LedgerError``."""
+    """An error in a response, with the fields of ``LedgerError``. ``where`` names a setting by its request field."""
 
     what: str
     where: str = ""
@@ -225,6 +227,9 @@ class RequestErrorDetails(msgspec.Struct, frozen=True, omit_defaults=True):
     hint: str = ""
     is_missing: bool = False
     """The requested object does not exist."""
+    reason: SettingFault | None = None
+    """What is wrong with the field, if ``where`` is one."""
+    hint_parts: list[HintPart] = []
 
 
 class WebPageResponse(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -60,7 +60,7 @@ from ledgerd.settlement.service import page_responses as responses
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.agent_trunks import assign_trunks, list_trunks
 from ledgerd.settlement.service.page_agreements import AgreementPages
-from ledgerd.settlement.service.page_errors import NoSuchObject, hint_for_page, make_error_details
+from ledgerd.settlement.service.page_errors import NoSuchObject, body_fields, make_error_details
 from ledgerd.settlement.service.page_requests import NO_DAYS, RequestErrorDetails, WebPageRequest, WebPageResponse
 from ledgerd.settlement.service.page_signing import RATE_CHANGES_MAX, SIGNERS, SigningQueue
 from ledgerd.settlement.service.stated_balances import find_digests, read_stated_balances
@@ -200,7 +200,7 @@ class PageService:
             cache = self._caches.get(request.view)
             return WebPageResponse(cache.get(request, read) if cache else msgspec.Raw(msgspec.json.encode(read())))
         except LedgerError as error:
-            return WebPageResponse(fault=make_error_details(error))
+            return WebPageResponse(fault=make_error_details(error, body_fields(request)))
         except Exception as error:  # noqa: BLE001 - a question ends nothing but its own answer
             get_log("ledger-settle").error("explorer request failed", exc_info=error)
             return WebPageResponse(fault=RequestErrorDetails("the settlement service failed; see its log for details"))
@@ -232,13 +232,11 @@ class PageService:
                 accounts.append(read_account(self._settlement, self._tables, name))
             except LedgerError as error:
                 # One unreadable account must not hide the others.
-                problems.append(responses.AccountProblem(partner=name, text=make_error_details(error).what))
+                problems.append(responses.AccountProblem(partner=name, text=error.what))
         return responses.Accounts(accounts=accounts, problems=problems)
 
     def _review(self, request: WebPageRequest) -> StatementReview:
-        review = review_statement(self._settlement, self._tables, request.partner, request.days, ours=request.is_draft)
-        obstacles = [msgspec.structs.replace(each, hint=hint_for_page(each.hint)) for each in review.obstacles]
-        return msgspec.structs.replace(review, obstacles=obstacles)
+        return review_statement(self._settlement, self._tables, request.partner, request.days, ours=request.is_draft)
 
     def _assign_trunks(self, request: WebPageRequest) -> TrunkList:
         assignment = request.assignment

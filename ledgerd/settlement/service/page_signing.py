@@ -131,8 +131,9 @@ def uploaded_file(upload: Upload) -> Iterator[Path]:
         try:
             yield path
         except LedgerError as error:
-            parts = (error.what, error.where, error.expected, error.actual, error.hint)
-            raise ConfigError(*(text.replace(f"{folder}/", "") for text in parts)) from None
+            texts = {part: getattr(error, part) for part in ("what", "where", "expected", "actual")}
+            renamed = {part: text.replace(f"{folder}/", "") for part, text in texts.items() if folder in text}
+            raise ConfigError.from_error(error, **renamed) from None
 
 
 SIGNERS: Final[dict[str, Callable[[SettlementClient, DatabaseReader, WebPageRequest], object]]] = {

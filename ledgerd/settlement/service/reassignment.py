@@ -15,6 +15,7 @@ from ledger.codec import decode
 from ledger.errors import ConfigError
 from ledger.genesis import Genesis
 from ledger.partner_references import secret_on_day
+from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.remote.exported_chain import height_since, open_export
@@ -53,7 +54,12 @@ def find_reassignable(
     for name in filter(None, (partner, previous)):
         settlement.check_member(name)
     if previous == partner:
-        raise ConfigError("the new partner must differ from the current one", where="--from", actual=previous)
+        raise ConfigError(
+            "the new partner must differ from the current one",
+            where=Setting("previous", option="--from"),
+            actual=previous,
+            reason="conflict",
+        )
     links, wanted = settlement.key_store.read_reference_keys(), set(named)
     candidates = (
         record

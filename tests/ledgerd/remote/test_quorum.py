@@ -12,7 +12,7 @@ from ledgerd.remote.quorum import CLOSE_HINT, describe_missing_approvals, missin
 
 def test_two_member_chain_names_the_missing_partner_and_suggests_closing():
     lines = missing_approval_lines({"alpha": 100, "beta": 100}, ["alpha"])
-    assert lines == ["Waiting for approval from beta", CLOSE_HINT]
+    assert lines == ["Waiting for approval from beta", str(CLOSE_HINT)]
 
 
 @given(st.dictionaries(st.sampled_from("PQRSTU"), st.integers(1, 9), min_size=1), st.sets(st.sampled_from("PQRSTU")))

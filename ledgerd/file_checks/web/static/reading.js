@@ -102,8 +102,13 @@ export function fileSection({ role, title, files, settings }, outcome, choices, 
   const chosen = (choices[`${role}_columns`] ??= {});
   const unlisted = Object.keys(chosen).filter((field) => !columns.some((choice) => choice.field === field));
   const all = [...columns, ...unlisted.map((field) => ({ field, label: field }))];
-  const control = (choice) => bind(chosen, choice.field, onChange, (value, set) => columnControl(choice, file, value, set));
-  const isShown = (choice) => choice.is_used || choice.field in chosen;
+  const isWanted = (choice) => outcome.settings.includes(`${role}_columns.${choice.field}`);
+  const control = (choice) => {
+    const element = bind(chosen, choice.field, onChange, (value, set) => columnControl(choice, file, value, set));
+    element.classList.toggle("wanted", isWanted(choice));
+    return element;
+  };
+  const isShown = (choice) => choice.is_used || choice.field in chosen || isWanted(choice);
   const others = all.filter((choice) => !isShown(choice));
   const callNames = [...new Set([...names, ...(outcome.files.theirs?.names ?? [])])];
   const settingControls = settings.map((setting) => {

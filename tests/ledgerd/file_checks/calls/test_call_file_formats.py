@@ -274,7 +274,7 @@ def test_a_date_that_may_be_two_is_provisional_if_the_rate_depends_on_it(tmp_pat
         with closing(ComparisonReport(ours, theirs, deck, Choices())) as result:
             assert result.verdict.startswith("Provisional (check: date order)") == is_provisional
             hint = "our amount is 0.10 instead of 0.20: use --dates month-first, or confirm with --dates day-first"
-            assert any(note.endswith(hint) for note in result.notes) == is_provisional
+            assert any(str(note).endswith(hint) for note in result.notes) == is_provisional
 
 
 @pytest.mark.parametrize(

@@ -158,4 +158,4 @@ def test_a_file_of_only_extensions_has_internal_calls(tmp_path):
         (guess,) = files.guesses()
     assert reconciliation.part("internal") == ("internal", 2, 120)
     assert "2 calls to extensions" in guess.reading
-    assert guess.reading.endswith("--ours-columns called=NAME")
+    assert str(guess.statement()).endswith("--ours-columns called=NAME")

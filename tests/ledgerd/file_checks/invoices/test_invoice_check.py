@@ -57,6 +57,10 @@ REASONS = {
 """In cents."""
 
 
+def notes_of(check):
+    return list(map(str, invoice_notes(check)))
+
+
 def write(path: Path, rows: list[list[object]], delimiter: str = ",") -> Path:
     with path.open("w", newline="") as file:
         csv.writer(file, delimiter=delimiter).writerows(rows)
@@ -128,7 +132,7 @@ def test_a_number_that_is_too_long_for_an_amount_is_reported(folder: Path) -> No
     rows: list[list[object]] = [["Destination", "Calls", "Minutes", "Amount"], ["Germany", 10, 15, "4.50"]]
     rows += [["Italy", 10, 15, "7.50"], ["France", "9" * 40, 15, "9" * 40]]
     with check_of(folder, write(folder / "invoice.csv", rows)) as check:
-        assert "invoice.csv: cannot read the amount on line 4" in invoice_notes(check)
+        assert "invoice.csv: cannot read the amount on line 4" in notes_of(check)
         assert invoice_verdict(check).startswith("Provisional")
 
 
@@ -153,7 +157,7 @@ def test_taxes_totals_and_credits(folder: Path) -> None:
         assert sum(line.amount for line in check.lines) == 71_000
         assert [(line.name, line.amount) for line in check.others] == [("Port rental", 250_000), ("VAT", 64_200)]
         # 38.52 would be right.
-        assert [note for note in invoice_notes(check) if "add up" in note] == [
+        assert [note for note in notes_of(check) if "add up" in note] == [
             "invoice.csv, line 9: Total is 39.52, but the lines add up to 38.52"
         ]
 
@@ -166,7 +170,7 @@ def test_a_total_that_is_far_too_low_is_compared_with_the_sum_of_the_lines(folde
         ["Total", 30, "9.00"],
     ]
     with check_of(folder, write(folder / "invoice.csv", rows)) as check:
-        assert [note for note in invoice_notes(check) if "add up" in note] == [
+        assert [note for note in notes_of(check) if "add up" in note] == [
             "invoice.csv, line 4: Total is 9.00, but the lines add up to 54.00"
         ]
 
@@ -290,13 +294,13 @@ def test_per_minute_increment_is_suggested_but_not_assumed(folder):
     rows = [["Destination", "Minutes", "Amount"], ["Germany", 20, "6.00"], ["France", 20, "8.00"]]
     with check_of(folder, write(folder / "invoice.csv", rows), increment="") as check:
         assert check.amount_ours == 255_000
-        assert any("34.00 EUR instead of 25.50: use --increment 60/60" in note for note in invoice_notes(check))
+        assert any("34.00 EUR instead of 25.50: use --increment 60/60" in note for note in notes_of(check))
 
 
 def test_ambiguous_line_is_reported_with_its_effect_on_the_amount(folder):
     rows = [["Item", "Quantity", "Amount"], ["Germany", "15.00", "4.50"], ["Widgets", "40.00", "8.00"]]
     invoice = write(folder / "invoice.csv", rows)
     with check_of(folder, invoice) as check:
-        assert any("12.50 EUR instead of 4.50: use --include-lines Widgets" in note for note in invoice_notes(check))
+        assert any("12.50 EUR instead of 4.50: use --include-lines Widgets" in note for note in notes_of(check))
     with check_of(folder, invoice, exclude_lines=("widget",)) as check:
-        assert (check.amount, [note for note in invoice_notes(check) if "Widgets" in note]) == (45_000, [])
+        assert (check.amount, [note for note in notes_of(check) if "Widgets" in note]) == (45_000, [])

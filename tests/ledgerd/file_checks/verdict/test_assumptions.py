@@ -35,13 +35,15 @@ def test_more_than_half_a_percent_is_provisional(amounts, is_provisional):
 
 def test_the_note_names_the_most_expensive_alternative_and_its_option():
     assumption = price(1_010_000, None, 500_000)
-    assert assumption.sentence() == "a guess. If it is 2, our amount is 50.00 EUR instead of 100.00: use --country 2"
+    assert (
+        str(assumption.sentence()) == "a guess. If it is 2, our amount is 50.00 EUR instead of 100.00: use --country 2"
+    )
     assert mark_provisional("Correct.", [assumption]) == "Provisional (check: number format). Correct."
 
 
 def test_evidence_settles_a_guess():
     assumption = price(0, evidence="the file says so")
-    assert (assumption.is_provisional, assumption.sentence()) == (False, "a guess, because the file says so")
+    assert (assumption.is_provisional, str(assumption.sentence())) == (False, "a guess, because the file says so")
 
 
 @pytest.mark.parametrize(

@@ -8,24 +8,26 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ledger.errors import ConfigError
+from ledger.texts import Setting, Text
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.invoices.column_names import INVOICE_COLUMNS
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.file_checks.web.column_lists import FIELDS
+from ledgerd.file_checks.web.controls import FIELDS, page_controls
 from ledgerd.file_checks.web.open_checks import choose_file_name
-from ledgerd.file_checks.web.settings import page_settings, settings_in, without_options
+from ledgerd.file_checks.web.wording import controls_to_highlight, page_error, page_text
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
-from ledgerd.tables.guesses import option_name
 
 
 def test_every_choice_has_a_control_and_a_name() -> None:
-    controls = {setting.field for setting in page_settings()} | {f"{role}_columns" for role in FIELDS}
+    controls = {setting.field for setting in page_controls()} | {f"{role}_columns" for role in FIELDS}
     assert set(Choices.__struct_fields__) - controls == {"columns", "memory_mib"}
-    assert [field for field in Choices.__struct_fields__ if "--" in without_options(f"use {option_name(field)}")] == []
+    messages = [page_error(ConfigError("invalid value", where=Setting(field))) for field in Choices.__struct_fields__]
+    assert [message for message in messages if "--" in message or "_" in message] == []
 
 
 def test_every_value_in_a_list_is_accepted() -> None:
-    for setting in page_settings():
+    for setting in page_controls():
         for value, _ in setting.values:
             choices = Choices(**{setting.field: value}).checked()
             choices.deck_terms()
@@ -40,25 +42,35 @@ def test_every_column_list_is_for_a_known_field() -> None:
 @pytest.mark.parametrize(
     ("message", "sentence"),
     [
-        ("--timezone: unknown time zone", "The “Time zone” setting: unknown time zone."),
+        (Text("use ", Setting("dates", "day-first")), "Use “Date order: Day first”."),
+        (Text("name it with ", Setting("country")), "Name it with the “Country of national numbers” setting."),
+        (Text("use ", Setting("price_columns", key="rate")), "Use the “Rate” list under “Rate deck”."),
         (
-            "a.csv: ambiguous. Use --dates day-first or --dates month-first",
-            "a.csv: ambiguous. Use the “Date order” setting.",
+            Text("use ", Setting("ours_columns", "B Number", key="called")),
+            "Use “Called number: B Number” under “Your calls”.",
         ),
-        ("name it, as --country 44", "Name it in the “Country of national numbers” setting."),
-        ("use --ours-columns 'called=B Number' instead", "Use the columns under “Your calls” instead."),
-        ("Name the right one: --price-columns rate=NAME", "Name the right one: use the columns under “Rate deck”."),
-        ("name it with --theirs", "Name it with the “Supplier's calls” box."),
-        ("calls--dates.csv has 3 rows", "calls--dates.csv has 3 rows."),
+        (
+            Text("use ", Setting("price_columns", "none", key="fee")),
+            "Use “Connection fee: No such column” under “Rate deck”.",
+        ),
+        (Text("name it with ", Setting("theirs")), "Name it with the “Supplier's calls” box."),
+        (Text("add a font", Text(" with ", Setting("font"))), "Add a font."),
         ("my calls.csv: no rows", "my calls.csv: no rows."),
     ],
 )
-def test_option_names_in_messages_are_replaced_by_setting_names(message, sentence) -> None:
-    assert without_options(message) == sentence
+def test_settings_in_notes_are_named_by_their_controls(message, sentence) -> None:
+    assert page_text(message) == sentence
 
 
-def test_settings_are_extracted_from_the_options_in_a_message() -> None:
-    assert settings_in("use --strip-prefix 44, or --rate-by lrn") == ["strip_prefix", "rate_by"]
+def test_users_text_that_looks_like_an_option_is_unchanged() -> None:
+    error = ConfigError("no row has this value", where=Setting("where"), actual="--country 44")
+    assert page_error(error) == "Filter: no row has this value (found --country 44)."
+    assert controls_to_highlight(error) == ["where"]
+
+
+def test_controls_that_a_hint_names_are_highlighted() -> None:
+    hint = Text("use ", Setting("strip_prefix", "44"), " or ", Setting("columns", key="lrn"))
+    assert controls_to_highlight(ConfigError("no match", hint=hint)) == ["strip_prefix", "ours_columns.lrn"]
 
 
 @given(

@@ -13,7 +13,7 @@ from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.increments import Increment, read_increment
 from ledgerd.rating.decks.prefix_ranges import expand_range
 from ledgerd.rating.decks.price_list import load_price_list
-from ledgerd.tables.guesses import format_options
+from ledgerd.tables.guesses import settings_text
 
 
 def rate(folder, deck, seconds=61, **options):
@@ -21,7 +21,9 @@ def rate(folder, deck, seconds=61, **options):
     (folder / "deck.csv").write_text(deck)
     (folder / "ours.csv").write_text(f"answer,billsec,called\n2026-12-10T10:00:00Z,{seconds},+447700900123\n")
     with rate_calls(folder / "ours.csv", folder / "deck.csv", Choices(**options)) as calls:
-        offered = [format_options(other.options) for guess in calls.price_list.guesses for other in guess.alternatives]
+        offered = [
+            str(settings_text(other.options)) for guess in calls.price_list.guesses for other in guess.alternatives
+        ]
         return calls.first_row("SELECT price FROM ours_price")[0], offered
 
 

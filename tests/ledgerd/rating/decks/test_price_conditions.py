@@ -102,7 +102,7 @@ def test_price_depends_on_the_local_time_weekday_and_holidays(tmp_path: Path) ->
     calls = [at(UK, UK, moment) for moment in (*days, *summer, "2026-12-25 10:00:00")]
     assert prices(tmp_path, deck, *calls, holidays=("2026-12-25",)) == [200, 300, 200, 100, 300, 200, 100]
     with compare(tmp_path, [deck], calls) as comparison:
-        assert any("holidays: none; specify them with --holiday" in note for note in comparison_notes(comparison))
+        assert any("holidays: none; specify them with --holiday" in str(note) for note in comparison_notes(comparison))
 
 
 @pytest.mark.parametrize(

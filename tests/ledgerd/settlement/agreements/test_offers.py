@@ -84,7 +84,7 @@ def test_preview_notes_do_not_mention_command_line_options(carriers, deck):
     deck.write_text("prefix,peak rate,off-peak rate,weekend rate\n44,0.03,0.02,0.01\n")
     offer = draft(deck)
     preview = describe_draft(carriers.alpha.client, offer)
-    assert "--holiday" in offer.notes[-1]
+    assert "--holiday" in str(offer.notes[-1])
     assert preview.notes[-1].endswith("holidays: none")
     assert preview.decks[0].conditions.endswith("holidays: none")
 

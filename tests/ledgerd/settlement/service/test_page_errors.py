@@ -1,30 +1,80 @@
-"""Errors on a page name no commands and no options."""
+"""Errors reach the API with request fields instead of options, and without commands."""
 
 from __future__ import annotations
 
-import ast
-import re
-from pathlib import Path
+import msgspec
+import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.service import page_errors
-from ledgerd.settlement.service.page_errors import make_error_details
+from ledger.texts import Command, Setting, Text
+from ledgerd.api.settlement.endpoints import _to_api_error
+from ledgerd.http.errors import problem_of
+from ledgerd.settlement.agreements.proposal import draft_offer
+from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
+from ledgerd.settlement.service.page_errors import body_fields, make_error_details
+from ledgerd.settlement.service.page_requests import OfferRequest, RequestErrorDetails, Upload, WebPageRequest
+from ledgerd.settlement.service.page_signing import uploaded_file
+
+PROPOSAL = WebPageRequest("propose", offer=OfferRequest("beta"))
 
 
-def test_page_error_names_fields_and_drops_command_line_hints():
-    hint = "ledger-settle differences shows what differs; some calls are in a dispute already"
-    details = make_error_details(ConfigError("too long", where="--words", actual="--x", hint=hint))
-    assert (details.where, details.actual, details.hint) == ("comment", "--x", "Some calls are in a dispute already")
+def problem_for(error, request=PROPOSAL):
+    """Return the problem document that a client receives for an error in the settlement service."""
+    sent = msgspec.json.encode(make_error_details(error, body_fields(request)))
+    return msgspec.to_builtins(problem_of(_to_api_error(msgspec.json.decode(sent, type=RequestErrorDetails))))
 
 
-def test_hints_shown_on_pages_contain_no_commands_or_options():
-    hints = [
-        "x".join(part.value for part in ast.walk(node.value) if isinstance(getattr(part, "value", None), str))
-        for path in Path(page_errors.__file__).parents[1].rglob("*.py")
-        for node in ast.walk(ast.parse(path.read_text()))
-        if (isinstance(node, ast.keyword) and node.arg == "hint")
-        or (isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "hint")
-    ]
-    command = re.compile(r"ledger-settle|ledgerctl|systemctl|--[a-z]")
-    assert any(map(command.search, hints))
-    assert [hint for hint in map(page_errors.hint_for_page, hints) if command.search(hint)] == []
+def refusal(ours, theirs=b"prefix,rate,currency\n44,0.1,EUR\n", **terms):
+    with (
+        pytest.raises(ConfigError) as raised,
+        uploaded_file(Upload("ours.csv", ours)) as prices,
+        uploaded_file(Upload("theirs.csv", theirs)) as their_prices,
+    ):
+        draft_offer("alpha", "beta", ProposedTerms(**terms), prices=prices, their_prices=their_prices)
+    return raised.value
+
+
+@pytest.mark.parametrize(
+    ("terms", "option", "field"),
+    [
+        ({"first_day": "soon"}, "--from", "first_day"),
+        ({"holidays": ("Easter",)}, "--holiday", "holidays"),
+        ({"timezone": "Mars/Olympus"}, "--timezone", "timezone"),
+        ({"billing_timezone": "Mars/Olympus"}, "--billing-timezone", "billing_timezone"),
+        ({"arbiter": "12"}, "--arbiter", "arbiter"),
+        ({"call_rounding": "lots"}, "--call-rounding", "call_rounding"),
+        ({"dispute_threshold": "much"}, "--dispute-threshold", "dispute_threshold"),
+        ({"dispute_threshold_percent": "200"}, "--dispute-threshold-percent", "dispute_threshold_percent"),
+    ],
+)
+def test_invalid_term_is_an_option_in_a_terminal_and_a_field_in_the_api(terms, option, field):
+    error = refusal(b"prefix,rate,currency\n44,0.1,EUR\n", **terms)
+    problem = problem_for(error)
+    assert error.where == option
+    assert (problem["field"], problem["reason"]) == (field, "invalid")
+    assert problem["detail"].startswith(f"{field}: {problem['summary']}")
+
+
+def test_hint_keeps_the_settings_that_the_request_has():
+    error = refusal(b"prefix,rate,currency\n44,0.1,USD\n")
+    problem = problem_for(error)
+    assert error.hint.endswith("set --their-currency to EUR")
+    assert problem["hint"].endswith("set their_currency to EUR")
+    assert (problem["reason"], problem["hint_parts"][1]) == ("conflict", {"field": "their_currency"})
+
+
+def test_hint_about_a_setting_that_the_request_lacks_is_replaced():
+    problem = problem_for(refusal(b"prefix,colour\n44,red\n"))
+    assert (problem["field"], problem["hint"]) == ("ours.csv", "Rename the column in the file")
+
+
+def test_command_is_replaced_and_users_text_is_unchanged():
+    hint = Text("Run ", Command("ledger-settle dispute list"), otherwise="See the Disputes page")
+    problem = problem_for(ConfigError("too long", where=Setting("words"), actual="ledgerctl init --dev", hint=hint))
+    assert problem["detail"] == "words: too long (found ledgerctl init --dev). See the Disputes page"
+
+
+def test_error_of_an_earlier_service_keeps_its_hint():
+    sent = b'{"what": "too long", "where": "comment", "hint": "Shorten it"}'
+    problem = problem_of(_to_api_error(msgspec.json.decode(sent, type=RequestErrorDetails)))
+    assert (problem.detail, problem.reason) == ("comment: too long. Shorten it", "")

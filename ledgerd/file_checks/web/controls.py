@@ -1,0 +1,103 @@
+"""The page's controls: a label and a list of values for each field of ``Choices``, and a label for each column."""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Final
+from zoneinfo import available_timezones
+
+from msgspec import Struct
+
+from ledgerd.file_checks.verdict.choices import ALLOWED_VALUES, NONE
+
+ROLE_NAMES: Final = {"invoice": "Invoice", "ours": "Your calls", "price": "Rate deck", "theirs": "Supplier's calls"}
+_CALL_FIELDS: Final = {
+    "start": "Start", "called": "Called number", "talk": "Duration", "answer": "Answer", "end": "End",
+    "start_time": "Time of day", "caller": "Caller", "status": "Status", "direction": "Direction", "call_id": "Call-ID",
+    "lrn": "Routing number (LRN)",
+}  # fmt: skip
+
+FIELDS: Final = {
+    "invoice": {
+        "destination": "Destination", "amount": "Amount", "talk": "Duration", "calls": "Calls", "rate": "Rate",
+        "prefix": "Prefix", "number": "Telephone number", "valid_from": "First day", "valid_to": "Last day",
+        "currency": "Currency",
+    },
+    "ours": _CALL_FIELDS,
+    "price": {
+        "prefix": "Prefix", "rate": "Rate", "destination": "Destination", "country": "Country code",
+        "fee": "Connection fee", "minimum": "Minimum duration", "increment": "Increment", "valid_from": "Valid from",
+        "valid_to": "Valid to", "minimum_charge": "Minimum charge", "surcharge": "Surcharge", "currency": "Currency",
+    },
+    "theirs": _CALL_FIELDS | {"charge": "Charge", "billed": "Billed duration"},
+}  # fmt: skip
+"""The label of each field that can be given a column, by role. The first ones are shown if a file is refused."""
+
+
+class Control(Struct):
+    """A control on the page."""
+
+    field: str
+    role: str
+    """The file with which it is shown."""
+    label: str
+    kind: str = "select"
+    """Or ``list`` (comma-separated), ``seconds``, ``period``, ``conditions``."""
+    values: list[tuple[str, str]] = []
+    """Of a drop-down list, each with its label."""
+    example: str = ""
+
+
+def _labelled(*values: str) -> list[tuple[str, str]]:
+    return [(value, capitalise(value.replace("-", " "))) for value in values]
+
+
+def _countries() -> list[tuple[str, str]]:
+    from phonenumbers import COUNTRY_CODE_TO_REGION_CODE
+    from phonenumbers.geodata.locale import LOCALE_DATA
+
+    names = {code: LOCALE_DATA.get(regions[0], {}).get("en") for code, regions in COUNTRY_CODE_TO_REGION_CODE.items()}
+    names[1] = "United States and Canada"
+    countries = sorted((name, code) for code, name in names.items() if name)
+    return [(NONE, "All numbers are international"), *((str(code), f"{name} (+{code})") for name, code in countries)]
+
+
+@cache
+def page_controls() -> list[Control]:
+    """Return the controls for everything but columns."""
+    zones = [(name, name.replace("_", " ")) for name in ["UTC", *sorted(z for z in available_timezones() if "/" in z)]]
+    units = _labelled(*ALLOWED_VALUES["duration_unit"])
+    increments = _labelled("1/1", "6/6", "18/6", "30/1", "30/6", "30/30", "60/1", "60/6", "60/30", "60/60")
+    times = ("minute", "second", "increment")
+    rate_units = [(time, f"Per {time}") for time in times] + [(f"cents/{t}", f"Cents or pence per {t}") for t in times]
+    roundings = [(f"{n}{up}", f"{n} decimals{how}") for n in "234" for up, how in (("", ""), ("-up", ", rounded up"))]
+    currencies = "EUR USD GBP AED AUD BRL CAD CHF CNY CZK DKK HKD HUF INR JPY MXN NOK NZD PLN RON SEK SGD TRY ZAR"
+    rate_by = [("number", "Dialled number"), ("lrn", "Routing number (LRN)")]
+    return [
+        Control("invoice_timezone", "invoice", "Invoice time zone", values=zones),
+        Control("include_lines", "invoice", "Lines to count as calls", "list", example="Text on the line"),
+        Control("exclude_lines", "invoice", "Lines that are not calls", "list", example="e.g. rental, SMS"),
+        Control("period", "ours", "Period", "period"),
+        Control("timezone", "ours", "Time zone", values=zones),
+        Control("dates", "ours", "Date order", values=_labelled(*ALLOWED_VALUES["dates"])),
+        Control("duration_unit", "ours", "Duration unit", values=units),
+        Control("country", "ours", "Country of national numbers", values=_countries()),
+        Control("strip_prefix", "ours", "Prefixes to remove", "list", example="e.g. 4401, 9"),
+        Control("direction", "ours", "Direction", values=_labelled(*ALLOWED_VALUES["direction"])),
+        Control("where", "ours", "Filter", "conditions"),
+        Control("currency", "price", "Currency", values=_labelled(*currencies.split())),
+        Control("increment", "price", "Default increment", values=increments),
+        Control("rate_unit", "price", "Rate unit", values=rate_units),
+        Control("call_rounding", "price", "Rounding per call", values=roundings),
+        Control("rate_by", "price", "Rate by", values=rate_by),
+        Control("holiday", "price", "Public holidays", "list", example="e.g. 2026-12-25"),
+        Control("theirs_timezone", "theirs", "Supplier's time zone", values=zones),
+        Control("theirs_duration_unit", "theirs", "Supplier's duration unit", values=units),
+        Control("talk_tolerance", "theirs", "Duration tolerance (seconds)", "seconds", example="2"),
+        Control("time_tolerance", "theirs", "Time tolerance (seconds)", "seconds", example="Automatic"),
+    ]
+
+
+def capitalise(text: str) -> str:
+    """Return a text with a capital first letter."""
+    return text[:1].upper() + text[1:]
