@@ -102,17 +102,17 @@ class FarPhone(AskedAgain, Callee):
 class Proxy:
     """Kamailio with its rtpengine, two phones, and a sink for the CDRs."""
 
-    def __init__(self, folder: Path, settings: dict[str, str], config: Path = CONFIG, silence_s: int = 60) -> None:
+    def __init__(self, folder: Path, settings: dict[str, str], config: Path = CONFIG, **rtpengine: int) -> None:
         self.sink = Sink("token", lambda _cdr: None)
         self.media: list[MediaSession] = []
-        self._folder, self._settings, self._config, self._silence_s = folder, settings, config, silence_s
+        self._folder, self._settings, self._config, self._rtpengine_options = folder, settings, config, rtpengine
         self._ending = AsyncExitStack()
 
     async def open(self) -> None:
         """Start all of it."""
         self.sink.start()
         self._ending.push_async_callback(self.sink.stop)
-        self._rtpengine, self._control = await start_rtpengine(self._folder, silence_s=self._silence_s)
+        self._rtpengine, self._control = await start_rtpengine(self._folder, **self._rtpengine_options)
         self._ending.push_async_callback(self._rtpengine.stop)
         await until(lambda: ask_rtpengine(self._control, timeout_s=0.2), self._rtpengine, "rtpengine to answer")
         address = ("127.0.0.1", free_udp_port())
@@ -167,10 +167,10 @@ class Proxy:
 
 @asynccontextmanager
 async def proxy_with(
-    folder: Path, settings: dict[str, str] | None = None, config: Path = CONFIG, silence_s: int = 60
+    folder: Path, settings: dict[str, str] | None = None, config: Path = CONFIG, **rtpengine: int
 ) -> AsyncIterator[Proxy]:
-    """Run a proxy. silence_s: rtpengine ends a call after so many seconds without media."""
-    proxy = Proxy(folder, settings or {}, config, silence_s)
+    """Run a proxy. rtpengine: options of ``start_rtpengine``."""
+    proxy = Proxy(folder, settings or {}, config, **rtpengine)
     try:
         await proxy.open()
         yield proxy

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from ledger.models.tables import CODECS
+from ledgerd.cdr.builder import CarrierProfile, build_record, fresh_salts
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from tests.integration.proxy_kit import (
     ANSWERS,
@@ -136,6 +138,19 @@ async def test_retransmitted_bye_keeps_the_quality_measurements(tmp_path: Path) 
         await proxy.near.bye(dialog)
         both = (await proxy.cdr(dialog)).qualities[0]
         assert both.lowest.loss_ppm is not None
+
+
+async def test_retransmitted_bye_counts_no_packets_after_the_end(tmp_path: Path) -> None:
+    """A phone that missed the BYE goes on sending. With those packets, the call would be too short for its codec."""
+    async with proxy_with(tmp_path, delete_delay_s=30) as proxy:
+        dialog = await begin(proxy)
+        await asyncio.sleep(1)
+        proxy.far.deaf_to_bye = 2
+        await proxy.near.bye(dialog)
+        record, _, warnings = build_record(await proxy.cdr(dialog), CarrierProfile(bytes(32)), fresh_salts())
+        assert warnings == []
+        assert CODECS[record.codec].name == "PCMA"
+        assert min(record.packets_sent, record.packets_received) > 0
 
 
 async def test_call_outlives_restarts_of_kamailio_with_a_database(tmp_path: Path) -> None:
