@@ -74,7 +74,6 @@ def test_parsers_survive_fuzzed_inputs() -> None:
     assert done.stdout.count(" inputs\n") == len(TARGETS)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_c_modules_survive_fuzzing_under_sanitizers() -> None:
     command = [str(ROOT / "scripts" / "fuzz"), "--sanitize", "--count", "30"]

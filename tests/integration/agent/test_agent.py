@@ -594,7 +594,6 @@ class AgentProcess:
         return status
 
 
-@pytest.mark.slow
 async def test_killed_under_load_it_loses_nothing_that_it_acknowledged(tmp_path: Path) -> None:
     """Six kills while proxies post and the node fails now and then: each CDR answered 2xx reaches the node."""
     chance = random.Random(9)

@@ -17,7 +17,6 @@ RECORDS = 40_000
 PER_POST = 1_000
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(400)
 async def test_no_record_is_lost_when_the_agent_and_its_workers_are_killed(tmp_path: Path) -> None:
     node = FakeNode(World(tmp_path))

@@ -38,7 +38,6 @@ from tests.integration.settlement.test_settle_run import Carrier, Settling, make
 from tests.ledgerd.rating.days import as_yesterday, date_of, make_day, write_deck
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.skipif(bool(why_no_broker()), reason=why_no_broker()),
     pytest.mark.xdist_group("kafka"),
 ]

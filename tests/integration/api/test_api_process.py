@@ -9,8 +9,6 @@ import time
 import urllib.error
 from pathlib import Path
 
-import pytest
-
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalNode, stop_all
@@ -81,7 +79,6 @@ def test_node_logs_the_start_time_of_a_chain_that_has_not_started(tmp_path: Path
     ]
 
 
-@pytest.mark.slow
 def test_kills_lose_no_cdr_and_count_none_twice(tmp_path: Path) -> None:
     """Killed at any moment while CDRs come in; the proxy sends again what it got no answer to."""
     seed = random.randrange(2**32)

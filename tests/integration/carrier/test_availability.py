@@ -34,8 +34,6 @@ from tests.waiting import WAIT_S
 DAY = TODAY - 2
 API = "/chains/beta/v1"
 
-pytestmark = pytest.mark.slow
-
 
 def commands_of(section):
     return [block.commands for block in blocks_of("docs/operate/availability.md") if block.section == section]

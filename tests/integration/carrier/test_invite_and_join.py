@@ -206,7 +206,6 @@ async def test_the_secret_is_sent_only_to_the_pinned_key(alpha, beta):
     assert inviter.refresh(invitation).guests[0].identity is None
 
 
-@pytest.mark.slow
 def test_documented_commands_create_a_shared_chain_and_admit_a_member(tmp_path, type_on):
     blocks = [block for block in blocks_of("docs/start/join.md") if block.section == "Share a chain"]
     found, admit = (logical_lines(block.commands)[1] for block in blocks)

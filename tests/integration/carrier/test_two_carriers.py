@@ -164,7 +164,6 @@ def test_the_page_has_at_most_twelve_commands_and_writes_no_file():
     assert [command for command in commands if not re.fullmatch(r"ledger[^;|<>$&]+( &)?", command)] == []
 
 
-@pytest.mark.slow
 def test_two_carriers_reach_an_agreed_balance(machines):
     alpha, beta = machines.values()
     midnight = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0) - timedelta(days=2)

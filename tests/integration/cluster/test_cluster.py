@@ -30,7 +30,6 @@ SEEN_SLOTS = 10
 """What the node that was off had seen."""
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_fifty_kills_of_any_node_lose_nothing(tmp_path: Path) -> None:
     """SIGKILL at any moment: every record that a node stored becomes final everywhere; nobody votes or seals twice."""
@@ -85,7 +84,6 @@ def make_past(cluster: Cluster) -> dict[bytes, int]:
     return sent
 
 
-@pytest.mark.slow
 def test_node_1000_blocks_behind_reports_syncing_and_catches_up(tmp_path: Path) -> None:
     """It answers 'syncing' with how far behind it is, then holds all of them."""
     sent: dict[bytes, int] = {}

@@ -8,8 +8,6 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-import pytest
-
 from ledgerd.doctor.examine import examine
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.gather import gather
@@ -72,7 +70,6 @@ def assert_told(node: LocalNode, nodes: list[LocalNode]) -> None:
     assert "vault" in damaged[0].todo
 
 
-@pytest.mark.slow
 def test_damaged_node_recovers_lost_data_from_peers(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "net") as (cluster, nodes):
         damaged, _, _, newcomer = nodes
@@ -103,7 +100,6 @@ def test_damaged_node_recovers_lost_data_from_peers(tmp_path: Path) -> None:
             assert_clean_log(node)
 
 
-@pytest.mark.slow
 def test_syncing_from_the_only_voter_does_not_stall_it(tmp_path: Path) -> None:
     """Its store was damaged before it started; there is nobody else to ask."""
     with running_cluster(tmp_path / "net", asleep=3, producer_count=1) as (cluster, nodes):
@@ -130,7 +126,6 @@ def test_syncing_from_the_only_voter_does_not_stall_it(tmp_path: Path) -> None:
             stop_all([newcomer])
 
 
-@pytest.mark.slow
 def test_damaged_table_is_reported_and_blocks_startup_if_rebuild_is_off(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "net", arguments=("--rebuild", "no")) as (cluster, nodes):
         damaged = nodes[2]

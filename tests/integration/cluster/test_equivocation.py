@@ -50,7 +50,6 @@ def ledgerctl(node: LocalNode, *arguments: str) -> subprocess.CompletedProcess[s
     return run_program("ledgerd.cli.ledgerctl", *arguments, "--url", node.place.url)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("number", "options", "fault"),
     [

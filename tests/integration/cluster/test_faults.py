@@ -117,7 +117,6 @@ def health(node: LocalNode) -> str:
             return json.load(error)["status"]
 
 
-@pytest.mark.slow
 def test_a_full_disk_refuses_records_and_recovers_by_itself(tmp_path: Path) -> None:
     """The node says 507 as long as it lasts, the others go on, and with room it catches up unaided."""
     with ExitStack() as stack:
@@ -314,7 +313,6 @@ def _assert_unaffected(net: Net) -> None:
 # --- Partition ------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_even_partition_stops_finality_and_heals_to_one_chain(tmp_path: Path, loop: Loop) -> None:
     relays = Relays()
     with running_cluster(tmp_path / "net", prepare=lambda c: lead_through(relays, loop, c)) as (cluster, nodes):
@@ -413,7 +411,6 @@ class Lies:
         }
 
 
-@pytest.mark.slow
 def test_a_member_that_lies_is_rejected_banned_and_outvoted(tmp_path: Path, loop: Loop) -> None:
     """Blocks, votes and transactions that do not hold: each is named in the log, and three honest nodes go on."""
     with running_cluster(tmp_path / "net") as (cluster, nodes):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
 from harness.warm_start import run_program
 
 from ledgerd.setup.local_processes import LocalNode
@@ -25,7 +24,6 @@ def audit(node: LocalNode, genesis: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.slow
 def test_node_repairs_damaged_rows_while_running_and_at_startup(tmp_path: Path) -> None:
     """Once while it runs, in its turn and with its votes; then as one that cannot even start."""
     with running_cluster(tmp_path / "net", heartbeat_slots=2) as (cluster, nodes):
@@ -56,7 +54,6 @@ def test_node_repairs_damaged_rows_while_running_and_at_startup(tmp_path: Path) 
         audit(damaged, cluster.genesis_file)
 
 
-@pytest.mark.slow
 def test_a_node_that_joined_by_a_snapshot_does_so_again(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "net", asleep=1, slot_ms=200) as (cluster, nodes):
         feeder = Feeder(cluster)

@@ -181,7 +181,6 @@ def test_an_address_that_a_peer_cannot_dial_is_not_announced(endpoint, peer, is_
     assert announced_endpoint(endpoint, peer) == (endpoint if is_announced else "")
 
 
-@pytest.mark.slow
 def test_three_nodes_that_can_only_dial_out_vote_and_seal(tmp_path):
     """With one of four stopped, every other vote is needed, also after a restart."""
 

@@ -28,8 +28,6 @@ from tests.unpacking import unpack_commit
 FIRST = "4fea4c1"
 """The commit whose program founds the chain."""
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def first_program(tmp_path_factory: pytest.TempPathFactory) -> Path:

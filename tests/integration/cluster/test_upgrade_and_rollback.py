@@ -26,7 +26,7 @@ from tests.integration.cluster_kit import MEMBERS, get, is_final, wait_until  # 
 from tests.integration.documented_commands import blocks_of, logical_lines  # noqa: E402
 from tests.unpacking import install_release  # noqa: E402
 
-RELEASES = "4fea4c1", "33aa0435", "ff634c10"
+RELEASES = {"protocol-1": "4fea4c1", "protocol-2": "33aa0435", "1.0.0": "ff634c10", "1.1.0": "c325b518"}
 """The commits of the earlier releases."""
 CALLER = "+442071838750"
 
@@ -100,8 +100,7 @@ def private_calls(node: Machine, program: Path) -> int:
     return len(re.findall(rb"^[0-9a-f]{32}", found.stdout, re.MULTILINE))
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("commit", RELEASES)
+@pytest.mark.parametrize("commit", RELEASES.values(), ids=RELEASES)
 def test_upgrade_and_rollback_under_load_lose_no_record(commit: str, tmp_path: Path) -> None:
     program = install_release(commit, tmp_path / "program")
     earlier = Release(program)

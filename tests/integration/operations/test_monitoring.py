@@ -224,7 +224,6 @@ class TestWithPromtool:
     def test_prometheus_configuration_is_valid(self) -> None:
         assert "SUCCESS" in self.run("check", "config", "prometheus.yml")
 
-    @pytest.mark.slow
     def test_alerts_fire_where_they_should_and_nowhere_else(self) -> None:
         assert "SUCCESS" in self.run("test", "rules", "alerts-test.yml")
 
@@ -277,7 +276,6 @@ def prometheus(folder: Path, targets: dict[str, list[str]]) -> Iterator[str]:
             process.wait(20)
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(PROMETHEUS is None, reason="prometheus is not installed: Debian package prometheus")
 def test_panels_return_data_from_a_running_network(tmp_path: Path) -> None:
     agents: list[LocalAgent] = []

@@ -404,7 +404,6 @@ def forget_and_verify(folder: Path, cluster: Cluster, vault: Vault, record: tupl
         assert (audit.returncode, audit.stdout.startswith("OK")) == (0, True), audit.stdout + audit.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(150)
 def test_phone_numbers_are_stored_only_in_the_vault_and_can_be_erased(tmp_path: Path) -> None:
     """Then: forgotten, the chain verifies, and what is left is proven."""

@@ -31,7 +31,6 @@ def test_faults_that_need_root_are_skipped() -> None:
     assert {fault.kind for fault in faults} == set(Kind) - AT_DISK
 
 
-@pytest.mark.slow
 def test_a_network_outlasts_a_wave_of_faults(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     options = Options(seed=3, faults=10, minutes=5, nodes=4, slot_ms=1_000, per_wave=10, every_s=0.3, audits=1)
     chaos = Chaos(options, tmp_path, Screen())

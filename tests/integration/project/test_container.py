@@ -41,7 +41,6 @@ def started(environment):
             process.kill()
 
 
-@pytest.mark.slow
 def test_the_first_start_creates_the_carrier_and_later_ones_apply_the_environment(environment):
     assert "LEDGERD_NAME is required" in run("start", environment).stderr
     with started(environment | {"LEDGERD_NAME": "alpha", "LEDGERD_ENDPOINT": "192.0.2.1"}) as carrier:

@@ -19,7 +19,7 @@ RECORDS = 40_000
 DAY_RECORDS = 170_000
 IS_FULL = "LEDGERD_FULL_DAY" in os.environ
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cluster")]
+pytestmark = [pytest.mark.xdist_group("cluster")]
 
 
 @pytest.fixture

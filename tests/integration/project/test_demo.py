@@ -27,7 +27,7 @@ from siplab.programs import PHONE_MODULES, missing_packages  # noqa: E402 - by t
 
 MISSING = missing_packages()
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("carriers")]
+pytestmark = [pytest.mark.xdist_group("carriers")]
 
 
 @pytest.fixture

@@ -25,7 +25,7 @@ SCENARIO = str(ROOT / "scripts" / "demos" / "scenario" / "main.py")
 SECONDS = 400
 """It takes a minute and a half where it has two cores to itself."""
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cluster")]
+pytestmark = [pytest.mark.xdist_group("cluster")]
 
 
 @pytest.fixture

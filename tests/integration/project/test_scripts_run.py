@@ -26,7 +26,7 @@ BENCHMARKS = [
     if module not in {"ceilings", "peers"}
 ]
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("scripts")]
+pytestmark = [pytest.mark.xdist_group("scripts")]
 
 
 @pytest.fixture(scope="module")

@@ -3,7 +3,6 @@
 import re
 
 import msgspec
-import pytest
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.doctor.findings import Level
@@ -14,7 +13,6 @@ from tests.service_kit import kamailio_cdr, serving
 from tests.waiting import WAIT_S
 
 
-@pytest.mark.slow
 def test_metrics_and_doctor_count_from_the_end_of_each_waiting_call(tmp_path):
     # Beta never starts, so there is no agreement, and nothing becomes final.
     alpha = make_carrier(tmp_path, "alpha")

@@ -177,7 +177,6 @@ def test_caller_origin_mismatch_is_reported_as_a_price_difference(tmp_path: Path
         assert (found["why"], found["price_ours"], found["price_theirs"]) == ("origin", "0.0200", "0.2500")
 
 
-@pytest.mark.slow
 def test_calls_before_the_trunk_was_configured_are_reassigned(tmp_path: Path) -> None:
     """With billing terms, and an agent that at first knows no partner."""
     deck = tmp_path / "deck.csv"

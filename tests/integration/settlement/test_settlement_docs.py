@@ -22,7 +22,7 @@ from tests.integration.settlement.test_settle_run import Settling, post_calls
 from tests.ledgerd.rating.days import DAY_MS, Call, write_calls, write_deck
 from tests.manual import read_page
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("carriers"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.xdist_group("carriers"), pytest.mark.timeout(600)]
 
 PAGES = ("settlement", "partners", "disputes", "balances", "settlement-service", "rates", "transit")
 TEXT = "\n".join(read_page(page) for page in PAGES)

@@ -30,7 +30,7 @@ from tests.integration.settlement.test_settle_run import Settling, post_calls
 from tests.ledgerd.rating.days import DAY_MS, Call
 from tests.unpacking import install_release
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.timeout(600)]
 
 TODAY = wall_ms() // DAY_MS
 AGREED, DISPUTED, BUSY = TODAY - 3, TODAY - 2, TODAY - 1

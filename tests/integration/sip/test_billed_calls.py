@@ -120,7 +120,6 @@ async def test_forwarded_call_records_the_new_number_as_callee(tmp_path: Path) -
     assert '"to":"sip:+12025550486@lab.test"' in call.raw
 
 
-@pytest.mark.slow
 async def test_call_without_a_bye_ends_with_its_media(tmp_path: Path) -> None:
     """Not hours later, with the time-out of the dialog. The proxy sends a BYE to both telephones."""
     async with proxy_with(tmp_path, silence_s=40) as proxy:

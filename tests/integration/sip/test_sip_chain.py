@@ -30,7 +30,6 @@ def records_of(node: LocalNode, *, token: str = "") -> list[dict]:
 
 
 @pytest.mark.system
-@pytest.mark.slow
 @needs_programs
 def test_real_calls_are_on_the_chain_with_rtpengines_mos(tmp_path: Path) -> None:
     """Answered, busy, cancelled and without RTCP: each call's record is final on all nodes, MOS as rtpengine said."""

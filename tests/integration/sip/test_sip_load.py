@@ -28,7 +28,6 @@ WAIT_S = 120.0
 
 pytestmark = [
     pytest.mark.system,
-    pytest.mark.slow,
     pytest.mark.xdist_group("cluster"),
     needs_programs,
     pytest.mark.skipif(not is_installed(), reason="Debian package missing: sip-tester"),

@@ -426,7 +426,6 @@ async def test_revoked_link_can_neither_call_nor_be_called(tmp_path: Path) -> No
             assert (thief.invites, dialog.call_id in proxy.far.invites) == ({}, True)
 
 
-@pytest.mark.slow
 async def test_call_of_a_revoked_link_is_ended(tmp_path: Path) -> None:
     async with browsers(tmp_path, 1) as (proxy, node, (anna,)):
         call = call_from(ANNA, ANSWERS)

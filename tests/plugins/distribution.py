@@ -6,12 +6,13 @@ from typing import TYPE_CHECKING
 
 from xdist.scheduler import LoadGroupScheduling
 
+from tests.plugins.tiers import PROCESS_TESTS
+
 if TYPE_CHECKING:
     from xdist.workermanage import WorkerController
 
 SHARE_NOTHING = "tests/simulation/"
 """Tests whose files take longest, and that prepare nothing for each other."""
-USE_SOCKETS = ("tests/integration/", "tests/browser/")
 
 
 class GroupsAndFiles(LoadGroupScheduling):
@@ -35,4 +36,4 @@ class GroupsAndFiles(LoadGroupScheduling):
 
 def _computes(name: str) -> bool:
     """Tell whether a file has no tests of real nodes. Groups all have some."""
-    return name.startswith("tests/") and not name.startswith(USE_SOCKETS)
+    return name.startswith("tests/") and not name.startswith(PROCESS_TESTS)

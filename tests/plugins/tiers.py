@@ -1,0 +1,112 @@
+"""Selects the tests of a tier: ``--tier quick``, ``default`` or ``full``. See CONTRIBUTING.md, "Test tiers"."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from pathlib import Path
+
+import pytest
+from hypothesis import settings
+
+PROCESS_TESTS = ("tests/integration/", "tests/browser/")
+"""The directories whose tests may open sockets and start services."""
+OTHER_THAN_UNIT_TESTS = (*PROCESS_TESTS, "tests/fuzzing/", "tests/simulation/")
+SIMULATIONS = "tests/simulation/test_schedules.py"
+JOURNEYS = (
+    # The README's cluster, audited with ledger-verify.
+    "tests/integration/cluster/test_development_network.py::test_a_record_is_final_on_each_of_three_nodes",
+    # ./scripts/demo: four nodes, of which one is killed and restarted.
+    "tests/integration/project/test_demo.py::test_demo_completes_and_passes_all_checks",
+    # The tutorial: init, invite, join and serve, up to a signed balance.
+    "tests/integration/carrier/test_two_carriers.py::test_two_carriers_reach_an_agreed_balance",
+    # An agent is killed and restarted.
+    "tests/integration/agent/test_agent.py::test_killed_under_load_it_loses_nothing_that_it_acknowledged",
+    # Backup and restore.
+    "tests/integration/carrier/test_losing_and_leaving.py::test_a_destroyed_machine_is_restored_and_reaches_the_same_balance",
+    # The manual's settlement commands: an invoice check, an agreement, a dispute and a balance.
+    "tests/integration/settlement/test_settlement_docs.py::test_the_page_leads_from_two_files_to_a_signed_balance",
+    # An upgrade from the latest release, and back.
+    "tests/integration/cluster/test_upgrade_and_rollback.py::test_upgrade_and_rollback_under_load_lose_no_record[1.1.0]",
+    # A dispute that an arbiter decides.
+    "tests/integration/settlement/test_disputes.py::test_an_arbiter_decides_and_learns_nothing_else",
+)
+"""What users do, through real processes. These need no program other than Python and git."""
+NODE_TESTS = (
+    "tests/integration/api/test_api.py::test_a_record_goes_from_stored_to_final",
+    "tests/integration/api/test_api.py::test_cdrs_of_a_kamailio_are_taken_once",
+    "tests/integration/api/test_api.py::test_a_receipt_is_there_once_the_record_is_final",
+)
+"""A node takes records and CDRs over HTTP, and makes them final."""
+ADDED_TESTS = {"quick": NODE_TESTS, "default": (*NODE_TESTS, *JOURNEYS)}
+"""What a tier runs besides the unit tests and simulations."""
+QUICK_CASES = 3
+"""The number of cases of each parametrised test in the quick tier."""
+QUICK_EXAMPLES = 5
+"""The number of examples of each property in the quick tier."""
+
+
+def is_unit_test(node_id: str) -> bool:
+    return not node_id.startswith(OTHER_THAN_UNIT_TESTS)
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    text = "quick, default or full (the default). If paths are given, only quick leaves any of their tests out."
+    parser.addoption("--tier", choices=["quick", "default", "full"], default="full", help=text)
+
+
+def _added_tests(config: pytest.Config) -> tuple[str, ...] | None:
+    """Return what the tier adds to the unit tests; None for the full tier, or if the user has named paths."""
+    has_paths = config.args_source == pytest.Config.ArgsSource.ARGS
+    return None if has_paths else ADDED_TESTS.get(config.getoption("tier"))
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Leave out the files that a tier does not need: importing them takes seconds."""
+    added = _added_tests(config)
+    if added is None:
+        return None
+    name = collection_path.relative_to(config.rootpath).as_posix() + ("/" if collection_path.is_dir() else "")
+    is_needed = is_unit_test(name) or any(test.startswith(name) for test in (*added, SIMULATIONS))
+    return None if is_needed else True
+
+
+@pytest.hookimpl(tryfirst=True)  # before xdist appends the group to each node id
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    kept, added = items, _added_tests(config)
+    if added is not None:
+        if missing := set(added) - {item.nodeid for item in items}:
+            raise pytest.UsageError(f"tests/plugins/tiers.py lists tests that were not collected: {sorted(missing)}")
+        unit_tests = [item for item in items if is_unit_test(item.nodeid) and not item.get_closest_marker("slow")]
+        simulations = spread_cases([item for item in items if item.nodeid.startswith(SIMULATIONS)], 1)
+        kept = [*unit_tests, *simulations, *(item for item in items if item.nodeid in added)]
+    if config.getoption("tier") == "quick":
+        kept = spread_cases([item for item in kept if not item.get_closest_marker("slow")], QUICK_CASES)
+        for item in kept:
+            _limit_examples(item)
+    chosen = set(kept)
+    config.hook.pytest_deselected(items=[item for item in items if item not in chosen])
+    items[:] = [item for item in items if item in chosen]
+
+
+def spread_cases(items: list[pytest.Item], most: int) -> list[pytest.Item]:
+    """Return at most ``most`` cases of each test, spread over its list."""
+    cases_by_test = defaultdict(list)
+    for item in items:
+        cases_by_test[item.nodeid.partition("[")[0]].append(item)
+    kept = []
+    for cases in cases_by_test.values():
+        count = min(len(cases), most)
+        kept += [cases[place * len(cases) // count] for place in range(count)]
+    return kept
+
+
+def _limit_examples(item: pytest.Item) -> None:
+    """Limit the examples of a property or state machine. A profile would not change those that set their own number."""
+    machine = getattr(item, "cls", None)
+    if hasattr(machine, "settings"):
+        holder, name = machine, "settings"
+    else:
+        holder, name = getattr(item, "function", None), "_hypothesis_internal_use_settings"
+    own = getattr(holder, name, None)
+    if own is not None and own.max_examples > QUICK_EXAMPLES:
+        setattr(holder, name, settings(own, max_examples=QUICK_EXAMPLES))
