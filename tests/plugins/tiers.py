@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
@@ -39,8 +39,13 @@ NODE_TESTS = (
 """A node takes records and CDRs over HTTP, and makes them final."""
 ADDED_TESTS = {"quick": NODE_TESTS, "default": (*NODE_TESTS, *JOURNEYS)}
 """What a tier runs besides the unit tests and simulations."""
-QUICK_CASES = 3
-"""The number of cases of each parametrised test in the quick tier."""
+SAMPLED_WHEN_QUICK = (
+    "tests/ledgerd/file_checks/",
+    "tests/ledgerd/rating/decks/",
+    "tests/ledgerd/audit/reference/",
+    "tests/model/",
+)
+"""Directories in which most tests take over 0.1 s. The quick tier runs one test of each file there."""
 QUICK_EXAMPLES = 5
 """The number of examples of each property in the quick tier."""
 
@@ -76,11 +81,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if added is not None:
         if missing := set(added) - {item.nodeid for item in items}:
             raise pytest.UsageError(f"tests/plugins/tiers.py lists tests that were not collected: {sorted(missing)}")
-        unit_tests = [item for item in items if is_unit_test(item.nodeid) and not item.get_closest_marker("slow")]
-        simulations = spread_cases([item for item in items if item.nodeid.startswith(SIMULATIONS)], 1)
-        kept = [*unit_tests, *simulations, *(item for item in items if item.nodeid in added)]
+        kept = [item for item in _select_unit_tests(items, config.getoption("tier")) if is_unit_test(item.nodeid)]
+        kept += first_cases(item for item in items if item.nodeid.startswith(SIMULATIONS))
+        kept += [item for item in items if item.nodeid in added]
     if config.getoption("tier") == "quick":
-        kept = spread_cases([item for item in kept if not item.get_closest_marker("slow")], QUICK_CASES)
+        kept = first_cases(item for item in kept if not _is_slow(item))
         for item in kept:
             _limit_examples(item)
     chosen = set(kept)
@@ -88,16 +93,24 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items[:] = [item for item in items if item in chosen]
 
 
-def spread_cases(items: list[pytest.Item], most: int) -> list[pytest.Item]:
-    """Return at most ``most`` cases of each test, spread over its list."""
-    cases_by_test = defaultdict(list)
+def _select_unit_tests(items: list[pytest.Item], tier: str) -> list[pytest.Item]:
+    fast = [item for item in items if not _is_slow(item)]
+    if tier == "default":
+        return fast + first_cases(item for item in items if _is_slow(item) and hasattr(item, "callspec"))
+    first_of_file = {item.path: item for item in reversed(fast)}
+    return [item for item in fast if not item.nodeid.startswith(SAMPLED_WHEN_QUICK) or item is first_of_file[item.path]]
+
+
+def _is_slow(item: pytest.Item) -> bool:
+    return item.get_closest_marker("slow") is not None
+
+
+def first_cases(items: Iterable[pytest.Item]) -> list[pytest.Item]:
+    """Return one case of each test."""
+    first = {}
     for item in items:
-        cases_by_test[item.nodeid.partition("[")[0]].append(item)
-    kept = []
-    for cases in cases_by_test.values():
-        count = min(len(cases), most)
-        kept += [cases[place * len(cases) // count] for place in range(count)]
-    return kept
+        first.setdefault(item.nodeid.partition("[")[0], item)
+    return list(first.values())
 
 
 def _limit_examples(item: pytest.Item) -> None:
