@@ -136,5 +136,5 @@ class _RefusedConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Close the connection."""
-        # The transports of uvloop are no subclasses of asyncio's.
-        cast("asyncio.Transport", transport).abort()
+        assert isinstance(transport, asyncio.WriteTransport)
+        transport.abort()

@@ -18,7 +18,11 @@ SWITCH_S: Final = 0.0005
 
 
 def run_main(work: Coroutine[Any, Any, int]) -> int:
-    """Run the main coroutine of this process with fast settings, if possible on uvloop; return its result."""
+    """Run the main coroutine of this process with fast settings; return its result.
+
+    The event loop is asyncio's own. uvloop is faster, but when a connection attempt fails or is cancelled, its socket's
+    descriptor is closed twice (uvloop issue 738). By the second time, the number may belong to a spool or block file.
+    """
     # Threads that build and check records run Python code for long. With this, requests need not wait for them.
     sys.setswitchinterval(SWITCH_S)
     _limit_memory_arenas()
@@ -26,12 +30,7 @@ def run_main(work: Coroutine[Any, Any, int]) -> int:
     # CPU time while a backlog is processed.
     gc.freeze()
     gc.set_threshold(GC_OBJECTS)
-    try:
-        import uvloop
-    except ImportError:
-        return asyncio.run(work)
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        return runner.run(work)
+    return asyncio.run(work)
 
 
 def _limit_memory_arenas() -> None:
