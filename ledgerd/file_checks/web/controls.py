@@ -56,7 +56,13 @@ def _countries() -> list[tuple[str, str]]:
     from phonenumbers import COUNTRY_CODE_TO_REGION_CODE
     from phonenumbers.geodata.locale import LOCALE_DATA
 
-    names = {code: LOCALE_DATA.get(regions[0], {}).get("en") for code, regions in COUNTRY_CODE_TO_REGION_CODE.items()}
+    def english_name(region: str) -> str:
+        translations = LOCALE_DATA.get(region, {})
+        name = translations.get("en", "")
+        # "*aa" means that the name is the same as in the language "aa".
+        return translations[name[1:]] if name.startswith("*") else name
+
+    names = {code: english_name(regions[0]) for code, regions in COUNTRY_CODE_TO_REGION_CODE.items()}
     names[1] = "United States and Canada"
     countries = sorted((name, code) for code, name in names.items() if name)
     return [(NONE, "All numbers are international"), *((str(code), f"{name} (+{code})") for name, code in countries)]

@@ -34,6 +34,13 @@ def test_every_value_in_a_list_is_accepted() -> None:
             assert getattr(choices, setting.field) == value
 
 
+def test_the_values_of_each_list_have_distinct_labels() -> None:
+    lists = {control.field: dict(control.values) for control in page_controls()}
+    assert [field for field, labels in lists.items() if len(set(labels.values())) < len(labels)] == []
+    assert (lists["country"]["49"], lists["country"]["44"]) == ("Germany (+49)", "United Kingdom (+44)")
+    assert [label for label in lists["country"].values() if not label[0].isalpha()] == []
+
+
 def test_every_column_list_is_for_a_known_field() -> None:
     known = {"invoice": INVOICE_COLUMNS, "ours": CALL_COLUMNS, "theirs": CALL_COLUMNS, "price": DECK_COLUMNS}
     assert {(role, field) for role in FIELDS for field in FIELDS[role] if field not in known[role].names} == set()
