@@ -67,12 +67,12 @@ FROM (SELECT *, caller_body IS NOT NULL AND (has_own_keys OR caller_name <> x'')
     FROM (SELECT *,
         iif(coalesce(caller_body, rest_body) IS NULL, x'', name_of(period, caller, has_own_keys)) AS caller_name,
         iif(coalesce(callee_body, rest_body) IS NULL, x'', name_of(period, callee, has_own_keys)) AS callee_name
-        FROM old.record WHERE number > ? ORDER BY number LIMIT {STEP_RECORDS}) LIMIT -1)
+        FROM old.record WHERE number > ? ORDER BY number LIMIT ?) LIMIT -1)
 """  # noqa: S608 - numbers only
 """Copies records. A field whose key is missing is left out, because a crash interrupted its erasure.
 
 ``LIMIT -1`` is necessary: without it, SQLite would call ``name_of`` again wherever its result is used."""
-_PARTIES: Final = f"SELECT period, caller, callee FROM old.record WHERE number > ? ORDER BY number LIMIT {STEP_RECORDS}"  # noqa: S608 - numbers only
+_PARTIES: Final = "SELECT period, caller, callee FROM old.record WHERE number > ? ORDER BY number LIMIT ?"
 """Selects the parties of the records that ``_COPY`` copies next."""
 _KEPT_BACK: Final = """
 INSERT INTO kept_back
@@ -220,8 +220,8 @@ def _copy_records(db: sqlite3.Connection, names: _KeyNames) -> None:
     db.create_function("name_of", 3, names.find, deterministic=True)
     db.execute("CREATE TEMP TABLE by_request AS SELECT number FROM shredding WHERE kind = 'subject'")
     last = 0
-    while names.load(db.execute(_PARTIES, (last,)).fetchall()):
-        db.execute(_COPY, (last,))
+    while names.load(db.execute(_PARTIES, (last, STEP_RECORDS)).fetchall()):
+        db.execute(_COPY, (last, STEP_RECORDS))
         party_index.index_some_missing_records(db)
         (last,) = db.execute("SELECT max(number) FROM record").fetchone()
 
