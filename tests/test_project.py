@@ -240,7 +240,7 @@ def test_relative_markdown_links_and_anchors_resolve() -> None:
     assert broken == []
 
 
-def test_scripts_that_documents_name_exist_and_run() -> None:
+def test_scripts_that_documents_name_exist() -> None:
     mentions = {
         (named(path), script) for path in markdown_files() for script in SCRIPT_MENTION.findall(path.read_text())
     }

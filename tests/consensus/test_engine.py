@@ -455,6 +455,7 @@ def test_old_blocks_do_not_mark_their_producers_as_active(bench: Bench) -> None:
         bench.submit([slot])
         block = bench.run_slot(slot, silent=[4])
         bench.observer.receive_block(block, now_ms=time_of(100)) if block else None
+    assert bench.observer.head.height > 0
     assert bench.observer._heard == {}
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import tracemalloc
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -66,7 +67,19 @@ def test_arbitrary_and_damaged_bytes_raise_only_encoding_errors(kind: type[Wire]
 
 
 @KINDS
-def test_trailing_missing_and_extra_elements_are_refused(kind: type[Wire]) -> None:
+@settings(max_examples=2, deadline=None)
+@given(st.data())
+def test_trailing_missing_and_extra_elements_are_refused(kind: type[Wire], data: st.DataObject) -> None:
+    fields = plain(data.draw(values_of(kind)))
+    good = msgpack.packb(fields)
+    decode(good, kind)
+    for raw in (good + b"\x00", msgpack.packb(fields[:-1]), msgpack.packb([*fields, 0])):
+        with pytest.raises(EncodingError):
+            decode(raw, kind)
+
+
+@KINDS
+def test_empty_truncated_and_non_array_input_is_refused(kind: type[Wire]) -> None:
     least = len(kind.__struct_fields__)
     for raw in (
         b"",
@@ -199,9 +212,22 @@ def test_decode_noncanonical_accepts_an_oversized_array_header() -> None:
 
 
 def test_false_length_allocates_nothing() -> None:
-    for raw in (b"\x99" + bytes(8) + b"\xdd\xff\xff\xff\xff", b"\x92\xc6\xff\xff\xff\xff"):
-        with pytest.raises(EncodingError):
-            decode(raw, Totals)
+    cases: list[tuple[bytes, Any]] = [
+        (b"\x99" + bytes(8) + b"\xdd\xff\xff\xff\xff", Totals),
+        (b"\x92\xc6\xff\xff\xff\xff", Totals),
+        # These types have no maximum length that would refuse the input first.
+        (b"\xdd\x01\x00\x00\x00", list[int]),
+        (b"\xc6\x01\x00\x00\x00", bytes),
+    ]
+    tracemalloc.start()
+    try:
+        for raw, kind in cases:
+            with pytest.raises(EncodingError):
+                decode(raw, kind)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 1 << 20
 
 
 def test_nesting_without_end_is_an_encoding_error() -> None:

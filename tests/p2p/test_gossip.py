@@ -486,6 +486,8 @@ def test_a_block_that_stays_incomplete_is_dropped():
     bench = Bench(A)
     block = block_of([b"\x01" * 32])
     bench.receive(block, A)
+    bench.timer(limits.BLOCK_WAIT_MS - 1)
+    assert bench.receive(block, A) is Verdict.IGNORE
     bench.timer(limits.BLOCK_WAIT_MS)
     assert bench.receive(block, A) is Verdict.ACCEPT
 
@@ -653,8 +655,9 @@ def test_bodies_reach_every_node_of_a_line_topology_once():
 def test_a_ring_gets_each_body_about_once():
     """Two ways round: a body is asked of one announcer only."""
     network = Network(6, links=[(n, (n + 1) % 6) for n in range(6)])
-    network[0].submit(*range(30))
+    ids = network[0].submit(*range(30))
     network.run()
+    assert all(set(network[n].store) == set(ids) for n in range(6))
     assert all(set(network[n].bodies_received.values()) == {1} for n in range(1, 6))
 
 

@@ -382,7 +382,9 @@ def test_block_with_an_unknown_parent_starts_sync_immediately():
     bench.sync.note_unknown_parent(blocks[8], A, now_ms=5)
     assert bench.sends() == [(A, GetHeaders(4, limits.HEADERS_MAX))]
     assert bench.sync.status() == SyncStatus("syncing", 6, 9, 1)
+    # A sender that is not connected is not asked.
     bench.sync.note_unknown_parent(blocks[8], B, now_ms=5)
+    assert (bench.sends(), bench.sync.status()) == ([], SyncStatus("syncing", 6, 9, 1))
 
 
 def test_unknown_parent_on_a_fork_starts_sync_only_at_our_height():

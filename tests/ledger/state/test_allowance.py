@@ -176,6 +176,8 @@ def test_removed_member_leaves_no_usage() -> None:
     """Its last transaction may be in the very block that removes it."""
     usage, tx = BlockUsage(STATE, NOW_MS), letter(1, 1)
     usage.add(tx.envelope, tx.size)
-    state = vote(used(STATE, 1), Proposal(ProposalAction.REMOVE, "dora", 0, [], 0, NOW_MS + 1))
-    without = state.changed({("member", "alba"): None, ("usage", "alba"): None})
+    state = used(STATE, 1)
+    assert list(usage.add_to_state(state).entries_of("usage")) == ["alba"]
+    without = vote(state, Proposal(ProposalAction.REMOVE, "alba", 0, [], 0, NOW_MS + 1))
+    assert "alba" not in without.members
     assert usage.add_to_state(without).entries_of("usage") == {}

@@ -63,9 +63,11 @@ def test_what_leads_from_one_state_to_another(before: dict[str, str], after: dic
     assert changes.keys() == {("range", key) for key in {*before, *after} if before.get(key) != after.get(key)}
 
 
-def test_state_members_are_read_only() -> None:
-    with pytest.raises(TypeError):
-        STATE.members["eve"] = MemberEntry(1)  # type: ignore[index]
+def test_state_mappings_are_read_only() -> None:
+    for state in (STATE, STATE.changed({("member", "zeta"): MemberEntry(1)})):
+        for name in ("members", "keys", "candidates", "delegations", "proposals", "struck", "added"):
+            with pytest.raises(TypeError, match="does not support item assignment"):
+                getattr(state, name)["eve"] = MemberEntry(1)
 
 
 def test_keys_with_roles() -> None:

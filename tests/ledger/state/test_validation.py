@@ -161,9 +161,12 @@ def test_the_longest_and_the_shortest_lifetime_hold() -> None:
 
 def test_a_key_that_is_revoked_or_kept_under_another_id_is_not_used() -> None:
     entry = STATE.keys[SUBMIT_KEY.key_id]
-    revoked = check(GOOD, keys={SUBMIT_KEY.key_id: replace(entry, standing=KeyStatus.REVOKED)})
-    with pytest.raises(UnusableTransaction):
-        check_for_block(revoked, STATE.changed({("key", SUBMIT_KEY.key_id): None}), NOW_MS)
+    revoked = replace(entry, standing=KeyStatus.REVOKED)
+    tx = check(GOOD, keys={SUBMIT_KEY.key_id: revoked})
+    check_for_block(tx, STATE, NOW_MS)
+    for in_state in (revoked, None):
+        with pytest.raises(UnusableTransaction, match="not authorised"):
+            check_for_block(tx, STATE.changed({("key", SUBMIT_KEY.key_id): in_state}), NOW_MS)
     other = KeyEntry("alba", NODE_KEYS["bora"].public_key, Role.SUBMIT, KeyStatus.ACTIVE)
     with pytest.raises(BadSignature):
         check(GOOD, keys={SUBMIT_KEY.key_id: other})

@@ -181,7 +181,7 @@ def test_closed_store_raises_an_error_on_use(make: Callable[[], Store]) -> None:
     uses: list[Callable[[], object]] = [
         lambda: store.write(WriteBatch()),
         lambda: store.get(meta("a")),
-        lambda: store.get(meta("a")),
+        store.view,
         lambda: store.scan(*ALL),
         lambda: store.body(bytes(32)),
         lambda: store.has_body(bytes(32)),
