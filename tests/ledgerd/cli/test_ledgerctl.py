@@ -91,6 +91,7 @@ def test_keygen_writes_nothing_if_the_public_key_file_exists(ctl, tmp_path: Path
     (tmp_path / "node.pub").write_text("mine")
     run = ctl("keygen", tmp_path / "node.pem")
     assert (run.status, [path.name for path in tmp_path.iterdir()]) == (1, ["node.pub"])
+    assert (tmp_path / "node.pub").read_text() == "mine"
 
 
 def test_keygen_refuses_a_private_key_named_as_a_public_one(ctl, tmp_path: Path) -> None:
@@ -133,6 +134,7 @@ def test_key_show_names_the_file_that_holds_no_key(ctl, tmp_path: Path, content:
     run = ctl("key", "show", path)
     assert run.status == 1
     assert run.err.startswith("error: invalid P-256 public key\n")
+    assert f"where: {path}\n" in run.err
 
 
 def test_public_keys_are_read_from_every_form(tmp_path: Path) -> None:

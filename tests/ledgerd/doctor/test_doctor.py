@@ -298,11 +298,12 @@ def test_node_on_a_different_chain_than_expected_is_reported() -> None:
 def test_two_histories_are_reported_first() -> None:
     found = told(
         Answers(
-            four(),
+            four(status={"sync": SyncState("syncing", 40, HEIGHT + 1)}),
             conflicts=[HistoryConflict(("http://a", "http://b"), "two different blocks are final at the same height")],
         )
     )
-    assert [(each.level, each.check, each.about) for each in found] == [(Level.BAD, "chain", "http://a and http://b")]
+    assert [(each.level, each.check) for each in found] == [(Level.BAD, "chain"), (Level.WARN, "sync")]
+    assert found[0].about == "http://a and http://b"
 
 
 # -- finality --------------------------------------------------------------------------------------------------------

@@ -109,6 +109,7 @@ def test_unknown_signers_are_ignored_and_invalid_consents_are_refused() -> None:
 def test_decision_that_cannot_be_next_is_not_kept(decision: Decision) -> None:
     place = Place()
     assert not place.book.add([wanted(decision, 0, 1, 2)])
+    assert (place.book.known, place.book.take_rows()) == ({}, [])
 
 
 def test_one_member_cannot_crowd_out_the_decisions_of_others() -> None:
@@ -153,7 +154,9 @@ def test_node_reports_that_it_does_not_support_a_decision() -> None:
     place = Place(newest=1)
     place.book.add([wanted(FIRST, 0, 1, 2)])
     assert [one.is_able for one in place.book.as_messages()] == [0]
-    assert [one.is_able for one in Place().book.as_messages()] == []
+    newer = Place()
+    newer.book.add([wanted(FIRST, 0, 1, 2)])
+    assert [one.is_able for one in newer.book.as_messages()] == [1]
 
 
 async def keep(place: Place, *some: DecisionConsents) -> bool:

@@ -19,7 +19,13 @@ from ledger.genesis import chain_id_of
 from ledger.rules import record_checks_in_c
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledger.state.state import genesis_state
-from ledger.state.validation import RunningCheck, begin_check, check_without_signature
+from ledger.state.validation import (
+    CheckedTransaction,
+    RunningCheck,
+    begin_check,
+    check_transaction,
+    check_without_signature,
+)
 from ledgerd.node import transaction_checks
 from ledgerd.node.transaction_checks import BYTES_MIN, TransactionChecks
 from tests.ledger.ledger_samples import CHAIN_ID, NOW_MS, STATE, make_genesis, sign_records
@@ -59,8 +65,11 @@ def test_worker_checks_agree_with_direct_checks() -> None:
     assert {check is None or check.finish() is None for check in begun[1:5]} == {True, False}
 
 
-def run_ahead(monkeypatch: pytest.MonkeyPatch, cores: set[int]) -> tuple[list[int], list[int]]:
-    """Check 9 transactions after their checks were started; return which were started, and which are valid."""
+def run_ahead(monkeypatch: pytest.MonkeyPatch, cores: set[int]) -> tuple[list[int], list[int], list[int]]:
+    """Check 9 transactions after their checks were started.
+
+    Return which were started, which were checked at their turn, and which are valid.
+    """
     monkeypatch.setattr(os, "sched_getaffinity", lambda _pid: cores)
     genesis = replace(make_genesis(rules=default_rule_set_pin("lifecycle", 2)), version=2)
     state, checks = genesis_state(genesis), TransactionChecks(genesis)
@@ -73,7 +82,14 @@ def run_ahead(monkeypatch: pytest.MonkeyPatch, cores: set[int]) -> tuple[list[in
         begun.append(raws.index(raw))
         return begin_check(raw, **place)
 
+    at_turn: list[int] = []
+
+    def check_one(raw: bytes, **place: Any) -> CheckedTransaction:
+        at_turn.append(raws.index(raw))
+        return check_transaction(raw, **place)
+
     monkeypatch.setattr(transaction_checks, "begin_check", begin_one)
+    monkeypatch.setattr(transaction_checks, "check_transaction", check_one)
     for _ in range(2):
         checks.start_checks(raws[:6], state.keys.get, state)
     valid = []
@@ -81,15 +97,16 @@ def run_ahead(monkeypatch: pytest.MonkeyPatch, cores: set[int]) -> tuple[list[in
         with suppress(RuleViolation):
             checks.check(raw, state.keys.get, state)
             valid.append(index)
-    return begun, valid
+    return begun, at_turn, valid
 
 
 def test_long_transactions_are_checked_by_workers_before_their_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert run_ahead(monkeypatch, {0, 1}) == ([0, 1, 2, 3, 4, 5], [0, 1, 2, 3, 5, 6, 7, 8])
+    """An invalid one is checked again at its turn, to find the error."""
+    assert run_ahead(monkeypatch, {0, 1}) == ([0, 1, 2, 3, 4, 5], [4, 6, 7, 8], [0, 1, 2, 3, 5, 6, 7, 8])
 
 
 def test_one_core_checks_every_transaction_at_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert run_ahead(monkeypatch, {3}) == ([], [0, 1, 2, 3, 5, 6, 7, 8])
+    assert run_ahead(monkeypatch, {3}) == ([], list(range(9)), [0, 1, 2, 3, 5, 6, 7, 8])
 
 
 def test_batch_check_agrees_with_single_checks() -> None:

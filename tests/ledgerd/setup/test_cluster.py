@@ -28,5 +28,7 @@ def test_added_member_node_is_configured_to_join_the_cluster(tmp_path: Path) -> 
 
 def test_existing_node_home_is_not_overwritten(tmp_path: Path) -> None:
     cluster = make_cluster(tmp_path / "network", ["alpha"], genesis_time_ms=1_000)
+    before = {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
     with pytest.raises(ConfigError, match="Choose a different directory"):
         add_member_node(cluster, "alpha")
+    assert {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()} == before

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import ExitStack
 
 import pytest
 
@@ -32,9 +33,12 @@ def test_copy_excludes_records_stored_after_the_freeze(tmp_path):
 def test_a_vault_closed_meanwhile_fails_the_copy(tmp_path):
     """It wrote to its database as it closed."""
     vault = Vault(tmp_path / "vault", SECRET)
-    with pytest.raises(StoreError), vault.freeze() as opened:
+    with ExitStack() as copying:
+        opened = copying.enter_context(vault.freeze())
         opened()
         vault.close()
+        with pytest.raises(StoreError, match="closed"):
+            copying.close()
 
 
 def test_vault_stays_usable_after_a_failed_copy(tmp_path):

@@ -128,6 +128,7 @@ def test_documents_of_every_platform_can_be_sent_to_workers(pool: WorkerPool) ->
 def test_secret_is_not_in_the_worker_command_line_or_environment(pool: WorkerPool) -> None:
     pool.start()
     wait_ready(pool)
+    assert len(workers()) == 2
     for pid in workers():
         seen = Path(f"/proc/{pid}/cmdline").read_bytes() + Path(f"/proc/{pid}/environ").read_bytes()
         assert SECRET not in seen

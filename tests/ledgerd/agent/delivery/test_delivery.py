@@ -506,7 +506,7 @@ async def test_a_call_that_ends_a_little_in_the_future_waits_for_its_time(tmp_pa
     assert sum(world.counted.values()) == 1
 
 
-async def test_contradictory_records_are_skipped_and_counted(tmp_path: Path) -> None:
+async def test_impossible_mos_is_left_out_of_the_record_and_counted(tmp_path: Path) -> None:
     """A MOS that no codec of this kind reaches: the call is a record all the same, and somebody can see it happen."""
     world = World(tmp_path)
     heard = {"mos_avg_a": "4.9", "loss_avg_a": "0", "jitter_avg_a": "8", "rtt_avg_a": "20", "mos_samples_a": "2"}
@@ -515,6 +515,11 @@ async def test_contradictory_records_are_skipped_and_counted(tmp_path: Path) -> 
         await parts.settle()
         counters = parts.builder.counters
         assert (counters.built, counters.warned, parts.reasons()) == (2, 1, [])
+    records = [
+        decode(item, CallRecord) for tx_id in world.final for item in decode(world.raws[tx_id], Transaction).items
+    ]
+    assert len(records) == 2
+    assert 4_900 not in [record.quality.mean.mos_milli for record in records if record.quality]
 
 
 async def test_an_emergency_call_overtakes_everything_that_waits_and_counts_once(tmp_path: Path) -> None:

@@ -173,6 +173,16 @@ def test_the_order_of_rows_does_not_matter(tmp_path: Path) -> None:
         followed.save(batch, 1_800_000_000 + second)
     followed.close()
     assert len(stored) == len(set(stored)) > 100
+    # An agent that starts looks for late rows at once.
+    followed = TableFollower(table, TABLE, TableProgress(tmp_path / "state", "calls"), begin="start")  # type: ignore[arg-type]
+    for _ in range(1_000):
+        batch = followed.next_batch(1_800_000_100)
+        stored += [row.cells[0] for row in batch.rows]
+        followed.save(batch, 1_800_000_100)
+        if not (batch.rows or batch.has_more or batch.back):
+            break
+    followed.close()
+    assert sorted(map(str, stored)) == sorted(name for name, _ in table.rows.values())
 
 
 def test_late_rows_are_found_in_a_table_that_has_new_rows_at_every_look(

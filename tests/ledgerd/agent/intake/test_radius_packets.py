@@ -71,11 +71,11 @@ def test_a_sender_without_the_secret_is_refused() -> None:
     forged = AcctPacket(packet=signed.RequestPacket(), secret=b"secret", dict=NAMES)
     forged[80] = [bytes(16)]
     forged.message_authenticator = None
-    for data, secret in (
-        (plain, b"other"),
-        (forged.RequestPacket(), b"secret"),
-        (plain[:-1], b"secret"),
-        (b"", b"secret"),
+    for data, secret, reason in (
+        (plain, b"other", "wrong shared secret"),
+        (forged.RequestPacket(), b"secret", "wrong shared secret"),
+        (plain[:-1], b"secret", "malformed request"),
+        (b"", b"secret", "malformed request"),
     ):
-        with pytest.raises(EncodingError):
+        with pytest.raises(EncodingError, match=reason):
             parse_request(data, secret, NAMES, 17)

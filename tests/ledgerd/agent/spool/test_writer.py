@@ -65,8 +65,9 @@ async def test_groups_are_bounded_and_a_cancelled_writer_blocks_no_other(
     await asyncio.sleep(0)
     appends[3].cancel()
     await asyncio.wait(appends)
-    assert [task.cancelled() for task in appends].index(True) == 3
-    assert spool.backlog == 10
+    assert [number for number, task in enumerate(appends) if task.cancelled() or task.exception()] == [3]
+    # Two documents with their headers fit into a group.
+    assert (writer.groups, spool.backlog) == (5, 10)
     await writer.close()
     spool.close()
 

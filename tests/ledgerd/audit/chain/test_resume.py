@@ -242,6 +242,7 @@ def test_key_frame_with_a_changed_minute_is_reported_as_corrupt(parts: Parts, tm
     data = file.read_bytes()
     with ResumeFile(file, parts.genesis) as resume:
         keys = [offset for offset, kind, _ in resume.spill.scan() if kind is SpillFrameType.KEYS]
+    assert keys
     for offset in keys:
         file.write_bytes(data[: offset + 10] + bytes([data[offset + 10] ^ 1]) + data[offset + 11 :])
         with pytest.raises(StoreError, match="the file is corrupt"):

@@ -116,6 +116,7 @@ def test_transient_read_error_fails_only_one_request(monkeypatch: pytest.MonkeyP
     left.append(0)
     assert tree.count_missing_roots(SIZE) == 0
     monkeypatch.undo()
+    assert tree.consistency(21, SIZE) == consistency_of(LEAVES, 21)
     check_proofs(store)
 
 

@@ -144,20 +144,20 @@ async def test_lookup_results_are_cached_briefly(network: Network) -> None:
 
 async def test_unresponsive_carrier_does_not_block_lookups(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     """So do nodes of earlier releases, which do not know the question."""
-    monkeypatch.setattr(user_registrations, "LOOKUP_S", 0.01)
     monkeypatch.setattr(user_registrations, "REGISTER_S", 0.01)
     bravo = network.nodes["bravo-1"]
     network.silent |= {"alfa-1", "alfa-2"}
-    assert await bravo.find(NUMBER) is None
+    assert await bravo.find(NUMBER, wait_s=0.01) is None
     # The next call does not wait again, and an answer that comes late counts.
-    monkeypatch.setattr(user_registrations, "LOOKUP_S", 300)
-    assert await bravo.find(NUMBER) is None
+    again = asyncio.create_task(bravo.find(NUMBER, wait_s=300))
+    await asyncio.sleep(0)
+    assert again.done()
+    assert again.result() is None
     location = Location(ADDRESS, "alfa", network.now_ms + 1_000, 0)
     network.deliver("alfa-1", "bravo-1", FoundUser(NUMBER, location))
     found = await bravo.find(NUMBER)
     assert found is not None
     assert found.address == ADDRESS
-    monkeypatch.setattr(user_registrations, "LOOKUP_S", 0.01)
     with pytest.raises(ServiceDown, match="is not responding"):
         await bravo.register_signed(signed(network, "bravo"))
     network.down |= network.silent
