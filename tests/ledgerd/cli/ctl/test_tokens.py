@@ -91,10 +91,10 @@ def test_a_file_never_grows_beyond_what_a_node_reads(ctl, tmp_path: Path, monkey
     assert ctl("token", "new", "another", "--file", path).status == 0
 
 
-def test_oversized_file_of_an_earlier_release_can_be_repaired(ctl, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(keyfile, "FILE_BYTES_MAX", 200)
+def test_oversized_file_of_an_earlier_release_can_be_repaired(ctl, file: Path) -> None:
+    file.write_bytes(file.read_bytes() + b" " * keyfile.FILE_BYTES_MAX)
     with pytest.raises(ConfigError, match="the tokens file is too large") as caught:
-        read_tokens(file, bytes_max=200)
+        read_tokens(file)
     assert "ledgerctl token revoke NAME" in caught.value.hint
     assert "billing" in ctl("token", "list", "--file", file).out
     assert ctl("token", "revoke", "kamailio-1", "--file", file).status == 0
