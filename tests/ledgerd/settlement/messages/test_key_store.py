@@ -57,6 +57,7 @@ def test_an_agreement_of_keys_that_are_elsewhere_changes_nothing(tmp_path: Path)
     entry = agreed(tmp_path)
     (tmp_path / "alba" / "keys").unlink()
     assert not opened(tmp_path, "alba").update_reference_keys("alba", "bora", entry, CHAIN_ID)
+    assert opened(tmp_path, "alba").read_reference_keys() == []
 
 
 def test_key_file_is_private_and_opens_only_with_its_members_secret(tmp_path: Path) -> None:
