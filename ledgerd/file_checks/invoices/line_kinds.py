@@ -116,3 +116,8 @@ def may_be_inbound(text: str) -> bool:
 def mentions_credit(text: str) -> bool:
     """Return whether a text has a word for a credit or a discount."""
     return bool(_CREDIT.search(text))
+
+
+def names_outbound_calls(text: str) -> bool:
+    """Return whether a text has a word for calls themselves, and not only one for their destinations."""
+    return bool(_OUTBOUND.search(text))
