@@ -6,12 +6,13 @@ Each total is rounded half up, and so is each price of a call unless an agreemen
 from __future__ import annotations
 
 from collections.abc import Sequence
-from decimal import Decimal, InvalidOperation
+from decimal import Decimal
 from itertools import cycle, islice
 from typing import Final
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
+from ledgerd.tables.amounts import parse_cell
 
 RATE_PLACES: Final = 8
 """Decimals of a price per minute in a price list."""
@@ -46,18 +47,18 @@ def format_price(call_units: int) -> str:
 def parse_amount(amount: str, where: str | Setting = AMOUNT) -> int:
     """Return an amount that a user typed, in 10^-4 of the currency. Raises ConfigError.
 
-    The decimal separator may be a point or a comma. where: the setting or key, for errors.
+    The decimal separator may be a point or a comma, but ``1,234`` and ``1.234`` are refused: they have two readings.
+    where: the setting or key, for errors.
     """
-    text = "".join(amount.split())
-    comma, point = text.rfind(","), text.rfind(".")
-    # 1.234,50 and 12,50 have a decimal comma; 1,234 and 1,234.50 have none.
-    is_decimal = comma > point >= 0 or (point < 0 and text.count(",") == 1 and len(text) - comma != 4)
-    text = text.replace(".", "").replace(",", ".") if is_decimal else text.replace(",", "")
-    try:
-        units = Decimal(text).scaleb(CALL_PLACES)
-    except InvalidOperation:
-        units = Decimal("NaN")
-    if not units.is_finite() or units < 0 or units != units.to_integral_value() or units >= 2**63:
+    written = parse_cell(amount)
+    # A currency would be ignored, and might not be the account's.
+    is_bare_number = written is not None and written.number == amount.strip()
+    values = sorted(set(written.readings.values())) if written and is_bare_number else []
+    if len(values) > 1:
+        fraction, whole = values
+        raise ConfigError("ambiguous amount", where=where, expected=f"{whole} or {fraction:.4f}", actual=amount)
+    units = values[0].scaleb(CALL_PLACES) if values else None
+    if units is None or units != units.to_integral_value() or units >= 2**63:
         expected = "a number such as 12.50, with at most four decimal places"
         raise ConfigError("invalid amount", where=where, expected=expected, actual=amount)
     return int(units)

@@ -1,11 +1,23 @@
-"""Reads numbers as invoices write them: ``1.234,56``, ``3 213.08``, ``(12.50)``, ``12.50-`` or ``EUR 12.50``."""
+"""Reads single amounts, such as ``1.234,56``, ``(12.50)`` or ``EUR 12.50``, by the grammar in ``amount_grammar``."""
 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
-from typing import Final
+from typing import Final, NamedTuple
+
+from ledgerd.tables.amount_grammar import (
+    ABBREVIATION_POINT,
+    GROUP_BLANK,
+    NEGATIVE_AFTER,
+    NEGATIVE_BEFORE,
+    UNIT_LETTERS,
+    amount_pattern,
+    find_unit_letters,
+    number_pattern,
+)
 
 CURRENCY: Final = re.compile(
     r"(?<![a-z])(USD|EUR|GBP|CHF|JPY|CNY|INR|AUD|CAD|SEK|NOK|DKK|PLN|CZK|HUF|TRY|ZAR|BRL|MXN|AED)(?![a-z])",
@@ -21,12 +33,7 @@ CURRENCY_SIGNS: Final = {
     "A$": "AUD", "C$": "CAD", "S$": "SGD", "$": "USD", "£": "GBP",
 }  # fmt: skip
 """In the order in which they are looked for: a sign comes before those that it contains."""
-_BLANKS: Final = re.compile(r"(?<=[0-9])[\s'\u2019](?=[0-9]{3}(?![0-9]))")
-_NUMBER: Final = re.compile(r"([^0-9.,]*)([0-9]+(?:[.,][0-9]+)*|[.,][0-9]+)([^0-9]*)")
-_GROUPED: Final = re.compile(r"[0-9]{1,3}(?:([.,])[0-9]{2,3})??(?:([.,])[0-9]{3})+(?:(?!\2)[.,][0-9]+)?")
-_AROUND: Final = re.compile(r"[^\W0-9_]{0,4}[-()€$£¥₹%\s]*")
-"""Matches the text before or after the number of an amount: a sign, brackets and a currency."""
-_LETTER_FOR_DIGIT: Final = re.compile(r"(?<![A-Za-z])[OoIl]+[.,]?[0-9]|[0-9][OoIl]+(?![A-Za-z])")
+_NUMBERS: Final = {separator: re.compile(number_pattern(separator)) for separator in ".,"}
 
 
 def thousands_pattern(separator: str) -> str:
@@ -51,54 +58,53 @@ def is_thousands_separator(numbers: Sequence[str], separator: str) -> bool:
     )
 
 
-def _split_sign(text: str) -> tuple[str, bool]:
-    """Return the number in a cell without sign and currency, and whether it is negative.
+class WrittenAmount(NamedTuple):
+    """What a cell says, before it is known which of its separators is the decimal one."""
 
-    The number is empty if the cell has another text.
-    """
-    found = _NUMBER.fullmatch(_BLANKS.sub("", text.strip().replace("\u2212", "-")))
-    if found is None or _LETTER_FOR_DIGIT.search(text):
-        return "", False
-    before, number, behind = found.groups()
-    if not (_AROUND.fullmatch(before.lstrip("-( ")) and _AROUND.fullmatch(behind.lstrip("-) "))):
-        return "", False
-    if len(re.findall("[.,]", number)) > 1 and not _GROUPED.fullmatch(number):
-        # A date or a version.
-        return "", False
-    # A credit may be in brackets, or have its sign or CR behind it.
-    return number, "-" in before + behind or "(" in before or behind.strip() == "CR"
+    number: str
+    """Without sign, currency and unit."""
+    readings: dict[str, Decimal]
+    """The value by decimal separator. ``1,234`` has two, and ``0,125`` one."""
+    is_percentage: bool
+
+
+def parse_cell(text: str, letters: str = "") -> WrittenAmount | None:
+    """Return the amount in a cell; None if it is none. letters: see ``find_unit_letters``."""
+    match = re.fullmatch(amount_pattern(letters), text.strip())
+    if match is None or re.search(ABBREVIATION_POINT, text):
+        return None
+    before, number, after = match.groups()
+    is_negative = re.search(NEGATIVE_BEFORE, before) or re.search(NEGATIVE_AFTER, after)
+    readings = {}
+    for separator, pattern in _NUMBERS.items():
+        if pattern.fullmatch(number):
+            thousands = "," if separator == "." else "."
+            value = Decimal(re.sub(GROUP_BLANK, "", number).replace(thousands, "").replace(separator, "."))
+            if value.adjusted() < DIGITS_MAX:
+                readings[separator] = -value if is_negative else value
+    return WrittenAmount(number, readings, is_percentage="%" in before + after) if readings else None
 
 
 def detect_decimal_separator(texts: Iterable[str]) -> str:
     """Return the decimal separator of a column, a point or a comma."""
-    numbers = [number for number, _ in map(_split_sign, texts) if number]
-    for number in numbers:
-        marks = re.findall(r"[.,]", number)
-        if len(set(marks)) > 1:
-            return str(marks[-1])
-        if len(marks) > 1:
-            return "." if marks[0] == "," else ","
-    for separator in (",", "."):
-        if any(separator in number and len(number.rpartition(separator)[2]) != 3 for number in numbers):
-            return separator
-    return "." if is_thousands_separator(numbers, ",") else "," if any("," in number for number in numbers) else "."
+    amounts = [amount for text in texts if (amount := parse_cell(text, UNIT_LETTERS))]
+    certain = Counter(next(iter(amount.readings)) for amount in amounts if len(amount.readings) == 1)
+    if certain:
+        return certain.most_common(1)[0][0]
+    numbers = [amount.number for amount in amounts]
+    return "," if any("," in number for number in numbers) and not is_thousands_separator(numbers, ",") else "."
 
 
-def read_amount(text: str, separator: str) -> Decimal | None:
-    """Return the number in a cell, None if it is no amount. separator: the column's decimal separator."""
-    number, is_negative = _split_sign(text)
-    thousands = "," if separator == "." else "."
-    # In a column with decimal commas, 12.50 is not 1250.
-    if (
-        not number
-        or number.count(separator) > 1
-        or re.search(rf"[{thousands}](?![0-9]{{3}}(?![0-9])|[0-9]{{2}},)", number)
-    ):
-        return None
-    value = Decimal(number.replace(thousands, "").replace(separator, "."))
-    if value.adjusted() >= DIGITS_MAX:
-        return None
-    return -value if is_negative else value
+def read_amount(text: str, separator: str, letters: str = "") -> Decimal | None:
+    """Return the number in a cell, even a percentage; None if it has none. separator: the column's decimal one."""
+    amount = parse_cell(text, letters)
+    return None if amount is None else amount.readings.get(separator)
+
+
+def read_amounts(cells: Sequence[str], separator: str) -> list[Decimal | None]:
+    """Return the number in each cell of a column."""
+    letters = find_unit_letters(cells)
+    return [read_amount(cell, separator, letters) for cell in cells]
 
 
 def find_currency(text: str) -> str:

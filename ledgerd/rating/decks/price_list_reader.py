@@ -22,7 +22,6 @@ from ledgerd.rating.decks.increments import (
     read_increment,
 )
 from ledgerd.rating.decks.prefix_ranges import expand_range
-from ledgerd.rating.decks.price_cells import price_sql
 from ledgerd.rating.decks.price_conditions import (
     CALLERS_FROM,
     CONDITION_KINDS,
@@ -32,6 +31,8 @@ from ledgerd.rating.decks.price_conditions import (
 )
 from ledgerd.rating.decks.thousands_separators import single_prefix_pattern
 from ledgerd.rating.money import RATE_PLACES
+from ledgerd.tables.amount_grammar import find_unit_letters
+from ledgerd.tables.amount_sql import amount_sql
 from ledgerd.tables.amounts import CURRENCY_SIGNS
 from ledgerd.tables.column_names import column_hint, normalize_column_name, split_column_name
 from ledgerd.tables.file_reading import ColumnReading
@@ -134,6 +135,7 @@ class PriceListReader:
         self._dates = dates
         self._time_range = time_range
         self._found = candidates
+        self._unit_letters: dict[int, str] = {}
         self.has_surcharge = False
         self._constants = self._find_constant_columns()
         self._country = candidates.get("country", [None])[0]
@@ -365,11 +367,18 @@ class PriceListReader:
 
     # -- amounts ------------------------------------------------------------------------------------------------------
 
+    def _price_sql(self, fact: str) -> str:
+        """Return the SQL of the number in a field's cell; null if it has none."""
+        column = self._found[fact][0]
+        if column not in self._unit_letters:
+            self._unit_letters[column] = find_unit_letters(self._sample_cells(column))
+        return amount_sql(self._column_sql(fact), letters=self._unit_letters[column])
+
     def _amount_sql(self, fact: str) -> str:
         """Return the SQL of an amount in 10^-8 of the currency, from a text with any decimal separator."""
         if fact not in self._found:
             return "CAST(0 AS BIGINT)"
-        wide = f"CAST({price_sql(self._column_sql(fact))} AS DECIMAL(38, {RATE_PLACES}))"
+        wide = f"CAST({self._price_sql(fact)} AS DECIMAL(38, {RATE_PLACES}))"
         factor = 10**RATE_PLACES // (100 if self._unit_of(fact).is_in_cents else 1)
         amount = f"CAST(round({wide} * {factor}) AS BIGINT)"
         return f"coalesce({amount}, 0)" if "fee" in fact else amount
@@ -384,9 +393,9 @@ class PriceListReader:
         facts = {"minimum_charge", "next_rate", *(price.fee for price in self._prices)}
         for fact in sorted((facts | {"surcharge"} if self.has_surcharge else facts) & self._found.keys()):
             cell = self._column_sql(fact)
-            is_unreadable = f"{price_sql(cell)} IS NULL AND regexp_matches({cell}, '[0-9]|^#')"
+            is_unreadable = f"{self._price_sql(fact)} IS NULL AND regexp_matches({cell}, '[0-9]|^#')"
             if fact != "surcharge":
-                is_unreadable = f"({is_unreadable} OR {price_sql(cell)} < 0)"
+                is_unreadable = f"({is_unreadable} OR {self._price_sql(fact)} < 0)"
             is_rate_row = rf"regexp_matches({prefix}, '^\W*[0-9]')"
             self._refuse_cells(fact, f"{is_unreadable} AND {is_rate_row}", "invalid price", "e.g. 0.0042")
 

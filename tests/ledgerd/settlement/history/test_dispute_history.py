@@ -197,7 +197,7 @@ def test_allowed_steps_depend_on_the_stage_and_the_side() -> None:
 
 @pytest.mark.parametrize(
     ("text", "units"),
-    [("12.50", 125_000), ("12,5", 125_000), ("1,234", 12_340_000), ("1.234,50", 12_345_000), ("1 234.5", 12_345_000),
+    [("12.50", 125_000), ("12,5", 125_000), ("0,125", 1_250), ("1.234,50", 12_345_000), ("1 234.5", 12_345_000),
      ("0,0423", 423), ("0", 0), ("1,234,567.89", 12_345_678_900)],
 )  # fmt: skip
 def test_amounts_are_parsed_in_common_number_formats(text: str, units: int) -> None:
