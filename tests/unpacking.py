@@ -37,7 +37,7 @@ def unpack_commit(commit: str, folder: Path, *parts: str) -> Path:
 
 def install_release(commit: str, folder: Path) -> Path:
     """Install an earlier release without its C modules, in an environment that has the libraries of this one."""
-    unpack_commit(commit, folder)
+    unpack_commit(commit, folder, ":!tests", ":!docs")
     venv.create(folder / ".venv", symlinks=True)
     (site,) = folder.glob(".venv/lib/python*/site-packages")
     (site / "release.pth").write_text(f"{folder}\n{sysconfig.get_path('purelib')}\n")

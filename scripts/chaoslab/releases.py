@@ -40,7 +40,7 @@ class Release:
         words = [word for option in options.items() for word in option]
         done = subprocess.run(
             [self._python, "-P", self._command("ledgerctl"), "network", "new", str(directory), *words],
-            env=_environment(),
+            env=release_environment(),
             capture_output=True,
             text=True,
             timeout=FOUND_S,
@@ -57,7 +57,7 @@ class Release:
         """Start its ``ledgerd`` with these arguments."""
         return subprocess.Popen(
             [self._python, "-P", wall_clock.__file__, str(clock), self._command("ledgerd"), *arguments],
-            env=_environment(),
+            env=release_environment(),
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
@@ -77,7 +77,7 @@ class Release:
         return self._format is not None and self._format == _format_of(data)
 
 
-def _environment() -> dict[str, str]:
+def release_environment() -> dict[str, str]:
     """Return ours without what would have another Python find the project of today."""
     return {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "VIRTUAL_ENV"))}
 

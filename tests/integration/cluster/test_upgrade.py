@@ -21,25 +21,33 @@ from ledgerd.audit.chain.verify import verify_chain
 from ledgerd.audit.reference.chain import verify_export
 from ledgerd.runtime.keyfile import read_key
 from ledgerd.setup import founding
+from ledgerd.setup.cluster import ClusterNode
 from ledgerd.setup.local_processes import LocalNode
 from tests.integration.cluster_kit import Feeder, get, is_final, running_cluster, statuses, wait_until, wall_ms
-from tests.unpacking import unpack_commit
+from tests.integration.release_kit import WarmRelease, warm_release
+from tests.unpacking import install_release
 
 FIRST = "4fea4c1"
 """The commit whose program founds the chain."""
 
 
-@pytest.fixture(scope="module")
-def first_program(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a folder with the first program, taken from the history of this repository."""
-    parts = "ledger", "consensus", "p2p", "telephony", "audit", "node"
-    return unpack_commit(FIRST, tmp_path_factory.mktemp("first"), *parts)
+@pytest.fixture
+def first_program(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WarmRelease]:
+    """The first program, taken from the history of this repository."""
+    with warm_release(install_release(FIRST, tmp_path_factory.mktemp("first"))) as release:
+        yield release
 
 
-def first(node: LocalNode, folder: Path) -> LocalNode:
-    """Return the same node, run by the first program."""
-    code = f"import sys; sys.path.insert(0, {str(folder)!r}); from node.cli.ledgerd import main; main()"
-    return LocalNode(node.place, program=("-c", code))
+class FirstNode(LocalNode):
+    """A node that is run by the first program."""
+
+    def __init__(self, place: ClusterNode, release: WarmRelease) -> None:
+        super().__init__(place)
+        self._release = release
+
+    def start(self) -> None:
+        with self.log.open("ab") as log:
+            self.process = self._release.start(["--config", str(self.place.config)], log)
 
 
 class Load:
@@ -67,7 +75,7 @@ class Load:
 
 @pytest.fixture
 def founded(
-    tmp_path: Path, first_program: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, first_program: WarmRelease, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[tuple[Feeder, list[LocalNode], list[LocalNode]]]:
     """Return a chain of four nodes that run the first program, and the same nodes as they are to be."""
     monkeypatch.setattr(founding, "VERSION_NEWEST", 1)
@@ -77,7 +85,7 @@ def founded(
             config = node.place.home / "node.toml"
             lines = config.read_text().splitlines(keepends=True)
             config.write_text("".join(line for line in lines if not line.startswith("certificate_keys")))
-        old = [first(node, first_program) for node in nodes]
+        old = [FirstNode(node.place, first_program) for node in nodes]
         try:
             for node in old:
                 node.start()

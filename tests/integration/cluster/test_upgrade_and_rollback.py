@@ -5,26 +5,23 @@ from __future__ import annotations
 import json
 import re
 import subprocess
-import sys
 import time
 import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from chaoslab.judge import check_promises
+from chaoslab.load import Sender
+from chaoslab.machines import Machine
+from chaoslab.releases import Release
+from harness.warm_start import run_program
 
-ROOT = Path(__file__).parents[3]
-sys.path.insert(0, str(ROOT / "scripts"))
-
-from chaoslab.judge import check_promises  # noqa: E402
-from chaoslab.load import Sender  # noqa: E402
-from chaoslab.machines import Machine  # noqa: E402
-from chaoslab.releases import Release  # noqa: E402
-from harness.warm_start import run_program  # noqa: E402
-
-from ledgerd.setup.local_processes import stop_all  # noqa: E402
-from tests.integration.cluster_kit import MEMBERS, get, is_final, wait_until  # noqa: E402
-from tests.integration.documented_commands import blocks_of, logical_lines  # noqa: E402
-from tests.unpacking import install_release  # noqa: E402
+from ledgerd.setup.local_processes import stop_all
+from tests.integration.cluster_kit import MEMBERS, get, is_final, wait_until
+from tests.integration.documented_commands import blocks_of, logical_lines
+from tests.integration.release_kit import warm_release
+from tests.unpacking import install_release
 
 RELEASES = {"protocol-1": "4fea4c1", "protocol-2": "33aa0435", "1.0.0": "ff634c10", "1.1.0": "c325b518"}
 """The commits of the earlier releases."""
@@ -100,10 +97,19 @@ def private_calls(node: Machine, program: Path) -> int:
     return len(re.findall(rb"^[0-9a-f]{32}", found.stdout, re.MULTILINE))
 
 
-@pytest.mark.parametrize("commit", RELEASES.values(), ids=RELEASES)
-def test_upgrade_and_rollback_under_load_lose_no_record(commit: str, tmp_path: Path) -> None:
-    program = install_release(commit, tmp_path / "program")
-    earlier = Release(program)
+@pytest.fixture(params=RELEASES.values(), ids=RELEASES)
+def program(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    """The folder in which an earlier release is installed."""
+    return install_release(request.param, tmp_path / "program")
+
+
+@pytest.fixture
+def earlier(program: Path) -> Iterator[Release]:
+    with warm_release(program) as release:
+        yield release
+
+
+def test_upgrade_and_rollback_under_load_lose_no_record(program: Path, earlier: Release, tmp_path: Path) -> None:
     cluster = earlier.found(tmp_path / "network", MEMBERS, slot_ms=500, epoch_slots=8)
     nodes = [Machine(place, release=earlier) for place in cluster.nodes]
     senders = [Sender(cluster, member, nodes, seed=member, every_s=0.5) for member in range(2)]
