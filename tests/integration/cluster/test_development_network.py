@@ -1,4 +1,4 @@
-"""Three nodes on the project's own genesis file, started by hand, as the documents say."""
+"""Three nodes on the project's own genesis file, started by hand, as the documents say, and audited."""
 
 from __future__ import annotations
 
@@ -45,3 +45,5 @@ def test_a_record_is_final_on_each_of_three_nodes(terminal: Terminal) -> None:
         assert f"--api 127.0.0.1:{port}" in NODES
         shown = RECORDS.replace("8082", port)
         wait_until(f"the record is final at port {port}", lambda shown=shown: "  alpha  " in terminal.type(shown))
+    verdict = terminal.type("ledger-verify chain http://127.0.0.1:8082 --genesis genesis.json --jobs 1")
+    assert re.search(r"^OK: \d+ blocks?, .*\b1 record", verdict, re.MULTILINE), verdict
