@@ -39,10 +39,11 @@ class Warm(LocalProcess):
 
     def start(self) -> None:
         """See ``LocalProcess.start``."""
-        option, *arguments = self._arguments
-        if option != "-m":
+        first, *rest = self._arguments
+        if first != "-m" and not first.endswith(".py"):
             super().start()
             return
+        arguments = rest if first == "-m" else self._arguments
         with self.log.open("ab") as log:
             self.process = start_program(arguments, log)
 

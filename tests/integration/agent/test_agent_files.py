@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import random
 import signal
-import subprocess
-import sys
 from pathlib import Path
 
 import aiohttp
 import pytest
+from harness.warm_start import run_program
 
 from ledgerd.programs.ledger_agent import running_agent
 from tests.integration.agent.test_agent import ROOT, TOKEN, AgentProcess, FakeNode, cdr, configure, serving
@@ -36,17 +34,9 @@ def names_in(folder: Path) -> list[str]:
 
 
 async def feed(data: bytes, *arguments: str, folder: Path | None = None) -> tuple[int, str, str]:
-    command = [sys.executable, "-m", "ledgerd.cli.agent.agent", "feed", *arguments]
-    process = await asyncio.create_subprocess_exec(
-        *command,
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        env={**os.environ, "PYTHONPATH": str(ROOT)},
-        cwd=folder,
-    )
-    output, errors = await asyncio.wait_for(process.communicate(data), 30)
-    return process.returncode or 0, output.decode(), errors.decode()
+    command = ("ledgerd.cli.agent.agent", "feed", *arguments)
+    done = await asyncio.to_thread(run_program, *command, stdin=data.decode(), folder=folder)
+    return done.returncode, done.stdout, done.stderr
 
 
 async def test_records_from_folder_log_and_feed_reach_the_ledger_once(tmp_path: Path) -> None:

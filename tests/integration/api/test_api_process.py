@@ -67,7 +67,7 @@ def test_node_logs_the_start_time_of_a_chain_that_has_not_started(tmp_path: Path
     cluster = make_cluster(
         tmp_path / "net", ("solo",), genesis_time_ms=4_102_444_800_000, parameters=DEFAULT_PARAMETERS
     )
-    node = LocalNode(cluster.nodes[0])
+    node = WarmNode(cluster.nodes[0])
     try:
         node.start()
         node.wait_ready()

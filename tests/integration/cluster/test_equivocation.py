@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import signal
 import subprocess
-import sys
 import time
 from pathlib import Path
 
@@ -107,7 +106,6 @@ def test_equivocator_refuses_to_run_with_non_local_addresses(tmp_path: Path) -> 
     for name, value in (("endpoint", "ws://chain.example:9090"), ("peers", ["ws://192.0.2.1:9090"])):
         before = place.config.read_text()
         set_option(place, name, value)
-        command = [sys.executable, *EQUIVOCATOR, "--config", str(place.config)]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=30)
+        done = run_program(*EQUIVOCATOR, "--config", place.config)
         assert (done.returncode, "must be on this machine" in done.stderr) == (1, True), done.stderr
         place.config.write_text(before)

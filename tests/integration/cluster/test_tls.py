@@ -8,8 +8,8 @@ import msgspec
 
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import LocalNode, stop_all
-from tests.integration.cluster_kit import MEMBERS, Feeder, is_final, wait_until, wall_ms
+from ledgerd.setup.local_processes import stop_all
+from tests.integration.cluster_kit import MEMBERS, Feeder, WarmNode, is_final, wait_until, wall_ms
 from tests.tls_kit import write_certificate
 
 
@@ -26,7 +26,7 @@ def test_a_cluster_over_tls_makes_records_final(tmp_path: Path) -> None:
         peers = ",".join(f"wss://{other.listen}" for other in cluster.nodes if other is not place)
         endpoint = f"wss://{place.listen}"
         arguments = ["--tls-certificate", str(tls.certificate), "--tls-key", str(tls.key), "--peers", peers]
-        nodes.append(LocalNode(place, [*arguments, "--endpoint", endpoint]))
+        nodes.append(WarmNode(place, [*arguments, "--endpoint", endpoint]))
     try:
         for node in nodes:
             node.start()

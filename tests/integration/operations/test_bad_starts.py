@@ -5,7 +5,6 @@ Every case is a real ``ledgerd`` process, given what an operator might give it.
 
 from __future__ import annotations
 
-import itertools
 import json
 import os
 import shutil
@@ -20,17 +19,18 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from harness.warm_start import run_program
 
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
 from ledger.storage.store import FORMAT_VERSION
 from ledgerd.runtime.keyfile import write_key
 from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
-from ledgerd.setup.local_processes import LocalNode, stop_all
-from tests.integration.cluster_kit import Feeder, is_final, wait_until, wall_ms
+from ledgerd.setup.local_processes import stop_all
+from tests.integration.cluster_kit import Feeder, WarmNode, is_final, wait_until, wall_ms
 from tests.integration.fault_kit import small_disk
 
-# The chain of a stopped node, and the process that starts others, are made once.
+# The chain of a stopped node is made once.
 pytestmark = pytest.mark.xdist_group("bad-starts")
 
 ROOT = Path(__file__).parents[3]
@@ -54,64 +54,16 @@ def place(network: Cluster) -> ClusterNode:
 
 Start = Callable[..., subprocess.CompletedProcess[str]]
 
-FORKER = f"""
-import json, os, signal, sys
-from ledgerd.cli.ledgerd import main
-import ledgerd.programs.ledgerd
-for line in sys.stdin:
-    job = json.loads(line)
-    pid = os.fork()
-    if pid == 0:
-        signal.alarm({SECONDS_MAX})
-        files = [os.open(name, os.O_RDWR | os.O_CREAT, 0o600) for name in (os.devnull, job["stdout"], job["stderr"])]
-        for fd, file in enumerate(files):
-            os.dup2(file, fd)
-        os.chdir(job["cwd"])
-        os.environ.update(job["environment"])
-        sys.argv = ["ledgerd", *job["arguments"]]
-        main()
-        os._exit(99)
-    print(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]), flush=True)
-"""
-"""Starts ``ledgerd`` processes without importing the program anew for each: a tenth of the time."""
-
-
-@pytest.fixture(scope="module")
-def forker() -> Iterator[subprocess.Popen[str]]:
-    """A process that starts others."""
-    inherited = {name: value for name, value in os.environ.items() if not name.startswith("LEDGERD_")}
-    with subprocess.Popen(
-        [sys.executable, "-c", FORKER],
-        env=inherited | {"PYTHONPATH": str(ROOT)},
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-    ) as process:
-        yield process
-        process.communicate()
-
 
 @pytest.fixture
-def start(forker: subprocess.Popen[str], tmp_path: Path) -> Start:
+def start(tmp_path: Path) -> Start:
     """Run ``ledgerd`` until it ends by itself."""
-    numbers = itertools.count()
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith("LEDGERD_")}
 
     def run(*arguments: str | Path, **environment: str) -> subprocess.CompletedProcess[str]:
-        assert forker.stdin is not None
-        assert forker.stdout is not None
-        number = next(numbers)
-        out, err = tmp_path / f"stdout{number}", tmp_path / f"stderr{number}"
-        job = {
-            "arguments": [str(argument) for argument in arguments],
-            "environment": environment,
-            "cwd": str(tmp_path),
-            "stdout": str(out),
-            "stderr": str(err),
-        }
-        forker.stdin.write(json.dumps(job) + "\n")
-        forker.stdin.flush()
-        status = int(forker.stdout.readline())
-        return subprocess.CompletedProcess(job["arguments"], status, out.read_text(), err.read_text())
+        return run_program(
+            "ledgerd.cli.ledgerd", *arguments, environment=inherited | environment, folder=tmp_path, timeout=SECONDS_MAX
+        )
 
     return run
 
@@ -424,7 +376,7 @@ def used() -> Iterator[Cluster]:
     """A chain of one member with some final records, whose node was stopped and started often enough to have tables."""
     with tempfile.TemporaryDirectory() as home:
         cluster = make_cluster(Path(home) / "net", ["solo"], genesis_time_ms=wall_ms())
-        feeder, node = Feeder(cluster), LocalNode(cluster.nodes[0])
+        feeder, node = Feeder(cluster), WarmNode(cluster.nodes[0])
         try:
             for _ in range(2):
                 node.start()
@@ -459,7 +411,7 @@ def test_another_chains_directory(start: Start, used: Cluster, network: Cluster,
 
 
 def test_a_second_process_on_one_directory(start: Start, network: Cluster, place: ClusterNode, tmp_path: Path) -> None:
-    node = LocalNode(place)
+    node = WarmNode(place)
     try:
         node.start()
         node.wait_ready()
