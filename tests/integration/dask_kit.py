@@ -9,17 +9,38 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import NamedTuple
 
 from distributed import Client
 
 WAIT_S = 60.0
 """Longer than a start takes on a busy machine."""
+WORKERS = 2
 
 
-class DaskCluster(NamedTuple):
-    address: str
-    workers: list[subprocess.Popen[bytes]]
+class DaskCluster:
+    """A scheduler and its workers, which end with ``stack``."""
+
+    def __init__(self, stack: ExitStack, directory: Path) -> None:
+        self.address = start_scheduler(stack, directory)
+        self.workers: list[subprocess.Popen[bytes]] = []
+        self._stack, self._directory = stack, directory
+
+    def start_missing_workers(self) -> None:
+        """Start workers until enough are running, and wait until the scheduler knows them."""
+        self.workers = [worker for worker in self.workers if worker.poll() is None]
+        if missing := WORKERS - len(self.workers):
+            options = (
+                "--host",
+                "127.0.0.1",
+                "--nthreads",
+                "1",
+                "--no-nanny",
+                "--local-directory",
+                str(self._directory),
+            )
+            self.workers += [start(self._stack, "dask_worker", self.address, *options) for _ in range(missing)]
+            with Client(self.address, set_as_default=False) as client:
+                client.wait_for_workers(WORKERS, timeout=WAIT_S)
 
 
 def start(stack: ExitStack, module: str, *options: str) -> subprocess.Popen[bytes]:
@@ -43,9 +64,6 @@ def start_scheduler(stack: ExitStack, directory: Path) -> str:
 @contextmanager
 def dask_cluster(directory: Path) -> Iterator[DaskCluster]:
     with ExitStack() as stack:
-        address = start_scheduler(stack, directory)
-        options = ("--host", "127.0.0.1", "--nthreads", "1", "--no-nanny", "--local-directory", str(directory))
-        workers = [start(stack, "dask_worker", address, *options) for _ in range(2)]
-        with Client(address, set_as_default=False) as client:
-            client.wait_for_workers(2, timeout=WAIT_S)
-        yield DaskCluster(address, workers)
+        cluster = DaskCluster(stack, directory)
+        cluster.start_missing_workers()
+        yield cluster

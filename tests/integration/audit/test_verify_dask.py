@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
+from harness.warm_start import run_program
 
 from ledgerd.audit.chain.dask_pool import DaskPool
 from ledgerd.audit.chain.read_ahead import PrecheckBatch
-from tests.integration.audit.test_verify_jobs import WAIT_S, command, genesis_file, verdict
+from tests.integration.audit.test_verify_jobs import command, genesis_file, verdict
 from tests.integration.dask_kit import DaskCluster, dask_cluster, start_scheduler
 from tests.ledgerd.audit.chain.test_verify import CONTENTS, H
 from tests.ledgerd.audit.conftest import data_dir, genesis, original, parts
@@ -21,9 +21,16 @@ __all__ = ["data_dir", "genesis", "genesis_file", "original", "parts"]
 
 
 @pytest.fixture(scope="module")
-def dask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DaskCluster]:
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DaskCluster]:
     with dask_cluster(tmp_path_factory.mktemp("dask")) as cluster:
         yield cluster
+
+
+@pytest.fixture
+def dask(shared_cluster: DaskCluster) -> DaskCluster:
+    """The cluster with both workers, even if an earlier test has killed one."""
+    shared_cluster.start_missing_workers()
+    return shared_cluster
 
 
 @pytest.mark.parametrize("change", [None, "record_contradicts_itself", "signature_flipped"])
@@ -51,7 +58,7 @@ def test_dask_option_reports_its_threads_and_conflicting_options(
         line = command(export, genesis_file, "--dask", dask.address, *options)
         if is_released_form:
             line.remove("chain")
-        return subprocess.run(line, capture_output=True, text=True, timeout=WAIT_S, check=False).stderr
+        return run_program(*line).stderr
 
     assert "2 threads on a Dask cluster" in said()
     assert "--jobs" in said("--jobs", 2)
@@ -64,10 +71,10 @@ def test_missing_scheduler_or_workers_gives_a_clear_error(parts: Parts, genesis_
     with ExitStack() as stack:
         address = start_scheduler(stack, tmp_path)
         line = command(export, genesis_file, "--dask", address)
-        done = subprocess.run(line, capture_output=True, text=True, timeout=WAIT_S, check=False)
+        done = run_program(*line)
         assert done.returncode == 2
         assert "the Dask cluster has no workers" in done.stderr
-    done = subprocess.run(line, capture_output=True, text=True, timeout=WAIT_S, check=False)
+    done = run_program(*line)
     assert done.returncode == 2
     assert "cannot connect to the Dask scheduler" in done.stderr
     assert "Traceback" not in done.stderr
@@ -84,6 +91,7 @@ def test_work_of_a_killed_worker_is_reassigned(parts: Parts, dask: DaskCluster) 
         for number, batch in enumerate(batches):
             if number == len(batches) // 2:
                 dask.workers[0].kill()
+                dask.workers[0].wait()
             while not pool.can_send:
                 pool.collect(wait=True)
             pool.send(batch)

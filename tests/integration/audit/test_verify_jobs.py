@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from harness.warm_start import run_program
 
 from ledger.genesis import Genesis, genesis_to_json
 from tests.ledgerd.audit.chain.test_verify import CONTENTS, H
@@ -27,13 +28,8 @@ WAIT_S = 60.0
 
 
 def command(target: Path, genesis_file: Path, *options: object) -> list[str]:
-    return [
-        sys.executable,
-        "-m",
-        "ledgerd.cli.verify.verify",
-        "chain",
-        *map(str, (target, "--genesis", genesis_file, *options)),
-    ]
+    """Return the arguments of ``python -m`` for an audit."""
+    return ["ledgerd.cli.verify.verify", "chain", *map(str, (target, "--genesis", genesis_file, *options))]
 
 
 @pytest.fixture
@@ -44,9 +40,7 @@ def genesis_file(tmp_path: Path, genesis: Genesis) -> Path:
 
 
 def verdict(target: Path, genesis_file: Path, *options: object) -> tuple[int, str]:
-    done = subprocess.run(
-        command(target, genesis_file, *options), capture_output=True, text=True, timeout=WAIT_S, check=False
-    )
+    done = run_program(*command(target, genesis_file, *options))
     assert "Traceback" not in done.stderr
     return done.returncode, done.stdout
 
@@ -98,7 +92,7 @@ def stalled(original: Parts, genesis_file: Path, tmp_path: Path) -> Iterator[Sta
     pipe = tmp_path / "chain.export"
     os.mkfifo(pipe)
     process = subprocess.Popen(
-        command(pipe, genesis_file, "--jobs", 3, "--resume", tmp_path / "audit.state"),
+        [sys.executable, "-m", *command(pipe, genesis_file, "--jobs", 3, "--resume", tmp_path / "audit.state")],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
@@ -156,12 +150,6 @@ def test_resumed_audit_skips_checked_blocks_and_gives_the_same_verdict(
     export.write_bytes(original.to_export())
     first = verdict(export, genesis_file, "--resume", state)
     assert (first[0], first[1][:12]) == (0, "OK: 14 block")
-    done = subprocess.run(
-        command(export, genesis_file, "--resume", state, "--jobs", 2),
-        capture_output=True,
-        text=True,
-        timeout=WAIT_S,
-        check=False,
-    )
+    done = run_program(*command(export, genesis_file, "--resume", state, "--jobs", 2))
     assert (done.returncode, done.stdout) == first
     assert f"resuming after height 14 from {state}; earlier blocks are not checked again" in done.stderr
