@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import select
 import shlex
 import shutil
 import subprocess
@@ -18,7 +19,7 @@ from typing import Any
 import msgspec
 import pytest
 from harness.synthetic_records import Traffic, generate_records
-from harness.warm_start import run_program
+from harness.warm_start import run_program, start_speaking
 
 from ledger.commitment import make_private_part, party_commitment
 from ledger.readable_json import to_readable
@@ -51,8 +52,9 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalNode]:
 
 @pytest.fixture(scope="module")
 def records() -> list[dict[str, Any]]:
+    """The tests share a node, so each one that submits records takes others from this list."""
     start_ms = time.time_ns() // 1_000_000 - 3_600_000
-    return [to_readable(record) for record in islice(generate_records(Traffic(7, start_ms)), 40)]
+    return [to_readable(record) for record in islice(generate_records(Traffic(7, start_ms)), 80)]
 
 
 def ctl(node: LocalNode, *arguments: object, stdin: str = "", is_json: bool = True) -> Any:
@@ -275,13 +277,15 @@ def verify(node: LocalNode, receipt: Path) -> tuple[int, list[str]]:
 
 
 def test_tail_prints_block_and_finality_events(node: LocalNode, records: list[dict[str, Any]]) -> None:
-    command = [sys.executable, "-m", "ledgerd.cli.ledgerctl", "tail", "--url", node.place.url, "--json"]
-    path = os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH", "")]))
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env={**os.environ, "PYTHONPATH": path}) as tail:
+    with start_speaking("ledgerd.cli.ledgerctl", "tail", "--url", node.place.url, "--json") as tail:
         try:
-            time.sleep(1.0)  # it says nothing until something happens
-            assert run(node, "submit", "-", stdin=json.dumps(records[35])).returncode == 0
             assert tail.stdout
+            # It prints nothing when it has connected, so blocks are made until it reports one.
+            for record in generate_records(Traffic(8, records[0]["setup_ms"])):
+                assert run(node, "submit", "-", stdin=json.dumps(to_readable(record))).returncode == 0
+                if select.select([tail.stdout], [], [], 1)[0]:
+                    break
+            assert run(node, "submit", "-", stdin=json.dumps(records[35])).returncode == 0
             events = [json.loads(tail.stdout.readline()) for _ in range(2)]
         finally:
             tail.terminate()
@@ -313,6 +317,7 @@ def test_follow_verifies_what_is_final(node: LocalNode, handed: list[dict[str, A
 
 
 def test_records_command_filters_and_lists_records(node, records, tmp_path):  # type: ignore[no-untyped-def]
+    records = records[40:]
     file = tmp_path / "records.jsonl"
     file.write_text("".join(json.dumps(record) + "\n" for record in records))
     run(node, "submit", file, "--wait", "final")

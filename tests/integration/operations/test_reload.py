@@ -119,8 +119,12 @@ def test_failed_reload_changes_nothing(node: LocalNode) -> None:
     )
     config.write_text(text)
     other = write_certificate(node.place.home, "third", file="other")
-    other.key.replace(node.place.home / "tls.key")
-    assert "the key does not match the certificate" in hang_up(node)["error"]
+    key = node.place.home / "tls.key"
+    kept = key.rename(key.with_suffix(".kept"))
+    other.key.replace(key)
+    said = hang_up(node)
+    kept.replace(key)
+    assert "the key does not match the certificate" in said["error"]
     assert certificate_of(node) == shown
 
 
