@@ -7,6 +7,7 @@ import ssl
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -57,6 +58,13 @@ def count_of(client: Client) -> int:
     return sum(1 for _ in client.records())
 
 
+def settled_count(node: LocalNode) -> int:
+    """Return how many records count once those that earlier tests left with the node are final."""
+    with Client(node.place.url, node.place.token) as ledger:
+        ledger.wait_for_all(ledger.submit(make_records(1)))
+        return count_of(ledger)
+
+
 def test_submitted_records_become_final_and_have_verifiable_receipts(node: LocalNode, tmp_path: Path) -> None:
     genesis = node.place.home.parent / "genesis.json"
     with Client(node.place.url, node.place.token, genesis=genesis) as ledger:
@@ -78,14 +86,26 @@ def test_submitted_records_become_final_and_have_verifiable_receipts(node: Local
 
 
 def test_each_record_counts_once_when_the_node_is_killed_mid_batch(node: LocalNode) -> None:
-    records = make_records(12_000)
-    with Client(node.place.url, node.place.token) as ledger:
-        before = count_of(ledger)
-        timers = [threading.Timer(1.5, node.kill), threading.Timer(3, node.start)]
-        for timer in timers:
-            timer.start()
-        handed = ledger.submit(records)
-        assert not any(timer.is_alive() for timer in timers)
+    records, before, is_killed = make_records(4_000), settled_count(node), threading.Event()
+
+    def kill_and_restart(delay_s: float) -> None:
+        time.sleep(delay_s)
+        node.kill()
+        is_killed.set()
+        time.sleep(1)
+        node.start()
+
+    def records_around_a_kill() -> Iterator[dict[str, Any]]:
+        """Time the kill by the first request, so that it hits the second or third. The last must follow it."""
+        started_s = time.monotonic()
+        yield from records[:1_500]
+        restarted = pool.submit(kill_and_restart, 0.7 * (time.monotonic() - started_s))
+        yield from records[1_500:3_500]
+        assert is_killed.wait(60), restarted
+        yield from records[3_500:]
+
+    with ThreadPoolExecutor(1) as pool, Client(node.place.url, node.place.token) as ledger:
+        handed = ledger.submit(records_around_a_kill())
         assert [one for one in handed if not one.is_kept] == []
         assert len({(one.tx_id, one.index) for one in handed}) == len(records)
         # What was signed before the kill and not yet noted may be signed again: then it is void once, and counts once.
@@ -119,10 +139,8 @@ def test_events_resume_without_gaps_after_a_node_restart(node: LocalNode) -> Non
 
 
 def test_client_retries_lost_responses_and_overload_without_duplicates(node: LocalNode) -> None:
-    records = make_records(3_000)
+    records, before = make_records(3_000), settled_count(node)
     with relay_to(node.place.url, 429, "lost", "cut", 503, "slow") as relay:
-        with Client(node.place.url) as ledger:
-            before = count_of(ledger)
         with Client(relay.url, node.place.token, timeout_s=0.8) as ledger:
             # The node itself may take longer than that on a busy machine.
             handed = ledger.submit(records[:1])
