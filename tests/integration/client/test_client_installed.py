@@ -23,6 +23,7 @@ __all__ = ["data_dir", "genesis", "original", "parts"]
 PIP = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
 OPTIONS = ["--no-deps", "--no-build-isolation"]
 GIT = ["git", "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
+NOT_INSTALLED = ("tests/", "docs/")
 PROGRAM = """
 import asyncio, sys
 import ledgerd
@@ -36,9 +37,11 @@ with Client("http://127.0.0.1:9", retry_s=0) as ledger:
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The project's files, as a repository."""
+    """The project's files without its tests and manual, as a repository."""
     folder = tmp_path_factory.mktemp("source") / "ledgerd"
     for path in tracked_files():
+        if named(path).startswith(NOT_INSTALLED):
+            continue
         copy = folder / named(path)
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(path, copy)
@@ -49,7 +52,10 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module", params=["wheel", "git"])
 def installed(source: Path, tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Path:
-    """The programs of a fresh environment, which borrows the dependencies of this one but not the project."""
+    """The programs of a fresh environment, which borrows the dependencies of this one but not the project.
+
+    The wheel has the C modules. The installation from git has no compiler, and so must work without them.
+    """
     home = tmp_path_factory.mktemp("environment")
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", home], check=True, timeout=120)
     packages = next(home.glob("lib/python*/site-packages"))
@@ -59,8 +65,8 @@ def installed(source: Path, tmp_path_factory: pytest.TempPathFactory, request: p
         subprocess.run([*PIP, "wheel", *OPTIONS, "--wheel-dir", home / "wheels", source], check=True, timeout=240)
         (wheel,) = (home / "wheels").iterdir()
         what = str(wheel)
-    install = [*PIP, "--python", home / "bin" / "python", "install", *OPTIONS, what]
-    subprocess.run(install, check=True, timeout=240)
+    install = [*PIP, "--python", home / "bin" / "python", "install", *OPTIONS, "--no-compile", what]
+    subprocess.run(install, env=os.environ | {"CC": "false"}, check=True, timeout=240)
     return home / "bin"
 
 
@@ -69,7 +75,8 @@ def run(tmp_path: Path, request: pytest.FixtureRequest) -> Callable[..., subproc
     """Run a command in a folder with modules that must not be imported."""
     for name in ("node", "ledger", "audit", "telephony", "settlement"):
         (tmp_path / f"{name}.py").write_text("raise SystemExit('a module of the user was imported')\n")
-    environment = {name: value for name, value in os.environ.items() if name not in {"PYTHONPATH", "VIRTUAL_ENV"}}
+    unset = {"PYTHONPATH", "VIRTUAL_ENV", "PYTHONDONTWRITEBYTECODE"}
+    environment = {name: value for name, value in os.environ.items() if name not in unset}
 
     def run_command(*command: object) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
