@@ -17,8 +17,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
+from aiokafka import AIOKafkaClient, AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
+from aiokafka.protocol.admin import CreateAclsRequest, DescribeAclsRequest
 
 from ledgerd.setup.free_ports import free_ports
 from tests.tls_kit import write_certificate
@@ -28,6 +29,11 @@ JARS: Final = Path(os.environ.get("KAFKA_JARS", ROOT / ".venv" / "kafka"))
 START_S: Final = 60.0
 USER: Final = "agent"
 PASSWORD: Final = 'a "test" password'
+# The codes of Kafka's protocol for access rules.
+ACL_RESOURCES: Final = {"topic": 2, "group": 3}
+ACL_OPERATIONS: Final = {"Read": 3, "Write": 4}
+ACL_LITERAL: Final = 3
+ACL_ALLOW: Final = 3
 SETTINGS: Final = """
 process.roles=broker,controller
 node.id=1
@@ -46,6 +52,7 @@ offsets.topic.replication.factor=1
 offsets.topic.num.partitions=1
 transaction.state.log.replication.factor=1
 transaction.state.log.min.isr=1
+transaction.state.log.num.partitions=1
 group.initial.rebalance.delay.ms=0
 auto.create.topics.enable=true
 log.cleaner.enable=false
@@ -81,7 +88,10 @@ class Broker:
         subprocess.run([*self._java("64m"), *format_, "--add-scram", login], check=True, capture_output=True)
 
     def _java(self, memory: str) -> list[str]:
-        return ["java", f"-Xmx{memory}", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", str(JARS / "*")]
+        # Most of the CPU time of so short a run goes into loading, verifying and compiling classes.
+        options = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xms64m"]
+        options += ["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"]
+        return ["java", f"-Xmx{memory}", *options, "-cp", str(JARS / "*")]
 
     def start(self) -> None:
         """Start it, and wait until it listens."""
@@ -122,12 +132,21 @@ class Broker:
         )
         return file
 
-    def allow(self, operation: str, **what: str) -> None:
-        """Let the user do something with a ``topic`` or ``group``."""
-        words = ["--add", "--allow-principal", f"User:{USER}", "--operation", operation]
-        words += [word for kind, name in what.items() for word in (f"--{kind}", name)]
-        command = [*self._java("64m"), "kafka.admin.AclCommand", "--bootstrap-server", self.address, *words]
-        subprocess.run(command, check=True, capture_output=True)
+    async def allow(self, operation: str, **what: str) -> None:
+        """Let the user do something with a ``topic`` or ``group``, and wait until the broker knows it."""
+        ((kind, name),) = what.items()
+        rule = (ACL_RESOURCES[kind], name, ACL_LITERAL, f"User:{USER}", "*", ACL_OPERATIONS[operation], ACL_ALLOW)
+        client = AIOKafkaClient(bootstrap_servers=self.address)
+        await client.bootstrap()
+        try:
+            broker = client.get_random_node()
+            ((error, message),) = (await client.send(broker, CreateAclsRequest(*rule))).creation_responses
+            assert not error, message
+            async with asyncio.timeout(START_S):
+                while not (await client.send(broker, DescribeAclsRequest(*rule))).resources:  # noqa: ASYNC110
+                    await asyncio.sleep(0.05)
+        finally:
+            await client.close()
 
     async def make_topic(self, name: str, partitions: int = 1) -> None:
         """Make a topic, and wait until it can be written to."""

@@ -266,14 +266,14 @@ async def test_tls_and_password_login_works_and_refusals_are_explained(broker: B
 
     assert await look(broker.client_file("wrong")) == "the brokers rejected the user name or password"
     assert await look(broker.client_file()) == "the topic does not exist, or this user cannot access it"
-    broker.allow("Read", topic="guarded")
+    await broker.allow("Read", topic="guarded")
     assert await look(broker.client_file()) == "this user is not authorised to join the group allowed"
-    broker.allow("Read", group="allowed")
+    await broker.allow("Read", group="allowed")
     assert (await look(broker.client_file()), taken) == ("", [call])
     producer = Producer(address, broker.client_file())
     with pytest.raises(KafkaRequestFailed, match="this user is not authorised to use the topic"):
         await producer.publish([ProducerMessage(b"key", b"value")])
-    broker.allow("Write", topic="guarded")
+    await broker.allow("Write", topic="guarded")
     assert await producer.publish([ProducerMessage(b"key", b"value")]) == 1
     await producer.close()
     assert await look(None) == "cannot connect to any broker", "it speaks no TLS"
