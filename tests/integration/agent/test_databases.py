@@ -8,11 +8,12 @@ import random
 import signal
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import closing
+from contextlib import chdir, closing
 from dataclasses import asdict
 from datetime import datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from typer.testing import CliRunner
@@ -433,27 +434,34 @@ async def test_each_call_counts_once_despite_kills(
     letters.close()
 
 
+def month_summary(folder: Path, ours: str = "ours.csv") -> dict[str, Any]:
+    """Return the figures of a comparison with a file that has the answered call, as ``ours.csv`` does."""
+    same = f"start,caller,called,seconds\n{DAY:%Y-%m-%dT%H:%M:%SZ},{CALLER},{CALLEE},61\n"
+    for file in ("ours.csv", "theirs.csv"):
+        (folder / file).write_text(same)
+    (folder / "prices.csv").write_text("prefix,rate,currency\n1,0.60,USD\n")
+    words = ["files", "--ours", ours, "--theirs", "theirs.csv", "--period", f"{DAY:%Y-%m}"]
+    with chdir(folder):
+        done = CliRunner().invoke(settle.app, [*words, "--prices", "prices.csv", "--json", "summary.json"])
+    assert done.exit_code == 0, done.output
+    return json.loads((folder / "summary.json").read_text())
+
+
+@pytest.fixture(scope="module")
+def summary_from_csv(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
+    return month_summary(tmp_path_factory.mktemp("month"))
+
+
 @pytest.mark.parametrize("name", ["kamailio", "fusionpbx_pg", "cgrates_pg"])
 def test_month_from_a_database_gives_the_same_totals_as_from_csv(
-    name: str, servers: dict[str, Server], tmp_path: Path
+    name: str, servers: dict[str, Server], summary_from_csv: dict[str, Any], tmp_path: Path
 ) -> None:
     """Seconds and amounts are those of the same calls in a CSV file."""
     (table,) = (table for table in TABLES if table.name == name)
     server = server_of(PostgreSQL if table.is_postgresql else MariaDB, servers)
     server.make_database(f"month_{name}", *table.sql)
-    same = f"start,caller,called,seconds\n{DAY:%Y-%m-%dT%H:%M:%SZ},{CALLER},{CALLEE},61\n"
-    for file in ("ours.csv", "theirs.csv"):
-        (tmp_path / file).write_text(same)
-    (tmp_path / "prices.csv").write_text("prefix,rate,currency\n1,0.60,USD\n")
     options = {"timezone": table.timezone} if table.timezone else {}
-    found = []
-    for ours in (server.address(f"month_{name}", **options), str(tmp_path / "ours.csv")):
-        words = ["files", "--ours", ours, "--theirs", str(tmp_path / "theirs.csv"), "--period", f"{DAY:%Y-%m}"]
-        words += ["--prices", str(tmp_path / "prices.csv"), "--json", str(tmp_path / "summary.json")]
-        done = CliRunner().invoke(settle.app, words)
-        assert done.exit_code == 0, done.output
-        found.append(json.loads((tmp_path / "summary.json").read_text()))
-    database, file = found
+    database, file = month_summary(tmp_path, server.address(f"month_{name}", **options)), summary_from_csv
     for figure in ("matched", "differs", "only_theirs", "seconds_ours", "amount_ours"):
         assert database[figure] == file[figure]
     assert (file["matched"], file["seconds_ours"], file["amount_ours"]) == (1, 61, "0.61")

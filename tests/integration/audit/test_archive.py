@@ -28,7 +28,7 @@ from ledgerd.cli import ledgerctl
 from ledgerd.cli.verify import verify
 from ledgerd.node.block_archiver import BlockArchiver
 from ledgerd.node.store_with_archive import StoreWithArchive
-from tests.integration.api_node import NOW_MS, ApiNode, sign
+from tests.integration.api_node import NOW_MS, SLOT_MS, ApiNode, sign
 from tests.ledgerd.audit.archive.archive_kit import Pieces
 from tests.ledgerd.audit.chains import make_genesis
 
@@ -67,7 +67,9 @@ async def test_archive_files_are_created_once_and_verify_on_their_own(served, tm
     assert (done.exit_code, done.stdout) == (0, "")
     assert "each file holds 1,024 blocks" in done.stderr
     while served.node.engine.final.height < 1_030:
-        await served.node.tick(HEARTBEAT_SLOTS)
+        # Nothing is due between two heartbeats.
+        served.node.now_ms += (HEARTBEAT_SLOTS - 1) * SLOT_MS
+        await served.node.tick()
         # Whoever listens to the node reads what it tells.
         await asyncio.sleep(0)
     done = await served.archive("calls")
