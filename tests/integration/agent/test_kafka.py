@@ -97,6 +97,7 @@ async def test_each_call_counts_once_whoever_is_killed(tmp_path: Path, broker: B
     """Two agents share a topic under load; both, and the broker, are killed; then everything is read once more."""
     await broker.make_topic("cdrs", PARTITIONS)
     await broker.make_topic("final", 2)
+    await broker.make_topic("empty")
     cluster = make_cluster(tmp_path / "cluster", ["alpha"], genesis_time_ms=wall_ms())
     add_agent(cluster, cluster.nodes[0])
     node = WarmNode(cluster.nodes[0], [f"--publish-to=kafka://{broker.address}/final", "--publish-fields=call_id"])
@@ -128,6 +129,10 @@ async def test_each_call_counts_once_whoever_is_killed(tmp_path: Path, broker: B
         one.start()
         await send(300)
         other.kill()
+        # Its spool may hold calls whose offsets it has committed. It delivers them, but leaves the topic to the first.
+        emptying = Agent(cluster, "other", f"kafka://{broker.address}/empty", "emptying")
+        running.append(emptying)
+        emptying.start()
         await send(300)
         # One comes in by the node itself, which therefore has its private fields.
         post(node, "/v1/ingest/kamailio", cdr(sent))
