@@ -45,10 +45,14 @@ def first_violation(
     rule_change: bool = False,
     archiving: bool = False,
     allowances: bool = False,
+    known_seed: int = 0,
 ) -> str:
-    """Return what the first of the fixed seeds that finds something finds."""
+    """Return what the first of the fixed seeds that finds something finds.
+
+    known_seed: is tried first, which saves the search for as long as it exposes the fault. The seed found is printed.
+    """
     slots = LONG_SLOTS if archiving else SLOTS
-    for seed in SEEDS:
+    for seed in sorted(SEEDS, key=lambda seed: seed != known_seed):
         plan = draw_plan(
             seed,
             4,
@@ -87,7 +91,9 @@ def test_sealing_a_decision_beyond_the_allowance_is_detected(monkeypatch: pytest
             return add_decision(self, builder, may_put_into_force)
 
     monkeypatch.setattr(PendingTransactions, "_add_decision", without_allowance)
-    assert re.search("rejects a block of honest .* allowance", first_violation(frozenset(), allowances=True))
+    assert re.search(
+        "rejects a block of honest .* allowance", first_violation(frozenset(), allowances=True, known_seed=9)
+    )
 
 
 def test_removing_rule_v1_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -98,12 +104,12 @@ def test_removing_rule_v1_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_removing_rule_v2_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(VoteGuard, "may_vote", lambda self, link: link.target.height >= self.next_target)
-    assert first_violation(ALL_FAULTS)[:3] == "V2:"
+    assert first_violation(ALL_FAULTS, known_seed=50)[:3] == "V2:"
 
 
 def test_removing_rule_v3_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(VoteGuard, "after_seal", lambda self, _slot: self)
-    assert first_violation(CRASHES)[:3] == "V3:"
+    assert first_violation(CRASHES, known_seed=16)[:3] == "V3:"
 
 
 def test_sending_a_vote_before_storing_it_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -135,7 +141,7 @@ def test_replaying_a_torn_batch_is_detected(monkeypatch: pytest.MonkeyPatch) -> 
         self.write(WriteBatch(torn))
 
     monkeypatch.setattr(SimStore, "recover", replay_what_is_there)
-    assert first_violation(CRASHES) != "nothing found"
+    assert first_violation(CRASHES, known_seed=51) != "nothing found"
 
 
 def test_naive_finality_produces_conflicting_final_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -202,7 +208,7 @@ def test_rule_change_without_quorum_support_is_detected(monkeypatch: pytest.Monk
 
 def test_switching_to_unsupported_rules_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RuleChangeSupport, "may_put_into_force", RuleChangeSupport.has_quorum_for)
-    assert "switches to rules that it does not support" in first_violation(ALL_FAULTS, rule_change=True)
+    assert "switches to rules that it does not support" in first_violation(ALL_FAULTS, rule_change=True, known_seed=5)
 
 
 def test_rule_change_with_too_few_approvals_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -242,7 +248,7 @@ def test_storing_unverified_transactions_from_peers_is_detected(monkeypatch: pyt
         return tx_id if tx_id in wanted else b""
 
     monkeypatch.setattr(PeerFetcher, "id_if_requested_and_valid", id_alone)
-    assert "stores a transaction that no member signed" in first_violation(ALL_FAULTS, archiving=True)
+    assert "stores a transaction that no member signed" in first_violation(ALL_FAULTS, archiving=True, known_seed=16)
 
 
 def test_serving_damaged_transactions_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -256,19 +262,19 @@ def test_unrepaired_damage_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
         return 0
 
     monkeypatch.setattr(SegmentRepair, "repair", leave)
-    assert "damage has not been repaired" in first_violation(ALL_FAULTS, archiving=True)
+    assert "damage has not been repaired" in first_violation(ALL_FAULTS, archiving=True, known_seed=8)
 
 
 def test_accepting_unverified_snapshot_records_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot_records, "verify_day", lambda *_: None)
-    violation = first_violation(frozenset({Fault.BYZANTINE}), archiving=True)
+    violation = first_violation(frozenset({Fault.BYZANTINE}), archiving=True, known_seed=10)
     assert re.search("has a different record index|rejects a block of honest .* already in the chain", violation)
 
 
 def test_voting_immediately_after_a_snapshot_join_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """It does not know what it signed before it lost its disk."""
     monkeypatch.setattr(ArchivingNode, "is_cautious", False)
-    assert first_violation(ALL_FAULTS, archiving=True)[:3] in {"V1:", "V2:", "V3:"}
+    assert first_violation(ALL_FAULTS, archiving=True, known_seed=1)[:3] in {"V1:", "V2:", "V3:"}
 
 
 def test_deleting_transactions_of_recent_blocks_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import multiprocessing
 import re
 from pathlib import Path
 
@@ -30,14 +31,14 @@ def test_multiple_schedules_are_summarised_and_written_as_json(
     jobs: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "figures.json"
-    assert main(["--schedules", "24", "--seed", "7", "--jobs", jobs, "--json", str(file)]) == 0
+    assert main(["--schedules", "12", "--seed", "7", "--jobs", jobs, "--json", str(file)]) == 0
     figures = json.loads(file.read_text())
-    assert (figures["schedules"], figures["violations"], figures["failing_seeds"]) == (24, 0, [])
+    assert (figures["schedules"], figures["violations"], figures["failing_seeds"]) == (12, 0, [])
     assert figures["seconds"] > 0
-    expected = run_seeds(ScheduleSelection(), range(7, 31)).coverage.figures()
+    expected = run_seeds(ScheduleSelection(), range(7, 19)).coverage.figures()
     assert figures["coverage"] == expected
     told = capsys.readouterr()
-    assert "24 schedules in" in told.out
+    assert "12 schedules in" in told.out
     assert "set change completed" in told.out
     assert "of 4 nodes, simple peers" in told.err
 
@@ -48,7 +49,7 @@ def test_failing_seeds_are_listed_and_minimised(
     monkeypatch.setattr(VoteGuard, "after_seal", lambda self, _slot: self)
     monkeypatch.setattr(shrink, "RUNS_MAX", 100)
     options = ["--nodes", "4", "--more", "0", "--peers", "simple", "--faults", "delay,crash"]
-    assert main([*options, "--schedules", "150", "--jobs", "1", "--no-shrink"]) == 1
+    assert main([*options, "--schedules", "30", "--jobs", "1", "--no-shrink"]) == 1
     told = capsys.readouterr()
     failing = re.search(r"failing seeds: (\d+)", told.out)
     assert failing is not None
@@ -80,10 +81,13 @@ def test_interrupt_reports_the_completed_schedules(
 
 
 def test_parallel_run_can_be_closed_after_its_first_result() -> None:
+    others = set(multiprocessing.active_children())
     outcomes = run_many(ScheduleSelection(), range(1_000), 2)
     first = next(outcomes)
-    assert first.coverage.total == schedules.TASK_SEEDS
+    workers = set(multiprocessing.active_children()) - others
     outcomes.close()
+    assert first.coverage.total == schedules.TASK_SEEDS
+    assert [worker.exitcode for worker in workers] == [0, 0]
 
 
 @pytest.mark.parametrize(

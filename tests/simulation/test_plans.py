@@ -22,6 +22,8 @@ from ledgerd.simulator.sim_chain import GENESIS_MS, SLOT_MS
 SEEDS = st.integers(0, 10**9)
 ROW = KeySpace.META.value + b"row"
 OTHER = KeySpace.META.value + b"other"
+LUCKY_SEEDS = (131, 136, 184, 213, 226, 233, 234, 235, 239, 306, 316, 317, 319)
+"""These reach the states that one round of the mix misses. If they cease to, the test searches other seeds."""
 
 
 @given(SEEDS, st.sampled_from(MIX))
@@ -134,9 +136,8 @@ def test_batch_write_is_atomic_across_a_crash(fate: WriteOutcome, kept: tuple[by
 def test_failing_plan_is_minimised(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(VoteGuard, "after_seal", lambda self, _slot: self)
     faults = frozenset({Fault.DELAY, Fault.CRASH})
-    failed = next(
-        report for seed in range(200) if (report := run_plan(draw_plan(seed, 4, faults))).violation is not None
-    )
+    seeds = (16, *range(200))  # the first one is known to expose the fault
+    failed = next(report for seed in seeds if (report := run_plan(draw_plan(seed, 4, faults))).violation is not None)
     shrinker = Shrinker(failed, runs_max=150)
     best = shrinker.run()
     assert best.violation is not None
@@ -197,7 +198,8 @@ def test_plan_beyond_the_fault_tolerance_is_refused() -> None:
 def test_fixed_seeds_reach_every_state() -> None:
     """A simulator that never sees a set change proves nothing about them. Most are seen early; some need luck."""
     coverage, named = Coverage(), {*SIZES, *STATES, *CHANGES}
-    for seed in range(5 * SHARES):
+    seeds = dict.fromkeys([*range(SHARES), *LUCKY_SEEDS, *range(5 * SHARES)])
+    for count, seed in enumerate(seeds, 1):  # noqa: B007 - used after the loop
         report = ScheduleSelection().run(seed)
         assert (seed, report.violation) == (seed, None)
         coverage.add(ScheduleSelection().type_of(seed).name, report.seen)
@@ -205,7 +207,7 @@ def test_fixed_seeds_reach_every_state() -> None:
             break
     assert coverage.schedules.keys() ^ named == set()
     assert coverage.figures()["schedules"] == {name: coverage.schedules[name] for name in [*SIZES, *STATES, *CHANGES]}
-    assert coverage.total == seed + 1 >= 20
+    assert coverage.total == count >= 20
 
 
 def test_an_edited_plan_runs() -> None:

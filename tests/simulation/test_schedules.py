@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import secrets
 from pathlib import Path
 
 import msgspec
@@ -16,8 +15,8 @@ from ledgerd.simulator.schedules import ScheduleSelection
 from ledgerd.simulator.sim_chain import GENESIS_MS, SLOT_MS
 
 PLANS = Path(__file__).parent / "plans"
-FRESH = int(os.environ.get("SIMULATION_SEED") or secrets.randbelow(10**9))
-"""Where the fresh seeds of this run begin; set SIMULATION_SEED to repeat it. A failure names the seed."""
+FRESH = int(os.environ.get("SIMULATION_SEED") or 1_000_000)
+"""The first of the seeds that no other test uses; set SIMULATION_SEED to try others. A failure names the seed."""
 
 
 def outcome(
