@@ -7,7 +7,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -120,10 +120,12 @@ def cpu_s(pid: int) -> float:
 def tree_cpu_s(pid: int) -> float:
     """Return the CPU seconds of a process and of all that it has started, those that ended and were waited for, too."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    children = [
-        int(child) for task in Path(f"/proc/{pid}/task").iterdir() for child in (task / "children").read_text().split()
-    ]
-    return sum(int(ticks) for ticks in fields[11:15]) / _TICKS_PER_S + sum(tree_cpu_s(child) for child in children)
+    total_s = sum(int(ticks) for ticks in fields[11:15]) / _TICKS_PER_S
+    for task in Path(f"/proc/{pid}/task").iterdir():
+        # A thread or a child may end while it is read.
+        with suppress(FileNotFoundError, ProcessLookupError):
+            total_s += sum(tree_cpu_s(int(child)) for child in (task / "children").read_text().split())
+    return total_s
 
 
 def pid_of(node: LocalNode) -> int:

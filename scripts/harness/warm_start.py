@@ -21,7 +21,7 @@ from functools import cache
 from importlib import import_module
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import IO, Any
+from typing import IO, Any, NoReturn
 
 from typer.testing import CliRunner
 
@@ -59,7 +59,10 @@ class Copy(subprocess.Popen[Any]):
         environment: Mapping[str, str] | None = None,
         folder: Path | None = None,
     ) -> None:
-        """arguments: what ``python -m`` would be given. files: open, for its input, output and errors."""
+        """arguments: one of ``PROGRAMS`` and its arguments, or Python's (see ``warm_script``).
+
+        files: open, for its input, output and errors.
+        """
         self.args = list(arguments)
         self.stdin = self.stdout = self.stderr = None
         self.returncode = None  # type: ignore[assignment]
@@ -235,7 +238,7 @@ def main() -> None:
     # So that copies share its memory.
     gc.freeze()
     name, *arguments = serve(socket.socket(fileno=int(sys.argv[1])))
-    if name.endswith(".py"):
+    if name not in programs:
         name, *arguments = run_script([name, *arguments])
     trusts_others = "--ca-file" in arguments or trusted() != trusted_by_all
     if trusts_others and CLOCK not in os.environ:
@@ -249,6 +252,24 @@ def main() -> None:
     program.main()
 
 
+def exit_quickly(status: int) -> NoReturn:
+    """End a copy as Python would, but without freeing every module, which costs more than most commands do."""
+    threading._shutdown()  # type: ignore[attr-defined]  # noqa: SLF001 - as multiprocessing does
+    atexit._run_exitfuncs()  # noqa: SLF001 - likewise
+    try:
+        sys.stdout.flush()
+        sys.stderr.flush()
+    except (OSError, ValueError):
+        sys.exit(status)  # Python reports it
+    os._exit(status)
+
+
 if __name__ == "__main__":
     del sys.path[0]  # this folder
-    main()
+    try:
+        main()
+    except SystemExit as ending:
+        if not isinstance(ending.code, int | None):
+            raise
+        exit_quickly(ending.code or 0)
+    exit_quickly(0)

@@ -113,9 +113,7 @@ def test_two_carriers_settle_their_calls(environment: dict[str, str]) -> None:
 @pytest.mark.system
 @pytest.mark.skipif(bool(MISSING), reason=f"Debian packages missing: {' '.join(MISSING)}")
 def test_calls_demo_shows_each_verdict_and_passes_all_checks(environment: dict[str, str]) -> None:
-    # Its programs run in networks of their own, where copies of a process cannot be put.
-    command = [sys.executable, PROGRAM, "--calls"]
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300, check=False)
+    done = run_program(PROGRAM, "--calls", environment=environment, timeout=300)
     assert (done.stderr, done.returncode) == ("", 0)
     for words in (
         "beta: announced",

@@ -14,6 +14,7 @@ import pytest
 from benchmarks.__main__ import PARTS
 from benchmarks.report import Figure
 from benchmarks.scale import SMOKE_VARIABLE
+from harness.warm_start import run_program
 
 ROOT = Path(__file__).parents[3]
 SCRIPTS = ROOT / "scripts"
@@ -44,6 +45,13 @@ def run(environment, *command):
     return done.stdout
 
 
+def run_warm(environment, *arguments):
+    """Run Python as a copy of a process that has imported the project, and likewise the programs that it starts."""
+    done = run_program(*arguments, environment=environment, folder=ROOT, timeout=600)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
 def test_the_command_prints_and_saves_its_figures(environment, tmp_path):
     full_size = {name: value for name, value in environment.items() if name != SMOKE_VARIABLE}
     output = run(full_size, SCRIPTS / "bench", "ceilings", "--smoke", "--json", tmp_path / "figures.json")
@@ -53,7 +61,7 @@ def test_the_command_prints_and_saves_its_figures(environment, tmp_path):
 
 @pytest.mark.parametrize("module", BENCHMARKS)
 def test_a_benchmark_runs(environment, module):
-    output = run(environment, sys.executable, "-m", "benchmarks", "--child", module)
+    output = run_warm(environment, "-m", "benchmarks", "--child", module)
     assert msgspec.json.decode(output, type=list[Figure])
 
 
@@ -65,7 +73,7 @@ def test_ledger_measurements_of_the_comparison_benchmark_run(environment):
         assert own_systems.measure_one(paths, 2_000)
         assert own_systems.measure_intake()
     """
-    run(environment, sys.executable, "-c", code)
+    run_warm(environment, "-c", code)
 
 
 def test_every_module_of_the_scripts_can_be_imported():
@@ -113,4 +121,4 @@ def test_a_script_prints_its_help(environment, interpreter, name, first_words, o
 
 
 def test_release_library_check_script_runs(environment):
-    run(environment, sys.executable, SCRIPTS / "packaging" / "try_libraries.py")
+    run_warm(environment, SCRIPTS / "packaging" / "try_libraries.py")
