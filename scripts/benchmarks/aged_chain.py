@@ -45,7 +45,7 @@ from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
 RECORDS: Final = scaled(10_000_000, 24_000)
-DISTINCT_RECORDS: Final = scaled(1_000_000, 12_000)
+DISTINCT_RECORDS: Final = scaled(1_000_000, 8_000)
 """Each comes several times, as another call."""
 BLOCK_RECORDS: Final = scaled(4, 1) * BATCH_RECORDS
 MEMBERS: Final = ("aged", "late")

@@ -29,7 +29,7 @@ from ledgerd.audit.chain.verify import verify_chain
 
 ROUNDS: Final = scaled(3, 1)
 CDRS: Final = scaled(100_000, 1_000)
-RECORDS: Final = scaled(200_000, 2_000)
+RECORDS: Final = scaled(200_000, 1_000)
 SINGLE_RECORDS: Final = scaled(30_000, 200)
 CHAIN_S: Final = 60.0
 BLOCK: Final = "import os, sys\nsys.modules[os.environ['WITHOUT_MODULE']] = None\n"
@@ -58,10 +58,11 @@ def _measure(module: str, job: str) -> Figure:
 def _run_apart(job: str, without: str) -> float:
     """Run a job in a process that cannot import a module; return microseconds of CPU time for each record."""
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
+        env = None
         if without:
             Path(directory, "sitecustomize.py").write_text(BLOCK, "ascii")
-        path = os.pathsep.join([directory, *filter(None, [os.environ.get("PYTHONPATH")])])
-        env = {**os.environ, "PYTHONPATH": path, "WITHOUT_MODULE": without}
+            path = os.pathsep.join([directory, *filter(None, [os.environ.get("PYTHONPATH")])])
+            env = {**os.environ, "PYTHONPATH": path, "WITHOUT_MODULE": without}
         command = [sys.executable, "-m", "benchmarks.c_modules", job]
         output = subprocess.run(command, env=env, stdout=subprocess.PIPE, check=True).stdout
     return float(json.loads(output.splitlines()[-1]))
@@ -104,7 +105,7 @@ JOBS: Final[dict[str, Callable[[], float]]] = {
     "transactions": lambda: _run_node(RECORDS, ITEMS_MAX),
     "single records": lambda: _run_node(SINGLE_RECORDS, 1),
     "audit": _audit,
-    "streaming sessions": lambda: measure_streaming(rounds=5),
+    "streaming sessions": lambda: measure_streaming(rounds=scaled(5, 1)),
 }
 """Whole jobs; each returns microseconds of CPU time for one record."""
 MODULES: Final = {

@@ -50,6 +50,7 @@ SETTLE_S: Final = scaled(7.0, 0.5)
 WARM_S: Final = scaled(2.0, 0.2)
 """Until the nodes are as busy as they get."""
 FINAL_S: Final = 20.0
+ANNOUNCEMENTS: Final = scaled(TOTAL_MAX, 2_000)
 MEMBER_SHARE: Final = 4
 NICENESS: Final = -10
 MIB: Final = 1 << 20
@@ -103,7 +104,7 @@ def _figures(calm: Seen, busy: Seen, down: Seen, cpu: float, memory_bytes: int) 
         ),
         Figure(
             "announcements_mb",
-            f"memory of {TOTAL_MAX:,} announcements",
+            f"memory of {ANNOUNCEMENTS:,} announcements",
             memory_bytes / MIB,
             "MB",
             target=1_024,
@@ -266,7 +267,7 @@ def _memory_bytes() -> int:
     """Return what as many announcements take as a node remembers."""
     chance, announcements = random.Random(1), Announcements()  # noqa: S311 - no secret
     before = own_bytes(os.getpid())
-    for number in range(TOTAL_MAX):
+    for number in range(ANNOUNCEMENTS):
         message = CallAnnouncement(
             chance.randbytes(16),
             f"{PREFIXES[0]}{chance.randrange(10**9):09d}",
@@ -275,6 +276,6 @@ def _memory_bytes() -> int:
             number,
         )
         announcements.add(f"carrier-{number % MEMBER_SHARE}", message, now_ms=number * 55 // 1_000)
-    if len(announcements) != TOTAL_MAX:
+    if len(announcements) != ANNOUNCEMENTS:
         raise RuntimeError(f"{len(announcements):,} announcements are remembered")
     return own_bytes(os.getpid()) - before

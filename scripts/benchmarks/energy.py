@@ -25,7 +25,7 @@ RECORDS_PER_S: Final = 200
 """A large wholesale carrier's busiest hour."""
 TOGETHER: Final = 100
 """Records that a carrier's agent signs together at that rate."""
-LOAD_S: Final = scaled(30.0, 2.0)
+LOAD_S: Final = scaled(30.0, 1.0)
 COUNTERS: Final = Path("/sys/class/powercap")
 """Where Linux shows what the processors of many machines count of their energy, in microjoules."""
 
@@ -50,7 +50,7 @@ def run() -> list[Figure]:
         genesis = cluster.genesis
     before_j, began = counted_j(), time.monotonic()
     mined = mine(genesis, transactions, miners=NODES, per_s=RECORDS_PER_S / TOGETHER, seconds=LOAD_S)
-    # In the two seconds of a smoke run, a busy machine may find no block.
+    # In the one second of a smoke run, a busy machine may find no block.
     mined_records = TOGETHER * scaled(mined.transactions, max(mined.transactions, 1))
     counted = _counted(before_j, mined_records, time.monotonic() - began)
     ledger, work = _wh(used_s, load.final_records), _wh(mined.cpu_s, mined_records)

@@ -20,7 +20,7 @@ from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.local_processes import LocalNode
 
 NODES = 4
-LOAD_S = scaled(60.0, 1.0)
+LOAD_S = scaled(60.0, 0.5)
 UNFINAL_RECORDS_MAX = 60_000
 """Submitters beside other measurements pause above this, as an agent would."""
 WINDOW_RECORDS = 150_000

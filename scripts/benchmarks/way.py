@@ -36,7 +36,7 @@ from benchmarks.way_documents import (
 from ledgerd.setup.free_ports import free_ports
 
 CORES: Final = 2
-RECORDS: Final = scaled(600_000, 2_000)
+RECORDS: Final = scaled(600_000, 1_000)
 """Kamailio's; half a minute, of which the last block takes a second or two."""
 OTHER_RECORDS: Final = scaled(30_000, 1_000)
 """Of each other platform."""
