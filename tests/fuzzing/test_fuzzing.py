@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import time
@@ -77,7 +78,9 @@ def test_parsers_survive_fuzzed_inputs() -> None:
 @pytest.mark.timeout(900)
 def test_c_modules_survive_fuzzing_under_sanitizers() -> None:
     command = [str(ROOT / "scripts" / "fuzz"), "--sanitize", "--count", "30"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    # Recording a stack for each allocation is slow, and only adds to the report. Replaying the input shows it.
+    environment = os.environ | {"ASAN_OPTIONS": "malloc_context_size=0"}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     if done.returncode == 2:
         pytest.skip(f"the modules cannot be built here: {done.stderr.strip()[-300:]}")
     assert done.returncode == 0, done.stderr
