@@ -11,7 +11,7 @@ import tomlkit
 
 from ledger.crypto import PrivateKey
 from ledgerd.runtime.keyfile import write_key
-from tests.integration.cluster_kit import Feeder
+from tests.integration.cluster_kit import Feeder, metric, wait_until
 from tests.integration.documented_commands import ROOT
 from tests.integration.typing_desk import CALLER, Desk, cdr_of
 
@@ -100,7 +100,14 @@ def with_cdrs(desk: Desk) -> None:
 
 def without_letters(desk: Desk) -> None:
     """Drop what other sections handed in that cannot be recorded."""
+
+    def count(name: str) -> float:
+        return metric(desk.agent, f"ledger_agent_{name}")
+
+    # A document that waits for the rest of its call stays in the backlog.
+    wait_until("the agent has read all documents", lambda: count("backlog_records") == count("waiting_documents"))
     desk.terminal.type("ledger-agent dead drop --all --spool /var/lib/ledger-agent")
+    wait_until("the agent has no dead letters", lambda: count("dead_letters") == 0)
 
 
 def with_numbers(desk: Desk) -> None:

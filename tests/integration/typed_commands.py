@@ -27,6 +27,7 @@ class Terminal:
 
     Attributes:
         folder: in which commands are typed.
+        programs: folders that come first on PATH.
         variables: of the environment.
         places: further texts of documents, and what is typed instead.
         ports: of documents, and those that are used here.
@@ -34,6 +35,7 @@ class Terminal:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
+        self.programs = [Path(sys.executable).parent]
         self.variables: dict[str, str] = {}
         self.places: dict[str, str] = {}
         self.ports: dict[str, int] = {}
@@ -105,5 +107,5 @@ class Terminal:
         self._started.clear()
 
     def _environment(self) -> Mapping[str, str]:
-        programs = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+        programs = os.pathsep.join([*map(str, self.programs), os.environ["PATH"]])
         return {**os.environ, "PATH": programs, "COLUMNS": "200", **self.variables}

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from harness.warm_commands import warm_commands
 from harness.warm_start import run_program
 from msgspec.structs import replace
 
@@ -86,7 +87,8 @@ class Desk:
             shutil.copytree(self.agent_home.spool, self._home / "spool")
             self.agent.start()
             self.agent.wait_ready()
-            yield
+            with warm_commands() as self._stand_ins:
+                yield
         finally:
             stop_all([self.node, self.agent])
 
@@ -115,6 +117,7 @@ class Desk:
         folder = self._home / str(self._folders)
         folder.mkdir()
         terminal = self.terminal = Terminal(folder)
+        terminal.programs.insert(0, self._stand_ins)
         terminal.ports |= {"8080": self.alpha.api.port, "8090": self.agent_home.listen.port}
         terminal.places |= {"TXID/INDEX": self.place, "TXID/0": self.place, "TXID": self.place.partition("/")[0]}
         terminal.places |= {
