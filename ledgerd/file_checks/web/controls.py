@@ -28,6 +28,7 @@ FIELDS: Final = {
         "prefix": "Prefix", "rate": "Rate", "destination": "Destination", "country": "Country code",
         "fee": "Connection fee", "minimum": "Minimum duration", "increment": "Increment", "valid_from": "Valid from",
         "valid_to": "Valid to", "minimum_charge": "Minimum charge", "surcharge": "Surcharge", "currency": "Currency",
+        "included": "Included seconds",
     },
     "theirs": _CALL_FIELDS | {"charge": "Charge", "billed": "Billed duration"},
 }  # fmt: skip

@@ -9,10 +9,11 @@ from ledgerd.tables.column_names import ColumnVocabulary, name_patterns, parse_c
 _NO_PRICE: Final = r"fee|increment|interval|setup|connect\w*|date|minimum|code|prefix|name|surcharge"
 _NO_RATE: Final = (
     rf"{_NO_PRICE}|buy\w*|next|new|effective|disconnect\w*|plan|id|group|center|class|type|change|country|area|currency|"
-    r"initial|previous|old|inter|intra|interstate|intrastate|indeter\w*|eea|eer|eu|europe|row|invalid|call|rounding|sms"
+    r"initial|previous|old|inter|intra|interstate|intrastate|indeter\w*|eea|eer|eu|europe|row|invalid|call|rounding|sms|"
+    r"base cost"
 )
 _NO_PREFIX: Final = r"orig\w*|source|caller|a|tech|strip|add|prepend|name"
-_NO_SECONDS: Final = r"rate|rates|price|cost|charge|fee|pence|cents?|buy\w*|new|date|id"
+_NO_SECONDS: Final = r"rate|rates|price|cost|charge|fee|pence|cents?|buy\w*|new|date|id|decimals"
 _REGION: Final = r"(?:eea|eer|eu|europe)\b"
 _OUTSIDE: Final = "non|not|outside|extra|ex|out of"
 
@@ -37,6 +38,7 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             preciominuto precioporminuto prezzo prezzominuto tarifa tariffa tarief preco cena stawka цена тариф
         fee: connectionfee setup connectfee connectioncharge connectcharge setupfee setupcharge callsetupfee
             callfee fee fees flagfall surchargepercall ratesurcharge accesscharge startfee setupcost setupprice
+            basecost basecharge basefee
             connectioncost connectcost connectionprice percall pricepercall costpercall ratepercall feepercall
             chargepercall fixedfee fixedcharge initialcharge verbindungsgebuehr verbindungspreis
             verbindungsentgelt fraisdeconnexion fraisdetablissement establecimiento costeestablecimiento
@@ -52,6 +54,8 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             billingblock inc incdur rateincrement recurringincrement chargeperiod billingcycle cycle takt
             taktung incremento palier cadence тарификация 计费周期
         grace: grace gracetime graceperiod graceseconds ratenochargetime nochargetime
+        included: includedseconds includedsec includeseconds includedtime
+        decimals: roundingdecimals roundingprecision decimals decimalplaces precision
         unit: rateunit priceunit rateper priceper per unit units
         valid_from: effectivefrom effective effectivedate effectivedatetime effectivestart validfrom validity
             start effectivedateutc startdate startson from fromdate date activefrom activationdate gueltigab
@@ -60,6 +64,7 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             endson to todate until expiry expires expirydate expirationdate discontinuedate gueltigbis gultigbis
         surcharge: surcharge surchargeperminute surchargepermin originsurcharge toeslag aufschlag
         minimum_charge: minimumcharge mincharge minimumprice minprice minimumcallcharge mincallcharge
+            minimumcost mincost minimumcallcost mincallcost minimumcallprice minimumfee minimalcallcost
         next_rate: nextrate nextprice pricen raten price2 rate2 subsequentrate subsequentprice additionalminute
             additionalminutes additionalrate nextintervalprice nextintervalrate newrate newprice futurerate
             futureprice pendingrate

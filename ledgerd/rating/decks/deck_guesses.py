@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from ledger.texts import Setting, Text
 from ledgerd.rating.decks.deck_columns import NO_COLUMN, ColumnDoubt
 from ledgerd.rating.decks.increments import PER_MINUTE, PER_SECOND, RateUnit, find_stated_increments
-from ledgerd.rating.money import RATE_PLACES
+from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
 from ledgerd.tables.amounts import find_currency
 from ledgerd.tables.guesses import Alternative, Guess
 
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 INCREMENT: Final = "increment"
 STATED_INCREMENT: Final = "increment in the title"
+CALL_ROUNDING: Final = "rounding per call"
 RATE_UNIT: Final = "rate unit"
 DECK_COLUMN: Final = "rate deck column"
 """The subjects of the guesses."""
@@ -62,6 +63,21 @@ def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt]) -> It
         alternatives = (Alternative(other, {"price_columns": dict(doubt.other)}),)
         confirm = {"price_columns": dict(doubt.confirm)}
         yield Guess(DECK_COLUMN, f"{file}: assumed that {doubt.assumed}", alternatives, confirm=confirm)
+
+
+def rounding_guesses(reader: PriceListReader, decimals: Sequence[int]) -> Iterator[Guess]:
+    """Yield a guess if a column says that calls are rounded, which it can do for each row and in either direction."""
+    if coarser := [places for places in decimals if places < CALL_PLACES]:
+        places, file = coarser[0], Path(reader.sheet.name).name
+        yield Guess(
+            CALL_ROUNDING,
+            f"{file}: {reader.column_name('decimals')} is not applied, so calls are rounded to {CALL_PLACES} decimals",
+            (
+                Alternative(f"each call is rounded to {places} decimals", {"call_rounding": str(places)}),
+                Alternative(f"each call is rounded up to {places} decimals", {"call_rounding": f"{places}-up"}),
+            ),
+            confirm={"call_rounding": str(CALL_PLACES)},
+        )
 
 
 def term_guesses(db: DuckDBPyConnection, reader: PriceListReader, terms: DeckTerms, currency: str) -> Iterator[Guess]:

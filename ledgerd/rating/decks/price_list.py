@@ -27,7 +27,13 @@ from ledger.errors import InputError
 from ledger.texts import Setting, Text
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
 from ledgerd.rating.decks.deck_columns import DeckColumns
-from ledgerd.rating.decks.deck_guesses import column_guesses, is_rated_by_lrn, stated_currency, term_guesses
+from ledgerd.rating.decks.deck_guesses import (
+    column_guesses,
+    is_rated_by_lrn,
+    rounding_guesses,
+    stated_currency,
+    term_guesses,
+)
 from ledgerd.rating.decks.increments import CallRounding, find_stated_rounding
 from ledgerd.rating.decks.price_conditions import CALLERS_FROM, ORIGIN, find_eea_or_europe
 from ledgerd.rating.decks.price_list_reader import NO_TERMS, DeckTerms, PriceListReader
@@ -70,6 +76,7 @@ class PriceList:
         guesses: the choices between plausible readings that were made.
         is_by_lrn: the list says that calls are rated by their location routing number.
         has_grace: some calls are free because they are short.
+        has_included: some prices have seconds that are deducted from each call.
         rounding: how the charge of each call is rounded.
         readings: how each file was read.
     """
@@ -84,6 +91,7 @@ class PriceList:
     guesses: tuple[Guess, ...] = ()
     is_by_lrn: bool = False
     has_grace: bool = False
+    has_included: bool = False
     rounding: CallRounding = field(default_factory=CallRounding)
     readings: tuple[FileReading, ...] = ()
 
@@ -110,7 +118,7 @@ def load_price_list(
             open_table(file, DECK_COLUMNS, folder, columns.values()),
             number,
             columns,
-            (dates, time_range, terms or NO_TERMS),
+            _ReaderOptions(dates, time_range, terms or NO_TERMS),
         )
         for number, file in enumerate(as_file_list(files))
     ]
@@ -123,13 +131,15 @@ def load_price_list(
     guesses = [guess for deck in decks for guess in deck.guesses]
     guesses += term_guesses(db, readers[0], terms or NO_TERMS, chosen)
     notes = [*_create_price_list_table(db), *(note for deck in decks for note in deck.notes)]
-    lengths, has_more_terms, has_grace = db.execute("""SELECT list(DISTINCT length ORDER BY length DESC),
-        bool_or(first_rate <> rate OR least IS NOT NULL), bool_or(grace_s > 0) FROM price_list""").fetchall()[0]
+    lengths, has_more_terms, has_grace, has_included = db.execute("""SELECT list(DISTINCT length ORDER BY length DESC),
+        bool_or(first_rate <> rate OR least IS NOT NULL), bool_or(grace_s > 0), bool_or(included_s > 0)
+        FROM price_list""").fetchall()[0]
     conditions = tuple(dict.fromkeys(name for reader in readers for name in reader.conditions))
     stated = next(filter(None, (find_stated_rounding(line) for sheet in sheets for line in sheet.above)), None)
     if terms is None:
         notes += [guess.statement() for guess in guesses]
         notes += ["agreements do not support a grace period, so short calls are also charged"] if has_grace else []
+        notes += ["agreements do not support included seconds, so whole calls are charged"] if has_included else []
         notes += _note_shared_callers(db) if conditions else []
     elif terms.increment and not any(reader.uses_default_increment for reader in readers):
         notes.append(Text(Setting("increment"), " is ignored because the rate deck specifies its own increments"))
@@ -144,6 +154,7 @@ def load_price_list(
         guesses=tuple(guesses),
         is_by_lrn=any(map(is_rated_by_lrn, readers)),
         has_grace=bool(has_grace),
+        has_included=bool(has_included),
         rounding=(terms and terms.rounding) or stated or CallRounding(),
         readings=tuple(deck.reading for deck in decks),
     )
@@ -162,6 +173,14 @@ def _note_shared_callers(db: DuckDBPyConnection) -> list[str]:
     ]
 
 
+class _ReaderOptions(NamedTuple):
+    """The last arguments of ``PriceListReader``."""
+
+    dates: str
+    time_range: Callable[[], tuple[int, int]] | None
+    terms: DeckTerms
+
+
 class _Deck(NamedTuple):
     """One file of a price list, after its rows were loaded."""
 
@@ -176,9 +195,9 @@ def _load_deck(
     sheet: TableFile,
     number: int,
     user_columns: dict[str, str],
-    options: tuple[str, Callable[[], tuple[int, int]] | None, DeckTerms],
+    options: _ReaderOptions,
 ) -> _Deck:
-    """Add a file to the table ``price_list_row``. options: the last arguments of ``PriceListReader``."""
+    """Add a file to the table ``price_list_row``."""
     sample = db.execute(f"FROM {sheet.rows_sql()} LIMIT {SAMPLE_ROWS}").fetchall()
     rows = [[(cell or "").strip() for cell in row] for row in sample if any(row)]
     if not rows:
@@ -196,6 +215,7 @@ def _load_deck(
     counted, row_notes = _account_for_rows(db, reader, number, used)
     remarks = (*sheet.describe_parts(), counted)
     reading = FileReading("price", Path(sheet.name).name, sheet.names, reader.describe_columns(), remarks)
+    decimals = [] if options.terms.rounding else reader.rounding_decimals()
     db.execute("DROP TABLE price_list_text")
     unused, accounted = UnusedTerms(reader, user_columns), reader.used_columns() | columns.doubted
     doubts = dict(unused.column_guesses(rows, accounted))
@@ -205,6 +225,7 @@ def _load_deck(
     claimed = {found[0] for field, found in columns.candidates.items() if field not in {"origin", "status"}}
     comments = unused.read_comments(db, rows, claimed | columns.doubted | doubts.keys())
     guesses = [*column_guesses(reader, columns.doubts), *doubts.values(), *unused.note_guesses(seconds, comments)]
+    guesses += rounding_guesses(reader, decimals)
     return _Deck(reader, reading, guesses, notes)
 
 
@@ -301,7 +322,7 @@ def _check_prices(db: DuckDBPyConnection, sheets: Sequence[TableFile]) -> None:
     twice = db.execute("""
         SELECT prefix, list(line ORDER BY line), list(DISTINCT rate_text), part FROM price_list_row
         GROUP BY prefix, from_ms, condition, part
-        HAVING count(DISTINCT (rate, fee, minimum_s, increment_s, grace_s, first_rate, least)) > 1
+        HAVING count(DISTINCT (rate, fee, minimum_s, increment_s, grace_s, included_s, first_rate, least)) > 1
         ORDER BY min(line) LIMIT 1""").fetchone()
     if twice is not None:
         lines = ", ".join(map(str, twice[1][:ROWS_NAMED_MAX]))
@@ -336,7 +357,7 @@ def _create_price_list_table(db: DuckDBPyConnection) -> tuple[str, ...]:
         CREATE TABLE price_list AS {spans}
         SELECT prefix, CAST(length(prefix) AS INTEGER) AS length, from_ms, least(until_ms, next_ms) AS until_ms,
             rate, fee, minimum_s, increment_s, coalesce(trim(destination), '') AS destination,
-            first_rate, least, condition, grace_s
+            first_rate, least, condition, grace_s, included_s
         FROM spans WHERE least(until_ms, next_ms) > from_ms
     """)
     if is_simple:

@@ -72,9 +72,10 @@ _STATES_UNIT: Final = re.compile(
 )
 """Finds a line above the table that states the unit of the rates, and not how calls are billed."""
 _IN_MINUTES: Final = re.compile(r"\((?:in )?min\w*\.?\)|\bminutes\b", re.IGNORECASE)
+_SINGLE_TERMS: Final = frozenset({"fee", "minimum_charge", "included"})
 _DESCRIBED_FIELDS: Final = (
-    "country", "destination", "fee", "minimum_charge", "minimum", "increment", "grace", "surcharge", "valid_from",
-    "valid_to", "status",
+    "country", "destination", "fee", "minimum_charge", "minimum", "increment", "grace", "included", "surcharge",
+    "valid_from", "valid_to", "status",
 )  # fmt: skip
 
 
@@ -164,8 +165,8 @@ class PriceListReader:
             *(name for kind in CONDITION_KINDS for name in kind),
         }
         places = {self._found[fact][0] for fact in facts if fact in self._found}
-        # Of several fees, only the first is charged.
-        places |= {place for fact in others for place in self._found[fact][: 1 if fact == "fee" else None]}
+        # Of several columns for one of these terms, only the first is applied.
+        places |= {place for fact in others for place in self._found[fact][: 1 if fact in _SINGLE_TERMS else None]}
         return places | self._surcharge_columns()
 
     def _surcharge_columns(self) -> set[int]:
@@ -205,6 +206,11 @@ class PriceListReader:
             self.has_surcharge = True
             return [PriceColumns("rate"), PriceColumns("rate", "outside"), PriceColumns("rate", "no_number")]
         return [PriceColumns("rate")]
+
+    def rounding_decimals(self) -> list[int]:
+        """Return the different numbers of decimals to which rows say that a call's charge is rounded."""
+        cells = self._sample_cells(self._found["decimals"][0]) if "decimals" in self._found else []
+        return sorted({int(cell) for cell in cells if re.fullmatch("[0-9]{1,2}", cell)})
 
     def _sample_cells(self, column: int) -> list[str]:
         rows = self._db.execute(
@@ -284,6 +290,7 @@ class PriceListReader:
             trim({self._column_sql(price.rate)}) AS rate_text, {is_blocked} AS is_blocked,
             CASE WHEN {is_blocked} THEN NULL ELSE {rate} END AS unit_rate, {first_rate} AS first_unit_rate,
             {self._amount_sql(price.fee)} AS fee, {self._minimum_charge_sql()} AS least,
+            coalesce(try_cast({self._column_sql("included")} AS INTEGER), 0) AS included_s,
             {self._terms_sql(price)} AS terms,
             {from_ms} AS from_ms, {until_ms} AS until_ms, {self._condition_sql(price)} AS condition"""
         per_minute = "(CAST({0} AS HUGEINT) * 120 + terms[{1}]) // (2 * terms[{1}])"
@@ -390,13 +397,16 @@ class PriceListReader:
         has_lookalike = f"regexp_full_match({prefix}, '[^A-Za-z]*(([OoIl]|[0-9][A-Za-z][0-9])[^A-Za-z]*)+')"
         is_mistyped = f"{has_lookalike} AND regexp_matches({prefix}, '[0-9]')"
         self._refuse_cells("prefix", is_mistyped, "invalid prefix", "e.g. 4420")
+        is_rate_row = rf"regexp_matches({prefix}, '^\W*[0-9]')"
+        if "included" in self._found:
+            is_invalid = f"NOT regexp_full_match(trim({self._column_sql('included')}), '([0-9]{{1,6}}([.]0+)?)?')"
+            self._refuse_cells("included", f"{is_invalid} AND {is_rate_row}", "invalid number of seconds", "e.g. 30")
         facts = {"minimum_charge", "next_rate", *(price.fee for price in self._prices)}
         for fact in sorted((facts | {"surcharge"} if self.has_surcharge else facts) & self._found.keys()):
             cell = self._column_sql(fact)
             is_unreadable = f"{self._price_sql(fact)} IS NULL AND regexp_matches({cell}, '[0-9]|^#')"
             if fact != "surcharge":
                 is_unreadable = f"({is_unreadable} OR {self._price_sql(fact)} < 0)"
-            is_rate_row = rf"regexp_matches({prefix}, '^\W*[0-9]')"
             self._refuse_cells(fact, f"{is_unreadable} AND {is_rate_row}", "invalid price", "e.g. 0.0042")
 
     def _refuse_cells(self, fact: str, condition: str, what: str, expected: str) -> None:

@@ -99,6 +99,7 @@ def _add_prices(
     ]
     names: tuple[str, ...] = (*_USUAL, "first_rate", "least") if has_more_terms else _USUAL
     names += ("grace_s",) if price_list.has_grace else ()
+    names += ("included_s",) if price_list.has_included else ()
     found = {
         name: "CASE "
         + " ".join(f"WHEN d{length}.prefix IS NOT NULL THEN d{length}.{name}" for length in lengths)
@@ -107,15 +108,20 @@ def _add_prices(
     }
     if not lengths:
         found = dict.fromkeys(found, "NULL")
-    steps = "(greatest(seconds - minimum_s, 0) + increment_s - 1) // increment_s"
+    after_minimum = "(greatest({} - minimum_s, 0) + increment_s - 1) // increment_s * increment_s"
+    charged_s = "(seconds - included_s)" if price_list.has_included else "seconds"
     minimum = "coalesce(first_rate, rate) * minimum_s" if has_more_terms else "rate * minimum_s"
     # Amounts are calculated in units of the price list times 60 seconds, and divided once, to be rounded once.
     unit = 10 ** (CALL_PLACES - rounding.places)
     whole = 60 * _UNITS_A_CALL * unit
-    price = f"fee * 60 + {minimum} + rate * ({steps} * increment_s)"
+    time_charge = f"{minimum} + rate * ({after_minimum.format(charged_s)})"
+    if price_list.has_included:
+        time_charge = f"({time_charge}) * CAST(included_s = 0 OR seconds > included_s AS INTEGER)"
+    price = f"fee * 60 + {time_charge}"
     price = f"greatest({price}, least * 60)" if has_more_terms else price
     price = f"({price} + {whole - 1 if rounding.is_up else whole // 2}) // {whole} * {unit}"
-    billed = f"minimum_s + {steps} * increment_s"
+    # Invoices show the whole duration of a call, also if some of its seconds are included.
+    billed = f"minimum_s + {after_minimum.format('seconds')}"
     if price_list.has_grace:
         price, billed = (f"({value}) * CAST(seconds >= grace_s AS INTEGER)" for value in (price, billed))
     db.execute(f"""

@@ -75,6 +75,11 @@ _FREE: Final = re.compile(r"\bfree\b|not (?:charged|billed)|grace|kostenlos|grat
 _MINIMUM: Final = re.compile(r"\bminim|\bmin\.? (?:call )?(?:charge|cost|price)|mindest|at least", re.IGNORECASE)
 _FIGURE: Final = re.compile(r"\W{0,3}[0-9]+(?:[.,][0-9]+)? ?(?:\W|[A-Za-z]{1,7})?")
 _MONEY_NAME: Final = re.compile(r"\b(?:fees?|charges?|cents?|ct|pence|ppc|p|eur|usd|gbp)\b")
+_IDENTIFIER_NAME: Final = re.compile(
+    r"\b(?:\w*id|no|nr|num\w*|codes?|index|row|line|lata|ocn|mcc|mnc|npa|nxx|zone|band|group|class|type|version|year|"
+    r"rank|order|digits|len|ref\w*|plan|active|enabled|flag|is|days?|routes?|trunks?|profile|vendor|carrier)\b"
+)
+"""Names of numbers that identify or classify a row."""
 _TIME_NAME: Final = re.compile(r"\b(?:free|grace|sec|secs|seconds|s)\b")
 _TERM_WORDS: Final = re.compile(
     r"\b(?:fees?|set[ -]?up|connect\w*|flagfall|(?:per|each|every|a) call|minim\w*|min\.? charge)\b|gebühr|mindest",
@@ -183,6 +188,9 @@ class UnusedTerms:
                 options = {"price_columns": {"minimum": NO_COLUMN, "increment": name}}
                 other = Alternative("they are the billing increment", options)
                 yield column, Guess(DECK_COLUMN, reading, (other,), confirm=self._confirmation("minimum"))
+            elif not field and is_numeric and column not in used and not is_rate and self._is_unexplained(rows, column):
+                reading = f"{self._file}: the values in {name}, such as {cells[0]}, are not applied"
+                yield column, self._doubt(DECK_COLUMN, reading, "fee")
             if not field or field in self._given:
                 continue
             reading = f"{self._file}: the values in {name}, such as {cells[0]}, are not applied"
@@ -192,6 +200,24 @@ class UnusedTerms:
                 what = "a connection fee" if field == "fee" else "a grace period"
                 other = Alternative(f"they are {what}", {"price_columns": {field: name}})
                 yield column, Guess(DECK_COLUMN, reading, (other,), confirm=self._confirmation(field))
+
+    def _is_unexplained(self, rows: Sequence[Sequence[str]], column: int) -> bool:
+        """Return whether nothing shows that a named column of figures is irrelevant, and nobody has confirmed it.
+
+        Without a name, amounts and seconds are guesses of their own, and other whole numbers are flags or keys.
+        """
+        name, cells = self._reader.sheet.names[column], [row[column] for row in rows]
+        words = split_column_name(name)
+        is_known = _is_other_figure(name) or _OTHER_PERCENTAGE.search(words) or _IDENTIFIER_NAME.search(words)
+        is_copy = any(cells == [row[other] for row in rows] for other in self._reader.used_columns())
+        # A term repeats, whereas a key differs in each row.
+        is_key = len(set(cells)) == len(cells) > 1 and all(map(str.isdecimal, cells))
+        applied = self._columns_of_seconds()
+        repeats_seconds = all(_seconds_in([row[column]]) <= _seconds_in(row[at] for at in applied) for row in rows)
+        is_applied = repeats_seconds and all(map(str.isdecimal, filter(None, cells)))
+        has_seconds = all(_seconds_in([cell]) <= USUAL_SECONDS for cell in cells)
+        is_confirmed = "fee" in self._given or (has_seconds and "minimum" in self._given)
+        return not (is_unnamed(name) or is_known or is_copy or is_key or is_applied or is_confirmed)
 
     def _columns_of_seconds(self) -> list[int]:
         columns = map(self._reader.column_of, ("minimum", "increment", "grace"))

@@ -166,3 +166,43 @@ def test_the_narrowest_list_of_callers_wins(tmp_path):
 @pytest.mark.parametrize(("sign", "currency"), [("R$", "BRL"), ("A$", "AUD"), ("CA$", "CAD"), ("US$", "USD")])
 def test_dollar_sign_prefix_determines_the_currency(sign, currency, tmp_path):
     assert load(tmp_path, f"Prefix,Rate ({sign})\n44,0.06\n").currency == currency
+
+
+@pytest.mark.parametrize(
+    ("column", "cell", "seconds", "charge"),
+    [
+        ("Included Seconds", "30", 90, 3_100),
+        ("Included Seconds", "30", 30, 100),
+        ("Minimum Call Cost", "0.50", 6, 5_000),
+        ("Minimum Call Cost", "0.50", 120, 6_100),
+    ],
+)
+def test_terms_in_further_columns_are_applied(tmp_path, column, cell, seconds, charge):
+    deck = f"Prefix,Rate (EUR),Increment,Connection Cost,{column}\n44,0.30,6/6,0.01,{cell}\n"
+    assert rate(tmp_path, deck, seconds) == (charge, [])
+
+
+def test_a_base_cost_in_pence_is_a_connection_fee(tmp_path):
+    assert rate(tmp_path, "Prefix,Rate (GBP),Increment,Base cost (pence)\n44,0.06,1/1,5\n", 60) == (1_100, [])
+
+
+def test_rounding_decimals_are_offered_until_the_rounding_is_stated(tmp_path):
+    deck = "Prefix,Rate (EUR),Increment,RoundingDecimals\n44,0.012,1/1,2\n"
+    assert rate(tmp_path, deck) == (122, ["--call-rounding 2", "--call-rounding 2-up"])
+    assert rate(tmp_path, deck, call_rounding="2-up") == (200, [])
+
+
+@pytest.mark.parametrize(
+    ("column", "cells", "is_doubted"),
+    [
+        ("Factor", ("3", "3", "4"), True),
+        ("Factor", ("0", "0", "0"), False),
+        ("Tariff ID", ("3", "3", "4"), False),
+        ("Position", ("17", "4", "9"), False),
+        ("Copy", ("44", "49", "33"), False),
+    ],
+)
+def test_a_column_of_numbers_is_in_doubt_unless_it_is_shown_to_be_irrelevant(tmp_path, column, cells, is_doubted):
+    rows = [f"{prefix},0.05,1/1,{cell}\n" for prefix, cell in zip((44, 49, 33), cells, strict=True)]
+    deck = load(tmp_path, f"Prefix,Rate (EUR),Increment,{column}\n{''.join(rows)}")
+    assert [guess.subject for guess in deck.guesses] == ["rate deck column"] * is_doubted
