@@ -30,6 +30,10 @@ from ledgerd.tables.sparse_sheets import CHUNK_BYTES, compact_workbook, read_chu
 HEAD_BYTES: Final = 256 * 1024
 UNPACKED_BYTES_MAX: Final = 32 * 1024**3
 """Maximum size of an unpacked file: a month of calls of a large carrier."""
+EXPANSION_MAX: Final = 200
+"""Call files shrink to about a tenth. A file that expands by more than this factor is not one."""
+SMALL_BYTES: Final = 64 * 1024 * 1024
+"""Any file may expand to this size."""
 RESERVE_BYTES: Final = 256 * 1024 * 1024
 """Free space that unpacking leaves on the disk for other programs."""
 NESTED_ARCHIVES_MAX: Final = 4
@@ -44,6 +48,8 @@ _BER: Final = re.compile(rb"[\x30\x31\x60-\x7f\xa0-\xbf]")
 """The first byte of a constructed value in ASN.1's Basic Encoding Rules, with which CDR and TAP files begin."""
 CODE_PAGE_SAMPLE_BYTES: Final = 1 << 16
 _ZIP: Final = b"PK\x03\x04"
+_ENCRYPTED_FLAG: Final = 1
+_ZIP_METHODS: Final = frozenset({zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA})
 _GZIP: Final = b"\x1f\x8b"
 _OLD_EXCEL: Final = b"\xd0\xcf\x11\xe0"
 _OTHER_FILE_NAMES: Final = re.compile(
@@ -58,8 +64,8 @@ def extract_tables(file: Path, folder: Path) -> list[tuple[str, Path]]:
     folder: for new files. Raises ConfigError if a file cannot be read or has no table.
     """
     try:
-        return [(title, _to_utf8(path, folder)) for title, path in _unpack(file, folder)]
-    except (EOFError, zlib.error, zipfile.BadZipFile) as error:
+        return [(title, _to_utf8(path, folder)) for title, path in _unpack(file, folder, _Unpacker(file))]
+    except (EOFError, zlib.error, zipfile.BadZipFile, NotImplementedError) as error:
         hint = "The file may be damaged or truncated. Request a new copy"
         raise InputError("cannot decompress the file", where=str(file), actual=error, hint=hint) from None
     except EncodingError as error:
@@ -83,28 +89,45 @@ def access_error(error: OSError, file: Path, folder: Path) -> ConfigError:
     )
 
 
-def _write_unpacked(packed: IO[bytes], path: Path, file: Path) -> None:
-    """Unpack ``packed`` into the file ``path``.
+class _Unpacker:
+    """Writes the files within one of the user's files, up to a limit for all of them together."""
 
-    Raises ConfigError for more than UNPACKED_BYTES_MAX, and OSError if the disk is nearly full. file: the archive, for
-    errors.
-    """
-    size = 0
-    with path.open("wb") as out:
-        for chunk in read_chunks(packed):
-            size += len(chunk)
-            if size > UNPACKED_BYTES_MAX:
-                hint = "If this is the right file, decompress it yourself and submit it in parts"
-                expected = f"at most {UNPACKED_BYTES_MAX} bytes"
-                raise InputError(
-                    "the file is too large when decompressed", where=str(file), expected=expected, hint=hint
+    def __init__(self, file: Path) -> None:
+        self._file, self._written = file, 0
+        self._bytes_max = min(UNPACKED_BYTES_MAX, max(SMALL_BYTES, EXPANSION_MAX * file.stat().st_size))
+
+    def write(self, packed: IO[bytes], path: Path) -> None:
+        """Unpack a stream. Raises InputError beyond the limit, and OSError if the disk is nearly full."""
+        with path.open("wb") as out:
+            for chunk in read_chunks(packed):
+                self._written += len(chunk)
+                if self._written > self._bytes_max:
+                    raise InputError(
+                        "the file is too large when decompressed",
+                        where=str(self._file),
+                        expected=f"at most {self._bytes_max} bytes",
+                        hint="If this is the right file, decompress it yourself and submit it in parts",
+                    )
+                if shutil.disk_usage(path.parent).free < RESERVE_BYTES:
+                    raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+                out.write(chunk)
+
+    def check_entries(self, archive: zipfile.ZipFile) -> None:
+        """Raise InputError if a ZIP file has a password, or a compression method that Python lacks."""
+        for entry in archive.infolist():
+            is_encrypted = entry.flag_bits & _ENCRYPTED_FLAG
+            if (is_encrypted or entry.compress_type not in _ZIP_METHODS) and not _OTHER_FILE_NAMES.search(
+                entry.filename
+            ):
+                method = zipfile.compressor_names.get(entry.compress_type, entry.compress_type)  # type: ignore[attr-defined]
+                problem = (
+                    "is password-protected" if is_encrypted else f"has an unsupported compression method ({method})"
                 )
-            if shutil.disk_usage(path.parent).free < RESERVE_BYTES:
-                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-            out.write(chunk)
+                hint = "Extract the files with another program, and submit them"
+                raise InputError(f"the ZIP file {problem}", where=str(self._file), hint=hint)
 
 
-def _unpack(file: Path, folder: Path, level: int = 0) -> list[tuple[str, Path]]:
+def _unpack(file: Path, folder: Path, unpacker: _Unpacker, level: int = 0) -> list[tuple[str, Path]]:
     if level > NESTED_ARCHIVES_MAX:
         raise InputError("too many nested archives", where=str(file), expected=f"at most {NESTED_ARCHIVES_MAX}")
     with file.open("rb") as stream:
@@ -112,13 +135,14 @@ def _unpack(file: Path, folder: Path, level: int = 0) -> list[tuple[str, Path]]:
     if begin.startswith(_GZIP):
         path = folder / f"{file.name}.unpacked"
         with gzip.open(file) as packed:
-            _write_unpacked(cast("IO[bytes]", packed), path, file)
+            unpacker.write(cast("IO[bytes]", packed), path)
         return [(file.name, path)]
     if begin.startswith(_OLD_EXCEL):
         return _read_spreadsheet(file, folder)
     if not begin.startswith(_ZIP):
         return [(file.name, file)]
     with zipfile.ZipFile(file) as archive:
+        unpacker.check_entries(archive)
         names = [name for name in archive.namelist() if not name.endswith("/")]
         if "[Content_Types].xml" in names or "mimetype" in names:
             refuse_repeated_strings(file)
@@ -130,9 +154,10 @@ def _unpack(file: Path, folder: Path, level: int = 0) -> list[tuple[str, Path]]:
             inner = Path(tempfile.mkdtemp(dir=folder))
             path = inner / "unpacked"
             with archive.open(name) as packed:
-                _write_unpacked(packed, path, file)
+                unpacker.write(packed, path)
             tables += [
-                (name if one == path else f"{name}, {title}", one) for title, one in _unpack(path, inner, level + 1)
+                (name if one == path else f"{name}, {title}", one)
+                for title, one in _unpack(path, inner, unpacker, level + 1)
             ]
     if not tables:
         raise InputError("the archive contains no table", where=str(file), actual=", ".join(names)[:200])

@@ -12,21 +12,20 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from itertools import takewhile
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError, InputError
 from ledger.texts import Setting, Text
 from ledgerd.tables.column_names import ColumnVocabulary, guess_columns, normalize_column_name
 from ledgerd.tables.csv_rows import unwrap_single_cell
 from ledgerd.tables.files import HEAD_BYTES, access_error, extract_tables, find_and_repair_quotes, rewrite_lines
-from ledgerd.tables.headers import HEAD_LINES_MAX, HeadRow, filled_rows, find_layout, rows_by_delimiter
-
-HEADERLESS_ROWS: Final = 20
-"""Number of rows that are examined to recognise a file without column names."""
-CELLS_MAX: Final = 1024
-"""Largest number of columns."""
-NAMES_MIN: Final = 2
-"""A line with fewer known column names than this may be a title, unless the table needs only one column."""
+from ledgerd.tables.headers import (
+    CELLS_MAX,
+    HEAD_LINES_MAX,
+    HEADERLESS_ROWS,
+    filled_rows,
+    find_header,
+)
 
 _LONG_LINE: Final = re.compile(r" on Line: (\d+)\n.*Maximum line size of (\d+) bytes .*\n  file = ([^\n]+)", re.DOTALL)
 """Matches DuckDB's error for a line that is too long."""
@@ -164,44 +163,59 @@ def open_table(
     return replace(first, others=(*first.others, *joined), unread_parts=tuple(unread))
 
 
+class _Part(NamedTuple):
+    """A sheet of a workbook, a file in an archive, or a whole file, as UTF-8 text."""
+
+    title: str
+    path: Path
+
+
 def _open_file(file: Path, vocabulary: ColumnVocabulary, folder: Path, user_columns: Collection[str]) -> TableFile:
     """Open one file as a table. Sheets, and files in an archive, are joined if they have the same columns."""
-    texts = extract_tables(file, folder)
-    found: list[TableFile] = []
-    refused: list[tuple[str, Path, ConfigError]] = []
-    for title, path in texts:
+    parts = [_Part(title, path) for title, path in extract_tables(file, folder)]
+    sheets, errors = list[TableFile](), dict[_Part, ConfigError]()
+    for part in parts:
         try:
-            found.append(_open_text_file(file, title if len(texts) > 1 else "", path, vocabulary, folder, user_columns))
+            sheet = _open_text_file(file, part.path, vocabulary, folder=folder, user_columns=user_columns)
         except ConfigError as error:
-            refused.append((title, path, error))
+            errors[part] = error
         except OSError as error:
             raise access_error(error, file, folder) from None
-    if not found:
-        raise (
-            max(refused, key=lambda one: one[1].stat().st_size)[2]
-            if refused
-            else InputError("the file is empty", where=str(file))
-        )
-    # The main sheet is the longest one; but an invoice may have a longer sheet with each call.
-    known = [len(guess_columns(sheet.names, vocabulary)) if vocabulary.prefers_known_columns else 0 for sheet in found]
-    main = max(zip(known, found, strict=True), key=lambda one: (one[0], one[1].path.stat().st_size))[1]
-    # A sheet without a header may continue one that has it.
-    headed = [sheet for sheet in found if not sheet.is_unnamed and len(sheet.names) == len(main.names)]
-    main = headed[0] if main.is_unnamed and headed else main
-    found = [
-        replace(sheet, names=main.names) if sheet.is_unnamed and len(sheet.names) == len(main.names) else sheet
-        for sheet in found
-    ]
-    same = [sheet for sheet in found if _has_same_columns(main, sheet)]
-    unread = [(sheet.title, sheet.path) for sheet in found if sheet not in same]
-    for title, path, _ in refused:
-        if path.stat().st_size and _is_continuation(main, path):
-            same.append(replace(main, title=title, path=path, head_lines=0, above=()))
         else:
-            unread.append((title, path))
-    order = [title for title, _ in texts]
-    first, *others = sorted(same, key=lambda sheet: order.index(sheet.title)) if len(texts) > 1 else same
+            sheets.append(replace(sheet, title=part.title) if len(parts) > 1 else sheet)
+    if not sheets:
+        largest = max(errors, key=lambda part: part.path.stat().st_size, default=None)
+        raise InputError("the file is empty", where=str(file)) if largest is None else errors[largest]
+
+    main = _choose_main_sheet(sheets, vocabulary)
+    joined, unread = list[TableFile](), list[tuple[str, Path]]()
+    for sheet in sheets:
+        continues_main = sheet.is_unnamed and len(sheet.names) == len(main.names)
+        if continues_main or _has_same_columns(main, sheet):
+            joined.append(replace(sheet, names=main.names) if continues_main else sheet)
+        else:
+            unread.append((sheet.title, sheet.path))
+    for part in errors:
+        if part.path.stat().st_size and _is_continuation(main, part.path):
+            joined.append(replace(main, title=part.title, path=part.path, head_lines=0, above=()))
+        else:
+            unread.append(part)
+    titles = [part.title for part in parts]
+    first, *others = sorted(joined, key=lambda sheet: titles.index(sheet.title)) if len(parts) > 1 else joined
     return replace(first, others=tuple(others), unread_parts=tuple(unread))
+
+
+def _choose_main_sheet(sheets: Sequence[TableFile], vocabulary: ColumnVocabulary) -> TableFile:
+    """Return the sheet that gives the table its columns: the longest, or one with a header that it continues."""
+
+    def rank(sheet: TableFile) -> tuple[int, int]:
+        # An invoice may have a longer sheet with each call.
+        known_columns = len(guess_columns(sheet.names, vocabulary)) if vocabulary.prefers_known_columns else 0
+        return known_columns, sheet.path.stat().st_size
+
+    longest = max(sheets, key=rank)
+    with_header = (sheet for sheet in sheets if not sheet.is_unnamed and len(sheet.names) == len(longest.names))
+    return next(with_header, longest) if longest.is_unnamed else longest
 
 
 def _has_same_columns(table: TableFile, other: TableFile) -> bool:
@@ -215,13 +229,16 @@ def _is_continuation(sheet: TableFile, path: Path) -> bool:
 
 
 def _open_text_file(
-    file: Path, title: str, path: Path, vocabulary: ColumnVocabulary, folder: Path, user_columns: Collection[str]
+    file: Path, path: Path, vocabulary: ColumnVocabulary, *, folder: Path, user_columns: Collection[str]
 ) -> TableFile:
     lines = _read_head(path)
     if sum(unwrap_single_cell(line) != line for line in lines) > len(lines) / 2:
         path = rewrite_lines(path, folder, lambda rows: map(_unwrap_line, rows))
         lines = _read_head(path)
-    delimiter, header = _find_header(lines, vocabulary, file, {normalize_column_name(name) for name in user_columns})
+    found = find_header(lines, vocabulary, user_columns)
+    if found is None:
+        raise _no_header_error(file, lines, vocabulary)
+    delimiter, header = found
     names = tuple(cell.strip() for cell in header.cells[:CELLS_MAX])
     if vocabulary.by_content:
         names = tuple(
@@ -238,7 +255,27 @@ def _open_text_file(
     link.symlink_to(path.absolute())
     above = tuple(filter(None, (line.strip(" #\r,;") for line in lines[: header.begin])))
     # A header with line breaks in its cells has become one line.
-    return TableFile(str(file), link, delimiter, names, min(header.end, header.begin + 1), has_quotes, title, above)
+    head_lines = min(header.end, header.begin + 1)
+    return TableFile(
+        name=str(file),
+        path=link,
+        delimiter=delimiter,
+        names=names,
+        head_lines=head_lines,
+        has_quotes=has_quotes,
+        above=above,
+    )
+
+
+def _no_header_error(file: Path, lines: Sequence[str], vocabulary: ColumnVocabulary) -> InputError:
+    or_columns = Text(", or specify the columns with ", Setting("columns", "COLUMN", key="FIELD"))
+    return InputError(
+        f"no header row found for {vocabulary.what}",
+        where=str(file),
+        expected="a table with " + ", ".join(group[0] for group in vocabulary.needed),
+        actual=next(filter(None, (line.lstrip("# ").strip() for line in lines)), "nothing")[:200],
+        hint=Text("Add a header row", or_columns),
+    )
 
 
 def _read_head(path: Path) -> list[str]:
@@ -249,41 +286,3 @@ def _read_head(path: Path) -> list[str]:
 
 def _unwrap_line(line: bytes) -> bytes:
     return unwrap_single_cell(line.decode("utf-8-sig", "replace").rstrip("\r\n")).encode() + b"\n"
-
-
-def _find_header(
-    lines: Sequence[str], vocabulary: ColumnVocabulary, file: Path, user_columns: set[str]
-) -> tuple[str, HeadRow]:
-    """Return the delimiter and the column names. If the file has none, their row takes no lines. Raises ConfigError."""
-    # Some price lists have the names in a comment.
-    lines = [line.lstrip("# ") for line in lines]
-    layout = find_layout(lines)
-    names_min = NAMES_MIN if vocabulary.by_content else min(NAMES_MIN, len(vocabulary.needed))
-    # A title such as "From, To" is narrower than the table.
-    width_min = layout.rows[0].count_filled() // 2 + 1 if layout and vocabulary.by_content else names_min
-    best: tuple[int, str, HeadRow] = (names_min - 1, "", HeadRow(0, 0, []))
-    for delimiter, row in rows_by_delimiter(lines):
-        if row.count_filled() >= width_min and row.count_values() < max(NAMES_MIN, row.count_filled() // 4):
-            cells = [cell.strip() for cell in row.cells[:CELLS_MAX]]
-            known = {places[0] for places in guess_columns(cells, vocabulary).values()}
-            known |= {place for place, cell in enumerate(cells) if normalize_column_name(cell) in user_columns}
-            if len(known) > best[0] and not (layout and row.count_values() and row in layout.rows):
-                best = (len(known), delimiter, row)
-    if best[1]:
-        return best[1:]
-    if layout is not None:
-        if layout.header is not None and vocabulary.by_content:
-            return layout.delimiter, layout.header
-        rows, first = [[cell.strip() for cell in row.cells] for row in layout.rows], layout.rows[0].begin
-        names = vocabulary.name_columns(rows[:HEADERLESS_ROWS]) if vocabulary.name_columns else ()
-        if layout.header is None and (names or vocabulary.by_content):
-            return layout.delimiter, HeadRow(first, first, list(names) or [""] * max(map(len, rows)))
-    raise InputError(
-        f"no header row found for {vocabulary.what}",
-        where=str(file),
-        expected="a table with " + ", ".join(group[0] for group in vocabulary.needed),
-        actual=next((line.strip() for line in lines if line.strip()), "nothing")[:200],
-        hint=Text(
-            "Add a header row", Text(", or specify the columns with ", Setting("columns", "COLUMN", key="FIELD"))
-        ),
-    )

@@ -136,6 +136,8 @@ def _table_rows(checked: CheckedFiles) -> list[list[str]]:
 def render_letter(letter: Letter) -> bytes:
     """Return a letter as a PDF. Raises ConfigError if no font has its characters."""
     page = FPDF(format="A4")
+    # By default, {nb} in any text is replaced by the number of pages.
+    page.alias_nb_pages("")
     page.set_margins(22, 20)
     page.set_auto_page_break(auto=True, margin=18)
     page.set_title(letter.subject)

@@ -114,6 +114,8 @@ def _new_page(fonts: Sequence[Font]) -> FPDF:
     from fpdf import FPDF
 
     page = FPDF(format="A4")
+    # By default, {nb} in any text is replaced by the number of pages.
+    page.alias_nb_pages("")
     page.set_margins(MARGIN_MM, MARGIN_MM)
     page.c_margin = 0
     page.set_draw_color(*_RULE)

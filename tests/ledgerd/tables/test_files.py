@@ -65,6 +65,32 @@ def test_decompression_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     assert sum(path.stat().st_size for path in folder.rglob("*") if path.is_file()) == 3_000
 
 
+def test_small_files_that_expand_without_measure_share_one_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(files, "SMALL_BYTES", 1_500_000)
+    with zipfile.ZipFile(tmp_path / "calls.zip", "w", zipfile.ZIP_DEFLATED) as archive:
+        for name in ("a.csv", "b.csv"):
+            archive.writestr(name, "0" * 1_000_000)
+    with pytest.raises(ConfigError, match=r"too large when decompressed \(expected at most 1500000 bytes"):
+        extract_tables(tmp_path / "calls.zip", tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("offset", "value", "message"), [(6, 1, "password-protected"), (8, 9, r"method \(deflate64\)")]
+)
+def test_zip_file_that_cannot_be_opened_is_refused(tmp_path: Path, offset: int, value: int, message: str) -> None:
+    file = tmp_path / "calls.zip"
+    with zipfile.ZipFile(file, "w") as archive:
+        archive.writestr("calls.csv", "start,called\n")
+    data = bytearray(file.read_bytes())
+    # The field is two bytes later in the central directory than in the entry's own header.
+    data[offset] = data[data.index(b"PK\x01\x02") + offset + 2] = value
+    file.write_bytes(data)
+    with pytest.raises(ConfigError, match=message):
+        extract_tables(file, tmp_path)
+
+
 def test_deeply_nested_archives_are_refused(tmp_path: Path) -> None:
     content = ROWS.encode()
     for level in range(6):
