@@ -11,8 +11,6 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final
 
-import uvloop
-
 from benchmarks.call_load import (
     GONE,
     INVITE_S,
@@ -51,7 +49,7 @@ def run() -> list[Figure]:
     """Measure how many genuine callers are refused, and how many forged ones are found."""
     with running_carriers() as (_, _, carriers), first():
         everyday = Everyday(carriers, seed=1)
-        uvloop.run(everyday.run())
+        asyncio.run(everyday.run())
     counts = everyday.verdicts
     forged = sum(count for (kind, _), count in counts.items() if kind == FORGED)
     genuine = [(kind, verdict, count) for (kind, verdict), count in counts.items() if kind != FORGED]

@@ -15,8 +15,6 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-import uvloop
-
 from benchmarks.call_load import PATIENCE_S, REFUSED, CallLoad, Carrier, Seen, number_list
 from benchmarks.four_nodes import UNFINAL_RECORDS_MAX, sign_for
 from benchmarks.load import Load, percentile
@@ -211,7 +209,7 @@ def _await(desks: Sequence[TransactionSubmitter], field: str, values: Sequence[o
 
 def _make_calls(carriers: Sequence[Carrier], rate: int, seconds: float) -> Seen:
     with first():
-        return uvloop.run(CallLoad(carriers, seed=rate).run(rate, seconds))
+        return asyncio.run(CallLoad(carriers, seed=rate).run(rate, seconds))
 
 
 @contextmanager

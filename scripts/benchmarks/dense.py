@@ -20,8 +20,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-import uvloop
-
 from benchmarks.processes import pin_to_one_core
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
@@ -167,7 +165,7 @@ def run() -> list[Figure]:
             chain.finish()
         del chain.engine
         gc.collect()
-        with closing(LevelStore(data)) as store, asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        with closing(LevelStore(data)) as store, asyncio.Runner() as runner:
             figures = runner.run(_measure_node(Node(chain.genesis, store, key=chain.node_key), chain, calls))
         began_s = time.process_time()
         with closing(DirectorySource(data)) as source:

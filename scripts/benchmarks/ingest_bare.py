@@ -6,8 +6,6 @@ import asyncio
 import sys
 from collections.abc import Callable
 
-import uvloop
-
 from ledger.errors import LedgerError
 from ledgerd.agent.http_api import problem_reply, success_body
 from ledgerd.http.http_server import HttpServer
@@ -42,5 +40,5 @@ async def serve() -> None:
 
 
 if __name__ == "__main__":
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+    with asyncio.Runner() as runner:
         runner.run(serve())

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
-import uvloop
 
 from benchmarks.traffic import BATCH_RECORDS, read_batches, sign_batches
 from ledger.crypto import PrivateKey
@@ -60,7 +59,7 @@ def fill_chain(
     Time counts from the first submission to the finality of the last record. Raises RuntimeError where something is
     refused, void or not final in time.
     """
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+    with asyncio.Runner() as runner:
         return runner.run(_fill(directory, paths, records_max, seconds, chain or make_chain()))
 
 

@@ -43,7 +43,7 @@ PROGRAMS = (
 )
 IMPORTED_LATE = (
     *("ledgerd.programs.ledgerd", "ledgerd.programs.ledger_agent", "ledgerd.programs.settlement_service"),
-    *("ledgerd.settlement.disputes.disputes", "ledgerd.cli.common.output", "duckdb", "encodings.idna", "uvloop"),
+    *("ledgerd.settlement.disputes.disputes", "ledgerd.cli.common.output", "duckdb", "encodings.idna"),
 )
 """What the programs import only when they need it, and need nearly always."""
 
