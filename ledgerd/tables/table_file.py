@@ -268,13 +268,14 @@ def _open_text_file(
 
 
 def _no_header_error(file: Path, lines: Sequence[str], vocabulary: ColumnVocabulary) -> InputError:
+    needed = ", ".join(group[0] for group in vocabulary.needed)
     or_columns = Text(", or specify the columns with ", Setting("columns", "COLUMN", key="FIELD"))
     return InputError(
         f"no header row found for {vocabulary.what}",
         where=str(file),
-        expected="a table with " + ", ".join(group[0] for group in vocabulary.needed),
+        expected=f"columns named {needed}" if needed else "a table with column names above rows of numbers",
         actual=next(filter(None, (line.lstrip("# ").strip() for line in lines)), "nothing")[:200],
-        hint=Text("Add a header row", or_columns),
+        hint=Text("Add or complete the header row", or_columns),
     )
 
 

@@ -80,7 +80,9 @@ class DeckColumns:
         for fields, what in ((("prefix",), "prefix"), (("rate", *_CONDITION_FIELDS), "rate")):
             if self.candidates.keys().isdisjoint(fields):
                 hint = Text(
-                    "Specify it with ", Setting("columns", key=fields[0]), otherwise="Rename the column in the file"
+                    "Specify it with ",
+                    Setting("columns", key=fields[0]),
+                    otherwise="Check the column's name and its cells",
                 )
                 actual = ", ".join(filter(None, names))
                 raise InputError(f"no {what} column found", where=where, actual=actual, hint=hint)

@@ -32,6 +32,7 @@ from ledgerd.rating.periods import EPOCH, is_known_zone, parse_holiday
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.messages.account_messages import BillingTerms, billing_digest
+from ledgerd.settlement.messages.file_errors import errors_about
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.messages.terms import (
     PriceConditions,
@@ -87,8 +88,13 @@ def draft_offer(
             where=Setting("prices"),
             reason="required",
         )
-    ours = _read_deck(prices, proposed.currency, proposed)
-    theirs = _read_deck(their_prices, proposed.their_currency or proposed.currency, proposed)
+    for setting, currency in (("currency", proposed.currency), ("their_currency", proposed.their_currency)):
+        if not re.fullmatch(r"(?:[A-Za-z]{3})?", currency):
+            raise ConfigError("invalid currency", where=Setting(setting), expected="e.g. EUR", actual=currency)
+    with errors_about(Setting("prices"), {"currency"}):
+        ours = _read_deck(prices, proposed.currency, proposed)
+    with errors_about(Setting("their_prices"), {"currency"}):
+        theirs = _read_deck(their_prices, proposed.their_currency or proposed.currency, proposed)
     order = 1 if own < partner else -1
     decks, currencies = [ours, theirs][::order], _currencies(ours, theirs, proposed)[::order]
     billing = _billing_terms(proposed, currencies)
@@ -158,7 +164,9 @@ def _read_deck(path: Path | None, currency: str, proposed: ProposedTerms) -> Dec
     )
     # An offer has none of the settings of the file checks, so their advice is left out.
     remarks = [*(Text(note).plain() for note in deck.notes), describe_conditions(conditions)]
-    notes = [Text(f"{path.name}: ", remark) for remark in remarks if remark]
+    notes = [
+        Text("" if str(remark).startswith(path.name) else f"{path.name}: ", remark) for remark in remarks if remark
+    ]
     return Deck(rows, conditions_for_terms(conditions) if has_conditions else None, deck.currency, notes)
 
 

@@ -32,6 +32,7 @@ from ledgerd.settlement.history.notice_history import notice_days_of
 from ledgerd.settlement.messages.account_messages import clean_actor
 from ledgerd.settlement.messages.claims import split_for_messages
 from ledgerd.settlement.messages.encrypted_messages import PART_BYTES_MAX, MessageContents
+from ledgerd.settlement.messages.file_errors import errors_about
 from ledgerd.settlement.messages.rate_notices import (
     ChangeKind,
     RateChange,
@@ -150,7 +151,8 @@ def draft_notice(
         raise ConfigError("the agreement does not allow you to send rate notices", where=partner, hint=hint)
     first_day = sent_ms // DAY_MS + notice_days + 1
     day = _parse_effective_day(effective) if effective else first_day
-    rates, notes = _read_rates(file, terms, is_complete=is_complete)
+    with errors_about(Setting("file", option="--prices")):
+        rates, notes = _read_rates(file, terms, is_complete=is_complete)
     notice = RateNotice(terms.agreement, [], day * DAY_MS, is_complete, clean_actor(actor))
     applied = apply_notice(terms.ours, notice, rates, sent_ms=sent_ms, notice_days=notice_days)
     if applied.problem and applied.changes and day < first_day:

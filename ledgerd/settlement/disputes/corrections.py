@@ -31,6 +31,7 @@ from ledgerd.settlement.messages.account_messages import (
 )
 from ledgerd.settlement.messages.comments import normalize_comment
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.file_errors import errors_about
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.account_state import AccountState, open_account
 from ledgerd.settlement.statements.statements import raise_first
@@ -66,6 +67,11 @@ class ChangedRecord(NamedTuple):
 
 def read_changes(path: Path, kind: str) -> list[RecordChange]:
     """Read a table with a column ``record`` or ``call_id``, and for ``correct`` ``seconds``. Raises ConfigError."""
+    with errors_about(Setting("file")):
+        return _read_changes(path, kind)
+
+
+def _read_changes(path: Path, kind: str) -> list[RecordChange]:
     import duckdb
 
     needed = (("record", "call_id"), ("seconds",)) if kind == "correct" else (("record", "call_id"),)
@@ -83,7 +89,11 @@ def read_changes(path: Path, kind: str) -> list[RecordChange]:
         except duckdb.Error as error:
             raise ConfigError(f"cannot read the file: {str(error).splitlines()[0]}", where=table.name) from None
     return [
-        RecordChange(record.lower(), call_id, _parse_seconds(seconds, record or call_id) if kind == "correct" else None)
+        RecordChange(
+            record.lower(),
+            call_id,
+            _parse_seconds(seconds, f"{path.name}, call {record or call_id}") if kind == "correct" else None,
+        )
         for record, call_id, seconds in rows
         if record or call_id or seconds
     ]

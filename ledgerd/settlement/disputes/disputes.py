@@ -470,5 +470,7 @@ def _no_calls_error(partner: str, reason: DisputeReason, unpriced: int, *, has_d
             actual=f"{unpriced} calls",
             hint=f"Ask {partner} to send its statement, which includes them",
         )
-    hint = "Check the list of differences" + ("; calls that are already disputed are excluded" if has_disputes else "")
+    hint = "Check any filters, and the list of differences" + (
+        "; calls that are already disputed are excluded" if has_disputes else ""
+    )
     return ConfigError(f"no calls match this dispute reason: {REASONS[reason]}", where=partner, hint=hint)

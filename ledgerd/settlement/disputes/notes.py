@@ -22,6 +22,7 @@ from ledgerd.settlement.messages.comments import normalize_comment
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 
+_AMOUNT: Final = Setting("amount", option="AMOUNT")
 _REASON: Final = Setting("words", option="--reason")
 NoteStep = Literal["accept", "reject", "withdraw"]
 
@@ -43,13 +44,13 @@ def propose_note(
     """
     settlement.check_member(partner)
     units, words, own = (
-        parse_amount(amount),
+        parse_amount(amount, _AMOUNT),
         normalize_comment(comment, _REASON),
         member_index(settlement.member_id, partner),
     )
     if not 0 < units == round_total(units) <= AMOUNT_MAX:
         expected = f"0.01 to {format_total(AMOUNT_MAX)}, with at most two decimal places"
-        raise ConfigError("invalid amount", where=Setting("amount"), expected=expected, actual=amount)
+        raise ConfigError("invalid amount", where=_AMOUNT, expected=expected, actual=amount)
     if not words:
         raise ConfigError("a reason is required", where=_REASON, reason="required")
     currencies = _agreed_currencies(settlement, partner)
@@ -84,11 +85,11 @@ def answer_note(
         raise ConfigError(
             f"you cannot {step} this note", where=note_id, expected=expected, actual=f"a note that is {state}"
         )
-    if amount and parse_amount(amount) != case.note.amount:
+    if amount and parse_amount(amount, _AMOUNT) != case.note.amount:
         expected = f"{format_amount(case.note.amount)} {case.note.currency}"
         raise ConfigError(
             "the note has a different amount",
-            where=Setting("amount"),
+            where=_AMOUNT,
             expected=expected,
             actual=amount,
             reason="conflict",

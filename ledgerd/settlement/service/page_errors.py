@@ -17,8 +17,10 @@ class NoSuchObject(LedgerError):
 
 def make_error_details(error: LedgerError, fields: frozenset[str]) -> RequestErrorDetails:
     """Return an error for a response. fields: those of the request; advice on other settings is left out."""
+    # An error about an uploaded file has a field, and a place in the file.
+    has_place = error.setting is not None and error.where not in {"", str(error.setting)}
     return RequestErrorDetails(
-        what=error.what,
+        what=f"{error.where}: {error.what}" if has_place else error.what,
         where=error.setting.name if error.setting else error.where,
         expected=error.expected,
         actual=error.actual,

@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import LedgerError
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.accounts.views import CorrectionView, NoteView
@@ -131,9 +131,9 @@ def uploaded_file(upload: Upload) -> Iterator[Path]:
         try:
             yield path
         except LedgerError as error:
-            texts = {part: getattr(error, part) for part in ("what", "where", "expected", "actual")}
-            renamed = {part: text.replace(f"{folder}/", "") for part, text in texts.items() if folder in text}
-            raise ConfigError.from_error(error, **renamed) from None
+            for part in ("what", "where", "expected", "actual"):
+                setattr(error, part, getattr(error, part).replace(f"{folder}/", ""))
+            raise
 
 
 SIGNERS: Final[dict[str, Callable[[SettlementClient, DatabaseReader, WebPageRequest], object]]] = {

@@ -90,6 +90,13 @@ function bind(values, key, onChange, create) {
   return control;
 }
 
+/** Return a control, marked if the refusal points to it. @param {HTMLElement} element @param {boolean} isWanted */
+function highlight(element, isWanted) {
+  element.classList.toggle("wanted", isWanted);
+  if (isWanted) element.querySelector("select, input")?.setAttribute("aria-invalid", "true");
+  return element;
+}
+
 /**
  * Return the section for the files of one role. Its controls change `choices`.
  * @param {{role: string, title: string, files: File[], settings: Setting[]}} section
@@ -105,16 +112,14 @@ export function fileSection({ role, title, files, settings }, outcome, choices, 
   const isWanted = (choice) => outcome.settings.includes(`${role}_columns.${choice.field}`);
   const control = (choice) => {
     const element = bind(chosen, choice.field, onChange, (value, set) => columnControl(choice, file, value, set));
-    element.classList.toggle("wanted", isWanted(choice));
-    return element;
+    return highlight(element, isWanted(choice));
   };
   const isShown = (choice) => choice.is_used || choice.field in chosen || isWanted(choice);
   const others = all.filter((choice) => !isShown(choice));
   const callNames = [...new Set([...names, ...(outcome.files.theirs?.names ?? [])])];
   const settingControls = settings.map((setting) => {
     const element = bind(choices, setting.field, onChange, (value, set) => settingControl(setting, value, set, callNames));
-    element.classList.toggle("wanted", outcome.settings.includes(setting.field));
-    return element;
+    return highlight(element, outcome.settings.includes(setting.field));
   });
   const read = columns.filter(({ column, format }) => column || format)
     .map(({ label, column, format }) => `${label}: ${[column, format].filter(Boolean).join(", ")}`);

@@ -41,6 +41,7 @@ def refusal(ours, theirs=b"prefix,rate,currency\n44,0.1,EUR\n", **terms):
         ({"holidays": ("Easter",)}, "--holiday", "holidays"),
         ({"timezone": "Mars/Olympus"}, "--timezone", "timezone"),
         ({"billing_timezone": "Mars/Olympus"}, "--billing-timezone", "billing_timezone"),
+        ({"their_currency": "1"}, "--their-currency", "their_currency"),
         ({"arbiter": "12"}, "--arbiter", "arbiter"),
         ({"call_rounding": "lots"}, "--call-rounding", "call_rounding"),
         ({"dispute_threshold": "much"}, "--dispute-threshold", "dispute_threshold"),
@@ -64,8 +65,11 @@ def test_hint_keeps_the_settings_that_the_request_has():
 
 
 def test_hint_about_a_setting_that_the_request_lacks_is_replaced():
-    problem = problem_for(refusal(b"prefix,colour\n44,red\n"))
-    assert (problem["field"], problem["hint"]) == ("ours.csv", "Rename the column in the file")
+    error = refusal(b"prefix,colour\n44,red\n")
+    problem = problem_for(error)
+    assert error.hint == problem["hint"] == "Check the column's name and its cells"
+    assert (error.where, problem["field"]) == ("ours.csv", "prices")
+    assert problem["summary"].startswith("ours.csv: no rate column found")
 
 
 def test_command_is_replaced_and_users_text_is_unchanged():
