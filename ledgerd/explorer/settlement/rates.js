@@ -9,6 +9,8 @@ import { settlementPage } from "./frame.js";
 import { capitalised, listing, minutes, section, signer, tag, utcMinute } from "./parts.js";
 
 const DAY_MS = 86_400_000;
+/** The suggested date allows this long to fill in the form and to deliver the notice, for which the service adds 10 minutes. */
+const SENDING_MS = 3_600_000;
 const CHANGE_TAGS = { increase: "bad", removed: "bad", decrease: "good" };
 
 const stateTag = (notice) => (notice.problem ? tag("void", "bad") : notice.effective_ms > Date.now() ? tag("announced", "warn-tag") : tag("in effect", "good"));
@@ -30,7 +32,7 @@ export const showRates = settlementPage("Rates", async (page, { session }, signa
 function noticeForm(noticeDays, preview) {
   const partner = select("partner", Object.entries(noticeDays).map(([name, days]) => [name, `${name} (${f.plural(days, "day")} of notice)`]));
   const effective = h("input", { type: "date", name: "effective", required: true, min: f.utcDay(Date.now()) });
-  const suggest = () => { effective.value = f.utcDay(Date.now() + (noticeDays[partner.value] + 1) * DAY_MS); };
+  const suggest = () => { effective.value = f.utcDay(Date.now() + SENDING_MS + (noticeDays[partner.value] + 1) * DAY_MS); };
   partner.addEventListener("change", suggest);
   suggest();
   const showPreview = (values, form) => {
