@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 from aiohttp import web
 
 WAIT_S: Final = 90.0
 """Long after any machine that is busy with other work, and before pytest ends the test without saying why."""
+MONTH_END_MARGIN: Final = timedelta(minutes=5)
 
 
 async def until(is_so: Callable[[], object]) -> None:
@@ -17,6 +20,13 @@ async def until(is_so: Callable[[], object]) -> None:
     async with asyncio.timeout(WAIT_S):
         while not is_so():  # noqa: ASYNC110 - conditions over plain state, often of other threads
             await asyncio.sleep(0.01)
+
+
+def wait_out_month_end() -> None:
+    """Wait for the next month (UTC) if it begins within MONTH_END_MARGIN, so that a test runs within one month."""
+    month = (datetime.now(UTC) + MONTH_END_MARGIN).month
+    while datetime.now(UTC).month != month:
+        time.sleep(1)
 
 
 async def end_serving(runner: web.BaseRunner[Any]) -> None:

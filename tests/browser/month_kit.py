@@ -32,10 +32,16 @@ RATES = {
     "gamma": {"4477": "0.09", "331": "0.01", "4930": "0.03"},
 }
 """Per started minute. beta loses money on Berlin, and gamma has no rate for Nigeria."""
-MONTH_END = datetime.now(UTC).replace(day=1, hour=0, minute=0, second=0, microsecond=0)
-MONTH = f"{MONTH_END - timedelta(days=1):%Y-%m}"
 CHAIN_MS = 90_000
 """What is signed has to become final, on a machine that does much else."""
+
+
+def last_month() -> str:
+    return f"{datetime.now(UTC).replace(day=1) - timedelta(days=1):%Y-%m}"
+
+
+MONTH = last_month()
+"""A month whose last three days are within the chain's record window. Another month may end before a test runs."""
 
 
 @dataclass(frozen=True)
@@ -57,13 +63,14 @@ def write_deck(path: Path, rates: dict[str, str]) -> Path:
     return path
 
 
-def post_calls(carrier: Carrier, calls: Sequence[Call]) -> None:
+def post_calls(carrier: Carrier, calls: Sequence[Call], month: str = MONTH) -> None:
     """Post a carrier's CDRs of calls in the last three days of the month, as its Kamailio would."""
     chain = ["10.0.0.1", *ADDRESSES.values(), "10.0.0.2"]
     place = chain.index(ADDRESSES[carrier.name])
+    month_end = (datetime.fromisoformat(f"{month}-01T00:00Z") + timedelta(days=31)).replace(day=1)
     documents = []
     for call in calls:
-        setup_s = MONTH_END.timestamp() - 3_600 * (call.number + 2)
+        setup_s = month_end.timestamp() - 3_600 * (call.number + 2)
         times = {"setup_time": setup_s, "start_time": setup_s + 5, "end_time": setup_s + 60 * call.minutes}
         documents.append(
             {name: f"{value:.3f}" for name, value in times.items()}
@@ -85,7 +92,7 @@ class Network:
 
 
 @contextmanager
-def three_carriers(home: Path) -> Iterator[Network]:
+def three_carriers(home: Path, month: str) -> Iterator[Network]:
     parameters = msgspec.structs.replace(DEFAULT_PARAMETERS, slot_ms=250)
     cluster = make_cluster(home / "network", tuple(ADDRESSES), genesis_time_ms=wall_ms(), parameters=parameters)
     carriers, tokens = {}, {}
@@ -103,7 +110,7 @@ def three_carriers(home: Path) -> Iterator[Network]:
         for buyer, seller in (("alpha", "beta"), ("beta", "gamma")):
             deck = write_deck(home / f"{seller}.csv", RATES[seller])
             carriers[seller].said("mailbox")
-            terms = ("--their-prices", deck, "--from", f"{MONTH}-01", "--notice-days", 7)
+            terms = ("--their-prices", deck, "--from", f"{month}-01", "--notice-days", 7)
             offered = carriers[buyer].said("propose", seller, *terms)
             carriers[seller].said("accept", buyer, offered.split()[-1])
             carriers[buyer].said("show", seller)

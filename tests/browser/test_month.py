@@ -16,8 +16,19 @@ from playwright.async_api import expect
 from python_calamine import CalamineWorkbook
 
 from tests.browser.kit import BROWSER
-from tests.browser.month_kit import CALLS, CHAIN_MS, MONTH, RATES, Analyst, Call, post_calls, three_carriers, write_deck
+from tests.browser.month_kit import (
+    CALLS,
+    CHAIN_MS,
+    RATES,
+    Analyst,
+    Call,
+    last_month,
+    post_calls,
+    three_carriers,
+    write_deck,
+)
 from tests.browser.test_looks import HIDDEN_CELLS
+from tests.waiting import wait_out_month_end
 
 pytestmark = [*BROWSER, pytest.mark.timeout(900)]
 COMMENT = "Your switch <b>missed</b> the end of these calls, see ticket 20270104"
@@ -34,15 +45,22 @@ def total(carrier):
 
 
 @pytest.fixture
-def network(tmp_path):
-    with three_carriers(tmp_path) as network:
+def month():
+    """Last month. It must stay so, because a rate notice shows its effect on the month before it."""
+    wait_out_month_end()
+    return last_month()
+
+
+@pytest.fixture
+def network(tmp_path, month):
+    with three_carriers(tmp_path, month) as network:
         for name, recorded in (("alpha", SHORTER_FOR_ALPHA), ("beta", {}), ("gamma", LONGER_FOR_GAMMA)):
-            post_calls(network.carriers[name], [recorded.get(call, call) for call in CALLS])
-        post_calls(network.carriers["gamma"], [TEST_CALL])
+            post_calls(network.carriers[name], [recorded.get(call, call) for call in CALLS], month)
+        post_calls(network.carriers["gamma"], [TEST_CALL], month)
         yield network
 
 
-async def test_a_month_with_a_transit_carrier(browser, network, tmp_path):
+async def test_a_month_with_a_transit_carrier(browser, network, month, tmp_path):
     analysts, faults = [], []
     for name, carrier in network.carriers.items():
         page = await browser.new_page(viewport={"width": 1280, "height": 800})
@@ -57,7 +75,7 @@ async def test_a_month_with_a_transit_carrier(browser, network, tmp_path):
         await beta.sees("Signed in as billing-beta", "+234", "no rate for this prefix")
         await correct_a_call(gamma, beta)
         await withdraw_by_file(gamma, tmp_path)
-        await agree_on_a_note(gamma, beta)
+        await agree_on_a_note(gamma, beta, month)
         await settle_with_a_gap(gamma, beta)
         await settle_a_dispute(alpha, beta)
         digest = await settle_after_the_dispute(alpha, beta)
@@ -65,10 +83,10 @@ async def test_a_month_with_a_transit_carrier(browser, network, tmp_path):
         await check_the_margin(beta)
         await raise_a_rate(gamma, beta, tmp_path)
         for name in ("alpha", "beta"):
-            post_calls(network.carriers[name], [LATE])
+            post_calls(network.carriers[name], [LATE], month)
         await alpha.take_task(re.compile(f"Late calls.*{LATE.charge('beta')}"))
         await alpha.sees("On the next statement", f"{LATE.charge('beta')}\xa0EUR")
-        await audit(alpha, network.tokens["audit-alpha"], digest)
+        await audit(alpha, network.tokens["audit-alpha"], digest, month)
         assert faults == []
     finally:
         for analyst in analysts:
@@ -104,10 +122,10 @@ async def withdraw_by_file(gamma, folder):
         await gamma.sees(outcome)
 
 
-async def agree_on_a_note(gamma, beta):
+async def agree_on_a_note(gamma, beta, month):
     await gamma.go("Corrections")
     form = gamma.page.get_by_role("form", name="Propose a note")
-    await form.get_by_label("Period").select_option(MONTH)
+    await form.get_by_label("Period").select_option(month)
     await form.get_by_label("Amount").fill(str(NOTE))
     await form.get_by_label("Reason").fill("Outage, INC-20270104")
     await gamma.press("Propose the note")
@@ -232,7 +250,7 @@ async def raise_a_rate(gamma, beta, folder):
     await beta.sees("billing-gamma", "0.0900", "0.1000", f"+{extra}\xa0EUR")
 
 
-async def audit(alpha, token, digest):
+async def audit(alpha, token, digest, month):
     """A read-only user finds the statement by its digest, but sees no numbers and can sign nothing."""
     await alpha.press("Sign out")
     await expect(alpha.page.get_by_role("button", name="Sign in")).to_be_visible(timeout=CHAIN_MS)
@@ -253,5 +271,5 @@ async def audit(alpha, token, digest):
         await expect(alpha.page.get_by_role("main").get_by_role("form")).to_have_count(0)
         assert await alpha.page.evaluate(HIDDEN_CELLS) == []
         assert await alpha.page.evaluate("document.documentElement.scrollWidth - innerWidth") <= 0
-    await alpha.page.goto(f"{alpha.page.url.partition('#')[0]}#/settlement/statement/betta/{MONTH}")
+    await alpha.page.goto(f"{alpha.page.url.partition('#')[0]}#/settlement/statement/betta/{month}")
     await alpha.sees("no such partner")

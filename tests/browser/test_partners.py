@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+from datetime import UTC, datetime
 
 import pytest
 from playwright.async_api import expect
@@ -37,9 +38,10 @@ def services(tmp_path):
 def propose(beta):
     path = "/chains/alpha/v1/settlement/agreements"
     beta.until(lambda: beta.get(path)["partners"][0]["has_mailbox"])
-    status, body = beta.request(
-        "POST", path, {"partner": "alpha", "prices": DECK, "terms": {"first_day": f"{MONTH}-01"}}
-    )
+    # The page shows the current period. Where it is noon, no period ends between the calls and the end of the test.
+    noon_zone = f"Etc/GMT{datetime.now(UTC).hour - 12:+d}"
+    terms = {"first_day": f"{MONTH}-01", "billing_timezone": noon_zone}
+    status, body = beta.request("POST", path, {"partner": "alpha", "prices": DECK, "terms": terms})
     assert status == 200, body
 
 
