@@ -9,13 +9,13 @@ import sys
 import time
 import urllib.request
 from collections.abc import Iterator
-from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 from harness.warm_start import run_program
 
 from ledger.partner_references import read_references, secret_on_day
+from ledgerd.rating.periods import format_day
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.setup.cluster import Cluster, ClusterAgent, add_agent
 from ledgerd.setup.local_processes import LocalNode, stop_all
@@ -104,10 +104,10 @@ def test_agreement_is_proposed_accepted_and_ended(carriers: list[Carrier], tmp_p
     assert "there is no such offer" in theirs.agree("accept", ours.name, "0123456789").stderr
     assert "Agreement 1 with" in theirs.said("accept", ours.name, command[-1])
     assert "Agreement 1 with" in ours.said("show", theirs.name)
-    _check_links(ours, theirs)
+    call_day = _check_links(ours, theirs)
     _check_third(third, ours, theirs, command[-1])
 
-    _check_forgetting(ours, theirs)
+    _check_forgetting(ours, theirs, format_day(call_day))
 
     assert "ended" in ours.said("end", theirs.name)
     assert "ended on" in theirs.said("show", ours.name)
@@ -116,9 +116,8 @@ def test_agreement_is_proposed_accepted_and_ended(carriers: list[Carrier], tmp_p
     assert read_reference_secrets(ours.folder / "links", read_secret(ours.home / "secret")) == []
 
 
-def _check_forgetting(ours: Carrier, theirs: Carrier) -> None:
-    """One deletes the keys of past days, and the other one's service does the same and says so."""
-    day = datetime.now(UTC).date().isoformat()
+def _check_forgetting(ours: Carrier, theirs: Carrier, day: str) -> None:
+    """One deletes the keys of the days before the unsettled call, and the other's service does the same and says so."""
     said = ours.said("forget", "--before", day)
     assert f"{theirs.name} was asked to do the same" in said
     assert f"{theirs.name} has not confirmed the deletion" in ours.said("show", theirs.name)
@@ -135,9 +134,10 @@ def _check_forgetting(ours: Carrier, theirs: Carrier) -> None:
     }
 
 
-def _check_links(ours: Carrier, theirs: Carrier) -> None:
-    """The agents of both record one call, and each carrier reads in both records that it is one."""
+def _check_links(ours: Carrier, theirs: Carrier) -> int:
+    """The agents of both record one call, and each carrier reads in both records that it is one. Return its day."""
     end_s = int(time.time()) - 5
+    day = (end_s - 60) // 86_400
     document = {
         "call_id": "one-call@192.0.2.1",
         "from_tag": "a",
@@ -159,7 +159,6 @@ def _check_links(ours: Carrier, theirs: Carrier) -> None:
     finally:
         stop_all(agents)
     for own, other in ((ours, theirs), (theirs, ours)):
-        day = (end_s - 60) // 86_400
         secret = secret_on_day(
             read_reference_secrets(own.folder / "links", read_secret(own.home / "secret")), other.name, day
         )
@@ -167,6 +166,7 @@ def _check_links(ours: Carrier, theirs: Carrier) -> None:
         said = {read_references(secret.key_of(day), [name], [link])[0] for name, link in _linked(own)}
         assert None not in said
         assert len(said) == 1
+    return day
 
 
 def hand_to(agent: WarmAgent, document: bytes) -> None:
