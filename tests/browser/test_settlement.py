@@ -38,6 +38,8 @@ class Settled:
     node: DevNode
     ours: Carrier
     folder: Path
+    time_ms: int
+    """A time on the day of the calls."""
 
 
 @pytest.fixture(scope="module")
@@ -47,13 +49,14 @@ def settled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settled]:
     ours, _ = follow(make_day(77, lambda _: 41_200, calls=100, common_ids=0.5), steps=1)
     with running_node(home / "data", "--settle", str(home / "settle")) as node:
         (tx_id,) = node.submit_records(100)
-        _be_of_today(ours, tx_id)
-        yield Settled(node, ours, home / "settle")
+        time_ms = time.time_ns() // 1_000_000
+        _move_to_day(ours, tx_id, time_ms)
+        yield Settled(node, ours, home / "settle", time_ms)
 
 
-def _be_of_today(ours: Carrier, tx_id: str) -> None:
-    """Have the calls begin today, and their records be some that the node has."""
-    later_ms = time.time_ns() // 1_000_000 // DAY_MS * DAY_MS - MIDNIGHT_MS
+def _move_to_day(ours: Carrier, tx_id: str, time_ms: int) -> None:
+    """Have the calls begin on the day of ``time_ms``, and their records be some that the node has."""
+    later_ms = time_ms // DAY_MS * DAY_MS - MIDNIGHT_MS
     place = f"'{tx_id}/' || (hash({{0}}) % 100)::VARCHAR"
     ours.tables.db.execute(f"""
         UPDATE book.settled SET start_ms = start_ms + {later_ms}, trunk = 'bravo-1', destination = '{MARKUP}',
@@ -200,6 +203,8 @@ async def test_a_printed_page_has_all_columns(page: Page, settled: Settled, faul
 
 
 async def test_new_results_appear_without_a_reload(page: Page, settled: Settled, faults: list[str]) -> None:
+    # Only the current month is updated, and that of the calls may have ended since they were made.
+    await page.clock.set_fixed_time(settled.time_ms / 1000)
     with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours, settled.folder)):
         await show(page, settled.node, "settlement?period=latest")
         faults.clear()
