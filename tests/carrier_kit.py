@@ -1,5 +1,6 @@
 """Carriers' directories with common chains, as ``ledgerctl init``, ``invite`` and ``join`` leave them."""
 
+import os
 import socket
 from contextlib import ExitStack
 
@@ -13,6 +14,8 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 
 FAST = msgspec.structs.replace(DEFAULT_PARAMETERS, slot_ms=250)
+CLOCK_VARIABLES = {name: value for name, value in os.environ.items() if name.startswith(("LD_PRELOAD", "FAKETIME"))}
+"""What a command with an environment of its own needs to share the clock of a test that runs under libfaketime."""
 
 
 def free_addresses(count):

@@ -1,12 +1,12 @@
 """Runs ``ledgerd serve`` on a carrier's directory from ``tests.carrier_kit``."""
 
 import json
-import subprocess
-import sys
 import time
 import urllib.error
 import urllib.request
 from contextlib import contextmanager
+
+from harness.warm_start import start_speaking
 
 from ledgerd.runtime.clock import now_ms
 from tests.waiting import WAIT_S
@@ -62,8 +62,8 @@ class Served:
 def serving(carrier):
     """Run the service of a directory, and check that it stops cleanly unless the test has ended it."""
     log = carrier.path.with_suffix(".log")
-    command = [sys.executable, "-m", "ledgerd.cli.ledgerd", "serve", "--home", str(carrier.path)]
-    with log.open("ab") as errors, subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors) as process:
+    command = ["ledgerd.cli.ledgerd", "serve", "--home", carrier.path]
+    with log.open("ab") as errors, start_speaking(*command, log=errors) as process:
         try:
             assert process.stdout.readline(), log.read_text()
             yield Served(carrier, process, log)

@@ -14,10 +14,12 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 import tomlkit
+from harness.warm_start import run_program
 
 from ledgerd.carrier.directory import Carrier
-from tests.carrier_kit import FAST, free_addresses, make_carrier, make_chain
+from tests.carrier_kit import CLOCK_VARIABLES, FAST, free_addresses, make_carrier, make_chain
 from tests.integration.carrier.settling_kit import (
+    PROGRAMS,
     TODAY,
     TRUNKS,
     Call,
@@ -27,7 +29,7 @@ from tests.integration.carrier.settling_kit import (
     cents_from_alpha,
     owed_by_alpha,
 )
-from tests.integration.documented_commands import blocks_of
+from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.service_kit import Served, serving
 from tests.waiting import WAIT_S
 
@@ -43,11 +45,33 @@ def shell(folder, commands):
     """Return the arguments of a shell that runs commands as the user whose home is ``folder``."""
     folder.mkdir(exist_ok=True)
     path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
-    environment = {"HOME": str(folder), "PATH": path, "LANG": "C.UTF-8"}
+    environment = {"HOME": str(folder), "PATH": path, "LANG": "C.UTF-8", **CLOCK_VARIABLES}
     return {"args": ["bash", "-ec", commands], "cwd": folder, "env": environment, "text": True}
 
 
 def type_in(folder, commands):
+    """Run commands, and return what they printed. A block without one of PROGRAMS is given to a shell as a whole."""
+    lines = logical_lines(commands)
+    has_program = any(line.split()[0] in PROGRAMS for line in lines)
+    return "".join(type_line(folder, line) for line in (lines if has_program else [commands]))
+
+
+def type_line(folder, line):
+    """Run a command. One of PROGRAMS is started as a fork, with the arguments that the shell would give it."""
+    program, _, rest = line.partition(" ")
+    if program in PROGRAMS:
+        arguments, _, output = rest.partition(" > ")
+        words = run_shell(folder, f"printf '%s\\n' {arguments}").splitlines()
+        environment = shell(folder, line)["env"]
+        done = run_program(PROGRAMS[program], *words, environment=environment, folder=folder, timeout=3 * WAIT_S)
+        assert done.returncode == 0, done.stdout + done.stderr
+        if output:
+            (folder / output.strip()).write_text(done.stdout)
+        return done.stdout
+    return run_shell(folder, line)
+
+
+def run_shell(folder, commands):
     done = subprocess.run(**shell(folder, commands), capture_output=True, timeout=3 * WAIT_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.carrier_kit import CLOCK_VARIABLES
 from tests.integration.documented_commands import ROOT, blocks_of, logical_lines
 
 PAGE = "docs/start/two-carriers.md"
@@ -51,7 +52,7 @@ class Machine:
         folder.mkdir()
         self.folder, self.prefix, self.stack, self.logs = folder, prefix, stack, {}
         path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"], "/usr/sbin"])
-        self.environment = {"HOME": str(folder), "PATH": path, "TZ": "UTC", "LANG": "C.UTF-8"}
+        self.environment = {"HOME": str(folder), "PATH": path, "TZ": "UTC", "LANG": "C.UTF-8", **CLOCK_VARIABLES}
 
     def start(self, command):
         with (self.folder / f"{len(self.logs)}.log").open("w") as log:

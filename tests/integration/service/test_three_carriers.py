@@ -5,8 +5,6 @@ import random
 import re
 import shlex
 import ssl
-import subprocess
-import sys
 import time
 from collections import Counter
 from contextlib import ExitStack
@@ -14,6 +12,7 @@ from typing import NamedTuple
 
 import aiohttp
 import pytest
+from harness.warm_start import run_program
 from prometheus_client.parser import text_string_to_metric_families
 from typer.testing import CliRunner
 
@@ -279,8 +278,8 @@ def test_a_connected_platform_is_read_without_a_restart(carriers, tmp_path):
     assert "without a restart" in run(agent, alpha, "connect", file, "--source", "kamailio")
     alpha.until(lambda: len(records(alpha, "gamma")) == before + 1)
     fed = json.dumps(kamailio_cdr("fed", CUSTOMER, GAMMA))
-    command = [sys.executable, "-m", agent.__name__, "feed", "kamailio", "--home", alpha.carrier.path]
-    assert subprocess.run(command, input=fed, text=True, capture_output=True, check=True).stdout == "1 on disk\n"
+    done = run_program(agent.__name__, "feed", "kamailio", "--home", alpha.carrier.path, stdin=fed, timeout=WAIT_S)
+    assert (done.returncode, done.stdout) == (0, "1 on disk\n"), done.stderr
     good = alpha.carrier.agent_config.read_text()
     alpha.carrier.agent_config.write_text(good + '[watch.bad]\nsource = "nothing"\ndirectory = "/nowhere"\n')
     alpha.until(lambda: alpha.get("/v1/chains")["problems"])
