@@ -4,6 +4,7 @@ import json
 import random
 import re
 import shlex
+import socket
 import ssl
 import time
 from collections import Counter
@@ -30,6 +31,7 @@ from tests.carrier_kit import make_carrier, make_chain
 from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.integration.openapi_check import faults
 from tests.service_kit import WAIT_S, Served, kamailio_cdr, serving
+from tests.waiting import until
 
 ALPHA, BETA, GAMMA, CUSTOMER = "192.0.2.1", "192.0.2.2", "192.0.2.3", "10.0.0.7"
 
@@ -189,7 +191,13 @@ async def test_the_port_for_partners_shows_no_chain_and_no_api(carriers):
     tls = ssl.create_default_context(cafile=alpha.tls_certificate)
     tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     url, admin = f"https://{alpha.settings.listen}", {"Authorization": f"Bearer {alpha.read_admin_token()}"}
-    async with aiohttp.ClientSession() as session:
+    sockets = []
+
+    def open_socket(address):
+        sockets.append(socket.socket(*address[:3]))
+        return sockets[-1]
+
+    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(socket_factory=open_socket)) as session:
         for path in ("/", "/v1/chains", "/v1/trunks", "/metrics", "/healthz", "/chains/beta/v1/head", "/chains/beta/"):
             async with session.get(url + path, ssl=tls, headers=admin) as response:
                 assert response.status == 404
@@ -200,6 +208,8 @@ async def test_the_port_for_partners_shows_no_chain_and_no_api(carriers):
                 answer = decode_message(await ws.receive_bytes())
                 assert isinstance(answer, Close)
                 assert answer.reason == "this chain is not running on this server"
+    # A TLS connection closes only when the server has answered, which must happen before the event loop ends.
+    await until(lambda: all(each.fileno() == -1 for each in sockets))
 
 
 def test_the_services_responses_fit_its_openapi_document(carriers):
