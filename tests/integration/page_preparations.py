@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import textwrap
+import time
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
 
 import tomlkit
 
@@ -48,8 +51,11 @@ def with_question(desk: Desk) -> None:
 def with_sample(desk: Desk) -> None:
     """Have the calls that docs/connect/mapping.md shows, and the mapping for them."""
     text = (ROOT / "docs" / "connect" / "mapping.md").read_text().partition("```\n")[2].partition("```")[0]
-    for name in ("calls.csv", "sample.csv"):
-        (desk.terminal.folder / name).write_text(textwrap.dedent(text))
+    sample = textwrap.dedent(text)
+    (desk.terminal.folder / "sample.csv").write_text(sample)
+    # These calls must be within the chain's record window.
+    recent_day = f"{datetime.now(UTC) - timedelta(days=2):%d.%m.%Y}"
+    (desk.terminal.folder / "calls.csv").write_text(sample.replace("21.11.2026", recent_day))
     shutil.copy(desk.agent_home.home / "our-pbx.toml", desk.terminal.folder)
 
 
@@ -80,7 +86,11 @@ def with_audits(desk: Desk) -> None:
 
 def with_streams(desk: Desk) -> None:
     """Have a player's report, and the log of a delivery server."""
-    files("streaming/player.json as session.json", "streaming/access.log")(desk)
+    # Their times, in seconds or milliseconds, all begin with these digits. They must be within the record window.
+    recent = str(int(time.time()) // 1_000 - 10)
+    for source, target in (("player.json", "session.json"), ("access.log", "access.log")):
+        text = (FIXTURES / "streaming" / source).read_text()
+        (desk.terminal.folder / target).write_text(re.sub(r"\b1795514", recent, text))
     (desk.terminal.folder / "streaming.toml").write_text("")
 
 

@@ -26,6 +26,8 @@ from tests.ledgerd.agent.agent_kit import SECRET, World
 DAYS = 90
 OLD, HELD, NEW = (bytes([number]) * 16 for number in range(3))
 AGE_DAYS = {OLD: 400, HELD: 400, NEW: 1}
+START_MS = now_ms()
+"""The ages count from this instant, so that the month of the old records does not change during a test."""
 
 
 def part_of(number: int) -> PrivatePart:
@@ -36,7 +38,7 @@ def part_of(number: int) -> PrivatePart:
 def fill(directory: Path, secret: bytes = SECRET) -> None:
     """Make a vault with an old record, another under a hold, a new one, and a policy."""
     vault = Vault(directory, secret)
-    entries = [VaultEntry(key, now_ms() - days * DAY_MS, b"c" * 32, part_of(key[0])) for key, days in AGE_DAYS.items()]
+    entries = [VaultEntry(key, START_MS - days * DAY_MS, b"c" * 32, part_of(key[0])) for key, days in AGE_DAYS.items()]
     vault.store(entries)
     vault.erasure.set_retention(Retention(days=DAYS))
     vault.erasure.holds.place(reason="dispute", who="billing", now_ms=now_ms(), records=[HELD])
@@ -54,12 +56,12 @@ def parts_in(directory: Path, secret: bytes = SECRET) -> dict[bytes, bool]:
 async def test_agent_erases_expired_months_and_dead_letters(tmp_path: Path) -> None:
     """Among the dead letters too."""
     fill(tmp_path / "spool" / "vault")
-    times_ms = [now_ms() - days * DAY_MS for days in (400, 1)]
+    times_ms = [START_MS - days * DAY_MS for days in (400, 1)]
     letters = DeadLetterQueue(tmp_path / "spool")
     letters.add(
         [dead_letter_event(b"%d" % at_ms, stage="intake", reason="x", time_ms=at_ms, kind=1) for at_ms in times_ms]
     )
-    month = month_of(now_ms() - 400 * DAY_MS)
+    month = month_of(START_MS - 400 * DAY_MS)
     async with serving(FakeNode(World(tmp_path))) as url, agent_on(configure(tmp_path, url)) as (agent, _):
         await until(agent.vault.erasure.logged_erasures)
         (done,) = agent.vault.erasure.logged_erasures()
@@ -95,7 +97,7 @@ async def test_node_erases_expired_months_and_reports_it_on_the_chain(
         await node.add_decisions(newest_version_decision(config.data, node.state, node.chain_id))
         await until(lambda: find_erasures(store, None, 2**63, 1)[0])
         (told,), _ = find_erasures(store, None, 2**63, 1)
-        month = month_of(now_ms() - 400 * DAY_MS)
+        month = month_of(START_MS - 400 * DAY_MS)
         assert [(one["rule"], one["first_month"], one["records"]) for one in told.erased] == [
             (f"{DAYS} days", month, 100)
         ]

@@ -19,6 +19,8 @@ def place(monkeypatch: pytest.MonkeyPatch) -> Place:
     """Return a member on a chain at version 3, with room for three transactions a day."""
     place = Place()
     place.world = SimChain(4, version=3)
+    start_ms = now_ms()
+    place.clock = lambda: start_ms  # so that the day does not end
     size = len(place.transaction(1)[1])
     monkeypatch.setattr(allowance, "DEFAULT_MB", 1)
     monkeypatch.setattr(allowance, "MEGABYTE", 3 * size + size // 2)
@@ -33,7 +35,7 @@ async def test_submissions_over_the_allowance_are_refused_until_the_next_day(pla
     refused = place.transaction(3)[1]
     with pytest.raises(AllowanceExceeded, match="daily allowance") as caught:
         await node.driver.submit(refused)
-    assert caught.value.until_ms == (now_ms() // DAY_MS + 1) * DAY_MS
+    assert caught.value.until_ms == (place.now_ms() // DAY_MS + 1) * DAY_MS
     assert "Retry after" in caught.value.hint
     # Others have their own, and what is known here is no news.
     assert await node.driver.submit(place.transaction(4, member=1)[1])
