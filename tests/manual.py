@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 DOCS = Path(__file__).parents[1] / "docs"
@@ -15,3 +16,10 @@ def page_path(name: str) -> Path:
 
 def read_page(name: str) -> str:
     return page_path(name).read_text()
+
+
+def commands_of(text: str) -> list[list[str]]:
+    """Return the ledgerctl commands in the code of a document, words as a shell splits them."""
+    code = "\n".join(line[4:] for line in text.splitlines() if line.startswith("    "))
+    lines = code.replace("\\\n", " ").splitlines()
+    return [shlex.split(line, comments=True) for line in lines if line.strip().startswith("ledgerctl ")]

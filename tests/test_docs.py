@@ -28,7 +28,7 @@ from ledgerd.calls.messages import TYPE_BYTES as CALL_TYPES
 from p2p import messages
 from tests.ledger import ledger_samples
 from tests.manual import DOCS, page_path
-from tests.test_project import PACKAGES, anchors_of, named, tracked_files
+from tests.project_files import PACKAGES, anchors_of, named, tracked_files
 
 ROOT = Path(__file__).parent.parent
 PROTOCOL = (ROOT / "docs" / "spec" / "protocol.md").read_text()

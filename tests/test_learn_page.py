@@ -7,7 +7,7 @@ import io
 import re
 from importlib import import_module
 
-from tests.test_project import ROOT
+from tests.project_files import ROOT
 
 PAGE = (ROOT / "docs/develop/learn.md").read_text("utf-8")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +12,7 @@ from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.cli.ledgerd import app as ledgerd
 from ledgerd.config.options import OPTIONS, TABLES
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from tests.manual import read_page
+from tests.manual import commands_of, read_page
 
 ROOT = Path(__file__).parents[1]
 PAGES = (
@@ -63,13 +62,6 @@ def test_commands_in_the_guide_exist() -> None:
     mentioned = set(re.findall(r"ledgerctl ([a-z]+)", TEXT))
     assert mentioned - commands == set()
     assert {"keygen", "genesis", "network", "token", "status"} <= mentioned
-
-
-def commands_of(text: str) -> list[list[str]]:
-    """Return the ledgerctl commands in the code of a document, words as a shell splits them."""
-    code = "\n".join(line[4:] for line in text.splitlines() if line.startswith("    "))
-    lines = code.replace("\\\n", " ").splitlines()
-    return [shlex.split(line, comments=True) for line in lines if line.strip().startswith("ledgerctl ")]
 
 
 def test_commands_in_the_guide_have_valid_options_and_arguments() -> None:

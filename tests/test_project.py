@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import re
-import subprocess
 import tomllib
 from collections import Counter
 from graphlib import TopologicalSorter
@@ -12,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parent.parent
-PACKAGES = ("ledger", "consensus", "p2p", "ledgerd")
+from tests.project_files import PACKAGES, ROOT, anchors_of, named, prose_of, tracked_files
+
 INTEGERS_ONLY = ("ledger/rules", "ledger/models", "consensus")
 
 FUNCTION_LINES_MAX = 70
@@ -30,19 +29,6 @@ SCRIPT_MENTION = re.compile(r"(?<![\w./])(?:\./)?(scripts/[a-z_][\w-]*(?:\.\w+)?
 CHANGE_KINDS = ("Added", "Changed", "Deprecated", "Removed", "Fixed", "Security")
 
 
-def tracked_files() -> list[Path]:
-    """Return what git has or would add; without git, what an unpacked archive holds."""
-    command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
-    try:
-        listed = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError):
-        hidden = {".venv", "build", "dist", "node_modules"}
-        found = [path for path in ROOT.rglob("*") if not hidden & set(path.relative_to(ROOT).parts)]
-    else:
-        found = [ROOT / name.decode() for name in listed.split(b"\0") if name]
-    return sorted(path for path in found if path.is_file())
-
-
 def package_modules() -> list[Path]:
     """Return the modules that ship."""
     return sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
@@ -51,16 +37,6 @@ def package_modules() -> list[Path]:
 def markdown_files() -> list[Path]:
     """Return every document that a reader may open."""
     return [path for path in tracked_files() if path.suffix == ".md"]
-
-
-def named(path: Path) -> str:
-    """Return ``path`` as seen from the project's folder."""
-    return path.relative_to(ROOT).as_posix()
-
-
-def prose_of(document: str) -> str:
-    """Return ``document`` without its fenced code blocks, where brackets are not links."""
-    return re.sub(r"^(```|~~~).*?^\1", "", document, flags=re.MULTILINE | re.DOTALL)
 
 
 def long_functions(source: str) -> list[tuple[str, int]]:
@@ -215,14 +191,6 @@ def test_no_file_contains_a_machine_path_or_registry_host() -> None:
         found += [f"{named(path)}: {match.group()}" for match in MACHINE_PATH.finditer(text)]
         found += [f"{named(path)}: {match.group()}" for match in REGISTRY_HOST.finditer(text)]
     assert found == []
-
-
-def anchors_of(path: Path) -> set[str]:
-    """Return the anchors to which links into a document may lead: those of its headings."""
-    text = prose_of(path.read_text())
-    headings = re.findall(r"^#+ (.+)$", text, flags=re.MULTILINE)
-    plain = [re.sub(r"\[([^]]*)\]\([^)]*\)", r"\1", heading).strip().lower() for heading in headings]
-    return {re.sub(r"[^\w -]", "", heading).replace(" ", "-") for heading in plain}
 
 
 def test_relative_markdown_links_and_anchors_resolve() -> None:

@@ -19,7 +19,7 @@ import ledgerd
 from ledgerd.api.openapi import openapi_document
 from tests.interface.snapshot import all_commands
 from tests.manual import DOCS
-from tests.test_project import ROOT
+from tests.project_files import ROOT
 
 
 @pytest.fixture(scope="module")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import os
 import time
 from collections.abc import Callable, Iterator
@@ -149,3 +150,30 @@ async def serve_modules(page: Page) -> None:
 
     await page.route(f"{MODULES_URL}**", answer)
     await page.goto(MODULES_URL)
+
+
+LONG = "northern-isles-wholesale-carrier"
+HIDDEN_CELLS = """
+() => [...document.querySelectorAll("td")].filter((cell) => {
+    const box = cell.getBoundingClientRect(), around = cell.closest(".panel").getBoundingClientRect();
+    return box.width && box.right > around.right;
+}).map((cell) => cell.textContent)
+"""
+
+
+async def change_answers(page: Page, change: Callable[[Any], Any], path: str = "") -> None:
+    """Have the node's JSON, or that at ``path`` alone, changed on its way to the page."""
+
+    async def answer(route: Route) -> None:
+        # Of a member that was renamed on the way, the node knows the old name.
+        response = await route.fetch(url=route.request.url.replace(LONG, "dev"))
+        await route.fulfill(response=response, json=change(await response.json()))
+
+    await page.route(lambda url: "/v1/" in url and url.endswith(path) and not url.endswith("/events"), answer)
+
+
+VECTORS = Path(__file__).parent.parent / "vectors"
+
+
+def vectors(name: str) -> Any:
+    return json.loads((VECTORS / name).read_text())

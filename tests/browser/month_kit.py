@@ -22,8 +22,8 @@ from ledgerd.setup.cluster import add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import stop_all
 from tests.integration.cluster_kit import WarmAgent, WarmNode, wall_ms
-from tests.integration.settlement.test_agreements import Carrier
-from tests.integration.settlement.test_settle_run import Settling
+from tests.integration.settlement.carrier_commands import Carrier
+from tests.integration.settlement.settle_run_kit import Settling
 
 ADDRESSES = {"alpha": "192.0.2.1", "beta": "192.0.2.2", "gamma": "192.0.2.3"}
 DESTINATIONS = {"4477": "UK mobile", "331": "France fixed", "4930": "Germany Berlin", "234": "Nigeria"}

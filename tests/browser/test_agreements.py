@@ -28,8 +28,8 @@ from tests.browser.month_kit import (
 )
 from tests.integration.cluster_kit import WarmAgent, WarmNode, get, wait_until, wall_ms
 from tests.integration.openapi_check import check_answer
-from tests.integration.settlement.test_agreements import Carrier
-from tests.integration.settlement.test_settle_run import Settling
+from tests.integration.settlement.carrier_commands import Carrier
+from tests.integration.settlement.settle_run_kit import Settling
 
 pytestmark = [*BROWSER, pytest.mark.timeout(600)]
 COMMAND_OR_OPTION = re.compile(r"ledger-settle|ledgerctl|ledger-agent|--[a-z]")

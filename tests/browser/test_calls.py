@@ -12,9 +12,8 @@ from typing import Any
 import pytest
 from playwright.async_api import Page, Route, expect
 
-from tests.browser.kit import BROWSER, DevNode, serve_modules
-from tests.browser.test_explorer import show
-from tests.browser.test_looks import change_answers
+from tests.browser.explorer_kit import show
+from tests.browser.kit import BROWSER, DevNode, change_answers, serve_modules
 
 pytestmark = BROWSER
 

@@ -5,24 +5,16 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import Callable
 from typing import Any
 
 import pytest
 from playwright.async_api import Browser, Page, Route, expect
 
-from tests.browser.kit import BROWSER, DevNode, close_page, serve_modules
-from tests.browser.test_explorer import show, views
+from tests.browser.explorer_kit import show, views
+from tests.browser.kit import BROWSER, HIDDEN_CELLS, LONG, DevNode, change_answers, close_page, serve_modules
 
 pytestmark = BROWSER
 
-LONG = "northern-isles-wholesale-carrier"
-HIDDEN_CELLS = """
-() => [...document.querySelectorAll("td")].filter((cell) => {
-    const box = cell.getBoundingClientRect(), around = cell.closest(".panel").getBoundingClientRect();
-    return box.width && box.right > around.right;
-}).map((cell) => cell.textContent)
-"""
 BELOW_THE_BAR = """
 () => {
     const bar = document.querySelector(".top");
@@ -30,17 +22,6 @@ BELOW_THE_BAR = """
     return document.activeElement.getBoundingClientRect().top - bar.getBoundingClientRect().bottom;
 }
 """
-
-
-async def change_answers(page: Page, change: Callable[[Any], Any], path: str = "") -> None:
-    """Have the node's JSON, or that at ``path`` alone, changed on its way to the page."""
-
-    async def answer(route: Route) -> None:
-        # Of a member that was renamed on the way, the node knows the old name.
-        response = await route.fetch(url=route.request.url.replace(LONG, "dev"))
-        await route.fulfill(response=response, json=change(await response.json()))
-
-    await page.route(lambda url: "/v1/" in url and url.endswith(path) and not url.endswith("/events"), answer)
 
 
 @pytest.mark.parametrize("width", [320, 360, 640])

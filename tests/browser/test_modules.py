@@ -3,20 +3,13 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
-from typing import Any
 
 import pytest_asyncio
 from playwright.async_api import Page
 
-from tests.browser.kit import BROWSER, serve_modules
+from tests.browser.kit import BROWSER, serve_modules, vectors
 
 pytestmark = BROWSER
-VECTORS = Path(__file__).parent.parent / "vectors"
-
-
-def vectors(name: str) -> Any:
-    return json.loads((VECTORS / name).read_text())
 
 
 @pytest_asyncio.fixture(loop_scope="session")

@@ -15,7 +15,7 @@ import pytest
 from playwright.async_api import expect
 from python_calamine import CalamineWorkbook
 
-from tests.browser.kit import BROWSER
+from tests.browser.kit import BROWSER, HIDDEN_CELLS
 from tests.browser.month_kit import (
     CALLS,
     CHAIN_MS,
@@ -27,7 +27,6 @@ from tests.browser.month_kit import (
     three_carriers,
     write_deck,
 )
-from tests.browser.test_looks import HIDDEN_CELLS
 from tests.waiting import wait_out_month_end
 
 pytestmark = [*BROWSER, pytest.mark.timeout(900)]

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from playwright.async_api import Page, expect
 
+from tests.browser.explorer_kit import show
 from tests.browser.kit import BROWSER, DevNode, wait_until
-from tests.browser.test_explorer import show
-from tests.integration.api.test_api import with_private
+from tests.integration.api.api_kit import with_private
 from tests.integration.api_node import NOW_MS
 
 pytestmark = BROWSER

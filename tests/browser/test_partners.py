@@ -9,9 +9,8 @@ from datetime import UTC, datetime
 import pytest
 from playwright.async_api import expect
 
-from tests.browser.kit import BROWSER
+from tests.browser.kit import BROWSER, HIDDEN_CELLS
 from tests.browser.month_kit import CHAIN_MS, MONTH, Analyst
-from tests.browser.test_looks import HIDDEN_CELLS
 from tests.carrier_kit import make_carrier, make_chain
 from tests.service_kit import kamailio_cdr, serving
 

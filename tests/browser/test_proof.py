@@ -14,8 +14,8 @@ from ledger.errors import InvalidProof
 from ledger.genesis import chain_id_of, genesis_to_json
 from ledgerd.audit.receipts.receipt import verify_receipt
 from ledgerd.audit.receipts.revealed_fields import printable_value
+from tests.browser.explorer_kit import CONTRAST
 from tests.browser.kit import BROWSER, ROOT, DevNode
-from tests.browser.test_explorer import CONTRAST
 from tests.ledgerd.audit.receipts.made_chain import PRIVATE, World
 
 pytestmark = BROWSER

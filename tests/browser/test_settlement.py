@@ -19,10 +19,9 @@ from ledgerd.file_checks.calls.report import PAGE_ROWS, ComparisonReport
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.report import render_report_html
 from ledgerd.settlement.service.database_socket import serve_socket
-from tests.browser.kit import BROWSER, DevNode, running_node, serve_modules
-from tests.browser.test_explorer import show
-from tests.browser.test_looks import HIDDEN_CELLS
-from tests.integration.api.settlement.test_settlement_api import OPENED
+from tests.browser.explorer_kit import show
+from tests.browser.kit import BROWSER, HIDDEN_CELLS, DevNode, running_node, serve_modules
+from tests.integration.api.settlement.kit import OPENED
 from tests.integration.settle_pages_kit import pages_of
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day
 from tests.ledgerd.settlement.live_days import Carrier, follow

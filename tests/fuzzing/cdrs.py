@@ -27,13 +27,13 @@ from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.hep_cdrs import make_hep
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from tests.fuzzing.target import Target
-from tests.ledgerd.agent.building.test_kamailio_record_builder import PROFILES, made, makers
-from tests.ledgerd.agent.intake.test_kafka_messages import FORMS, PLACE
+from tests.ledgerd.agent.building.builder_kit import PROFILES, made, makers
+from tests.ledgerd.agent.intake.kit import FORMS, PLACE
+from tests.ledgerd.cdr.builder_kit import KEY, SALTS, energy_profile
 from tests.ledgerd.cdr.captures.capture_kit import call_with_audio, capture_of, over_tcp, over_udp, write_capture
 from tests.ledgerd.cdr.documents import split_documents
 from tests.ledgerd.cdr.platforms.fuzzing import outcome
-from tests.ledgerd.cdr.test_builder import KEY, SALTS, energy_profile
-from tests.ledgerd.cdr.test_record_validity import CASES, KAMAILIO, bodies_of, holds
+from tests.ledgerd.cdr.validity_kit import CASES, KAMAILIO, bodies_of, holds
 
 PROFILE: Final = CarrierProfile(KEY, energy=energy_profile(), region="GB")
 NOW_MS: Final = 1_798_000_000_000

@@ -57,12 +57,12 @@ from ledgerd.vault.compression import compress, decompress
 from ledgerd.vault.key_lines import WRAPPED_BYTES, chunks_in, encode_line
 from tests.fuzzing.target import Target
 from tests.ledger.ledger_samples import GENESIS
-from tests.ledger.storage.test_segments import IDS, place_of
-from tests.ledgerd.agent.spool.test_frames import DOCUMENTS, START
-from tests.ledgerd.audit.transparency_log.test_signed_notes import CHECKPOINT, EXAMPLE
+from tests.ledger.storage.kit import IDS, place_of
+from tests.ledgerd.agent.spool.kit import DOCUMENTS, START
+from tests.ledgerd.audit.transparency_log.kit import CHECKPOINT, EXAMPLE
 from tests.ledgerd.closing import test_verification as closing_archives
-from tests.ledgerd.file_checks.calls.test_call_file_formats import FORMS, PLAIN
-from tests.ledgerd.vault.test_old_kamailio_compression import WHOLE_CDR
+from tests.ledgerd.file_checks.calls.file_forms import FORMS, PLAIN
+from tests.ledgerd.vault.kit import WHOLE_CDR
 from tests.p2p.message_vectors import IDS as BLOCK_IDS
 from tests.p2p.message_vectors import example_block
 

@@ -38,14 +38,13 @@ from p2p.messages import TYPE_BYTES, Row, SnapshotPart, decode_message, encode_m
 from tests.fuzzing.target import Target
 from tests.ledger.ledger_samples import CHAIN_ID, GENESIS, STATE, SUBMIT_KEY
 from tests.ledger.record_samples import good_record
-from tests.ledger.rules.test_record_checks_in_c import IN_PYTHON, RULES, sign_items
-from tests.ledgerd.calls.test_messages import MESSAGES
-from tests.ledgerd.calls.test_registrations import NOW_MS, OWN, Book, registration
-from tests.ledgerd.settlement.messages.test_encrypted_messages import OFFERED, SALT
+from tests.ledger.rules.kit import IN_PYTHON, RULES, sign_items
+from tests.ledgerd.calls.kit import MESSAGES, NOW_MS, OWN, Book, registration
+from tests.ledgerd.settlement.messages.kit import OFFERED, SALT
+from tests.p2p.kit import side
 from tests.p2p.message_vectors import example_block, example_messages
 from tests.p2p.snapshot_kit import GENESIS as SNAPSHOT_GENESIS
 from tests.p2p.snapshot_kit import governed_rows, store_of
-from tests.p2p.test_handshake import side
 
 KEY: Final = bytes(32)
 VECTORS: Final = Path(__file__).parents[1] / "vectors"

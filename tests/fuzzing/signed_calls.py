@@ -23,7 +23,7 @@ from ledgerd.calls.stir_certificates import (
 )
 from ledgerd.calls.x509_documents import FAULTS, load_certificate, load_revocation_list
 from tests.fuzzing.target import Target
-from tests.ledgerd.calls.test_passports import CALLEE, CALLER, CLAIMS, HEAD, encoded
+from tests.ledgerd.calls.kit import CALLEE, CALLER, CLAIMS, HEAD, encoded
 
 MADE: Final = json.loads((Path(__file__).parents[1] / "ledgerd" / "fixtures" / "stir_identity.json").read_text())
 NOW_S: Final = MADE["now_s"]

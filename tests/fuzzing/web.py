@@ -25,7 +25,7 @@ from ledgerd.http.form_fields import parse_form
 from ledgerd.http.messages import TokenCheck, check_query
 from tests.fuzzing.target import Target
 from tests.ledger.record_samples import good_record
-from tests.ledgerd.http.test_http_server import Peer, post
+from tests.ledgerd.http.http_peer import Peer, post
 
 CHUNKED: Final = b"POST /c HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\nT: x\r\n\r\n"
 GET: Final = b"GET /two?uuid=1 HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer lt_1\r\n\r\n"

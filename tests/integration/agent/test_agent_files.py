@@ -13,7 +13,7 @@ import pytest
 from harness.warm_start import run_program
 
 from ledgerd.programs.ledger_agent import running_agent
-from tests.integration.agent.test_agent import ROOT, TOKEN, AgentProcess, FakeNode, cdr, configure, serving
+from tests.integration.agent.agent_kit import ROOT, TOKEN, AgentProcess, FakeNode, cdr, configure, serving
 from tests.ledgerd.agent.agent_kit import World, record_key
 from tests.waiting import until
 

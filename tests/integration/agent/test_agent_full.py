@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from ledgerd.agent.spool import spool
-from tests.integration.agent.test_agent import FakeNode, agent_on, cdr, configure, dead_letters, serving, until
+from tests.integration.agent.agent_kit import FakeNode, agent_on, cdr, configure, dead_letters, serving
 from tests.integration.fault_kit import small_disk
 from tests.ledgerd.agent.agent_kit import World, record_key
+from tests.waiting import until
 
 POSTS_MAX = 400
 

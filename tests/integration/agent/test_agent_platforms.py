@@ -23,12 +23,13 @@ from ledger.cdr import CallRecord
 from ledger.codec import decode, decode_each
 from ledger.transaction import Transaction
 from ledgerd.programs.ledger_agent import running_agent
-from tests.integration.agent.test_agent import TOKEN, WAIT_S, FakeNode, configure, serving, until
+from tests.integration.agent.agent_kit import TOKEN, FakeNode, configure, serving
 from tests.ledgerd.agent.agent_kit import World
-from tests.ledgerd.agent.building.test_joined_calls import ANSWER, CALL_ID, CDR, LINES, PHONE
-from tests.ledgerd.cdr.platforms.asterisk.test_adapter import CUSTOM_COLUMNS
-from tests.ledgerd.cdr.platforms.freeswitch.test_adapter import url_encoded
+from tests.ledgerd.agent.building.kit import ANSWER, CALL_ID, CDR, LINES, PHONE
+from tests.ledgerd.cdr.platforms.asterisk.kit import CUSTOM_COLUMNS
+from tests.ledgerd.cdr.platforms.freeswitch.kit import url_encoded
 from tests.manual import read_page
+from tests.waiting import WAIT_S, until
 
 ROOT = Path(__file__).parents[3]
 FIXTURES = ROOT / "tests" / "ledgerd" / "fixtures"

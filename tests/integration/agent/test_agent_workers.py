@@ -9,9 +9,10 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.integration.agent.test_agent import AgentProcess, FakeNode, Proxy, cdr, configure, serving, until
+from tests.integration.agent.agent_kit import AgentProcess, FakeNode, Proxy, cdr, configure, serving
 from tests.ledgerd.agent.agent_kit import World, record_key
 from tests.processes import children_of, is_gone
+from tests.waiting import until
 
 RECORDS = 40_000
 PER_POST = 1_000

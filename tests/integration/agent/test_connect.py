@@ -16,8 +16,8 @@ from harness.warm_start import run_program, start_speaking
 from ledgerd.config.options import load_agent_config, read_toml
 from ledgerd.programs.ledger_agent import running_agent
 from ledgerd.setup.free_ports import free_ports
-from tests.integration.agent.test_agent import FakeNode, configure, serving
-from tests.integration.agent.test_radius import NOW_S, SECRET, radclient, stop
+from tests.integration.agent.agent_kit import FakeNode, configure, serving
+from tests.integration.agent.radius_kit import NOW_S, SECRET, radclient, stop
 from tests.integration.database_kit import PASSWORD, USER, MariaDB, missing_programs
 from tests.integration.platform_tables import TABLES
 from tests.ledgerd.agent.agent_kit import World

@@ -32,7 +32,7 @@ from ledgerd.cdr.platforms.parsed_calls import PartRole, Source, SourceCall, Sou
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.redundant_figures import DISAGREE
 from ledgerd.cli.settle import settle
-from tests.integration.agent.test_agent import AgentProcess, FakeNode, configure, serving
+from tests.integration.agent.agent_kit import AgentProcess, FakeNode, configure, serving
 from tests.integration.database_kit import PASSWORD, USER, MariaDB, PostgreSQL, Server, missing_programs
 from tests.integration.platform_tables import (
     _AUTO,

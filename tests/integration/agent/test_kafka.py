@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 import pytest
 from aiokafka import AIOKafkaProducer, TopicPartition
+from chaoslab.machines import Machine
 from harness.warm_start import run_program
 
 from ledgerd.agent.intake.kafka_topic import KafkaTopicReader, parse_topic_settings
@@ -33,8 +34,9 @@ from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import AGENT, LocalProcess, stop_all
 from tests.integration.cluster_kit import Warm, WarmAgent, WarmNode, get, post, wait_until, wall_ms
 from tests.integration.kafka_kit import Broker, why_no_broker
-from tests.integration.operations.test_runbook import Machine, Operator, commands
-from tests.integration.settlement.test_settle_run import Carrier, Settling, make_cdrs, post_calls
+from tests.integration.operations.runbook_kit import Operator, commands
+from tests.integration.settlement.carrier_commands import Carrier
+from tests.integration.settlement.settle_run_kit import Settling, make_cdrs, post_calls
 from tests.ledgerd.rating.days import as_yesterday, date_of, make_day, write_deck
 
 pytestmark = [

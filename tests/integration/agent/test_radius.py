@@ -8,10 +8,8 @@ import shutil
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from datetime import UTC, datetime
 from pathlib import Path
 from textwrap import dedent
 from types import SimpleNamespace
@@ -26,7 +24,8 @@ from ledgerd.agent.agent import Agent
 from ledgerd.agent.intake.radius_packets import read_dictionary
 from ledgerd.config.options import Address
 from ledgerd.programs.ledger_agent import running_agent
-from tests.integration.agent.test_agent import FakeNode, configure, serving
+from tests.integration.agent.agent_kit import FakeNode, configure, serving
+from tests.integration.agent.radius_kit import SECRET, radclient, stop
 from tests.ledgerd.agent.agent_kit import World
 from tests.waiting import until
 
@@ -38,8 +37,6 @@ from siplab.lab import ping_proxy  # noqa: E402
 from siplab.programs import free_udp_port, missing_packages, start_kamailio  # noqa: E402 - by the line above
 from siplab.sip import Callee, Caller, Message  # noqa: E402
 
-SECRET = "testing123"
-NOW_S = time.time()
 ACC_RADIUS = next(Path("/usr/lib").glob("*/kamailio/modules/acc_radius.so"), None)
 needs_radclient = pytest.mark.skipif(shutil.which("radclient") is None, reason="not installed: freeradius-utils")
 
@@ -66,15 +63,6 @@ async def receiving(
         yield agent, node, port, f"http://{listen}"
 
 
-async def radclient(port: int, attributes: str, secret: str = SECRET, *options: str) -> tuple[int, str]:
-    """Send one request as FreeRADIUS' client; return its exit status and what it says."""
-    command = ("radclient", "-x", "-r", "1", "-t", "1", *options, f"127.0.0.1:{port}", "acct", secret)
-    pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, stderr=asyncio.subprocess.STDOUT)
-    output, _ = await process.communicate(attributes.encode())
-    return process.returncode or 0, output.decode()
-
-
 async def metrics(url: str) -> dict[str, float]:
     """Return what the agent counted at its port, by the reason or outcome."""
     async with aiohttp.ClientSession() as session, session.get(f"{url}/metrics") as response:
@@ -83,30 +71,6 @@ async def metrics(url: str) -> dict[str, float]:
         r'^ledger_agent_watch_(?:packets|records)_total\{\w+="(\w+)",\w+="(\w+)"\} (.*)$', text, re.MULTILINE
     )
     return {name if name != "radius" else other: float(value) for name, other, value in found}
-
-
-def stop(call_id: str, **more: str) -> str:
-    """Return the Stop of a Cisco gateway, for a call of 40 s that ended five seconds ago."""
-
-    def clock(ago_s: int) -> str:
-        return datetime.fromtimestamp(NOW_S - ago_s, UTC).strftime("%H:%M:%S.000 UTC %a %b %d %Y")
-
-    found = {
-        "Acct-Status-Type": "Stop",
-        "Acct-Session-Id": f'"{call_id}-session"',
-        "Calling-Station-Id": '"+442079460101"',
-        "Called-Station-Id": '"+12125550142"',
-        "Cisco-AVPair": f'"call-id={call_id}"',
-        "h323-setup-time": f'"h323-setup-time=*{clock(50)}"',
-        "h323-connect-time": f'"h323-connect-time={clock(45)}"',
-        "h323-disconnect-time": f'"h323-disconnect-time={clock(5)}"',
-        "h323-disconnect-cause": '"h323-disconnect-cause=10"',
-        "h323-call-origin": '"h323-call-origin=answer"',
-        "Acct-Session-Time": "40",
-    }
-    return ", ".join(
-        f"{name} = {value}" for name, value in (found | {k.replace("_", "-"): v for k, v in more.items()}).items()
-    )
 
 
 @pytest.mark.system

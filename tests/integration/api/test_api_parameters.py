@@ -19,7 +19,7 @@ from ledgerd.api.query_parameters import UNCHECKED_ROUTES
 from ledgerd.audit.transparency_log.signed_notes import LogKey
 from ledgerd.runtime.keyfile import new_token
 from ledgerd.runtime.spelling import suggest_name
-from tests.integration.api.test_api import call_record
+from tests.integration.api.api_kit import call_record
 from tests.integration.api_node import MEMBER, ApiNode, sign
 from tests.integration.openapi_check import DOCUMENT, check_answer, resolve
 

@@ -15,9 +15,9 @@ from ledgerd.config.options import Address
 from ledgerd.http.connection_limits import PortLimits
 from ledgerd.http.json_responses import LINE_BYTES_MAX
 from ledgerd.programs.ledgerd import FOR_CLIENTS, FOR_PEERS, serve_app
+from tests.integration.api.kit import Connection, ends
 from tests.waiting import WAIT_S
 
-Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Connect = Callable[[], Awaitable[Connection]]
 
 
@@ -61,16 +61,6 @@ async def is_let_in(connection: Connection) -> bool:
     except (asyncio.IncompleteReadError, ConnectionError):
         return False
     return True
-
-
-async def ends(connection: Connection) -> bool:
-    """Tell whether a connection ends by itself."""
-    try:
-        return await asyncio.wait_for(connection[0].read(), WAIT_S) == b""
-    except ConnectionResetError:
-        return True
-    except TimeoutError:
-        return False
 
 
 @pytest.mark.parametrize("connect", [PortLimits(request_s=1.0)], indirect=True)

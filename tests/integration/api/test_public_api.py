@@ -16,7 +16,7 @@ from ledgerd.config.options import Address
 from ledgerd.http import client_limits
 from ledgerd.http.client_limits import ClientLimits
 from ledgerd.programs.ledgerd import FOR_CUSTOMERS, serve_app
-from tests.integration.api.test_connection_limits import ends
+from tests.integration.api.kit import ends
 from tests.integration.api_node import ApiNode
 
 LOOPBACK = ip_network("127.0.0.1")

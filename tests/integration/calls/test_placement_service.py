@@ -21,7 +21,7 @@ from ledgerd.calls.service.stir_service import StirService
 from ledgerd.calls.service.stir_setup import set_up_stir_service
 from ledgerd.config.options import Address, NodeConfig
 from ledgerd.setup.free_ports import free_ports
-from tests.integration.calls.test_identity_verifier import Site, serving
+from tests.integration.calls.certificate_site import Site, serving
 from tests.stir_kit import Holder, make_root
 from tests.waiting import until
 

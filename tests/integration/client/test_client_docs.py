@@ -13,7 +13,7 @@ import pytest
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.local_processes import stop_all
 from tests.integration.cluster_kit import WarmNode, wall_ms
-from tests.test_project import ROOT
+from tests.project_files import ROOT
 
 pytestmark = pytest.mark.xdist_group("cluster")
 

@@ -16,7 +16,7 @@ import pytest
 from ledger.genesis import Genesis, genesis_to_json
 from tests.ledgerd.audit.conftest import data_dir, genesis, original, parts
 from tests.ledgerd.audit.tamper import Parts
-from tests.test_project import ROOT, named, tracked_files
+from tests.project_files import ROOT, named, tracked_files
 
 __all__ = ["data_dir", "genesis", "original", "parts"]
 

@@ -16,7 +16,7 @@ import pytest
 from ledgerd import Client
 from tests.integration.development_node import development_node
 from tests.integration.typing_desk import cdr_of
-from tests.test_project import ROOT
+from tests.project_files import ROOT
 
 pytestmark = pytest.mark.xdist_group("cluster")
 

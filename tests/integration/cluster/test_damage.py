@@ -2,60 +2,22 @@
 
 from __future__ import annotations
 
-import json
 import shutil
-import urllib.error
-import urllib.request
 from pathlib import Path
 
 from ledgerd.doctor.examine import examine
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.gather import gather
 from ledgerd.setup.local_processes import LocalNode, stop_all
+from tests.integration.cluster.kit import damage_tables, feed, health, restart
 from tests.integration.cluster_kit import Feeder, get, is_final, metric, running_cluster, wait_until
 from tests.integration.fault_kit import assert_clean_log, events, flip
-
-FED = 12
-"""Transactions of the chain, each of its own size and place."""
-
-
-def damage_tables(node: LocalNode) -> None:
-    """Change bits in the rows of LevelDB: in every block of them, for whichever is needed."""
-    for table in (node.place.data / "db").glob("*.ldb"):
-        # The beginning of a table is rows.
-        for offset in range(100, table.stat().st_size * 3 // 4, 2_000):
-            flip(table, offset)
-
-
-def health(node: LocalNode) -> tuple[int, str]:
-    """Return what ``/healthz`` says, with its HTTP status."""
-    try:
-        with urllib.request.urlopen(node.place.url + "/healthz", timeout=30) as answer:
-            return answer.status, json.load(answer)["status"]
-    except urllib.error.HTTPError as error:
-        with error:
-            return error.code, json.load(error)["status"]
 
 
 def height(node: LocalNode) -> int:
     """Return the height of a node's final block, -1 where it does not answer."""
     status = get(node, "/v1/status")
     return -1 if status is None else status["final"]["height"]
-
-
-def feed(feeder: Feeder, node: LocalNode) -> None:
-    """Hand in transactions, and wait until they are final there."""
-    for tx_id in [feeder.send(node, 40) for _ in range(FED)]:
-        assert tx_id is not None
-        wait_until("all is final", lambda tx_id=tx_id: is_final(node, tx_id))
-
-
-def restart(node: LocalNode) -> None:
-    """Stop a node and start it again: what LevelDB had in its log is in tables then."""
-    node.terminate()
-    assert node.wait_stopped() == 0
-    node.start()
-    node.wait_ready()
 
 
 def assert_told(node: LocalNode, nodes: list[LocalNode]) -> None:

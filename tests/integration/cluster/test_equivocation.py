@@ -27,7 +27,7 @@ from tests.integration.cluster_kit import (
     wall_ms,
 )
 from tests.integration.fault_kit import assert_clean_log, events, set_option
-from tests.integration.operations.test_runbook import commands
+from tests.integration.operations.runbook_kit import commands
 
 pytestmark = pytest.mark.xdist_group("cluster")
 

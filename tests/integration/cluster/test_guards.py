@@ -3,51 +3,21 @@
 from __future__ import annotations
 
 import shutil
-import struct
 import subprocess
 import time
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 import pytest
-from harness.warm_start import start_program
 
 from ledgerd.setup.local_processes import LocalNode
-from tests.integration.cluster_kit import Feeder, get, is_final, metric, running_cluster, wait_until
+from tests.integration.cluster.kit import SkewedNode, make_final, signing
+from tests.integration.cluster_kit import Feeder, get, metric, running_cluster, wait_until
 from tests.integration.fault_kit import assert_clean_log, events
 
 SLOT_MS = 500
 EPOCH_SLOTS = 20
-
-
-class SkewedNode(LocalNode):
-    """A node whose clock is ahead by ``skew_ms``."""
-
-    skew_ms = 0
-
-    def start(self) -> None:
-        """See ``LocalNode.start``."""
-        clock = self.place.home / "clock"
-        clock.write_bytes(struct.pack("q", self.skew_ms * 1_000_000))
-        _, *arguments = self._arguments
-        with self.log.open("ab") as log:
-            self.process = start_program(arguments, log, clock=clock)
-
-
-def signing(node: LocalNode) -> dict[str, Any]:
-    """Return what a node says of whether it may sign."""
-    status = get(node, "/v1/status")
-    return status["signing"] if status else {"state": "no answer"}
-
-
-def make_final(feeder: Feeder, node: LocalNode, count: int = 1) -> None:
-    """Have this many transactions recorded, one after the other."""
-    for _ in range(count):
-        tx_id = feeder.send(node)
-        assert tx_id is not None
-        wait_until("a transaction is final", lambda tx_id=tx_id: is_final(node, tx_id))
 
 
 def assert_nobody_contradicted_itself(nodes: list[LocalNode]) -> None:

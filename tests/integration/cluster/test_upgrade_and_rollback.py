@@ -18,7 +18,8 @@ from chaoslab.releases import Release
 from harness.warm_start import run_program
 
 from ledgerd.setup.local_processes import stop_all
-from tests.integration.cluster_kit import MEMBERS, get, is_final, wait_until
+from tests.integration.cluster.kit import is_in_step
+from tests.integration.cluster_kit import MEMBERS, is_final, wait_until
 from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.integration.release_kit import warm_release
 from tests.unpacking import install_release
@@ -81,11 +82,6 @@ def change_release(node: Machine, earlier: Release) -> None:
     node.start()
     node.wait_ready()
     wait_until("it signs", lambda: is_in_step(node))
-
-
-def is_in_step(node: Machine) -> bool:
-    status = get(node, "/v1/status")
-    return bool(status and (status["sync"]["state"], status["signing"]["state"]) == ("in-step", "clear"))
 
 
 def private_calls(node: Machine, program: Path) -> int:

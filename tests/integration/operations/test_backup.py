@@ -21,7 +21,7 @@ from ledgerd.backup.live_backup import serve_backups
 from ledgerd.cli import ledgerctl
 from ledgerd.runtime.control_socket import SOCKET_NAME
 from ledgerd.vault.vault import Vault
-from tests.ledgerd.vault.test_vault import SECRET, entry, key
+from tests.ledgerd.vault.vault_kit import SECRET, entry, key
 
 NOW_MS = 1_795_250_000_000
 

@@ -12,7 +12,6 @@ import urllib.parse
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -24,12 +23,10 @@ from ledgerd.setup.cluster import Cluster, add_agent
 from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalAgent
 from tests.integration.cluster_kit import Feeder, WarmAgent, running_cluster
-from tests.manual import read_page
+from tests.integration.operations.kit import FOLDER, ROOT, Rule, rules
+from tests.manual import commands_of, read_page
 from tests.metric_kit import LABELS_OF_EVERYTHING, PROMTOOL
-from tests.test_operations import commands_of
 
-ROOT = Path(__file__).parents[3]
-FOLDER = ROOT / "docs" / "monitoring"
 METRICS_MD = (ROOT / "docs" / "reference" / "metrics.md").read_text()
 LABELS = {
     name: set(re.findall(r"`(\w+)`", text))
@@ -40,33 +37,6 @@ HISTOGRAMS = set(re.findall(r"^\| `(\w+)` \| histogram \|", METRICS_MD, re.MULTI
 OF_PROMETHEUS = {"up": set(), "ALERTS": {"alertname", "alertstate"}}
 WORDS = {"and", "or", "by", "on", "unless", "without", "ignoring", "bool", "offset", "group_left", "group_right"}
 """Of the query language, that look like names."""
-
-
-@dataclass
-class Rule:
-    """One alert as the file has it."""
-
-    name: str
-    expr: str
-    severity: str
-    summary: str
-    description: str
-
-
-def rules() -> list[Rule]:
-    """Return the alerts. The file is YAML of one form, which this reads and ``promtool`` understands."""
-    found = []
-    for text in (FOLDER / "alerts.yml").read_text().split("      - alert: ")[1:]:
-        name = text.partition("\n")[0]
-        expr = re.search(r"^        expr: (?:>-\n((?:          .+\n)+)|(.+)\n)", text, re.MULTILINE)
-        severity = re.search(r"^          severity: (\w+)$", text, re.MULTILINE)
-        summary = re.search(r'^          summary: "(.+)"$', text, re.MULTILINE)
-        description = re.search(r'^          description: "(.+)"$', text, re.MULTILINE)
-        if expr is None or severity is None or summary is None or description is None:
-            pytest.fail(f"{name} lacks a part")
-        folded = " ".join(line.strip() for line in (expr[1] or expr[2]).splitlines())
-        found.append(Rule(name, folded, severity[1], summary[1], description[1]))
-    return found
 
 
 def panels() -> Iterator[tuple[str, str]]:

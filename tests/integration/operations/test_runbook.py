@@ -10,49 +10,31 @@ import ast
 import json
 import os
 import re
-import shlex
-import shutil
-import sys
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
-from harness.warm_start import run_program
+from chaoslab.machines import Machine
 
 from ledger.block import Vote, vote_digest
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
 from ledgerd.runtime.keyfile import read_key
-from ledgerd.setup.cluster import Cluster, add_agent
+from ledgerd.setup.cluster import add_agent
 from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalNode, stop_all
 from p2p.messages import Votes
 from tests.integration.cluster_kit import Feeder, WarmAgent, is_final, running_cluster, wait_until
 from tests.integration.fault_kit import Loop, OddPeer, events, fill, flip, set_option, small_disk
-from tests.integration.operations.test_monitoring import rules
-
-ROOT = Path(__file__).parents[3]
-sys.path.insert(0, str(ROOT / "scripts"))
-
-from chaoslab.machines import Machine  # noqa: E402
+from tests.integration.operations.kit import rules
+from tests.integration.operations.runbook_kit import PAGE, ROOT, SECTIONS, STEP_S, Operator, commands
 
 pytestmark = pytest.mark.xdist_group("runbook")
 """One network for all, which takes long to begin."""
-PAGE = (ROOT / "docs" / "operate" / "runbook.md").read_text()
-SECTIONS = {part.partition("\n")[0]: part for part in PAGE.split("\n## ")}
 DISK_MIB = 160
-STEP_S = 60.0
-LOOK_S = 3.0
-
-
-def commands(section: str) -> list[str]:
-    """Return what a section has typed, one command each."""
-    text = re.sub(r" \\\n\s+", " ", SECTIONS[section])
-    return re.findall(r"^    (\S.*)$", text, re.MULTILINE)
 
 
 def test_every_alert_has_its_section() -> None:
@@ -87,97 +69,6 @@ def warnings_in(tree: ast.AST) -> Iterator[str]:
             and isinstance(call.args[0], ast.Constant)
         ):
             yield call.args[0].value
-
-
-class Operator:
-    """Types commands on the machine of a node, and of its agent."""
-
-    def __init__(self, cluster: Cluster, nodes: list[LocalNode], here: Machine, agent: WarmAgent) -> None:
-        self.here, self.agent = here, agent
-        self.skew_ms = 0
-        self.ballast: Path | None = None
-        everybody = [*nodes[:3], here]
-        self._places = {f"http://10.0.{n}.1:8080": node.place.url for n, node in enumerate(everybody)}
-        self._places |= {"http://10.0.0.1:8090": agent.url, "http://127.0.0.1:8090": agent.url}
-        self._places |= {"http://127.0.0.1:8080": here.place.url, "genesis.json": str(cluster.genesis_file)}
-        self._places |= {"/var/lib/ledger-agent": str(agent.place.spool), "/var/lib/ledgerd": str(here.place.data)}
-
-    def follow(self, section: str) -> list[str]:
-        """Type all that a section has, and return what each command said."""
-        return [self.type(command) for command in commands(section)]
-
-    def type(self, command: str) -> str:
-        """Type a command and return what it said."""
-        for shown, real in self._places.items():
-            command = command.replace(shown, real)
-        program, *words = shlex.split(command)
-        return self._programs()[program](words)
-
-    def _programs(self) -> dict[str, Callable[[list[str]], str]]:
-        return {
-            "ledgerctl": lambda words: self._run("ledgerd.cli.ledgerctl", words),
-            "ledger-agent": lambda words: self._run("ledgerd.cli.agent.agent", words),
-            "systemctl": self._systemctl,
-            "journalctl": self._journalctl,
-            "chronyc": self._chronyc,
-            "df": lambda words: str(shutil.disk_usage(words[-1])),
-            "curl": lambda words: _body(words[-1]),
-        }
-
-    def _run(self, program: str, words: list[str]) -> str:
-        done = run_program(program, *words, environment={**os.environ, "LEDGERCTL_URL": self.here.place.url})
-        assert done.returncode in {0, 1, 3}, done.stderr
-        assert "Traceback" not in done.stderr
-        return done.stdout
-
-    def _systemctl(self, words: list[str]) -> str:
-        order, unit = words
-        assert (order in {"start", "restart"}, unit) == (True, "ledgerd")
-        if order == "restart" and self.here.is_running:
-            self.here.terminate()
-            assert self.here.wait_stopped() == 0
-        self.here.start()
-        self.here.wait_ready()
-        return ""
-
-    def _journalctl(self, words: list[str]) -> str:
-        if words[0].startswith("--vacuum-size"):
-            assert self.ballast is not None
-            self.ballast.unlink()
-            return ""
-        options = dict(zip(words[::2], words[1::2], strict=True))
-        log = self.agent.log if options["-u"] == "ledger-agent" else self.here.log
-        lines = [line for line in log.read_text().splitlines() if options.get("-g", "") in line]
-        return "\n".join(lines[-int(options.get("-n", 1_000)) :])
-
-    def _chronyc(self, words: list[str]) -> str:
-        if words == ["makestep"]:
-            self.here.set_clock(self.skew_ms, -1)
-        return ""
-
-    def sees(self, section: str, *expected: str) -> None:
-        """Type the last command of a section again and again until it shows that all is over."""
-        self.until(commands(section)[-1], lambda said: all(word in said for word in expected))
-
-    def sees_it_sign(self) -> None:
-        """Wait until the node may vote and seal, by its status."""
-        command = commands("A node does not sign")[0]
-        self.until(command, lambda said: re.search(r"signing.state +clear", said) is not None)
-
-    def until(self, command: str, is_so: Callable[[str], bool]) -> None:
-        """Type a command every few seconds until what it says is as it should be."""
-        deadline_s = time.monotonic() + STEP_S
-        while not is_so(said := self.type(command)):
-            assert time.monotonic() < deadline_s, f"{command}:\n{said}"
-            time.sleep(LOOK_S)
-
-
-def _body(url: str) -> str:
-    try:
-        with urllib.request.urlopen(url, timeout=30) as response:
-            return str(response.read().decode())
-    except urllib.error.HTTPError as error:
-        return error.read().decode()
 
 
 @pytest.fixture(scope="module")

@@ -21,8 +21,9 @@ from structlog.testing import capture_logs
 from ledgerd import AsyncClient, Client, NoAnswer
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.verify import verify
-from tests.integration.agent.test_agent import agent_on, cdr, configure, until
+from tests.integration.agent.agent_kit import agent_on, cdr, configure
 from tests.tls_kit import Pair, write_certificate
+from tests.waiting import until
 
 ROOT = Path(__file__).parents[3]
 Serve = Callable[[Pair], str]

@@ -20,8 +20,7 @@ from ledgerd.programs.ledger_agent import running_agent
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.database_kit import PostgreSQL, missing_programs
 from tests.integration.development_node import development_node
-from tests.integration.privacy.test_private import forms
-from tests.integration.privacy.test_sensitive_calls import post
+from tests.integration.privacy.kit import forms, post
 from tests.ledgerd.kafka.stand_in import TOPIC, Cluster
 from tests.waiting import until
 

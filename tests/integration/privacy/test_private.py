@@ -6,7 +6,6 @@ byte that is written, sent, logged or answered.
 
 from __future__ import annotations
 
-import base64
 import http.client
 import json
 import re
@@ -31,6 +30,7 @@ from ledgerd.setup.local_processes import LocalNode, stop_all
 from ledgerd.vault.keyed_hashes import KeyedHashes
 from tests.integration.cluster_kit import get, running_cluster, wait_until
 from tests.integration.fault_kit import Loop, Relays, lead_through
+from tests.integration.privacy.kit import forms
 
 ROOT = Path(__file__).parents[3]
 CALLER, CALLEE, ADDRESS = "+447700900123", "+447700900987", "203.0.113.147"
@@ -38,13 +38,6 @@ TELLING = (b"77009001", b"77009009", b"qqxzvv", b"203.0.113.147")
 """What is in every private value, however it is cut or spelled."""
 CALLS = 12
 INFO = ("--log-level", "debug", "--log-format", "json")
-
-
-def forms(text: bytes) -> set[bytes]:
-    """Return how ``text`` may stand somewhere: as it is, wide, in hex, and in Base64 at each of its three phases."""
-    wide = text.decode().encode("utf-16-le")
-    coded = {base64.b64encode(bytes(shift) + text)[-(-4 * shift // 3) :].rstrip(b"=")[:-1] for shift in range(3)}
-    return {text, wide, text.hex().encode(), *coded}
 
 
 FORMS = {form for text in TELLING for form in forms(text)} | {

@@ -20,8 +20,9 @@ from ledgerd.setup.development import make_development_chain, newest_version_dec
 from ledgerd.vault.key_files import month_of
 from ledgerd.vault.retention import Retention
 from ledgerd.vault.vault import Vault, VaultEntry
-from tests.integration.agent.test_agent import FakeNode, agent_on, configure, serving, until
+from tests.integration.agent.agent_kit import FakeNode, agent_on, configure, serving
 from tests.ledgerd.agent.agent_kit import SECRET, World
+from tests.waiting import until
 
 DAYS = 90
 OLD, HELD, NEW = (bytes([number]) * 16 for number in range(3))

@@ -22,6 +22,7 @@ from ledgerd.vault.key_files import derive_key
 from ledgerd.vault.vault import Vault
 from tests.integration.cluster_kit import wait_until
 from tests.integration.development_node import development_node
+from tests.integration.privacy.kit import post
 
 HELPLINE, PATIENT, LAWYER, CLIENT = "448081961234", "447700900123", "442079460177", "33142685311"
 SECRETLY = (HELPLINE, PATIENT, LAWYER, CLIENT)
@@ -48,16 +49,6 @@ def call(name: str, caller: str, callee: str, **changes: Any) -> dict[str, Any]:
         "sip_code": "200",
         **changes,
     }
-
-
-def post(url: str, token: str, document: object) -> tuple[int, bytes]:
-    headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
-    request = urllib.request.Request(url, json.dumps(document).encode(), headers=headers)
-    try:
-        with urllib.request.urlopen(request, timeout=20) as answer:
-            return answer.status, answer.read()
-    except urllib.error.HTTPError as error:
-        return error.code, error.read()
 
 
 def get(url: str) -> Any:

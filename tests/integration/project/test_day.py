@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from harness.warm_start import run_program
 
-from tests.integration.project.test_demo import interrupt, left_running
+from tests.integration.project.script_kit import interrupt, left_running
 
 ROOT = Path(__file__).parents[3]
 DAY = str(ROOT / "scripts" / "demos" / "day" / "main.py")

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from harness.warm_start import run_program
 
-from tests.integration.project.test_demo import interrupt, left_running
+from tests.integration.project.script_kit import interrupt, left_running
 
 sys.path.insert(0, str(Path(__file__).parents[3] / "scripts"))
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.test_project import PACKAGES, ROOT, named, tracked_files
+from tests.project_files import PACKAGES, ROOT, named, tracked_files
 
 _PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PROGRAMS = sorted(_PROJECT["project"]["scripts"])

@@ -3,72 +3,23 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
-import sys
 import time
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from harness.warm_start import run_program
 
 from ledger.partner_references import read_references, secret_on_day
 from ledgerd.rating.periods import format_day
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.setup.cluster import Cluster, ClusterAgent, add_agent
-from ledgerd.setup.local_processes import LocalNode, stop_all
+from ledgerd.setup.local_processes import stop_all
 from ledgerd.vault.reference_secrets import read_reference_secrets
 from tests.integration.cluster_kit import WarmAgent, get, running_cluster, wait_until
+from tests.integration.settlement.carrier_commands import Carrier
 
 pytestmark = pytest.mark.xdist_group("carriers")
-
-
-class Carrier:
-    """A member, with its keys and a node of its own."""
-
-    def __init__(self, node: LocalNode, agent: ClusterAgent) -> None:
-        self.agent, self.node, self.home, self.name = agent, node, node.place.home, node.place.member_id
-        self.folder = self.home / "settle"
-
-    def agent_for(self, other: Carrier) -> WarmAgent:
-        """Return the agent of this carrier, which knows the other one by a trunk."""
-        config = self.agent.config
-        links = f'links = "{self.folder / "links"}"'
-        config.write_text(f'{links}\n{config.read_text()}\n[partners.{other.name}]\ntrunk = "between-*"\n')
-        return WarmAgent(self.agent)
-
-    def agree(self, command: str, *arguments: object) -> subprocess.CompletedProcess[str]:
-        """Run ``ledger-settle agreement``."""
-        return self.settle("agreement", command, *arguments)
-
-    def settle(self, *arguments: object, folder: Path | None = None) -> subprocess.CompletedProcess[str]:
-        """Run ``ledger-settle`` with the keys of this carrier; folder: where it is started."""
-        environment = self.environment()
-        return run_program("ledgerd.cli.settle.settle", *arguments, environment=environment, folder=folder, timeout=150)
-
-    def start(self, *arguments: str) -> subprocess.Popen[bytes]:
-        """Start ``ledger-settle``, which goes on until it is told to stop."""
-        command = [sys.executable, "-m", "ledgerd.cli.settle.settle", *arguments]
-        return subprocess.Popen(command, env=self.environment())
-
-    def environment(self) -> dict[str, str]:
-        """Return what tells ``ledger-settle`` whose keys to use."""
-        keys = {"KEY": "govern.pem", "SUBMIT_KEY": "submit.pem", "MEMBER_SECRET": "secret", "FOLDER": "settle"}
-        return {
-            **os.environ,
-            **{f"LEDGER_SETTLE_{name}": str(self.home / file) for name, file in keys.items()},
-            "LEDGERCTL_URL": self.node.place.url,
-            "LEDGERCTL_TOKEN": self.node.place.token,
-            "COLUMNS": "200",
-        }
-
-    def said(self, command: str, *arguments: object) -> str:
-        """Return what a command says that has to succeed."""
-        done = self.agree(command, *arguments)
-        assert done.returncode == 0, f"{self.name}: {command}: {done.stdout}{done.stderr}"
-        return done.stdout
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,7 @@ from harness.warm_start import run_program
 
 from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import get, running_cluster, wait_until
-from tests.integration.sip.test_sip_lab import needs_programs, run_lab
+from tests.integration.sip.kit import needs_programs, run_lab
 
 
 def records_of(node: LocalNode, *, token: str = "") -> list[dict]:

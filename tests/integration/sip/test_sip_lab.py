@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import signal
 import subprocess
@@ -18,6 +17,11 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
+from siplab.calls import Outcome
+from siplab.lab import CONFIG, check_ingest, main, until_delivered
+from siplab.phone import is_installed
+from siplab.programs import start_kamailio
+from siplab.sip import LabError
 
 from ledger.cdr import CallRecord, Observer, ReleasedBy
 from ledger.codec import decode, encode
@@ -25,36 +29,10 @@ from ledger.models import rtpengine10_mos
 from ledgerd.cdr.builder import CarrierProfile, build_record, fresh_salts
 from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceQuality, SourceQualityReading
-
-SCRIPT = Path(__file__).parents[3] / "scripts" / "sip-lab"
-sys.path.insert(0, str(SCRIPT.parent))
-
-from siplab.calls import Outcome  # noqa: E402 - found through the line above
-from siplab.lab import CONFIG, check_ingest, main, until_delivered  # noqa: E402
-from siplab.phone import is_installed  # noqa: E402
-from siplab.programs import missing_packages, start_kamailio  # noqa: E402
-from siplab.sip import LabError  # noqa: E402
-
-MISSING = missing_packages()
+from tests.integration.sip.kit import SCRIPT, needs_programs, run_lab
 
 # One worker plays the lab, once, for all of these tests.
 pytestmark = pytest.mark.xdist_group("sip-lab")
-
-needs_programs = pytest.mark.skipif(bool(MISSING), reason=f"Debian packages missing: {' '.join(MISSING)}")
-
-
-def run_lab(folder: Path, *options: str) -> dict[str, list[dict[str, object]]]:
-    """Run the lab once and return what it wrote; its output is shown when it fails."""
-    out = folder / "lab.json"
-    done = subprocess.run(
-        [sys.executable, SCRIPT, "--out", out, "--keep-logs", folder / "logs", *options],
-        capture_output=True,
-        text=True,
-        timeout=80,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return json.loads(out.read_text())
 
 
 FILLED_MAX = 256

@@ -17,7 +17,7 @@ from ledgerd.runtime.keyfile import read_secret
 from ledgerd.setup.cluster import Cluster, ClusterAgent, add_agent
 from ledgerd.setup.local_processes import LocalAgent, LocalNode, stop_all
 from tests.integration.cluster_kit import WarmAgent, running_cluster
-from tests.integration.sip.test_sip_lab import needs_programs
+from tests.integration.sip.kit import needs_programs
 
 sys.path.insert(0, str(Path(__file__).parents[3] / "scripts"))
 

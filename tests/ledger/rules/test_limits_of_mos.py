@@ -13,7 +13,7 @@ from ledger.cdr import AudioBand, MosKind, Observer, Quality, QualityMethod, Rea
 from ledger.models import freeswitch_mos, rtpengine10_mos, rtpengine13_mos
 from ledger.rules import limits
 from ledger.rules.mos_limits import check_mos
-from tests.ledger.models.test_formulas import FORMULAS, voipmonitor
+from tests.ledger.models.published_formulas import FORMULAS, voipmonitor
 
 DEFAULTS = limits.MODULE.defaults
 RISING = {"rtcscore_1", "livekit_1"}

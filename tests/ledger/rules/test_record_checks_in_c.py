@@ -28,13 +28,13 @@ from ledger.state.validation import (
     check_transaction,
 )
 from ledger.state_entries import RuleEffect, WrittenRule
-from ledger.transaction import LIFETIME_MS_MAX, Kind, Transaction, make_transaction
-from tests.ledger.ledger_samples import CHAIN_ID, NODE_KEYS, NOW_MS, STATE, SUBMIT_KEY, plain, respelled, summary_of
+from ledger.transaction import LIFETIME_MS_MAX, Kind
+from tests.ledger.ledger_samples import CHAIN_ID, NODE_KEYS, NOW_MS, STATE, plain, respelled, summary_of
 from tests.ledger.record_samples import good_record, nearby
+from tests.ledger.rules.kit import IN_PYTHON, RULES, sign_items
 from tests.ledgerd.audit.reference.records import QUALITY, changed_record, vector_records
 
 pytestmark = pytest.mark.skipif(not record_checks_in_c.IS_NATIVE, reason="no C compiler, or no headers of OpenSSL")
-RULES = RuleSet(default_rule_set_pin("lifecycle"), carbon_basis="lifecycle", version=2)
 WITH_STREAMS = RuleSet(default_rule_set_pin("lifecycle", 2), carbon_basis="lifecycle", version=2)
 NEWEST = RuleSet(default_rule_set_pin("lifecycle", VERSION_NEWEST), carbon_basis="lifecycle", version=VERSION_NEWEST)
 RANDOMS = st.randoms(use_true_random=True)
@@ -192,15 +192,6 @@ def outcome(raw: bytes, rules: Any) -> Any:
         return type(error), error.where, error.sentence()
 
 
-class InPythonAlone(RuleSet):
-    """The same rules without their native half."""
-
-    plan = property(lambda _self: None, lambda _self, _plan: None)
-
-
-IN_PYTHON = InPythonAlone(default_rule_set_pin("lifecycle"), carbon_basis="lifecycle", version=2)
-
-
 def test_c_and_python_report_each_fault_alike() -> None:
     items = [encode(good_record(Random(seed))) for seed in range(3)]
     good = encode(sign_items(items))
@@ -233,12 +224,6 @@ ENVELOPES: list[dict[str, Any]] = [
     {"kind": Kind.KEY},
     {"kind": Kind.LETTER},
 ]
-
-
-def sign_items(items: list[bytes], **changes: Any) -> Transaction:
-    """Return a transaction of encoded items by the sample's submit key."""
-    fields = {"key": SUBMIT_KEY, "member_id": "alba", "created_ms": NOW_MS, "expires_ms": NOW_MS + 3_600_000}
-    return make_transaction(items, **({"chain_id": CHAIN_ID} | fields | changes))
 
 
 @settings(max_examples=200, deadline=None)

@@ -14,7 +14,7 @@ from ledger.errors import StoreError
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.leveldb_handle import write_rows
 from ledger.storage.store import MemoryStore, UnusedFile, WriteBatch, transaction_key
-from tests.ledger.storage.test_leveldb import FailingDatabase
+from tests.ledger.storage.failing_database import FailingDatabase
 
 COUNT = 40
 

@@ -12,20 +12,15 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from ledger.errors import StoreDamaged
-from ledger.storage.segments import BODY_BYTES_MAX, FRAME_BYTES, BodyPosition, Segments, bodies_at
+from ledger.storage.segments import BODY_BYTES_MAX, BodyPosition, Segments, bodies_at
+from tests.ledger.storage.kit import IDS, place_of
 
 if sys.version_info >= (3, 14):
     from compression import zstd
 else:
     from backports import zstd
 
-IDS = [bytes([number]) * 32 for number in range(8)]
 BODY = bytes(range(200)) * 20
-
-
-def place_of(tx_id: bytes, pointer: bytes) -> BodyPosition:
-    segment, offset, length = struct.unpack(">III", pointer)
-    return BodyPosition(segment, offset, offset + FRAME_BYTES + length, tx_id)
 
 
 def written(directory: Path, bodies: list[bytes]) -> tuple[Path, list[BodyPosition]]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import shutil
 import tarfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -26,6 +25,7 @@ from ledgerd.backup.backup_file import BackupReader
 from ledgerd.backup.files_to_copy import save_spool_path
 from ledgerd.runtime.spool_files import RESTORING
 from tests.ledgerd.audit.chains import NODE_KEYS, Cluster, fill, make_genesis, rules_of
+from tests.ledgerd.backup.kit import files, rows
 
 NOW_MS = 1_795_250_000_000
 
@@ -58,20 +58,6 @@ def backup(node: Path) -> bytes:
 
 def restored(data: bytes, path: Path) -> None:
     restore_single_backup(BackupReader(io.BytesIO(data), name="ledgerd.backup"), path)
-
-
-def files(path: Path) -> dict[str, bytes]:
-    return {
-        str(file.relative_to(path)): file.read_bytes()
-        for file in path.rglob("*")
-        if file.is_file() and file.parent.name != "db" and file.name != "LOCK"
-    }
-
-
-def rows(path: Path) -> Iterator[tuple[bytes, bytes]]:
-    store = LevelStore(path)
-    yield from store.scan(b"\x01", b"\xff")
-    store.close()
 
 
 def test_restore_reproduces_the_original(node: Path, backup: bytes, tmp_path: Path) -> None:

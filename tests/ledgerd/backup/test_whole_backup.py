@@ -15,7 +15,7 @@ from ledgerd.backup.files_to_copy import save_spool_path
 from ledgerd.cli.ctl.backup import backup, restore
 from ledgerd.settlement.calls.call_database import CallDatabase, open_read_only
 from tests.ledgerd.audit.chains import Cluster, fill, make_genesis
-from tests.ledgerd.backup.test_backup import files, rows
+from tests.ledgerd.backup.kit import files, rows
 
 
 def make_spool(path):

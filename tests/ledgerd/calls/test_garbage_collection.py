@@ -11,7 +11,7 @@ import pytest
 from ledgerd.calls.service.call_verification import CallVerification
 from ledgerd.calls.service.fraud_monitor import FraudMonitor
 from ledgerd.calls.service.user_subscriptions import UserSubscriptions
-from tests.integration.api.calls.test_calls_api import NUMBERS, Wire, exclusive
+from tests.integration.api.calls.calls_kit import NUMBERS, Wire, exclusive
 
 CALLS = 300
 CUSTOMERS = 10

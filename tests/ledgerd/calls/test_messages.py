@@ -12,50 +12,15 @@ from ledgerd.calls.messages import (
     REPORTS_MAX,
     CallAnnouncement,
     CallArrival,
-    CallConfirmation,
     CallEnd,
-    ConfirmationStatus,
-    FindUser,
-    ForwardedCall,
-    FoundUser,
-    Location,
-    NumberAnswer,
-    NumberAnswers,
     NumberQuestion,
     NumberQuestions,
-    Ping,
-    Pong,
-    Register,
-    RegisterResult,
     Reports,
     Verdict,
     decode_call_message,
     encode_call_message,
 )
-from ledgerd.calls.registrations import KeptRegistration, Registration
-
-REGISTRATION = Registration(bytes(16), bytes(28), 1, 2, None, bytes(64))
-MESSAGES = [
-    CallAnnouncement(bytes(range(16)), "442071838750", "4930901820", bytes(16), 1_798_761_600_000),
-    CallAnnouncement(bytes(range(16)), "", "112", b"\1" * 16, 1),
-    CallArrival(bytes(range(16)), Verdict.ALTERED, 1_798_761_600_040),
-    CallEnd(bytes(range(16)), 0, 1_798_761_610_000, 486),
-    Reports([CallArrival(bytes(16), Verdict.ANNOUNCED, 1)], []),
-    Ping(0),
-    Pong(2**40, 1),
-    ForwardedCall(bytes(16), bytes(range(16)), "4930901820"),
-    CallConfirmation(bytes(16)),
-    FindUser("442071838750"),
-    FoundUser("442071838750", None),
-    FoundUser("442071838750", Location("sip:anna@192.0.2.7", "alfa", 1_798_761_600_000, 1)),
-    Register(bytes(16), REGISTRATION),
-    RegisterResult(bytes(16), 1),
-    KeptRegistration(REGISTRATION, "alfa", "bravo", 1),
-    NumberQuestions(2**40, [NumberQuestion("442071838750", 65_535, None), NumberQuestion("", 0, "bravo")]),
-    NumberAnswers(
-        1, [NumberAnswer(ConfirmationStatus.DENIED, None), NumberAnswer(ConfirmationStatus.CONFIRMED, bytes(16))]
-    ),
-]
+from tests.ledgerd.calls.kit import MESSAGES
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import time
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives import hashes
@@ -23,11 +21,7 @@ from ledgerd.calls.passports import (
     find_proof,
     parse_passports,
 )
-
-MADE = json.loads((Path(__file__).parents[1] / "fixtures" / "stir_identity.json").read_text())
-NOW_S, IDENTITY = MADE["now_s"], MADE["identity"]
-CALLER, CALLEE = "12025550123", "4930901820"
-URL = "https://cert.example/a.pem"
+from tests.ledgerd.calls.kit import CALLEE, CALLER, CLAIMS, HEAD, IDENTITY, NOW_S, URL, encoded
 
 # RFC 8946, 3 and 5, with the keys of its appendix A.
 DIV_TOKEN = (
@@ -64,14 +58,6 @@ def test_a_signature_is_for_one_call_and_a_minute():
     assert proves(header, caller=CALLEE) == 0
     assert proves(header, callee=CALLER) == 0
     assert proves(header, caller="") == 0
-
-
-def encoded(document: object) -> str:
-    return urlsafe_b64encode(json.dumps(document).encode()).decode().rstrip("=")
-
-
-HEAD = {"alg": "ES256", "typ": "passport", "ppt": "shaken", "x5u": URL}
-CLAIMS = {"attest": "A", "orig": {"tn": CALLER}, "dest": {"tn": [CALLEE]}, "iat": NOW_S}
 
 
 @pytest.mark.parametrize(

@@ -6,51 +6,16 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.codec import encode
-from ledger.crypto import PrivateKey
 from ledger.errors import BadSignature, FieldError
-from ledger.genesis import Role
-from ledger.state_entries import KeyEntry, KeyStatus
 from ledgerd.calls.registrations import (
     AHEAD_MS,
     LIFE_MS_MAX,
     KeptRegistration,
-    Registration,
-    Registrations,
     UserLocation,
     make_certificate,
-    make_registration,
     number_hash,
 )
-
-CHAIN = bytes(32)
-NOW_MS = 1_798_761_600_000
-NUMBER = "442071838750"
-ADDRESS = "sip:anna@phone.example;transport=wss"
-CARRIER, USER = PrivateKey.from_seed(b"submit key of alfa"), PrivateKey.from_seed(b"a user")
-CERTIFICATE = make_certificate(CHAIN, NUMBER, USER.public_key, key=CARRIER, until_ms=NOW_MS + 86_400_000)
-
-
-class Book:
-    """What alfa's node knows; alfa serves the number."""
-
-    def __init__(self) -> None:
-        self.keys = {CARRIER.key_id: KeyEntry("alfa", CARRIER.public_key, Role.SUBMIT, KeyStatus.ACTIVE)}
-        self.known = Registrations(CHAIN, self.keys.get)
-
-    def add(self, one: Registration, now_ms: int = NOW_MS, member_id: str = "alfa") -> bool:
-        return self.known.add(KeptRegistration(one, "alfa", member_id, one.from_ms), now_ms=now_ms)
-
-    def find(self, digits: str = NUMBER, now_ms: int = NOW_MS) -> UserLocation | None:
-        return self.known.find(digits, "alfa", now_ms=now_ms)
-
-
-def registration(address=ADDRESS, from_ms=NOW_MS, life_ms=LIFE_MS_MAX, **more):
-    return make_registration(
-        CHAIN, NUMBER, address, nonce=bytes(12), from_ms=from_ms, until_ms=from_ms + life_ms, **more
-    )
-
-
-OWN = registration(certificate=CERTIFICATE, key=USER, member_id="alfa")
+from tests.ledgerd.calls.kit import ADDRESS, CARRIER, CERTIFICATE, CHAIN, NOW_MS, NUMBER, OWN, USER, Book, registration
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -26,41 +25,13 @@ from ledger.codec import decode, encode
 from ledger.commitment import check_field, party_commitment, prove_field
 from ledger.errors import ConfigError
 from ledger.models import carbon, energy, rtpengine10_mos, rtpengine13_mos
-from ledger.models.tables import CODECS, INTENSITY_MG_PER_KWH
-from ledgerd.cdr.builder import CarrierProfile, EnergyProfile, build_record, fresh_salts
+from ledger.models.tables import CODECS
+from ledgerd.cdr.builder import CarrierProfile, build_record, fresh_salts
 from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
+from tests.ledgerd.cdr.builder_kit import FIXTURES, KEY, QUALITIES, SALTS, ZONE, energy_profile, recorded
 
-FIXTURES = Path(__file__).parents[1] / "fixtures"
-RUN = json.loads((FIXTURES / "sip-lab-run.json").read_text())
 SAMPLES = [json.loads(line) for line in (FIXTURES / "kamailio-5.6.3-acc_json-cdr.jsonl").read_text().splitlines()]
-KEY = bytes(range(32))
-SALTS = [bytes([n]) * 32 for n in range(7)]
-
-
-def energy_profile(**changes: object) -> EnergyProfile:
-    """Return a desk phone on a fixed line in Austria."""
-    usual = {
-        "device_class": DeviceClass.PHONE,
-        "device_mw": 2_000,
-        "network_method": EnergyMethod.POWER_MARGINAL,
-        "boundary": EnergyBoundary.CORE_ACCESS_CPE,
-        "server_mw": 500,
-        "pue_milli": 1_400,
-        "grid_zone": ZONE[1],
-        "intensity_table": ZONE[0],
-    }
-    return EnergyProfile(**{**usual, **changes})
-
-
-ZONE = min(key for key in INTENSITY_MG_PER_KWH if key[1] == "AT")
-"""A table that has Austria, and Austria."""
-
-
-def recorded(kind: str, index: int = 0) -> SourceCall:
-    """Return the index-th recorded call of a kind."""
-    kinds = {call["call_id"]: call["kind"] for call in RUN["calls"]}
-    return parse_cdr([cdr for cdr in RUN["cdrs"] if kinds[cdr["call_id"]] == kind][index])
 
 
 def with_quality(call: SourceCall, **changes: object) -> SourceCall:
@@ -356,24 +327,6 @@ def test_private_part_is_provable_field_by_field():
     callee = next(field for field in private.fields if field.name == "callee")
     check_field(callee, prove_field(private, "callee"), record.party_commitment)
     assert len({*fresh_salts(), *fresh_salts()}) == 14
-
-
-READINGS = st.builds(
-    SourceQualityReading,
-    mos_milli=st.integers(10, 50).map(lambda tenths: tenths * 100),
-    rtt_us=st.integers(0, 2**32 - 1) | st.none(),
-    jitter_us=st.integers(0, 4_294_967).map(lambda ms: ms * 1000) | st.none(),
-    loss_ppm=st.integers(0, 100).map(lambda percent: percent * 10_000) | st.none(),
-    at_ms=st.integers(0, 10**8) | st.none(),
-)
-QUALITIES = st.builds(
-    SourceQuality,
-    observer=st.sampled_from([Observer.BOTH, Observer.CALLER, Observer.CALLEE]),
-    samples=st.integers(0, 100) | st.none(),
-    average=READINGS,
-    lowest=READINGS | st.none(),
-    highest=READINGS | st.none(),
-)
 
 
 @given(st.lists(QUALITIES, max_size=3), st.sampled_from(list(Leg)))

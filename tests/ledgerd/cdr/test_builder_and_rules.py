@@ -12,7 +12,7 @@ from ledger.models.tables import CODECS
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledgerd.cdr.builder import CarrierProfile, build_record
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from tests.ledgerd.cdr.test_builder import KEY, QUALITIES, SALTS, energy_profile
+from tests.ledgerd.cdr.builder_kit import KEY, QUALITIES, SALTS, energy_profile
 
 SETUP_MS = 1_790_000_000_000
 RULES = {

@@ -12,8 +12,8 @@ from ledger.partner_references import LINK_BYTES
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledgerd.cdr.builder import CarrierProfile, build_record, fit_protocol_version
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from tests.ledgerd.cdr.platforms.mapping.test_adapter import small
-from tests.ledgerd.cdr.test_builder import KEY, SALTS
+from tests.ledgerd.cdr.builder_kit import KEY, SALTS
+from tests.ledgerd.cdr.platforms.mapping.kit import small
 
 RULES = RuleSet(default_rule_set_pin("lifecycle", VERSION_NEWEST), carbon_basis="lifecycle", version=VERSION_NEWEST)
 COLUMNS = """

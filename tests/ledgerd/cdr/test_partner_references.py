@@ -23,9 +23,8 @@ from ledger.cdr import (
     record_key_of,
 )
 from ledger.codec import encode
-from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
-from ledger.partner_references import NO_CALL, ReferenceSecret, ReferenceTokens, first_secret, read_references
+from ledger.partner_references import NO_CALL, ReferenceSecret, ReferenceTokens, read_references
 from ledger.rules.ruleset import RuleSet
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.building.build_results import BuiltRecord, PostponedDocument
@@ -39,21 +38,13 @@ from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
-from tests.ledger.ledger_samples import CHAIN_ID
 from tests.ledgerd.agent.agent_kit import GENESIS, NOW_MS, SECRET, cdr
 from tests.ledgerd.cdr.documents import split_documents
-from tests.ledgerd.cdr.platforms.mapping.test_adapter import SMALL
-from tests.ledgerd.cdr.platforms.test_encoded_call import CALL
+from tests.ledgerd.cdr.kit import FIRST_DAY, SHARED, linking
+from tests.ledgerd.cdr.platforms.full_call import CALL
+from tests.ledgerd.cdr.platforms.mapping.kit import SMALL
 
 FIXTURES = Path(__file__).parents[1] / "fixtures"
-KEYS = {name: PrivateKey.from_seed(name.encode()) for name in ("alba", "bora")}
-SHARED = first_secret(KEYS["alba"].exchange(KEYS["bora"].public_key), CHAIN_ID, ("alba", "bora"), 1)
-FIRST_DAY = NOW_MS // DAY_MS - 1
-
-
-def linking(partner: str, table: dict[str, Any], *, is_for_all: bool = False) -> PartnerReferences:
-    secret = ReferenceSecret(partner, 1, FIRST_DAY, None, SHARED)
-    return PartnerReferences(parse_partners({partner: table}), (secret,), is_for_all)
 
 
 def records_by(

@@ -19,7 +19,7 @@ from ledger.models.tables import CODECS
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledgerd.cdr.builder import CarrierProfile, build_record
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
-from tests.ledgerd.cdr.test_builder import KEY, SALTS, energy_profile, recorded
+from tests.ledgerd.cdr.builder_kit import KEY, SALTS, energy_profile, recorded
 
 RULES = RuleSet(default_rule_set_pin("lifecycle", VERSION_NEWEST), carbon_basis="lifecycle", version=VERSION_NEWEST)
 CALL = replace(

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from hypothesis import assume, given, settings
@@ -13,7 +11,6 @@ from msgspec.structs import replace
 
 from ledger.cdr import (
     AudioBand,
-    CallRecord,
     DeviceClass,
     EnergyMethod,
     Leg,
@@ -23,20 +20,15 @@ from ledger.cdr import (
     QualityMethod,
     ReleasedBy,
     Service,
-    read_record,
 )
-from ledger.codec import encode
 from ledger.errors import EncodingError
-from ledger.genesis import VERSION_NEWEST
 from ledger.models.energy import DEVICE_POWER_MW
 from ledger.models.tables import CODECS, NETWORK_FACTORS
-from ledger.rules.record_flags import RATABLE_PACKETS, flags_of
-from ledger.rules.ruleset import RuleSet, default_rule_set_pin
-from ledgerd.cdr.builder import BuiltRecord, CarrierProfile, EnergyProfile, build_record
+from ledger.rules.record_flags import RATABLE_PACKETS
+from ledgerd.cdr.builder import CarrierProfile, EnergyProfile, build_record
 from ledgerd.cdr.joining import merge_call
 from ledgerd.cdr.platforms import registry
 from ledgerd.cdr.platforms.base import COUNTER_MAX, TIME_MS_MAX, Adapter
-from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, read_mapping
 from ledgerd.cdr.platforms.parsed_calls import (
     PartRole,
     Source,
@@ -46,106 +38,19 @@ from ledgerd.cdr.platforms.parsed_calls import (
     SourceQualityReading,
     merge_key,
 )
-from ledgerd.cdr.platforms.quality.rtcp_xr import make_rtcp_xr
-from ledgerd.cdr.platforms.quality.vq_report import make_vq_report
+from tests.ledgerd.cdr.builder_kit import KEY, SALTS, energy_profile, recorded
 from tests.ledgerd.cdr.documents import split_documents
-from tests.ledgerd.cdr.platforms.asterisk.test_adapter import CUSTOM_COLUMNS
 from tests.ledgerd.cdr.platforms.fuzzing import damaged
-from tests.ledgerd.cdr.platforms.quality.test_rtcp_xr import VALUES
-from tests.ledgerd.cdr.test_builder import KEY, SALTS, energy_profile, recorded
+from tests.ledgerd.cdr.validity_kit import (
+    CASES,
+    FIXTURES,
+    READ_BY,
+    bodies_of,
+    holds,
+)
 
-FIXTURES = Path(__file__).parents[1] / "fixtures"
-RULES = RuleSet(default_rule_set_pin("lifecycle", VERSION_NEWEST), carbon_basis="lifecycle")
 LONG_CALL = replace(recorded("answered"), end_ms=recorded("answered").answer_ms + 600_000, qualities=())
 """A call that reports of any length fit into."""
-
-
-def holds(built: BuiltRecord) -> CallRecord:
-    """Return the record after a way over the wire, having held it against bounds and rules; flags refuse nothing."""
-    record = read_record(encode(built.record))
-    assert record == built.record
-    assert RULES.check_record(record) is None
-    flags_of(record)
-    return record
-
-
-def made(name: str, **options: object) -> Adapter:
-    return registry.ADAPTER_FACTORIES[name](options)
-
-
-def preset(name: str) -> MappedAdapter:
-    return MappedAdapter(read_mapping("pbx", None, name, "Europe/Vienna"))
-
-
-KAMAILIO, RTPENGINE, RTCP_XR = made("kamailio"), made("rtpengine"), make_rtcp_xr({})
-VIENNA = {"timezone": "Europe/Vienna"}
-ADDED = ["sip_status", "src_ip", "hangupsource"]
-"""Columns that docs/connect/asterisk.md has beside the older ones."""
-ASTERISK_22 = made("asterisk", columns=[*CUSTOM_COLUMNS[:22], *ADDED, *CUSTOM_COLUMNS[22:], "announcement"])
-
-READ_BY: dict[str, tuple[Adapter, ...]] = {
-    "asterisk/Master.csv": (made("asterisk", **VIENNA), preset("asterisk")),
-    "asterisk/Master-22-groups.csv": (made("asterisk"), preset("asterisk")),
-    "asterisk/Master-22-answered-first.csv": (made("asterisk", trunks=["PJSIP/lab-*"]),),
-    "asterisk/cdr_custom.csv": (made("asterisk", columns=CUSTOM_COLUMNS),),
-    "asterisk/cdr_custom-22.csv": (ASTERISK_22,),
-    "asterisk/cdr_custom-22-carriers.csv": (ASTERISK_22,),
-    "asterisk/cdr.jsonl": (made("asterisk-json", **VIENNA),),
-    "cucm/cdr_StandAloneCluster_01_202611211506_17": (made("cucm-cdr"), preset("cucm")),
-    "cucm/cmr_StandAloneCluster_01_202611211506_18": (made("cucm-cmr"),),
-    "freeswitch/a-leg-plain-values.cdr.json": (made("freeswitch"),),
-    "freeswitch/a-leg.cdr.json": (made("freeswitch"),),
-    "freeswitch/a-leg.cdr.xml": (made("freeswitch-xml"),),
-    "freeswitch/b-leg.cdr.json": (made("freeswitch"),),
-    "freeswitch/b-leg.cdr.xml": (made("freeswitch-xml"),),
-    "freeswitch/busy.cdr.json": (made("freeswitch"),),
-    "freeswitch/busy.cdr.xml": (made("freeswitch-xml"),),
-    "freeswitch/cancelled.cdr.json": (made("freeswitch"),),
-    "hep/cdrs.jsonl": (made("hep"),),
-    "hep/kamailio-5.6.3-cdrs.jsonl": (KAMAILIO,),
-    "kamailio-5.6.3-acc_json-cdr.jsonl": (KAMAILIO,),
-    "kamailio-5.6.3-acc_json-transactions.jsonl": (made("kamailio-acc"),),
-    "kamailio-5.6.3-expired-dialog.json": (KAMAILIO,),
-    "mapped/3cx-cdr.log": (preset("3cx"),),
-    "mapped/Master.csv": (preset("asterisk"),),
-    "opensips/cdrs.jsonl": (made("opensips"),),
-    "opensips/events.jsonl": (made("opensips"),),
-    "radius/accounting.jsonl": (made("radius"),),
-    "rtcp-reports.json": (RTCP_XR,),
-    "rtpengine-10.5.3-query-no-rtcp.json": (RTPENGINE,),
-    "rtpengine-10.5.3-query.json": (RTPENGINE,),
-    "rtpengine-13-query.json": (made("rtpengine", generation=13),),
-    "sip-lab-run.json": (KAMAILIO, RTPENGINE),
-    "sip-lab-run-debian-13.json": (KAMAILIO, RTPENGINE),
-    "sip-lab-run-rtpengine-26.json": (
-        KAMAILIO,
-        made("rtpengine", generation=13),
-    ),
-    "streaming/access.log": (made("cmcd", ladder={"3200": "1280x720 25", "1200": "960x540 25"}),),
-    "streaming/p1203.json": (made("player"),),
-    "streaming/player.json": (made("player"),),
-    "streaming/shaka.json": (made("player"),),
-    "vq-reports/desk-phone.txt": (make_vq_report({}),),
-    "vq-reports/interval.txt": (make_vq_report({}),),
-    "vq-reports/rfc6035-session.txt": (make_vq_report({}),),
-    "vq-reports/web-client-without-mos.txt": (make_vq_report({}),),
-    "rtcp-xr": (RTCP_XR,),
-}
-"""The adapters that read each fixture; the last is no file."""
-
-
-def bodies_of(name: str, adapter: Adapter) -> list[bytes]:
-    """Return what a platform posts, from a fixture."""
-    if name == "rtcp-xr":
-        return [json.dumps({"call-id": "c", **VALUES}).encode()]
-    body = (FIXTURES / name).read_bytes()
-    if name.startswith("sip-lab-run"):
-        run = json.loads(body)
-        answers = [{**call["rtpengine"], "call-id": call["call_id"]} for call in run["calls"] if call["rtpengine"]]
-        return [json.dumps(run["cdrs"] if adapter is KAMAILIO else answers).encode()]
-    if name.startswith("rtpengine-"):
-        return [json.dumps({**json.loads(body), "call-id": "c"}).encode()]
-    return body.splitlines() if name.endswith(".jsonl") else [body]
 
 
 def calls_of(sources: list[Source]) -> Iterator[SourceCall]:
@@ -161,9 +66,6 @@ def calls_of(sources: list[Source]) -> Iterator[SourceCall]:
             yield merge_call(begun[merge_key(source)], source)
         elif isinstance(source, SourcePart) and source.role is PartRole.QUALITY:
             yield replace(LONG_CALL, qualities=source.qualities, levels=source.levels)
-
-
-CASES = [(name, adapter) for name, adapters in READ_BY.items() for adapter in adapters]
 
 
 @pytest.mark.parametrize(("name", "adapter"), CASES, ids=[f"{name} {adapter.name}" for name, adapter in CASES])

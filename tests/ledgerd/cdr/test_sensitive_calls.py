@@ -31,10 +31,10 @@ from ledgerd.cdr.sensitive_calls import (
     parse_stored,
     round_times,
 )
+from tests.ledgerd.cdr.builder_kit import KEY, SALTS, energy_profile
 from tests.ledgerd.cdr.documents import split_documents
-from tests.ledgerd.cdr.platforms.test_encoded_call import CALL
-from tests.ledgerd.cdr.test_builder import KEY, SALTS, energy_profile
-from tests.ledgerd.cdr.test_record_validity import CASES, KAMAILIO, bodies_of, holds
+from tests.ledgerd.cdr.platforms.full_call import CALL
+from tests.ledgerd.cdr.validity_kit import CASES, KAMAILIO, bodies_of, holds
 
 HELPLINE, CALLER = "+448081961234", "+442079460101"
 CDR = {

@@ -17,7 +17,7 @@ from ledger.streaming_session import Stalls, StreamMethod
 from ledgerd.cdr.builder import CarrierProfile, build_record
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.streaming.player_reports import make_player
-from tests.ledgerd.cdr.test_builder import KEY, SALTS, energy_profile
+from tests.ledgerd.cdr.builder_kit import KEY, SALTS, energy_profile
 
 FIXTURES = Path(__file__).parents[1] / "fixtures" / "streaming"
 SESSION = make_player({}).parse((FIXTURES / "player.json").read_bytes())

@@ -15,7 +15,7 @@ from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
 from ledgerd.runtime import program_version as module
 from ledgerd.runtime.program_version import program_version
-from tests.test_project import ROOT
+from tests.project_files import ROOT
 
 
 @pytest.mark.parametrize("command", [ledgerd, ledgerctl, agent, verify, settle])

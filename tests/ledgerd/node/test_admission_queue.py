@@ -12,9 +12,10 @@ from ledger.errors import BadSignature
 from ledger.transaction import Transaction, tx_id_of
 from ledgerd.node import admission_queue
 from ledgerd.node_service.node import Node
+from ledgerd.simulator.sim_chain import producer_key
 from p2p.inventory_entries import ReceivedTransaction
 from p2p.messages import Transactions
-from tests.ledgerd.node.test_driver import Place, producer_key
+from tests.ledgerd.node.driver_kit import Place
 from tests.waiting import WAIT_S, until
 
 COUNT = 40

@@ -8,9 +8,9 @@ from ledger.errors import AllowanceExceeded
 from ledger.state import allowance
 from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
-from ledgerd.simulator.sim_chain import SimChain
+from ledgerd.simulator.sim_chain import SimChain, producer_key
 from p2p.messages import Transactions
-from tests.ledgerd.node.test_driver import Place, producer_key
+from tests.ledgerd.node.driver_kit import Place
 from tests.waiting import until
 
 

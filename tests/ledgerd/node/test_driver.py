@@ -14,9 +14,7 @@ from consensus.engine_output import Verdict
 from consensus.rows import DROPPED, DroppedBlocksRow, vote_guard_key
 from consensus.votes import VoteGuard
 from ledger.block import Block, SealedHeader, Vote
-from ledger.cdr import Service
 from ledger.codec import encode
-from ledger.crypto import PrivateKey
 from ledger.errors import StoreDamaged
 from ledger.state.governance import apply_non_record_payload
 from ledger.state.governance_payloads import (
@@ -35,7 +33,7 @@ from ledgerd.node.monitoring.node_status import ArchiveStatus
 from ledgerd.node.record_packer import Overloaded
 from ledgerd.node_service.node import Node, TransactionStatus
 from ledgerd.runtime.clock import now_ms, steady_ms
-from ledgerd.simulator.sim_chain import SimChain, make_record, producer_key, submit_key
+from ledgerd.simulator.sim_chain import producer_key, submit_key
 from p2p import limits
 from p2p.messages import (
     GetHeaders,
@@ -49,6 +47,7 @@ from p2p.messages import (
     Transactions,
     Votes,
 )
+from tests.ledgerd.node.driver_kit import Place
 from tests.waiting import WAIT_S, until
 
 
@@ -91,39 +90,6 @@ class SlowStore(MemoryStore):
         if batch.bodies:
             self.is_visible.set()
             self.may_return.wait(20)
-
-
-class Place:
-    """Member 0's store on a chain of four, its key and its wall clock."""
-
-    def __init__(self, producers: int = 4, store: MemoryStore | None = None) -> None:
-        self.world = SimChain(producers)
-        self.store = store or MemoryStore()
-        self.key = PrivateKey.from_seed(b"node 0")
-        self.clock = now_ms
-
-    def now_ms(self) -> int:
-        """Return the time by the present ``clock``."""
-        return self.clock()
-
-    def node(self) -> Node:
-        """Return a node that begins with what the store holds."""
-        return Node(self.world.genesis, self.store, key=self.key, clock=self.now_ms)
-
-    def transaction(self, call: int = 1, *, member: int = 0, made_ms: int | None = None) -> tuple[bytes, bytes]:
-        """Return id and bytes of a transaction, made just now unless told otherwise."""
-        raw = self.world.make_transaction(member, [call], now_ms=now_ms() if made_ms is None else made_ms)
-        return self.world.check(raw).tx_id, raw
-
-    def emergency(self, call: int) -> tuple[bytes, bytes]:
-        """Return id and bytes of a transaction with the record of an emergency call."""
-        record = structs.replace(make_record(call, now_ms()), service=Service.EMERGENCY)
-        raw = self.world.pack(0, [encode(record)], now_ms())
-        return self.world.check(raw).tx_id, raw
-
-    def keep(self, tx_id: bytes, raw: bytes) -> None:
-        """Put a pending transaction on disk."""
-        self.store.write(WriteBatch([(KeySpace.PENDING.value + tx_id, b"")], [(tx_id, raw)]))
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from ledgerd.node_service import node as node_module
 from ledgerd.node_service.node import Node
 from ledgerd.simulator.sim_chain import is_stand_in_signature, producer_key
 from p2p.messages import Message, decode_message, encode_message
-from tests.ledgerd.node.test_sync_keys import MEMBERS, Chain
+from tests.ledgerd.node.key_chain import MEMBERS, Chain
 
 HONEST, GARBLED, LATE = MEMBERS - 3, MEMBERS - 2, MEMBERS - 1
 """Members without a seat."""

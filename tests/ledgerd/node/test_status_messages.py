@@ -12,7 +12,7 @@ from ledger.storage.store import MemoryStore, WriteBatch
 from ledgerd.node.status_messages import SignatureReports
 from ledgerd.simulator.sim_chain import GENESIS_MS, SLOT_MS, SimChain, producer_key
 from p2p.messages import Seen
-from tests.ledgerd.node.monitoring.test_signing_monitor import make_engine
+from tests.ledgerd.node.monitoring.kit import make_engine
 
 PEER = producer_key(1).key_id
 

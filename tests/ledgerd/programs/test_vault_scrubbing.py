@@ -8,8 +8,8 @@ from types import SimpleNamespace
 from ledgerd.backup.files_to_copy import SCRUB_PROGRESS_FILE, spool_files
 from ledgerd.programs.ledger_agent import _make_vault_scrubber
 from ledgerd.vault.vault import Vault
-from tests.ledgerd.vault.test_vault import SECRET, entry
-from tests.ledgerd.vault.test_vault_check import damage
+from tests.ledgerd.vault.kit import damage
+from tests.ledgerd.vault.vault_kit import SECRET, entry
 
 
 async def test_vault_damage_is_found_and_remembered_after_a_restart(tmp_path: Path) -> None:

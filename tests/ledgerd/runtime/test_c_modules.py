@@ -9,7 +9,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from ledgerd.runtime import c_modules
-from tests.test_project import ROOT
+from tests.project_files import ROOT
 
 
 def test_c_module_list_matches_the_build_configuration() -> None:

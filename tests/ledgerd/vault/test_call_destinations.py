@@ -24,7 +24,7 @@ from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.vault.call_destinations import find_destinations, find_parties, parse_query
 from ledgerd.vault.vault import Vault
 from tests.ledgerd.agent.agent_kit import GENESIS, NOW_MS, SECRET, cdr
-from tests.ledgerd.cdr.test_partner_references import linking
+from tests.ledgerd.cdr.kit import linking
 
 TO = "sip:+33123456789@example.net"
 

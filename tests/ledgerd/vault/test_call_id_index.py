@@ -12,13 +12,7 @@ from hypothesis import strategies as st
 from ledgerd.vault import call_id_index
 from ledgerd.vault.call_id_index import add_call_ids, find_record_numbers
 from ledgerd.vault.vault import Vault
-from tests.ledgerd.vault.test_vault import CALL_ID, SECRET, entry, key
-
-
-def forget_marks(vault: Vault) -> None:
-    """Leave the vault as a release without marks has kept it."""
-    vault._db.execute("DELETE FROM call_mark")
-    vault._db.execute("UPDATE vault SET value = 1000000 WHERE name = 'unmarked'")
+from tests.ledgerd.vault.vault_kit import CALL_ID, SECRET, entry, key
 
 
 @given(st.lists(st.lists(st.sampled_from([b"", b"\0\0\0\1", b"\0\0\1\0", b"\1\0\0\0", b"abcd"]), max_size=9)))

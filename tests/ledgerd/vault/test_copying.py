@@ -9,7 +9,7 @@ import pytest
 
 from ledger.errors import StoreError
 from ledgerd.vault.vault import Vault
-from tests.ledgerd.vault.test_vault import SECRET, entry, key, private_part
+from tests.ledgerd.vault.vault_kit import SECRET, entry, key, private_part
 
 
 def test_copy_excludes_records_stored_after_the_freeze(tmp_path):

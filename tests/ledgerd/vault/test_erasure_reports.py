@@ -15,7 +15,7 @@ from ledgerd.vault.erasure_log import save_erased_record_counts
 from ledgerd.vault.erasure_reports import ErasureTransaction
 from ledgerd.vault.key_files import end_of_month_ms
 from ledgerd.vault.retention import Retention, parse_retention
-from tests.ledgerd.vault.test_erasure import ANNA, BEN, CLEO, DECEMBER_MS, NOW_MS, Keeper, key
+from tests.ledgerd.vault.erasure_kit import ANNA, BEN, CLEO, DECEMBER_MS, NOW_MS, Keeper, key
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 
 from ledgerd.vault import vault_files
 from ledgerd.vault.vault import Vault
-from tests.ledgerd.vault.test_vault import SECRET, entry, key, private_part
+from tests.ledgerd.vault.vault_kit import SECRET, entry, key, private_part
 
 FEW, MANY = 5, 40
 

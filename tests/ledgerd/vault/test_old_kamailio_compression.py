@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 
 from ledger.codec import encode
 from ledger.commitment import PRIVATE_FIELDS, PrivateField
 from ledgerd.vault.compression import decompress
+from tests.ledgerd.vault.kit import WHOLE_CDR
 
 FROZEN = "02" + "07" * 160 + "24080000000000008005" + "000b" + "ef102f1fbb1f0a1b2c3fff" + "026162"
 """A part with six fields, one of them a text."""
 FROZEN_WITH_LEG = "03" + "07" * 160 + "0408000000000000800c" + "0006" + "ef1fefbb1fff" + "026162" + "077472616e736974"
 """The same with the leg, which is among the later names."""
-WHOLE_CDR = json.loads((Path(__file__).parents[1] / "fixtures" / "packed-kamailio-cdr.json").read_text())
 
 
 def part(document: bytes, beside: dict[str, str]) -> bytes:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sqlite3
 from pathlib import Path
 
 import pytest
@@ -10,7 +9,8 @@ import pytest
 from ledger.errors import StoreDamaged, StoreError
 from ledgerd.vault.vault import Vault
 from ledgerd.vault.vault_check import PORTION_RECORDS, check_vault
-from tests.ledgerd.vault.test_vault import SECRET, entry, forget, key
+from tests.ledgerd.vault.kit import damage
+from tests.ledgerd.vault.vault_kit import SECRET, entry, forget, key
 
 COUNT = 3 * PORTION_RECORDS + 5
 
@@ -23,17 +23,6 @@ def directory(tmp_path: Path) -> Path:
     forget(vault, "+12025550003")
     vault.close()
     return tmp_path / "vault"
-
-
-def damage(directory: Path, *numbers: int) -> None:
-    """Change a byte in the private parts of some records."""
-    db = sqlite3.connect(directory / "vault.sqlite")
-    for number in numbers:
-        (body,) = db.execute("SELECT callee_body FROM record WHERE record_key = ?", (key(number),)).fetchone()
-        altered = body[:-1] + bytes([body[-1] ^ 1])
-        db.execute("UPDATE record SET callee_body = ? WHERE record_key = ?", (altered, key(number)))
-    db.commit()
-    db.close()
 
 
 def found(vault: Vault, place: bytes = b"") -> list[StoreDamaged]:

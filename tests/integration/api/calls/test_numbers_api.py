@@ -19,7 +19,7 @@ from ledgerd.cli.ctl import numbers
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.remote import governance
 from ledgerd.runtime.keyfile import write_key
-from tests.integration.api.test_api import AUTH, Api, serving
+from tests.integration.api.api_kit import AUTH, Api, serving
 from tests.integration.api_node import KEY, MEMBER, STRANGER, ApiNode, make_genesis
 
 GENESIS = make_genesis(version=2)

@@ -16,8 +16,8 @@ from ledger.models import carbon, energy
 from ledger.models.tables import INTENSITY_MG_PER_KWH
 from ledger.transaction import make_transaction
 from ledgerd.api.calls import routing
+from tests.integration.api.api_kit import AUTH, Api
 from tests.integration.api.calls.test_numbers_api import Say, api, say
-from tests.integration.api.test_api import AUTH, Api
 from tests.integration.api_node import KEY, MEMBER
 
 __all__ = ["api", "say"]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
@@ -11,8 +11,6 @@ from aiohttp.test_utils import TestClient, TestServer
 from consensus.votes import VotingSet
 from consensus.voting_set_proof import VotingProof
 from ledger.errors import InvalidProof
-from ledger.genesis import chain_id_of
-from ledger.storage.store import WriteBatch
 from ledgerd.api import ApiParts, make_app
 from ledgerd.audit.light.client import LightClient
 from ledgerd.audit.light.follow import Follower
@@ -20,25 +18,10 @@ from ledgerd.audit.proofs.final_block import ProofReader
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.governance import wait_for_last_votes
 from ledgerd.remote.light_source import ApiSource
-from tests.integration.api_node import ApiNode
+from tests.integration.api.chain.kit import ChainNode
 from tests.integration.openapi_check import check_answer
 from tests.ledgerd.audit.chains import FIVE, Cluster, govern, make_genesis
 from tests.ledgerd.audit.light_kit import PeerSource
-
-
-class ChainNode(ApiNode):
-    """A node of the chain that elects, rotates and strikes."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        super().__init__()
-        self.genesis, self.chain_id = cluster.genesis, chain_id_of(cluster.genesis)
-        self.engine, self.store = cluster.peers[0].engine, cluster.peers[0].store
-
-    async def write_rows(self, rows: Sequence[tuple[bytes, bytes]]) -> None:
-        """Write to the store of the cluster, and not to the one that ``ApiNode`` makes."""
-        if self.failure is not None:
-            raise self.failure
-        self.store.write(WriteBatch([*rows]))
 
 
 @pytest.fixture(scope="module")

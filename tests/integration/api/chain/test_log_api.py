@@ -48,12 +48,12 @@ from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.light_source import ApiSource
 from ledgerd.remote.witness import WitnessClient, WitnessRefused, cosign_newest_note
 from ledgerd.runtime.keyfile import new_token
-from tests.integration.api.chain.test_light_api import ChainNode
+from tests.integration.api.chain.kit import ChainNode
 from tests.integration.openapi_check import check_answer
 from tests.ledger.ledger_samples import consistency_of
 from tests.ledgerd.audit.chains import FIVE, Cluster, govern, make_genesis, make_raw
-from tests.ledgerd.audit.transparency_log.test_tiles import root_by_tiles
-from tests.ledgerd.cli.verify.test_verify_light import commands_of
+from tests.ledgerd.audit.transparency_log.kit import root_by_tiles
+from tests.ledgerd.cli.verify.kit import commands_of
 from tests.waiting import until
 
 TOKEN, KEPT = new_token("witness", ["submit"])

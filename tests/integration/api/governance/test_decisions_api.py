@@ -16,7 +16,7 @@ from ledger.state.decision import Decision, KeySignature
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.runtime.keyfile import write_key
 from p2p.messages import DecisionConsents, Decisions
-from tests.integration.api.test_api import AUTH, Api, serving
+from tests.integration.api.api_kit import AUTH, Api, serving
 from tests.integration.api_node import KEY, MEMBER
 from tests.ledgerd.audit.chains import make_record
 

@@ -19,7 +19,7 @@ from ledger.state.governance_payloads import Evidence
 from ledger.transaction import Kind, make_transaction
 from ledgerd.cli.ctl.evidence import explain_evidence
 from ledgerd.cli.ledgerctl import app as ledgerctl
-from tests.integration.api.test_api import Api, serving
+from tests.integration.api.api_kit import Api, serving
 from tests.integration.api_node import KEY, MEMBER, NOW_MS, ApiNode, make_genesis
 
 

@@ -15,7 +15,8 @@ from ledgerd.config.options import Address, NodeConfig
 from ledgerd.programs.ledgerd import running_node
 from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.development import make_development_chain
-from tests.integration.agent.test_agent import TOKEN, agent_on, cdr, configure, until
+from tests.integration.agent.agent_kit import TOKEN, agent_on, cdr, configure
+from tests.waiting import until
 
 HERE = Address("127.0.0.1", 0)
 NUMBER = "+442071838750"

@@ -15,9 +15,9 @@ from ledgerd.api.records import private_search as module
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.agent import vault_verify
 from ledgerd.cli.ctl import own_calls
-from tests.integration.api.test_api import AUTH, OWNER, PRIVATE, serving, with_private
+from tests.integration.api.api_kit import AUTH, OWNER, PRIVATE, serving, with_private
 from tests.integration.api_node import NOW_MS
-from tests.ledgerd.vault.test_call_id_index import forget_marks
+from tests.ledgerd.vault.kit import forget_marks
 
 DAY_MS = 86_400_000
 CALLER, OTHER = "+442071838750", "+442071838751"

@@ -22,9 +22,9 @@ from ledgerd.cli.agent.vault_verify import VerificationResult, compare_erasures
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.runtime.clock import LedgerClock
 from ledgerd.vault.erasure_reports import ErasureTransaction
-from tests.integration.api.test_api import AUTH, Api, serving
+from tests.integration.api.api_kit import AUTH, Api, serving
 from tests.integration.api_node import KEY, MEMBER, NOW_MS, ApiNode
-from tests.ledgerd.vault.test_erasure import ANNA, Keeper
+from tests.ledgerd.vault.erasure_kit import ANNA, Keeper
 
 ASKED = make_erasure_note(REQUEST, ("2026-03", "2026-03"), 3, NOW_MS)
 KEPT = make_erasure_note("18 months", ("2025-04", "2025-04"), 812_345, NOW_MS)

@@ -11,7 +11,7 @@ from ledger.codec import encode
 from ledger.state.agreements import LETTER_PREFIX
 from ledger.state.disputes import STEP_PREFIX, Step, StepRow
 from ledger.storage.store import WriteBatch
-from tests.integration.api.test_api import Api, serving
+from tests.integration.api.api_kit import Api, serving
 from tests.integration.api_node import NOW_MS, ApiNode
 
 OPENED, ANSWERED, OTHER = (bytes([number]) * 32 for number in (1, 2, 3))

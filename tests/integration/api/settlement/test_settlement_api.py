@@ -11,12 +11,12 @@ import pytest
 
 from ledgerd.runtime.control_socket import SOCKET_NAME
 from ledgerd.runtime.keyfile import new_token
-from ledgerd.settlement.disputes.disputes import Dispute
 from ledgerd.settlement.service import page_signing
 from ledgerd.settlement.service.database_socket import serve_socket
 from ledgerd.settlement.service.page_requests import page_requester
 from ledgerd.settlement.service.page_service import _REASONS
-from tests.integration.api.test_api import Api, serving
+from tests.integration.api.api_kit import Api, serving
+from tests.integration.api.settlement.kit import OPENED
 from tests.integration.settle_pages_kit import pages_of
 from tests.ledgerd.rating.days import make_day
 from tests.ledgerd.settlement.live_days import Carrier, follow
@@ -26,10 +26,6 @@ ENDED, ENDED_KEPT = new_token("before", ["settle"], ends_ms=1)
 OTHER, OTHER_KEPT = new_token("proxy", ["submit", "private"])
 TOKENS = [KEPT, ENDED_KEPT, OTHER_KEPT]
 DAY = "/v1/settlement?period=2026-12-10"
-OPENED = Dispute(
-    *("ab" * 32, "bravo", "alfa", "duration", "2026-12-01", "2026-12-31", "EUR", "waiting"),
-    *([], None, "", "1.00", "1.00", None, 1, []),
-)
 
 
 @pytest.fixture(scope="module")

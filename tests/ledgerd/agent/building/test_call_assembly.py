@@ -19,7 +19,7 @@ from ledgerd.agent.building.call_assembly import (
 )
 from ledgerd.agent.building.pending_documents import PendingDocument
 from ledgerd.cdr.platforms.parsed_calls import PartRole, Source
-from tests.ledgerd.cdr.test_joining import CALL, INVITE, begin, end, part, quality, report
+from tests.ledgerd.cdr.call_parts import CALL, INVITE, begin, end, part, quality, report
 
 TIMES = JoinTimeouts(keep_ms=1000, wait_ms={"proxy": 100})
 NOW_MS = 50

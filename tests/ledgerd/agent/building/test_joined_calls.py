@@ -25,17 +25,10 @@ from ledgerd.cdr.sensitive_calls import NO_LIST
 from ledgerd.config.options import load_agent_config
 from ledgerd.programs.ledger_agent import read_join_timeouts
 from tests.ledgerd.agent.agent_kit import NOW_MS, Crash, Faults, Parts, World, opened, spooled
+from tests.ledgerd.agent.building.kit import ANSWER, CALL_ID, CDR, FIXTURES, LAB, LINES, PHONE
 from tests.ledgerd.cdr.documents import split_documents
 
-FIXTURES = Path(__file__).parents[2] / "fixtures"
-LAB = json.loads((FIXTURES / "sip-lab-run.json").read_text())
-MEASURED = ("mos_", "loss_", "jitter_", "rtt_")
-CDR = json.dumps({name: value for name, value in LAB["cdrs"][0].items() if not name.startswith(MEASURED)}).encode()
 CDR_CALLER = "+442071838750"
-CALL_ID = LAB["cdrs"][0]["call_id"]
-ANSWER = json.dumps({"call-id": CALL_ID, **LAB["calls"][0]["rtpengine"]}).encode()
-PHONE = (FIXTURES / "vq-reports" / "rfc6035-session.txt").read_bytes().replace(b"6dg37f1890463", CALL_ID.encode(), 1)
-LINES = (FIXTURES / "kamailio-5.6.3-acc_json-transactions.jsonl").read_bytes().splitlines()
 ADAPTERS = Adapters().by_kind
 
 WAIT_S, KEEP_S = 60, 900

@@ -9,16 +9,15 @@ from random import Random
 
 import pytest
 
-from ledger.cdr import CallRecord, DeviceClass, EnergyBoundary, EnergyMethod, Leg, Observer, Service
+from ledger.cdr import CallRecord, Leg, Observer
 from ledger.codec import decode
-from ledger.rules.ruleset import RuleSet
 from ledgerd.agent.building import kamailio_record_builder, record_builder
-from ledgerd.agent.building.build_results import BuildResult, BuiltRecord
+from ledgerd.agent.building.build_results import BuiltRecord
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder
 from ledgerd.agent.intake.figure_monitor import FigureMonitor
 from ledgerd.agent.spool.frames import Frame
-from ledgerd.cdr.builder import CarrierProfile, EnergyProfile
+from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.kamailio_records import IS_NATIVE
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.kamailio import adapter as kamailio
@@ -26,7 +25,7 @@ from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.vault.keyed_hashes import KeyedHashes
 from tests.ledgerd.agent.agent_kit import GENESIS, MEMBER, SECRET, cdr
-from tests.ledgerd.cdr.test_partner_references import linking
+from tests.ledgerd.agent.building.builder_kit import PROFILES, RULES, made, makers
 
 sys.path.insert(0, str(Path(__file__).parents[4] / "scripts"))
 
@@ -34,24 +33,6 @@ from benchmarks.way_documents import make_documents
 
 pytestmark = pytest.mark.skipif(not IS_NATIVE, reason="no C compiler")
 
-ENERGY = EnergyProfile(
-    DeviceClass.PHONE,
-    2_000,
-    EnergyMethod.POWER_ATTRIBUTED,
-    EnergyBoundary.CORE_ACCESS_CPE,
-    150,
-    1_400,
-    "GB",
-    "ember-2026",
-)
-PROFILES = (
-    CarrierProfile(SECRET),
-    CarrierProfile(SECRET, leg=Leg.TERMINATING, service=Service.VIDEO, energy=ENERGY, region="GB"),
-    CarrierProfile(SECRET, leg=Leg.TRANSIT),
-    CarrierProfile(SECRET, linking=linking("bora", {"address": ["192.0.2.0/25"]})),
-    CarrierProfile(SECRET, linking=linking("bora", {"address": ["192.0.2.0/25"]}, is_for_all=True)),
-)
-RULES = RuleSet(GENESIS.rules, carbon_basis="lifecycle", version=2)
 ODD = (
     *(
         "",
@@ -89,25 +70,6 @@ def _without_chance(monkeypatch: pytest.MonkeyPatch) -> None:
     """Salts are the same each time."""
     monkeypatch.setattr(kamailio_record_builder.secrets, "token_bytes", bytes)
     monkeypatch.setattr(record_builder.secrets, "token_bytes", bytes)
-
-
-def makers(profile: CarrierProfile, monkeypatch: pytest.MonkeyPatch) -> tuple[RecordBuilder, RecordBuilder]:
-    """Return a maker, and one that makes every record with care."""
-
-    def maker() -> RecordBuilder:
-        chain = ChainRules(RULES, GENESIS.parameters)
-        return RecordBuilder(
-            adapters=Adapters().by_kind, profile=profile, chain=chain, member_id=MEMBER, times=JoinTimeouts()
-        )
-
-    usual = maker()
-    with monkeypatch.context() as patched:
-        patched.setattr(kamailio_record_builder, "make_drafter", lambda *_: None)
-        return usual, maker()
-
-
-def made(maker: RecordBuilder, documents: list[bytes], now_ms: int) -> list[BuildResult]:
-    return maker.build_all([Frame(1, now_ms, int(DocumentKind.KAMAILIO), document) for document in documents], now_ms)
 
 
 def drafted(profile: CarrierProfile, documents: list[bytes]) -> list[BuiltRecord | None]:

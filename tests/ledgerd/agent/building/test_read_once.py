@@ -20,7 +20,7 @@ from ledgerd.agent.spool.writer import SpoolWriter
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.platforms.registry import Adapters
 from tests.ledgerd.agent.agent_kit import GENESIS, MEMBER, NOW_MS, RULES, SECRET, cdr
-from tests.ledgerd.agent.building.test_worker_pool import comparable
+from tests.ledgerd.agent.building.kit import comparable
 
 FIXTURES = Path(__file__).parents[2] / "fixtures"
 ADAPTERS = Adapters({"mapped": {"3cx": {"preset": "3cx"}}})

@@ -15,10 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
-from ledger.cdr import CallRecord
-from ledger.codec import decode
 from ledger.errors import StoreFull
 from ledgerd.agent.building import read_ahead, worker_pool
 from ledgerd.agent.building.build_results import BuildResult, BuiltRecord, PostponedDocument, RejectedDocument
@@ -30,6 +27,7 @@ from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
 from tests.ledgerd.agent.agent_kit import GENESIS, MEMBER, NOW_MS, RULES, SECRET, Parts, World, cdr, spooled
+from tests.ledgerd.agent.building.kit import comparable
 from tests.processes import children_of, command_of
 
 OPTIONS = {
@@ -66,15 +64,6 @@ def frames() -> list[Frame]:
         (99, b"?"),
     ]
     return [Frame(number, NOW_MS, int(kind), document) for number, (kind, document) in enumerate(documents, 1)]
-
-
-def comparable(outcome: BuildResult) -> BuildResult:
-    """Return an outcome without what comes of chance: salts, and the commitment to them."""
-    if not isinstance(outcome, BuiltRecord):
-        return outcome
-    record = replace(decode(outcome.data, CallRecord), party_commitment=bytes(32))
-    entry = replace(outcome.entry, caller=b"", callee=b"", rest=b"")
-    return BuiltRecord(repr(record).encode(), entry, outcome.warning, outcome.flags)
 
 
 @pytest.fixture

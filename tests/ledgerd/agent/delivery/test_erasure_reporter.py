@@ -28,7 +28,7 @@ from ledgerd.runtime.clock import LedgerClock
 from ledgerd.vault.erasure_reports import LIFETIME_MS
 from ledgerd.vault.vault import Vault
 from tests.ledgerd.agent.agent_kit import GENESIS, KEY, MEMBER
-from tests.ledgerd.vault.test_erasure import ANNA, NOW_MS, Keeper
+from tests.ledgerd.vault.erasure_kit import ANNA, NOW_MS, Keeper
 
 CHAIN_ID = chain_id_of(GENESIS)
 RULES = RuleSet(GENESIS.rules, carbon_basis="lifecycle", version=2)

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import ConfigError, EncodingError, StoreFull
-from ledgerd.agent.dead_letters.queue import DeadLetterQueue
 from ledgerd.agent.intake import document_reader
 from ledgerd.agent.intake.file_feed import (
     RETRY_TIMEOUT_S,
@@ -22,24 +21,10 @@ from ledgerd.agent.intake.file_feed import (
     feed,
     feed_error,
 )
-from ledgerd.agent.spool.spool import Spool
-from ledgerd.cdr.platforms.registry import Adapters
+from tests.ledgerd.agent.intake.kit import KAMAILIO, Disk
 
-KAMAILIO = Adapters().by_name["kamailio"]
 CDR = b'{"call_id":"c%d","from_tag":"f","start_time":"10","end_time":"11"}'
 BAD = b'{"call_id":"c","from_tag":"f","start_time":"10"}'
-
-
-class Disk:
-    """A spool and its dead letters."""
-
-    def __init__(self, directory: Path) -> None:
-        self.spool = Spool(directory, reserve_bytes=0)
-        self.dead = DeadLetterQueue(directory)
-        self.sink = SpoolSink(KAMAILIO, self.spool, self.dead, now_ms=lambda: 7)
-
-    def documents(self) -> list[bytes]:
-        return [frame.document for frame in self.spool.read(self.spool.cursor, count_max=1000).frames]
 
 
 def feed_lines(sink: SpoolSink | HttpSink, *lines: bytes) -> FeedResult:

@@ -13,9 +13,9 @@ from ledgerd.agent.intake.file_feed import feed, feed_error
 from ledgerd.agent.intake.kafka_messages import MessageReader
 from ledgerd.api.ingest.batch import split_records, store_documents
 from ledgerd.cdr import invalid_record_limit
-from tests.ledgerd.agent.intake.test_file_feed import KAMAILIO, Disk
-from tests.ledgerd.agent.intake.test_watched_files import Place
-from tests.ledgerd.agent.test_http_api import BAD, CDR, Desk
+from tests.ledgerd.agent.http_kit import BAD, CDR, Desk
+from tests.ledgerd.agent.intake.kit import KAMAILIO, Disk
+from tests.ledgerd.agent.intake.watch_kit import Place
 
 ROWS = 100_000
 READ_MAX = 2_000

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gzip
 import json
 from pathlib import Path
 
@@ -12,30 +11,7 @@ from ledger.errors import ConfigError
 from ledgerd.agent.intake.kafka_messages import MessageReader
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.registry import Adapters
-
-PLACE = "cdrs, partition 3, offset 118"
-
-
-def cdr(name: str = "a") -> dict[str, str]:
-    return {
-        "call_id": name, "from_tag": "1", "start_time": "1795231128.1", "end_time": "1795231130.2", "sip_code": "200",
-    }  # fmt: skip
-
-
-ONE, TWO = json.dumps(cdr("a")).encode(), json.dumps(cdr("b")).encode()
-FORMS = {
-    "an object": (ONE, 1),
-    "an array": (b"[" + ONE + b", " + TWO + b"]", 2),
-    "lines": (ONE + b"\n" + TWO + b"\n", 2),
-    "with a byte order mark": (b"\xef\xbb\xbf" + ONE, 1),
-    "UTF-16": (json.dumps(cdr("é"), ensure_ascii=False).encode("utf-16"), 1),
-    "UTF-16 without a mark": (ONE.decode().encode("utf-16-be"), 1),
-    "of a serializer with a schema registry": (b"\0\0\0\0\x07" + ONE, 1),
-    "packed": (gzip.compress(ONE + b"\n" + TWO), 2),
-    "deleted": (None, 0),
-    "empty": (b"", 0),
-    "an empty list": (b"[]", 0),
-}
+from tests.ledgerd.agent.intake.kit import FORMS, ONE, PLACE, cdr
 
 
 @pytest.mark.parametrize("name", FORMS)

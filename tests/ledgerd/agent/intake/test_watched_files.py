@@ -15,7 +15,6 @@ import pytest
 
 from ledger.errors import ConfigError, LedgerError, StoreFull
 from ledgerd.agent.intake import watched_files
-from ledgerd.agent.intake.intake import find_fault
 from ledgerd.agent.intake.watched_files import (
     FolderSettings,
     FollowedFileSettings,
@@ -24,58 +23,12 @@ from ledgerd.agent.intake.watched_files import (
 )
 from ledgerd.agent.intake.watches import Watches
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.programs.agent_sources import adapter_for
+from tests.ledgerd.agent.intake.watch_kit import ADAPTERS, Place
 from tests.waiting import until
 
-ADAPTERS = Adapters().by_name
 CDR = b'{"call_id":"c%d","from_tag":"f","start_time":"10","end_time":"11"}'
 BAD = b'{"call_id":"c","from_tag":"f","start_time":"10"}'
-
-
-class Desk:
-    """Takes documents in as an intake does, or fails as told."""
-
-    def __init__(self) -> None:
-        self.kept: list[bytes] = []
-        self.dead: list[bytes] = []
-        self.failure: Exception | None = None
-
-    async def keep(self, adapter: Adapter, found: Sequence[FoundDocument]) -> list[LedgerError | None]:
-        if self.failure is not None:
-            raise self.failure
-        faults = [one.fault or find_fault(adapter, one.document) for one in found]
-        self.kept += [one.document for one, fault in zip(found, faults, strict=True) if fault is None]
-        self.dead += [one.document for one, fault in zip(found, faults, strict=True) if fault is not None]
-        return faults
-
-
-class Place:
-    """A folder, what watches it, and the time."""
-
-    def __init__(self, directory: Path, **settings: Any) -> None:
-        self.directory = directory
-        self.desk = Desk()
-        self.now_ms = 0
-        self.source = settings.pop("source", "kamailio")
-        self.settings = FolderSettings("w", self.source, directory, **{"settle_s": 2, **settings})
-        self.restart()
-
-    def restart(self) -> None:
-        adapter = ADAPTERS[self.source]
-        self.folder = WatchedFolder(self.settings, adapter, self.desk.keep, steady_ms=lambda: self.now_ms)
-
-    async def poll(self, seconds: int = 0) -> None:
-        self.now_ms += seconds * 1000
-        await self.folder.poll()
-
-    def write(self, name: str, data: bytes, mtime_s: int = 1) -> None:
-        (self.directory / name).write_bytes(data)
-        os.utime(self.directory / name, (mtime_s, mtime_s))
-
-    def names(self) -> list[str]:
-        files = (path for path in self.directory.rglob("*") if not path.is_dir())
-        return sorted(str(path.relative_to(self.directory)) for path in files)
 
 
 async def test_a_file_is_taken_when_it_has_not_changed_for_a_while(tmp_path: Path) -> None:

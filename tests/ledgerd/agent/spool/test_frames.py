@@ -6,9 +6,8 @@ from random import Random
 
 from ledgerd.agent.spool.frames import Frame, decode_frames, encode_frames
 from ledgerd.runtime.spool_files import SpoolPosition
+from tests.ledgerd.agent.spool.kit import DOCUMENTS, START
 
-START = SpoolPosition(1, 70, 5)
-DOCUMENTS = [(1, b""), (255, b"\xffCDR"), *((number, bytes(range(number * 7))) for number in range(1, 30))]
 FROZEN = "ff434452" + "0000000000000005" + "0000000000000007" + "00000003" + "02" + "352441c2" + "328fa264" + "616263"
 
 

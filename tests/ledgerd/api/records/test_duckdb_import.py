@@ -17,7 +17,7 @@ from ledger.transaction import Kind
 from ledgerd.api.records import duckdb_import
 from ledgerd.api.records.duckdb_import import encode_rows
 from tests.ledger.record_samples import good_record
-from tests.ledger.rules.test_record_checks_in_c import sign_items
+from tests.ledger.rules.kit import sign_items
 from tests.ledgerd.audit.reference.records import vector_records
 
 pytestmark = pytest.mark.skipif(not record_checks_in_c.IS_NATIVE, reason="no C compiler, or no headers of OpenSSL")

@@ -23,13 +23,11 @@ from ledgerd.audit.light.client import LightClient, point_of
 from ledgerd.audit.light.follow import Follower
 from ledgerd.audit.light.seen_states import NodeBehind, SeenState, check_chain_extends
 from ledgerd.cli.verify.verify_light import compare
-from tests.ledgerd.audit.chains import FIVE, NEXT_KEY, NODE_KEYS, Cluster, govern, make_genesis, rules_of
-from tests.ledgerd.audit.forgery import ForgedSource, Forgery, all_variants, replay
+from tests.ledgerd.audit.chain.kit import AUDITED, KEYS, VARIANTS
+from tests.ledgerd.audit.chains import FIVE, Cluster, govern, make_genesis, rules_of
+from tests.ledgerd.audit.forgery import ForgedSource, Forgery, replay
 from tests.ledgerd.audit.tamper import take_apart
 
-KEYS = {key.key_id: key for key in (*NODE_KEYS.values(), NEXT_KEY)}
-VARIANTS = all_variants()
-AUDITED = [name for name, variant in VARIANTS.items() if variant.field]
 IN_A_DIRECTORY = {
     "headers_in_another_order": "height_row",
     "chain_cut_where_the_end_is_merely_justified": "finality",

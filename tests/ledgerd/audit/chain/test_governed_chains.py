@@ -26,7 +26,7 @@ from ledgerd.audit.chain.verify import verify_chain
 from ledgerd.audit.light.client import LightClient
 from ledgerd.audit.light.follow import FinalHeader, Follower
 from ledgerd.audit.receipts.receipt import make_receipt, verify_receipt
-from tests.ledgerd.audit.chain.test_live_chains import StoreSource
+from tests.ledgerd.audit.chain.kit import StoreSource
 from tests.ledgerd.audit.chains import (
     FIVE,
     NEXT_KEY,
@@ -41,7 +41,7 @@ from tests.ledgerd.audit.chains import (
     rules_of,
 )
 from tests.ledgerd.audit.light_kit import PeerSource
-from tests.ledgerd.audit.receipts.test_receipt import check_every_field
+from tests.ledgerd.audit.receipts.receipt_changes import check_every_field
 
 GENESIS = make_genesis(name="governed", epoch_slots=4, members=FIVE, seats=4)
 RULES = rules_of(GENESIS)

@@ -7,20 +7,17 @@ import shutil
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import Self
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from ledger.codec import decode, decode_noncanonical, encode
 from ledger.errors import StoreDamaged, WorkInterrupted
 from ledger.genesis import Genesis
 from ledger.rules import record_checks_in_c
 from ledgerd.audit.chain import auditor, prechecks, read_ahead
 from ledgerd.audit.chain.prechecks import (
-    ChainUpdate,
     Prechecker,
     PrecheckResult,
     PrecheckTask,
@@ -28,64 +25,17 @@ from ledgerd.audit.chain.prechecks import (
     TransactionWithKey,
 )
 from ledgerd.audit.chain.raw_blocks import RawBlock
-from ledgerd.audit.chain.read_ahead import Pool, PrecheckBatch
 from ledgerd.audit.chain.report import AuditReport
 from ledgerd.audit.chain.source import ChainSource
 from ledgerd.audit.chain.verify import verify_chain
-from tests.ledgerd.audit.chain.test_forged import AUDITED, KEYS, VARIANTS
+from tests.ledgerd.audit.chain.inline_jobs import Inline
+from tests.ledgerd.audit.chain.kit import AUDITED, KEYS, VARIANTS
 from tests.ledgerd.audit.chain.test_verify import CONTENTS, END, H, audit_directory, setup_minute
 from tests.ledgerd.audit.chains import FIVE, Cluster, govern, make_genesis, rules_of
 from tests.ledgerd.audit.forgery import Forgery, replay
 from tests.ledgerd.audit.tamper import Parts, take_apart
 
 CHANGES = CONTENTS | END
-
-
-class Inline(Pool):
-    """A pool without processes, of one worker that holds two batches: answers go through the bytes that would be sent.
-
-    It answers when it is waited for, and every seventh time that it is only asked: some batches are left to the audit.
-    """
-
-    made: Inline
-
-    def __init__(self, genesis: Genesis) -> None:
-        self.prechecker = Prechecker(genesis, lambda _terms: rules_of(genesis))
-        self.told = self.asked = self.turn = 0
-        self.held: list[tuple[PrecheckBatch, bytes]] = []
-        Inline.made = self
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    def start(self, count: int, updates: list[ChainUpdate]) -> None:
-        self.updates = updates
-
-    def check(self, task: PrecheckTask) -> PrecheckResult:
-        return self.prechecker.check(task)
-
-    @property
-    def can_send(self) -> bool:
-        return len(self.held) < 2
-
-    def send(self, batch: PrecheckBatch) -> None:
-        assert self.can_send
-        self.held.append((batch, encode(batch.task(self.updates[self.told :]))))
-        self.told = len(self.updates)
-
-    def collect(self, *, wait: bool) -> None:
-        assert self.held or not wait
-        self.turn += 1
-        if wait or (self.held and self.turn % 7 == 0):
-            batch, task = self.held.pop(0)
-            self.asked += 1
-            batch.result = decode_noncanonical(encode(self.check(decode(task, PrecheckTask))), PrecheckResult)
-
-    def close(self) -> None:
-        pass
 
 
 @pytest.fixture(autouse=True)

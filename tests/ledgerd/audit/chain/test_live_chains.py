@@ -3,48 +3,21 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Iterator
 
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from consensus.rows import FINAL_POINT
 from ledger.block import Block, Vote
-from ledger.genesis import Genesis, chain_id_of
-from ledger.storage.store import MemoryStore, Store
+from ledger.storage.store import MemoryStore
 from ledgerd.audit.chain.export import export_chain
-from ledgerd.audit.chain.raw_blocks import RawBlock, RawFinality, read_final_block_range, read_finality, read_raw_block
-from ledgerd.audit.chain.source import ChainSource, ExportSource
+from ledgerd.audit.chain.source import ExportSource
 from ledgerd.audit.chain.verify import verify_chain
+from tests.ledgerd.audit.chain.kit import StoreSource
 from tests.ledgerd.audit.chains import Cluster, make_genesis, make_raw, rules_of
 
 GENESIS = make_genesis(epoch_slots=3)
 RULES = rules_of(GENESIS)
-
-
-class StoreSource(ChainSource):
-    """An open store, its derived rows included."""
-
-    def __init__(self, store: Store, genesis: Genesis) -> None:
-        self.name = "store"
-        self.store = store
-        self.head = read_final_block_range(store, chain_id_of(genesis))
-
-    def genesis(self) -> bytes | None:
-        return None
-
-    def open(self, chain_id: bytes) -> None:
-        pass
-
-    def blocks(self) -> Iterator[RawBlock]:
-        for height in range(1, self.head.final_height + 1):
-            yield read_raw_block(self.store, height)
-
-    def finality(self) -> RawFinality:
-        return read_finality(self.store, self.head)
-
-    def close(self) -> None:
-        pass
 
 
 @settings(max_examples=25, deadline=None)

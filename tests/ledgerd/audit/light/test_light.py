@@ -30,7 +30,7 @@ from ledgerd.audit.light.fork import find_double_voters
 from tests.ledgerd.audit.chains import FIVE, MEMBERS, NEXT_KEY, NODE_KEYS, Cluster, govern, make_genesis, make_raw
 from tests.ledgerd.audit.light_kit import PeerSource
 from tests.ledgerd.audit.receipts.made_chain import World
-from tests.ledgerd.audit.receipts.test_receipt import LONGEST_NAMES, changed, leaves, others
+from tests.ledgerd.audit.receipts.receipt_changes import LONGEST_NAMES, changed, leaves, others
 
 Deliver = Callable[[int, Block | Vote], bool]
 

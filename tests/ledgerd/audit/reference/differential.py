@@ -30,7 +30,7 @@ from ledgerd.audit.chain import read_ahead
 from ledgerd.audit.chain.verify import verify_chain
 from ledgerd.audit.receipts.receipt import verify_receipt
 from ledgerd.audit.reference import chain
-from tests.ledgerd.audit.chain.test_jobs import Inline
+from tests.ledgerd.audit.chain.inline_jobs import Inline
 from tests.ledgerd.audit.reference import agreement
 from tests.ledgerd.audit.reference.agreement import Place, audited, referred
 from tests.ledgerd.audit.reference.mutations import mutant

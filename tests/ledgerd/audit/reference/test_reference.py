@@ -22,7 +22,7 @@ from ledgerd.audit.reference.wire import Unusable
 from tests.ledgerd.audit.chain.test_verify import CONTENTS, END
 from tests.ledgerd.audit.chains import FIVE, NEXT_KEY, NODE_KEYS, Cluster, govern, make_genesis, rules_of
 from tests.ledgerd.audit.forgery import Forgery, all_variants, replay
-from tests.ledgerd.audit.receipts.test_receipt import changed, leaves, others
+from tests.ledgerd.audit.receipts.receipt_changes import changed, leaves, others
 from tests.ledgerd.audit.reference.agreement import audited, referred, signatures_remembered
 from tests.ledgerd.audit.tamper import Parts, take_apart
 

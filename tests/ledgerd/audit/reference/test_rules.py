@@ -38,7 +38,7 @@ from ledgerd.audit.reference.transactions import read_records as reference_recor
 from ledgerd.audit.reference.wire import Refused, Unusable
 from ledgerd.audit.reference.wire import decode as reference_decode
 from tests.ledger.record_samples import good_record
-from tests.ledger.rules.test_rules import RATED, calls, energy_records
+from tests.ledger.rules.record_strategies import RATED, calls, energy_records
 from tests.ledger.stream_samples import good_stream
 from tests.ledgerd.audit.reference.records import Record, array_of, changed_record, vector_records
 

@@ -36,24 +36,9 @@ from ledgerd.audit.transparency_log.signed_notes import (
 )
 from tests.ledgerd.audit.chains import Cluster, make_genesis, make_raw
 from tests.ledgerd.audit.light_kit import PeerSource
+from tests.ledgerd.audit.transparency_log.kit import CHECKPOINT, EXAMPLE
 
 EXAMPLE_KEY = "example.com/foo+530d903a+AekyeRrm56hApGFkyQR4ZCbV54Id2LKaANYcrnKv3U2k"
-EXAMPLE = """This is an example message.
-
-— example.com/foo Uw2QOkn8srV1yJGh2VYRlL1Tnagv1YEq6TfXppzi2ONncAlTgK7Ztg1ERYNZXsYjOBH3mFXmRKuwHjG1Yu72IneyaQM=
-"""
-"""Key and note of the specification of signed notes."""
-CHECKPOINT = (
-    "example.com/behind-the-sofa\n"
-    "20852163\n"
-    "CsUYapGGPo4dkMgIAUqom/Xajj7h2fB2MPA3j2jxq2I=\n"
-    "\n"
-    "— example.com/behind-the-sofa Az3grlgtzPICa5OS8npVmf1Myq/5IZniMp+ZJurmRDeOoRDe4URYN7u5/Zhcyv2q1gGzGku9nTo+"
-    "zyWE+xeMcTOAYQ8=\n"
-    "— witness.example/w1 I7rEps0pvK2UqkS2gSpVUDhrhVtQV9lgF6pRrWAvjJHjyWpW7VcE3SiOlVlbQNt64vWhO+DlkL0+UfzuOBMh9ChdMkP1"
-    "vi/lCAsmlw==\n"
-)
-"""A checkpoint of the specifications, with a line in the form of a cosignature."""
 
 WITNESSED_KEYS = (
     "ledgerd/e6278d0de10d63fff6fc7555ada29f89e679b1c3c0cea203d47045e0d8409de2+e8b771d0+AY2Cj6ooZsxqxFmk5CdfhcYC0sht0gyoFoKGx+P5x9F1",

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -13,6 +11,7 @@ from ledger.errors import EncodingError, StoreDamaged
 from ledger.storage.store import MemoryStore, WriteBatch, height_key
 from ledgerd.audit.proofs.history_tree import HistoryTree
 from ledgerd.audit.transparency_log.tiles import TILE_HASHES, Tile, parse_tile, tile_bytes, tiles_of
+from tests.ledgerd.audit.transparency_log.kit import root_by_tiles
 
 CHAIN_ID = b"\x22" * 32
 BLOCKS = 70_000
@@ -24,30 +23,6 @@ def tree() -> HistoryTree:
     store = MemoryStore()
     store.write(WriteBatch(puts=[(height_key(height), LEAVES[height]) for height in range(1, BLOCKS)]))
     return HistoryTree(store, CHAIN_ID)
-
-
-def root_by_tiles(size: int, read: Callable[[Tile], bytes]) -> bytes:
-    """Return the root of a tree as a reader of tiles has it: who knows nothing of leaves where a tile is over them."""
-    tiles = {(tile.level, tile.index): tile for tile in tiles_of(size)}
-
-    def hashes(level: int, first: int, count: int) -> list[bytes]:
-        data = read(tiles[level, first // TILE_HASHES])
-        own = [data[at : at + 32] for at in range(0, len(data), 32)]
-        offset = first % TILE_HASHES
-        return own[offset : offset + count]
-
-    # Complete subtrees from the left, largest first, each within one tile; they join from the right.
-    subtrees = []
-    done = 0
-    for bit in reversed(range(size.bit_length())):
-        if size >> bit & 1:
-            level, rest = divmod(bit, 8)
-            subtrees.append(merkle.root(hashes(level, done >> 8 * level, 1 << rest)))
-            done += 1 << bit
-    node = subtrees.pop()
-    while subtrees:
-        node = merkle.node_hash(subtrees.pop(), node)
-    return node
 
 
 @settings(max_examples=25, deadline=None)

@@ -7,31 +7,19 @@ from itertools import count
 
 import pytest
 
-from ledger.number_entries import NumberRangeEntry
-from ledger.state.state import EMPTY_STATE
 from ledgerd.calls.alarms import Alarm
 from ledgerd.calls.announcements import IncomingCall
 from ledgerd.calls.number_status import StatusLookup, read_statuses
-from ledgerd.calls.numbering import Numbering
 from ledgerd.calls.sent_calls import ARRIVAL_MS
 from ledgerd.calls.service import call_verification, number_responder, pending_verdicts
 from ledgerd.calls.service.call_verification import CallVerification
 from ledgerd.calls.service.number_lookup import NumberReader
 from ledgerd.calls.service.pending_verdicts import OPEN_MS, RETRY_DELAY_MS_MAX
 from ledgerd.calls.service.stir_service import StirService
-from tests.integration.api.calls.test_calls_api import Wire
+from tests.integration.api.calls.calls_kit import Wire
+from tests.ledgerd.calls.service.kit import ABROAD, ANNA, BEN, CLEO, GONE, NUMBERS, PORTED, SHARED, STRANGER
 from tests.waiting import until
 
-NUMBERS = Numbering(
-    EMPTY_STATE.changed(
-        {
-            ("range", prefix): NumberRangeEntry(name, 1, None)
-            for prefix, name in (("44", "alfa"), ("49", "bravo"), ("33", "charlie"))
-        }
-    )
-)
-ANNA, PORTED, GONE, SHARED, ABROAD = (f"+44207946010{digit}" for digit in range(1, 6))
-BEN, CLEO, STRANGER = "+493023125101", "+33199000101", "+12025550123"
 STATUSES = f"""number,status,member
 +44,exclusive,
 {PORTED},ported,charlie

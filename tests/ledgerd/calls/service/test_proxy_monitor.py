@@ -25,8 +25,8 @@ from ledgerd.calls.service.proxy_monitor import (
     ProxyMonitor,
 )
 from ledgerd.http.messages import Head, Reply
-from tests.integration.api.calls.test_calls_api import ALFA, BRAVO, NUMBERS, Wire, exclusive, serving_calls
-from tests.integration.api.test_api import AUTH, SUBMIT_KEPT
+from tests.integration.api.api_kit import AUTH, SUBMIT_KEPT
+from tests.integration.api.calls.calls_kit import ALFA, BRAVO, NUMBERS, Wire, exclusive, serving_calls
 from tests.integration.api_node import UNCONNECTED
 
 KAMAILIO, OTHER = "kamailio (5.6.3 (x86_64/linux))", "curl/8.0"

@@ -13,8 +13,8 @@ from ledgerd.calls.sent_calls import SentCalls
 from ledgerd.calls.service import number_responder
 from ledgerd.calls.service.call_verification import CallVerification
 from ledgerd.calls.service.number_responder import NumberResponder
-from tests.integration.api.calls.test_calls_api import Wire
-from tests.ledgerd.calls.service.test_everyday_calls import ANNA, BEN, NUMBERS
+from tests.integration.api.calls.calls_kit import Wire
+from tests.ledgerd.calls.service.kit import ANNA, BEN, NUMBERS
 
 NUMBERS_ASKED = [f"44207946{number:04}" for number in range(BURST_MAX + 200)]
 

@@ -9,8 +9,8 @@ from ledger.errors import ConfigError
 from ledgerd.cdr.platforms.asterisk.adapter import make_asterisk, make_asterisk_json
 from ledgerd.cdr.platforms.cucm.adapter import make_cucm_cdr
 from ledgerd.cdr.platforms.leg_by_trunk import TRUNKS_MAX, CarrierTrunks, parse_trunks
-from tests.ledgerd.cdr.platforms.asterisk.test_adapter import LINES, MASTER, calls
-from tests.ledgerd.cdr.platforms.cucm.test_adapter import CDR_ROWS
+from tests.ledgerd.cdr.platforms.asterisk.kit import LINES, MASTER, calls
+from tests.ledgerd.cdr.platforms.cucm.kit import CDR_ROWS
 
 
 @pytest.mark.parametrize(

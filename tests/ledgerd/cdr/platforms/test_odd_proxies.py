@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from tests.ledgerd.cdr.platforms.test_odd_values import ADAPTERS, FIXTURES, JSON_VALUES, core_of, leaf_hashes_of, read
+from tests.ledgerd.cdr.platforms.kit import ADAPTERS, FIXTURES, JSON_VALUES, core_of, leaf_hashes_of, read
 
 ACC, EVENTS = "kamailio-5.6.3-acc_json-transactions.jsonl", "opensips/cdrs.jsonl"
 RUN = json.loads((FIXTURES / "sip-lab-run-debian-13.json").read_text())

@@ -9,27 +9,15 @@ from __future__ import annotations
 import copy
 import json
 import re
-from collections.abc import Iterator, Sequence
-from pathlib import Path
-from typing import Any
+from collections.abc import Sequence
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledgerd.cdr.platforms.base import Adapter
-from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, SourcePart
-from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from tests.ledgerd.cdr.documents import split_documents
-
-FIXTURES = Path(__file__).parents[2] / "fixtures"
-ADAPTERS = Adapters().by_name
-
-TEXTS = (
-    *("", " ", "-", "x", "<null>", "(null)", "null", "NaN", "-nan", "inf", "0", "0.0", "-1", "173", "1e99", "1,250"),
-    *("4,1", "20 ms", "4294967295", "18446744073709551615", "9" * 400, "x" * 5000, "\ufffd", "2026-11-21 10:00", "a=b"),
-)
-JSON_VALUES = (*TEXTS, None, True, 0, -1, 173, 4.5, 1e99, 2**32 - 1, 2**64 - 1, [], {}, ["a"], {"a": 1})
+from tests.ledgerd.cdr.platforms.kit import ADAPTERS, FIXTURES, JSON_VALUES, TEXTS, core_of, leaf_hashes_of, read
 
 SAMPLES: dict[str, Sequence[str]] = {
     "freeswitch": ["freeswitch/a-leg-plain-values.cdr.json", "freeswitch/busy.cdr.json"],
@@ -74,22 +62,6 @@ def samples_of(name: str) -> list[bytes]:
     return [document for body in bodies for document in split_documents(ADAPTERS[name], body)[0]]
 
 
-def core_of(source: Source) -> tuple[object, ...]:
-    """Return what must not change: of a call its identity and times, of a report its call."""
-    if isinstance(source, SourcePart):
-        return source.join, source.role
-    return source.call_id, source.setup_ms, source.answer_ms, source.end_ms
-
-
-def leaf_hashes_of(value: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
-    """Yield the path of each value in a JSON document, those of lists and objects too."""
-    if path:
-        yield path
-    members = value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ()
-    for name, member in members:
-        yield from leaf_hashes_of(member, (*path, name))
-
-
 def changed_json(document: bytes, core: re.Pattern[str], draw: st.DrawFn) -> bytes:
     value = json.loads(document)
     paths = [path for path in leaf_hashes_of(value) if not any(core.fullmatch(str(name)) for name in path[-1:])]
@@ -118,11 +90,6 @@ def odd_documents(draw: st.DrawFn, name: str) -> tuple[bytes, bytes]:
     document = draw(st.sampled_from(samples_of(name)))
     change = changed_json if document[:1] == b"{" else changed_text
     return document, change(document, re.compile(CORE[name]), draw)
-
-
-def read(adapter: Adapter, document: bytes) -> Source:
-    adapter.validate_or_parse(document)
-    return adapter.parse(document)
 
 
 @pytest.mark.parametrize("name", CORE)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from typer.main import get_command
-from typer.testing import CliRunner, Result
+from typer.testing import CliRunner
 
 from ledger.cdr import record_key_of
 from ledger.commitment import PrivateField, check_field, make_private_part, party_commitment
@@ -24,57 +24,12 @@ from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cli.agent.agent import app
 from ledgerd.cli.agent.vault import parse_months
 from ledgerd.runtime.clock import now_ms
-from ledgerd.vault.vault import RecordPosition, Vault, VaultEntry
+from ledgerd.vault.vault import Vault, VaultEntry
 from tests.ledgerd.audit.receipts.made_chain import PRIVATE, World, private_part
+from tests.ledgerd.cli.agent.vault_commands import ANNA, BEN, NOVEMBER_MS, PARTS, SECRET, Commands, bytes_in, key
 
-SECRET = bytes(range(32))
-NOVEMBER_MS = 1_795_231_128_494
-ANNA, BEN = "+442071838750", "sip:ben@host.test"
 AUDIT = (Path(__file__).parents[4] / "docs" / "audit" / "audit.md").read_text()
 DOCUMENT = (Path(__file__).parents[4] / "docs" / "operate" / "privacy.md").read_text()
-
-
-def key(number: int) -> bytes:
-    """Return a record key."""
-    return number.to_bytes(16)
-
-
-PARTS = {
-    number: make_private_part(
-        {"caller": caller, "callee": BEN, "call_id": f"call-{number}"}, [bytes([number, i]) * 16 for i in range(7)]
-    )
-    for number, caller in ((1, ANNA), (2, ANNA), (3, "+12025550123"))
-}
-
-
-class Commands:
-    """Runs commands on one vault."""
-
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder / "vault"
-        self._secret = folder / "secret"
-        self._secret.write_text(SECRET.hex() + "\n")
-        with_records = Vault(self.folder, SECRET)
-        with_records.store([VaultEntry(key(number), NOVEMBER_MS, b"c" * 32, part) for number, part in PARTS.items()])
-        with_records.store([], [RecordPosition(key(1), b"t" * 32, 1)])
-        with_records.close()
-
-    def run(self, *arguments: str, stdin: str = "") -> Result:
-        """Run one command."""
-        place = ("--vault", str(self.folder), "--member-secret", str(self._secret))
-        return CliRunner().invoke(app, ["vault", *arguments, *place], input=stdin)
-
-    def said(self, *arguments: str, stdin: str = "") -> str:
-        """Run one command that does what it is told; return what it printed."""
-        result = self.run(*arguments, stdin=stdin)
-        assert result.exception is None
-        return result.stdout
-
-    def refused(self, *arguments: str) -> BaseException:
-        """Run one that does not; return why."""
-        result = self.run(*arguments)
-        assert result.exception is not None
-        return result.exception
 
 
 @pytest.fixture
@@ -281,12 +236,6 @@ def agents(tmp_path: Path) -> Commands:
     letters.add(SPOILT)
     letters.close()
     return Commands(tmp_path)
-
-
-def bytes_in(folder: Path, *, but: str = "") -> bytes:
-    """Return every byte below a folder, without the files of a name."""
-    paths = [path for path in sorted(folder.rglob("*")) if path.is_file() and not (but and path.match(but))]
-    return b"".join(path.read_bytes() for path in paths)
 
 
 def test_nothing_of_a_forgotten_subject_is_left_in_the_agents_directory(agents: Commands, tmp_path: Path) -> None:

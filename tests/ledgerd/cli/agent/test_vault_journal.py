@@ -11,7 +11,7 @@ import pytest
 from ledgerd.agent.intake.call_journal import find_journals
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.vault.vault import Vault
-from tests.ledgerd.cli.agent.test_vault import ANNA, SECRET, Commands, bytes_in
+from tests.ledgerd.cli.agent.vault_commands import ANNA, SECRET, Commands, bytes_in
 
 JOURNAL = (Path(__file__).parents[2] / "fixtures" / "hep" / "journal-1.0.0").read_bytes()
 """Written by release 1.0.0 before it was killed: Anna and ``OTHER`` are in a call, and ``ENDED`` has hung up."""

@@ -29,8 +29,7 @@ from ledgerd.cli.ctl.signing import EffectOnElection, confirm_weaker_chain
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter, not_final_error, submit_to_any
 from ledgerd.runtime.keyfile import read_key
-from tests.manual import read_page
-from tests.test_operations import commands_of
+from tests.manual import commands_of, read_page
 
 ROOT = Path(__file__).parents[4]
 GENESIS = genesis_from_json((ROOT / "genesis.json").read_bytes())

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -31,7 +30,7 @@ from ledgerd.node.node_keys import read_transparency_log_key
 from ledgerd.remote import ApiFault
 from tests.ledgerd.audit.chains import FIVE, Cluster, govern, governed_chain, make_genesis, make_raw, parted_chain
 from tests.ledgerd.audit.light_kit import PeerSource
-from tests.manual import read_page
+from tests.ledgerd.cli.verify.kit import commands_of
 
 Run = Callable[..., tuple[int, str, str]]
 A, B = "http://a", "http://b"
@@ -360,20 +359,6 @@ def test_fork_is_reported_even_if_a_node_withholds_headers(
 
 
 # -- the guide ---------------------------------------------------------------------------------------------------------
-
-GUIDE = "\n".join(read_page(page) for page in ("light-client", "transparency-log"))
-
-
-def commands_of(section: str) -> list[tuple[list[str], list[str]]]:
-    """Return the commands in a section of the guide, each with the lines that it is said to print."""
-    text = GUIDE.split(f"\n## {section}\n")[1].split("\n## ")[0]
-    found: list[tuple[list[str], list[str]]] = []
-    for line in "\n".join(re.findall(r"```console\n(.*?)```", text, flags=re.DOTALL)).splitlines():
-        if line.startswith("$ "):
-            found.append((shlex.split(line[2:]), []))
-        else:
-            found[-1][1].append(line)
-    return found
 
 
 def as_in_the_guide(line: str) -> str:

@@ -6,11 +6,10 @@ from typing import Any
 
 import pytest
 
-from consensus.engine import Engine
 from consensus.restart_guard import SigningStatus, SigningWait
-from ledger.storage.store import MemoryStore
 from ledgerd.node.monitoring.signing_monitor import STATES, SigningMonitor, SigningPermission, describe_signing
-from ledgerd.simulator.sim_chain import GENESIS_MS, SLOT_MS, SimChain, is_stand_in_signature, producer_key
+from ledgerd.simulator.sim_chain import GENESIS_MS, SLOT_MS, producer_key
+from tests.ledgerd.node.monitoring.kit import make_engine
 
 
 class Lines:
@@ -24,19 +23,6 @@ class Lines:
 
     def info(self, event: str, **fields: Any) -> None:
         self.lines.append(("info", event, fields))
-
-
-def make_engine(number: int = 0) -> Engine:
-    """Return the engine of a producer of four that has just been founded."""
-    world = SimChain(4)
-    return Engine(
-        world.genesis,
-        MemoryStore(),
-        key=producer_key(number),
-        check=world.check,
-        is_valid=is_stand_in_signature,
-        is_cautious=True,
-    )
 
 
 @pytest.mark.parametrize(

@@ -18,13 +18,13 @@ from ledgerd.settlement.accounts.views import Approval
 from ledgerd.settlement.agreements.reference_key_deletion import delete_reference_keys, request_reference_key_deletion
 from ledgerd.settlement.disputes.corrections import RecordChange, read_changes
 from ledgerd.settlement.disputes.notes import answer_note, propose_note
-from ledgerd.settlement.messages.account_messages import billing_digest, default_billing
 from ledgerd.settlement.messages.balance import balance_document
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.reassignment import find_reassignable, send_reassignment
 from ledgerd.settlement.statements.account_state import open_account
 from ledgerd.settlement.statements.account_views import iter_posted_calls
 from ledgerd.settlement.statements.statements import Obstructed, StatementMismatch, send_statement
+from tests.ledgerd.settlement.accounts.kit import start_with
 from tests.ledgerd.settlement.accounts.steps import (
     account,
     adjustments,
@@ -43,11 +43,6 @@ from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, RULES, Carriers, Cd
 pytestmark = pytest.mark.slow
 
 DAY, NEXT_DAY = "2027-01-30", "2027-01-31"
-
-
-def start_with(pair: Carriers, call_places: int = 4, **billing: Any) -> None:
-    stated = replace(default_billing("EUR"), **billing)
-    pair.start(deck("1.00"), billing=stated, version=2, salt=billing_digest(stated), call_places=call_places)
 
 
 def test_a_correction_of_a_closed_period_is_an_adjustment_that_the_partner_can_dispute(pair: Carriers) -> None:

@@ -16,7 +16,7 @@ from ledgerd.settlement.agreements.rates import (
     send_notice,
 )
 from ledgerd.settlement.statements.account_views import review_statement
-from tests.ledgerd.settlement.accounts.test_account import start_with
+from tests.ledgerd.settlement.accounts.kit import start_with
 from tests.ledgerd.settlement.carriers_kit import Carriers, at
 
 

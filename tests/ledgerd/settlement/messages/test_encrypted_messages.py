@@ -13,17 +13,14 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from ledger.codec import Wire, decode, encode
-from ledger.crypto import PrivateKey, hmac_sha256
+from ledger.crypto import hmac_sha256
 from ledger.errors import ConfigError, FieldError
-from ledger.state.agreements import LETTER_BYTES_MAX, EncryptedMessage, Offer
-from ledger.state.decision import KeySignature
-from ledger.state_entries import DisputeRules, OverdueOutcome
+from ledger.state.agreements import LETTER_BYTES_MAX, EncryptedMessage
 from ledgerd.rating.decks.price_conditions import PriceListConditions
 from ledgerd.rating.decks.price_list import load_price_list
 from ledgerd.settlement.messages.account_messages import SignedStep, clean_actor
 from ledgerd.settlement.messages.encrypted_messages import (
     MessageContents,
-    OfferWithTerms,
     PriceListPart,
     ReferenceKeyDeletionNotice,
     UnreadableMessage,
@@ -37,9 +34,7 @@ from ledgerd.settlement.messages.encrypted_messages import (
 from ledgerd.settlement.messages.terms import (
     ConditionalPriceRow,
     PriceConditions,
-    PriceListDigest,
     PriceRow,
-    Rounding,
     Terms,
     conditions_for_terms,
     conditions_from_terms,
@@ -48,13 +43,9 @@ from ledgerd.settlement.messages.terms import (
     terms_digest,
 )
 from tests.ledger.ledger_samples import CHAIN_ID, values_of
+from tests.ledgerd.settlement.messages.kit import ALBA, BORA, CIMA, OFFERED, SALT
 
-ALBA, BORA, CIMA = (PrivateKey.from_seed(name.encode()) for name in ("alba", "bora", "cima"))
 PAIR = ("alba", "bora")
-SALT = bytes(range(32))
-TERMS = Terms(1, bytes(32), "EUR", [PriceListDigest(bytes(32), 2), None], 2_000, 300_000, 4, 2, Rounding.HALF_UP, 30)
-OFFER = Offer(1, 20_000, terms_digest(TERMS), ALBA.public_key, 1, DisputeRules(30, OverdueOutcome.DROPPED, None))
-OFFERED = MessageContents(offered=OfferWithTerms(OFFER, KeySignature(ALBA.key_id, bytes(64)), TERMS))
 
 
 def written(contents: MessageContents = OFFERED) -> EncryptedMessage:

@@ -25,7 +25,7 @@ from ledgerd.settlement.service.dispute_alerts import (
     unsent_reminders,
 )
 from ledgerd.settlement.service.metrics import ServiceStatus
-from tests.ledgerd.settlement.history.test_dispute_history import (
+from tests.ledgerd.settlement.history.dispute_samples import (
     CLAIM,
     COUNTERED,
     NOW_MS,

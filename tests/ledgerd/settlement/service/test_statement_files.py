@@ -16,7 +16,7 @@ from ledgerd.settlement.accounts.entries import Cause, Entry
 from ledgerd.settlement.accounts.lines import make_lines, make_payments
 from ledgerd.settlement.accounts.views import PostedCall
 from ledgerd.settlement.service.statement_files import write_calls_csv
-from tests.ledgerd.settlement.statements.test_balance_pdf import REVIEW
+from tests.ledgerd.settlement.statements.kit import REVIEW
 
 MEMBERS = ("alfa", "bravo")
 DAYS = parse_period_days(REVIEW.period)

@@ -12,29 +12,11 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledgerd.runtime.fonts import Font, find_fonts
-from ledgerd.settlement.accounts.lines import make_gap
-from ledgerd.settlement.accounts.views import Obstacle, Signature, StatementReview
-from ledgerd.settlement.messages.balance import balance_document, statement_lines, statement_payments
-from ledgerd.settlement.messages.statement import Charge, Credit, Statement, StatementPeriod
-from ledgerd.settlement.messages.sum_tree import SumNode
+from ledgerd.settlement.accounts.views import Obstacle, Signature
+from ledgerd.settlement.messages.balance import balance_document
 from ledgerd.settlement.statements.balance_pdf import render_balance_pdf
 from ledgerd.settlement.statements.statement_rows import statement_signatures
-
-TOTALS = (SumNode(bytes(32), 96, 13_237, 43_649), SumNode(bytes(32), 104, 19_287, 66_351))
-STATEMENT = Statement(
-    1,
-    bytes(32),
-    StatementPeriod(bytes(32), ["alfa", "bravo"], 1, 1, 20_808, 20_838, "EUR"),
-    [Charge(total, bytes(32)) for total in TOTALS],
-    [Credit(b"\xdc" * 32, 0, 5_049)],
-)
-
-
-REVIEW = StatementReview(
-    *("bravo", "2026-12", "2026-12-01", "2026-12-31", "UTC", "agreed", "alfa", "ab" * 32),
-    *(statement_lines(STATEMENT, None), statement_payments(STATEMENT, None), [], [], []),
-    *([make_gap("unpriced", 3, 6_000)], [], [Signature("alfa", "agree", "billing", 1_798_761_600_000, ["0.10 EUR"])]),
-)
+from tests.ledgerd.settlement.statements.kit import REVIEW, STATEMENT
 
 
 def render(names, review=REVIEW, fonts=()):

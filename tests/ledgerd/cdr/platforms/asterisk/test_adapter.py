@@ -6,7 +6,6 @@ import csv
 import io
 import json
 from datetime import UTC
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -27,27 +26,14 @@ from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQualityReading
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.platforms.table_format import ASTERISK
 from tests.ledgerd.cdr.documents import split_documents, split_rows
+from tests.ledgerd.cdr.platforms.asterisk.kit import CSV, CUSTOM_COLUMNS, FIXTURES, LINES, MASTER, calls
 from tests.ledgerd.cdr.platforms.fuzzing import ALMOST, ENDINGS, JSON_VALUES, damaged, outcome, outcomes
 
-FIXTURES = Path(__file__).parents[3] / "fixtures" / "asterisk"
-MASTER = (FIXTURES / "Master.csv").read_bytes()
 CUSTOM = (FIXTURES / "cdr_custom.csv").read_bytes()
-LINES = (FIXTURES / "cdr.jsonl").read_bytes()
-CUSTOM_COLUMNS = [
-    *("clid", "src", "dst", "dcontext", "channel", "dstchannel", "lastapp", "lastdata", "start", "answer", "end"),
-    *("duration", "billsec", "disposition", "amaflags", "accountcode", "uniqueid", "userfield", "sequence"),
-    *("sip_call_id", "sip_from_tag", "sip_to_tag", "hangupcause", "codec", "quality"),
-]
-CSV = make_asterisk({})
 CUSTOM_CSV = make_asterisk({"columns": CUSTOM_COLUMNS})
 JSON = make_asterisk_json({})
 VIENNA = {"timezone": "Europe/Vienna"}
 EVERY_COLUMN = (*COLUMNS, "uniqueid", "userfield", *NEW_COLUMNS)
-
-
-def calls(body: bytes, adapter=CSV) -> list[SourceCall]:
-    """Return the calls in a file."""
-    return [adapter.parse(document) for document in split_documents(adapter, body)[0]]
 
 
 def row(adapter=CSV, columns: int = 21, **changes: str) -> SourceCall:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -24,12 +23,9 @@ from ledgerd.cdr.platforms.parsed_calls import (
     qualities_for,
 )
 from tests.ledgerd.cdr.documents import split_documents
+from tests.ledgerd.cdr.platforms.cucm.kit import CDR, CDR_FILE, CDR_ROWS, CMR, FIXTURES
 
-FIXTURES = Path(__file__).parents[3] / "fixtures" / "cucm"
-CDR_FILE = (FIXTURES / "cdr_StandAloneCluster_01_202611211506_17").read_bytes()
 CMR_FILE = (FIXTURES / "cmr_StandAloneCluster_01_202611211506_18").read_bytes()
-CDR, CMR = make_cucm_cdr({}), make_cucm_cmr({})
-CDR_ROWS = split_documents(CDR, CDR_FILE)[0]
 CMR_ROWS = split_documents(CMR, CMR_FILE)[0]
 CALLS = [CDR.parse(row) for row in CDR_ROWS]
 PARTS = [CMR.parse(row) for row in CMR_ROWS]

@@ -16,10 +16,10 @@ from ledger.cdr import Leg, MosKind, Observer, QualityMethod, ReleasedBy
 from ledger.errors import ConfigError, EncodingError, FieldError
 from ledgerd.cdr.builder import private_fields
 from ledgerd.cdr.platforms.freeswitch.adapter import make_freeswitch, make_freeswitch_xml
-from ledgerd.cdr.platforms.freeswitch.encodings import URL_UNSAFE
 from ledgerd.cdr.platforms.freeswitch.hangup import CAUSES, SIP_OF_CAUSE
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
 from ledgerd.cdr.platforms.registry import Adapters
+from tests.ledgerd.cdr.platforms.freeswitch.kit import url_encoded
 from tests.ledgerd.cdr.platforms.fuzzing import ALMOST, ENDINGS, JSON_VALUES, damaged, outcome, outcomes
 
 FIXTURES = Path(__file__).parents[3] / "fixtures" / "freeswitch"
@@ -52,17 +52,6 @@ def changed(**variables: object) -> bytes:
     merged = {**cdr["variables"], **variables}
     cdr["variables"] = {name: value for name, value in merged.items() if value is not None}
     return json.dumps(cdr).encode()
-
-
-def url_encoded(data: bytes, *, twice: bool) -> bytes:
-    """Return what FreeSWITCH makes of ``data``; unless ``twice``, what looks encoded is left as it is."""
-    parts = []
-    for at, byte in enumerate(data):
-        following = data[at + 1 : at + 3]
-        is_escape = byte == 0x25 and len(following) == 2 and all(digit in b"0123456789ABCDEF" for digit in following)
-        is_plain = 0x20 < byte < 0x7F and chr(byte) not in URL_UNSAFE and byte != 0x25
-        parts.append(bytes([byte]) if is_plain or (is_escape and not twice) else b"%%%02X" % byte)
-    return b"".join(parts)
 
 
 def test_a_leg_cdr_maps_to_call_fields():

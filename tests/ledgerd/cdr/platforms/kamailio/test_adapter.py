@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -14,25 +13,9 @@ from ledger.errors import EncodingError, FieldError, LedgerError
 from ledgerd.cdr.platforms.base import DOCUMENTS_PER_BODY_MAX, decimal_seconds_to_ms
 from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter, parse_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
+from tests.ledgerd.cdr.platforms.kamailio.kit import FIXTURES, KINDS, RUN, START, minimal, outcome_of, recorded
 
-FIXTURES = Path(__file__).parents[3] / "fixtures"
 SAMPLES = [json.loads(line) for line in (FIXTURES / "kamailio-5.6.3-acc_json-cdr.jsonl").read_text().splitlines()]
-RUN = json.loads((FIXTURES / "sip-lab-run.json").read_text())
-KINDS = {call["call_id"]: call for call in RUN["calls"]}
-
-
-START = "1795231128.5"
-
-
-def recorded(kind: str, index: int = 0) -> dict[str, str]:
-    """Return the index-th recorded CDR of a kind of call."""
-    return [cdr for cdr in RUN["cdrs"] if KINDS[cdr["call_id"]]["kind"] == kind][index]
-
-
-def minimal(**changes: str) -> dict[str, str]:
-    """Return the smallest CDR of an answered call, with changes."""
-    required = {"call_id": "c", "from_tag": "f", "start_time": START, "end_time": "1795231130.75", "sip_code": "200"}
-    return {**required, **changes}
 
 
 def test_older_sample_with_rtcp():
@@ -346,14 +329,6 @@ def test_arbitrary_bytes_never_crash(body):
     except EncodingError:
         found = 1
     assert 1 <= found <= DOCUMENTS_PER_BODY_MAX
-
-
-def outcome_of(step, document: bytes):
-    """Return what a step of the adapter gives, or the error it raises, comparable."""
-    try:
-        return step(document)
-    except LedgerError as error:
-        return type(error), error.sentence()
 
 
 DOCUMENTS = st.one_of(

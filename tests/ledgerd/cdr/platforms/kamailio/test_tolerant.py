@@ -15,9 +15,9 @@ from ledgerd.cdr.builder import CarrierProfile, build_record
 from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter, make_kamailio, parse_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.redundant_figures import TALK_DIFFERS
+from tests.ledgerd.cdr.builder_kit import KEY, SALTS
 from tests.ledgerd.cdr.platforms.fuzzing import damaged
-from tests.ledgerd.cdr.platforms.kamailio.test_adapter import FIXTURES, START, minimal, outcome_of, recorded
-from tests.ledgerd.cdr.test_builder import KEY, SALTS
+from tests.ledgerd.cdr.platforms.kamailio.kit import FIXTURES, START, minimal, outcome_of, recorded
 
 ADAPTER = KamailioAdapter()
 CORE = {"call_id", "from_tag", "start_time", "end_time", "sip_code"}

@@ -18,42 +18,25 @@ from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, MappingAdapters
 from ledgerd.cdr.platforms.mapping.column_formats import date_order_of
 from ledgerd.cdr.platforms.mapping.mapped_call import is_skipped
 from ledgerd.cdr.platforms.mapping.mapped_times import RINGING_UNKNOWN, SKIPPED
-from ledgerd.cdr.platforms.mapping.mapping_file import parse_mapping, preset_names
+from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
 from ledgerd.cdr.platforms.parsed_calls import SourceQuality, SourceQualityReading
 from ledgerd.cdr.platforms.registry import Adapters
 from tests.ledgerd.cdr.documents import split_documents
 from tests.ledgerd.cdr.platforms.fuzzing import outcomes
+from tests.ledgerd.cdr.platforms.mapping.kit import SMALL, mapped, small
 
 FIXTURES = Path(__file__).parents[3] / "fixtures"
 ASTERISK_FILE = (FIXTURES / "mapped" / "Master.csv").read_bytes()
 THREE_CX_FILE = (FIXTURES / "mapped" / "3cx-cdr.log").read_bytes()
 CUCM_FILE = (FIXTURES / "cucm" / "cdr_StandAloneCluster_01_202611211506_17").read_bytes()
 
-SMALL = """
-[call]
-call_id = "id"
-setup = { column = "start", time = "epoch" }
-duration = "secs"
-"""
-
 
 def preset(name: str, timezone: str | None = None) -> MappedAdapter:
     return MappedAdapter(read_mapping("pbx", None, name, timezone))
 
 
-def mapped(text: str) -> MappedAdapter:
-    return MappedAdapter(parse_mapping("pbx", text, "pbx.toml"))
-
-
 def calls(adapter: MappedAdapter, body: bytes):
     return [adapter.parse(row) for row in split_documents(adapter, body)[0]]
-
-
-def small(**row: object):
-    """Return the call of one row under SMALL and what ``more`` adds to it."""
-    more = row.pop("more", "")
-    adapter = mapped(f'format = "json"\n{SMALL}{more}')
-    return adapter.parse(json.dumps(["pbx", {"id": "c", "start": "10", "secs": "5", **row}]).encode())
 
 
 def test_presets_are_the_ones_documented():

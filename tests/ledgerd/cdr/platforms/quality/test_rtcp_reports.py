@@ -17,7 +17,7 @@ from ledgerd.cdr.joining import add_quality_reports
 from ledgerd.cdr.platforms.parsed_calls import SourcePart
 from ledgerd.cdr.platforms.quality.rtcp_reports import pack_report
 from ledgerd.cdr.platforms.quality.rtcp_xr import make_rtcp_xr
-from tests.ledgerd.cdr.test_builder import KEY, SALTS, recorded
+from tests.ledgerd.cdr.builder_kit import KEY, SALTS, recorded
 
 ROOT = Path(__file__).parents[5]
 CAPTURED: dict[str, Any] = json.loads((ROOT / "tests/ledgerd/fixtures/rtcp-reports.json").read_text())

@@ -26,30 +26,9 @@ from ledgerd.cdr.platforms.quality.rtcp_xr import (
     r_milli,
     signed_packets_lost,
 )
+from tests.ledgerd.cdr.platforms.quality.kit import VALUES
 
 ADAPTER = make_rtcp_xr({})
-VALUES = {
-    "loss_rate": 13,
-    "discard_rate": 5,
-    "burst_density": 128,
-    "gap_density": 2,
-    "burst_duration": 120,
-    "gap_duration": 9000,
-    "round_trip_delay": 85,
-    "end_system_delay": 60,
-    "signal_level": -21,
-    "noise_level": -64,
-    "rerl": 55,
-    "gmin": 16,
-    "r_factor": 82,
-    "ext_r_factor": 127,
-    "mos_lq": 41,
-    "mos_cq": 40,
-    "rx_config": 0b1011_0000,
-    "jb_nominal": 40,
-    "jb_maximum": 80,
-    "jb_abs_max": 200,
-}
 HEAD = bytes.fromhex("07000008 1a3b5c7d")
 WIRE = HEAD + bytes.fromhex("0d05 8002 0078 2328 0055 003c ebc0 3710 527f 2928 b000 0028 0050 00c8")
 """The same values by hand, octet for octet, after the figure in RFC 3611, 4.7."""

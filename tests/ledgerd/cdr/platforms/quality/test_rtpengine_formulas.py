@@ -12,7 +12,7 @@ from ledger.models import rtpengine10_mos, rtpengine13_mos
 from ledgerd.cdr.builder import CarrierProfile, build_record
 from ledgerd.cdr.platforms.parsed_calls import SourceQuality, SourceQualityReading
 from ledgerd.cdr.platforms.quality.rtpengine_formulas import likely_formulas
-from tests.ledgerd.cdr.test_builder import KEY, SALTS, recorded
+from tests.ledgerd.cdr.builder_kit import KEY, SALTS, recorded
 
 OLD, NEW = QualityMethod.RTPENGINE_10, QualityMethod.RTPENGINE_13
 RATES = {OLD: rtpengine10_mos.mos_milli, NEW: rtpengine13_mos.mos_milli}

@@ -1,0 +1,25 @@
+"""Samples and helpers that several test files share."""
+
+from __future__ import annotations
+
+import base64
+import json
+import urllib.error
+import urllib.request
+
+
+def forms(text: bytes) -> set[bytes]:
+    """Return how ``text`` may stand somewhere: as it is, wide, in hex, and in Base64 at each of its three phases."""
+    wide = text.decode().encode("utf-16-le")
+    coded = {base64.b64encode(bytes(shift) + text)[-(-4 * shift // 3) :].rstrip(b"=")[:-1] for shift in range(3)}
+    return {text, wide, text.hex().encode(), *coded}
+
+
+def post(url: str, token: str, document: object) -> tuple[int, bytes]:
+    headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+    request = urllib.request.Request(url, json.dumps(document).encode(), headers=headers)
+    try:
+        with urllib.request.urlopen(request, timeout=20) as answer:
+            return answer.status, answer.read()
+    except urllib.error.HTTPError as error:
+        return error.code, error.read()
