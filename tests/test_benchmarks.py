@@ -160,6 +160,7 @@ async def test_measured_frame_cost_is_in_a_plausible_range(monkeypatch: pytest.M
     assert 1 < await frames.frame_cost_us(1_000) < 100_000
 
 
+@pytest.mark.slow
 def test_simulated_network_measures_time_to_finality(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Four real nodes, forty slots: everything handed in is final, no sooner than two ways and a slot allow."""
     monkeypatch.setattr(traffic, "CHUNK_RECORDS", 4_500)

@@ -83,6 +83,7 @@ def test_project_checks_detect_sample_violations() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_no_function_exceeds_the_line_limit() -> None:
     found = {named(path): long_functions(path.read_text()) for path in package_modules()}
     assert {name: functions for name, functions in found.items() if functions} == {}
@@ -184,6 +185,7 @@ def test_the_locks_hold_every_dependency(source: str) -> None:
     assert {re.split(r"[^\w.-]", name)[0].replace(".", "-") for name in wanted} - locked == set()
 
 
+@pytest.mark.slow
 def test_no_file_contains_a_machine_path_or_registry_host() -> None:
     found = []
     for path in tracked_files():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -376,4 +377,4 @@ class LostRecords(RuleBasedStateMachine):
 
 
 LostRecords.TestCase.settings = settings(max_examples=200, stateful_step_count=30, deadline=None)
-test_it_never_contradicts_what_it_forgot = LostRecords.TestCase
+test_it_never_contradicts_what_it_forgot = pytest.mark.slow(LostRecords.TestCase)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -256,5 +257,5 @@ class Members(RuleBasedStateMachine):
         assert again.tree.root == self.state.tree.root
 
 
-TestMembers = Members.TestCase
+TestMembers = pytest.mark.slow(Members.TestCase)
 TestMembers.settings = settings(max_examples=100, stateful_step_count=40, deadline=None)

@@ -143,6 +143,7 @@ JSON = st.recursive(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(JSON, st.dictionaries(st.sampled_from(Reading.__struct_fields__), JSON), JSON)
 def test_arbitrary_json_raises_only_encoding_errors(value: Any, changes: dict[str, Any], nested: Any) -> None:

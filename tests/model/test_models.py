@@ -26,6 +26,7 @@ def marked(right: Right) -> object:
     return pytest.param(right, id=right.name, marks=pytest.mark.slow if right.states > LONG else ())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("right", [marked(right) for right in RIGHT])
 def test_correct_models_have_no_violation_and_the_expected_state_count(right: Right) -> None:
     found = explore(right.model())
@@ -33,6 +34,7 @@ def test_correct_models_have_no_violation_and_the_expected_state_count(right: Ri
     assert found.states == right.states
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("broken", BROKEN, ids=lambda broken: broken.name)
 def test_each_broken_rule_yields_a_replayable_counterexample(broken: Broken) -> None:
     """The counterexample is replayed with the code that nodes run."""

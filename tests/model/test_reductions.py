@@ -41,6 +41,7 @@ class Changes(SetChangeModel):
         return None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sets", "byzantine", "height_max", "rules"),
     [
@@ -68,6 +69,7 @@ def test_per_vote_and_per_height_models_reach_the_same_outcomes(
     assert changes.outcomes == votes.outcomes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sets", "byzantine", "height_max", "rules"),
     [

@@ -226,6 +226,7 @@ ENVELOPES: list[dict[str, Any]] = [
 ]
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(RANDOMS, st.sampled_from(METHODS), st.lists(st.sampled_from(sorted(FIELDS)), min_size=1, max_size=3))
 def test_written_rules_give_the_same_verdict_on_every_fast_path(random, method, paths) -> None:

@@ -205,6 +205,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=150)
 @given(STEPS, st.integers(0, 30), st.integers(1, 8), st.integers(0, 20))
 def test_it_is_a_set_of_keys_by_minute_whatever_is_paged_or_restarted(steps, keys_max, paged_keys_min, new_pages):

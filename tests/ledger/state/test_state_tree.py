@@ -86,7 +86,7 @@ class TreeMachine(RuleBasedStateMachine):
         assert self.tree.root == naive_root(self.entries)
 
 
-TestTree = TreeMachine.TestCase
+TestTree = pytest.mark.slow(TreeMachine.TestCase)
 TestTree.settings = settings(max_examples=150, stateful_step_count=40, deadline=None)
 
 

@@ -441,6 +441,7 @@ def test_any_record_of_the_right_types_is_judged_without_a_crash(records: list[C
     assert decode(encode(checked.totals), Totals) == checked.totals
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(
     st.lists(values_of(CallRecord), min_size=1, max_size=3),

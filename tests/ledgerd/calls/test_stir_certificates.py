@@ -75,6 +75,7 @@ def random_chain(rng: random.Random) -> tuple[bytes, list[bytes]]:
     return pems[0], pems[:0:-1]
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl")
 def test_path_validation_agrees_with_openssl(tmp_path):
     rng, verdicts = random.Random(1), []

@@ -22,6 +22,7 @@ BY_NO_SERVICE = {"cryptography.x509", "ledgerd.setup.cluster", "ledgerd.setup.de
 SERVICES = {"aiohttp", "structlog", "prometheus_client"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "loaded", "not_loaded"),
     [

@@ -130,6 +130,7 @@ def billed(carriers):
         return sum(balances(each.entries)["EUR"] for each in account.books.in_force) // 100
 
 
+@pytest.mark.slow
 def test_every_call_is_billed_once_whichever_of_its_records_were_final(story):
     old, cdrs, owed = story.found("old", at(4)), {}, 0
     cases = product(STARTS, ("alpha", "beta"), product(STATES, repeat=2))
@@ -162,6 +163,7 @@ def test_every_call_is_billed_once_whichever_of_its_records_were_final(story):
     assert on_old + billed(new) == owed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [0, 1], ids=["open for the first", "agreed for the first"])
 def test_a_statement_that_is_final_for_one_carrier_only_is_billed_once(story, first):
     old = story.found("old", at(4))

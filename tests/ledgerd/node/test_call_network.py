@@ -111,5 +111,5 @@ class Wires(RuleBasedStateMachine):
                 assert {raw for _, raw in node.published} == {raw for _, raw in network.nodes[peer].published}
 
 
-TestWires = Wires.TestCase
+TestWires = pytest.mark.slow(Wires.TestCase)
 TestWires.settings = settings(max_examples=25, stateful_step_count=25, deadline=None)

@@ -63,6 +63,7 @@ async def supervised(folder: Path, port: int = 0) -> AsyncIterator[tuple[Node, C
         running[1].cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP])
 async def test_it_is_restarted_if_it_ends_or_hangs(
     tmp_path: Path, how: signal.Signals, monkeypatch: pytest.MonkeyPatch
@@ -125,6 +126,7 @@ async def test_call_process_exits_if_its_service_fails(tmp_path: Path, monkeypat
             await remote.request(CallProcess.serve, 0)
 
 
+@pytest.mark.slow
 async def test_none_is_left_if_the_node_stops_during_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # On a busy machine, a process that has only begun takes longer to end.
     monkeypatch.setattr(call_supervisor, "STOP_S", 60.0)
@@ -148,6 +150,7 @@ def test_new_log_options_are_forwarded_and_kept_for_a_restart(tmp_path: Path) ->
     assert (supervisor._options.log_level, supervisor._options.data) == ("error", tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_port_that_is_taken_is_named(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]

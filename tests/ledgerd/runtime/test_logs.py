@@ -42,6 +42,7 @@ def test_library_log_message_becomes_one_event_with_its_traceback() -> None:
     assert "ZeroDivisionError" in library["exception"]
 
 
+@pytest.mark.slow
 def test_unwritable_log_does_not_stop_the_program() -> None:
     """A log on a full disk, or behind a pipe whose reader ended: the node ended with its next line."""
     reader, pipe = os.pipe()

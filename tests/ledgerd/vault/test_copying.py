@@ -12,6 +12,7 @@ from ledgerd.vault.vault import Vault
 from tests.ledgerd.vault.vault_kit import SECRET, entry, key, private_part
 
 
+@pytest.mark.slow
 def test_copy_excludes_records_stored_after_the_freeze(tmp_path):
     vault, copy = Vault(tmp_path / "vault", SECRET), tmp_path / "copy"
     vault.store([entry(vault, number) for number in range(200)])

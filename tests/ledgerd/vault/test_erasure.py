@@ -469,6 +469,7 @@ def test_erasure_operations_are_atomic_across_a_crash_at_any_step(
     assert seen[1:] == [outcomes[1]] * step
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(data=st.data())
 def test_whatever_is_asked_in_whatever_order_the_vault_shows_what_a_plain_list_says(tmp_path_factory, data) -> None:

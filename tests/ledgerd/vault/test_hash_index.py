@@ -102,6 +102,7 @@ def test_lookups_agree_with_a_dict(items: Items, prefix: bytes) -> None:
     assert items.notices == []
 
 
+@pytest.mark.slow
 def test_work_and_memory_do_not_grow_with_the_index(items: Items, monkeypatch: pytest.MonkeyPatch) -> None:
     random, written, pack = Random(1), [0], index_runs._PagePacker.pack
 

@@ -37,6 +37,7 @@ def entry(vault: Vault, number: int, caller: int, callee: int, month: int) -> En
 calls = st.tuples(st.integers(0, 40), st.integers(0, 5), st.integers(0, 5), st.integers(0, 1))
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=60)
 @given(
     commits=st.lists(st.lists(calls, max_size=10), max_size=12),
@@ -111,6 +112,7 @@ def root_of(db: sqlite3.Connection, name: str) -> int:
     return int((root - 1) * size)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["party", "party_span", "party_bucket", "party_run", "party_run_bucket"])
 def test_damaged_index_is_rebuilt(full, name):
     with closing(sqlite3.connect(full / "vault.sqlite")) as db, db:

@@ -36,6 +36,7 @@ steps = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=60)
 @given(steps=steps, tail_records=st.sampled_from([1, 7, 40, 1_000]))
 def test_vault_lookups_agree_with_a_dict(tmp_path_factory, steps, tail_records):

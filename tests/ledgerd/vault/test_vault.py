@@ -272,6 +272,7 @@ while True:
 """
 
 
+@pytest.mark.slow
 def test_sigkill_loses_no_acknowledged_record(tmp_path):
     """Killed at any moment and opened again, everything that was told to be kept is there, in its place."""
     root = str(Path(__file__).parents[3])

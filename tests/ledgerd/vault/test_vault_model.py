@@ -104,6 +104,7 @@ def run_and_copy(operation: Callable[[], object], directory: Path, copy: Path, s
         operation()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_a_killed_vault_shows_the_state_before_or_after_the_operation(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(hash_index, "TAIL_POSITIONS_MAX", 4)

@@ -110,6 +110,7 @@ def vault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Vault]:
     opened.close()
 
 
+@pytest.mark.slow
 def test_erased_numbers_cannot_be_linked_to_records_by_guessing(vault: Vault) -> None:
     vault.close()
     before = Guesser(vault.directory)
@@ -137,6 +138,7 @@ def test_erased_numbers_cannot_be_linked_to_records_by_guessing(vault: Vault) ->
     assert all(records <= after.records_of(number) for number, records in expected(left).items())
 
 
+@pytest.mark.slow
 def test_no_number_can_be_linked_to_a_record_of_an_erased_month(vault: Vault) -> None:
     for period in ("2026-11", "2026-12"):
         vault.erasure.erase_month(period, reason="over", now_ms=NOVEMBER_MS)

@@ -367,6 +367,7 @@ async def test_report_of_another_dialog_does_not_displace_the_matching_one(world
         assert (record.quality is not None, parts.waiting.count) == (True, 1)
 
 
+@pytest.mark.slow
 async def test_joined_call_is_recorded_once_after_a_kill_at_any_point(tmp_path, times):
     """At every point where a kill makes a difference, and started again: the same record, with its quality."""
     documents = [

@@ -177,6 +177,7 @@ def documents(draw: st.DrawFn, numbers: st.SearchStrategy[str]) -> tuple[int, by
     return kind, draw(st.sampled_from((b"", b"\xff"))) + data
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(
     hers=st.lists(documents(spellings), max_size=6),

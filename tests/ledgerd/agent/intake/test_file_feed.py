@@ -70,6 +70,7 @@ def test_full_disk_stops_the_feed_and_reports_the_unsubmitted_records(
     assert error.what == "2 of 7 records were stored; 5 were not submitted: the disk is full"
 
 
+@pytest.mark.slow
 def test_truncated_gzip_file_is_fed_up_to_the_truncation(tmp_path: Path) -> None:
     disk = Disk(tmp_path)
     packed = gzip.compress(b"\n".join(CDR % number for number in range(6_000)))

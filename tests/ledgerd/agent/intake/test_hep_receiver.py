@@ -297,6 +297,7 @@ async def test_sample_shows_the_first_calls(monkeypatch: pytest.MonkeyPatch) -> 
     assert (sample.packets.read, len(sample.calls)) == (len(packets()), 2)
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_no_message_can_stop_the_receiver(data: st.DataObject) -> None:
     """Whoever calls chooses most of what is in a message; the calls that come of it can be read."""

@@ -265,5 +265,5 @@ class Showing(RuleBasedStateMachine):
         self.oldest = self.height
 
 
-TestShowing = Showing.TestCase
+TestShowing = pytest.mark.slow(Showing.TestCase)
 TestShowing.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)

@@ -147,6 +147,7 @@ def test_parallel_audit_locates_forgeries_in_a_governed_chain(name: str, good: F
     assert (found[0], re.sub(r"\[\d\]", "[?]", found[1])) == (height, VARIANTS[name].field)
 
 
+@pytest.mark.slow
 @given(st.integers(1, 59), st.integers(0, 3), st.integers(0, 10**6), st.integers(1, 255))
 @settings(max_examples=30, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_any_byte_changed_has_the_same_report(good: Forgery, height: int, piece: int, at: int, flip: int) -> None:

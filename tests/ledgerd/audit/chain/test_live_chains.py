@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -20,6 +21,7 @@ GENESIS = make_genesis(epoch_slots=3)
 RULES = rules_of(GENESIS)
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @example([(set(), 0)] * 6)
 @given(st.lists(st.tuples(st.sets(st.integers(0, 11), max_size=6), st.integers(0, 3)), min_size=4, max_size=24))

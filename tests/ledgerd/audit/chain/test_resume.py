@@ -255,6 +255,7 @@ KEYS = [bytes([n]) * 16 for n in range(12)]
 blocks = st.lists(st.dictionaries(st.integers(0, 6), st.sets(st.sampled_from(KEYS), min_size=1)), max_size=8)
 
 
+@pytest.mark.slow
 @given(blocks, st.integers(0, 20), st.sets(st.integers(0, 8)))
 @settings(deadline=None)
 def test_the_index_is_found_again(chain: list[dict[int, set[bytes]]], resident_max: int, saves: set[int]) -> None:

@@ -41,6 +41,7 @@ def remembered() -> Iterator[None]:
         yield
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", range(PARTS))
 def test_both_agree_on_mutants_of_chains(part: int) -> None:
     tally = judge(range(part * SHARE, (part + 1) * SHARE))
@@ -51,6 +52,7 @@ def test_both_agree_on_mutants_of_chains(part: int) -> None:
     assert sum(count for (_kind, verdict), count in tally.verdicts.items() if verdict == "ok") > 3
 
 
+@pytest.mark.slow
 def test_both_agree_on_mutants_of_receipts() -> None:
     tally = judge_receipts(range(200))
     assert tally.disagreements == []

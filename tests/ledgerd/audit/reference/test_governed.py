@@ -167,6 +167,7 @@ class Members:
         return tx_id, raw
 
 
+@pytest.mark.slow
 @settings(max_examples=4, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.randoms(use_true_random=False))
 def test_whatever_fits_both_say_the_same(random: Random) -> None:
@@ -187,6 +188,7 @@ def test_whatever_fits_both_say_the_same(random: Random) -> None:
     assert referred(data, GENESIS)[0] == ("ok", len(parts.blocks), "")
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.randoms(use_true_random=False), st.integers(1, 28))
 def test_whatever_does_not_fit_both_name_one_place(governed: Parts, random: Random, height: int) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 
 import msgspec
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -84,6 +85,7 @@ def check_both(cluster: Cluster) -> None:
     assert referred(data, cluster.genesis)[0] == ("ok", len(parts.blocks), "")
 
 
+@pytest.mark.slow
 @settings(max_examples=4, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.randoms(use_true_random=False))
 def test_the_state_stands_for_the_index_of_every_node(random: Random) -> None:

@@ -165,6 +165,7 @@ def test_model_output_passes_the_rules(record: CallRecord) -> None:
     assert compare(array_of(record), *LIFECYCLE) is None
 
 
+@pytest.mark.slow
 @settings(max_examples=200)
 @given(st.one_of(RATED, energy_records()), st.randoms(use_true_random=False))
 def test_what_the_models_made_and_was_changed(record: CallRecord, rng: Random) -> None:

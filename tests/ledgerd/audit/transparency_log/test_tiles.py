@@ -25,6 +25,7 @@ def tree() -> HistoryTree:
     return HistoryTree(store, CHAIN_ID)
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(st.integers(1, BLOCKS) | st.sampled_from([1, 255, 256, 257, 511, 512, 65_535, 65_536, 65_537, BLOCKS]))
 def test_tiles_of_any_size_make_up_the_root(tree: HistoryTree, size: int) -> None:

@@ -32,6 +32,7 @@ def assert_alike(tmp_path: Path, other: Path, options: Choices | None = None) ->
             assert comparison.summary[:8] == (4, 0, 0, 0, 0, 0, TALK, TALK)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FORMS)
 def test_each_file_format_gives_the_same_calls(form: str, tmp_path: Path) -> None:
     other = tmp_path / "other.csv"
@@ -66,6 +67,7 @@ def test_start_duration_and_called_number_suffice_for_matching(tmp_path: Path) -
     assert_alike(tmp_path, other)
 
 
+@pytest.mark.slow
 def test_zero_answer_time_is_unanswered_but_zero_duration_may_be_billed(tmp_path: Path) -> None:
     """A zero for the time of the answer; a call that was answered and ended at once."""
     other = tmp_path / "other.csv"
@@ -133,6 +135,7 @@ SWITCHES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("switch", SWITCHES)
 def test_headerless_switch_exports_are_read(switch: str, tmp_path: Path) -> None:
     rows = []
@@ -218,6 +221,7 @@ def test_duration_column_resolves_an_ambiguous_time_at_the_end_of_dst(tmp_path: 
         assert comparison.summary[:8] == (1, 0, 0, 0, 0, 0, 50, 50)
 
 
+@pytest.mark.slow
 def test_a_date_that_may_be_two_is_provisional_if_the_rate_depends_on_it(tmp_path: Path) -> None:
     ours, theirs, deck = tmp_path / "a.csv", tmp_path / "b.csv", tmp_path / "deck.csv"
     for file in (ours, theirs):

@@ -26,6 +26,7 @@ CLOCKS: dict[str, Callable[[int], int]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("with_ids", [True, False], ids=["Call-IDs", "no Call-IDs"])
 @pytest.mark.parametrize("clock", CLOCKS)
 def test_summary_of_a_generated_day_matches_the_known_totals(clock: str, with_ids: bool, tmp_path: Path) -> None:

@@ -54,6 +54,7 @@ def test_every_row_is_counted_in_exactly_one_category(tmp_path):
     assert subjects == {"time zone", "unreadable rows", "calls without a rate"}
 
 
+@pytest.mark.slow
 def test_alternative_amount_matches_the_result_of_the_suggested_option(tmp_path):
     """These are numbers in New York, but also national numbers in other countries."""
     rows = [HEADER, *calls(f"917555010{at}" for at in range(6))]
@@ -94,6 +95,7 @@ def test_a_second_trunk_or_calls_to_our_own_number_are_pointed_out(tmp_path):
         rate_calls(*files, Choices(where=("trunk=charlie",)))
 
 
+@pytest.mark.slow
 def test_calls_of_an_account_that_only_the_supplier_has_are_not_left_out(tmp_path):
     theirs = [f"{HEADER},account", *calls(LONDON, ",ours"), *calls(LONDON[:3], ",other", "2026-11-10 12:{:02}:00")]
     result = report(tmp_path, [HEADER, *calls(LONDON)], theirs)
@@ -101,6 +103,7 @@ def test_calls_of_an_account_that_only_the_supplier_has_are_not_left_out(tmp_pat
     assert "their amount is 0.36 EUR instead of 0.54: use --where 'account!=other'" in result["notes"][0]
 
 
+@pytest.mark.slow
 def test_a_measured_time_zone_decides_the_rate(tmp_path):
     deck = "prefix,rate,increment,from\n44,0.1,1/1,2026-01-01T00:00:00Z\n44,0.3,1/1,2026-11-11T00:00:00Z\n"
     ours = [HEADER, *calls(LONDON, time="2026-11-10 20:{:02}:00")]

@@ -67,6 +67,7 @@ def test_row_counter_is_not_taken_for_a_call_id(tmp_path: Path) -> None:
     assert summary[:6] == (4, 0, 0, 0, 0, 0)
 
 
+@pytest.mark.slow
 def test_ambiguous_date_order_is_resolved_from_the_other_file(tmp_path: Path) -> None:
     theirs = calls(lambda number: f"+{number}", "{}/12/2026")
     assert compared(tmp_path, theirs)[:6] == (4, 0, 0, 0, 0, 0)

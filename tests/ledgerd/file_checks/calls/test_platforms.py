@@ -213,11 +213,13 @@ def assert_same(tmp_path: Path, other: str, plain: str, calls: int) -> None:
             assert comparison.summary[:8] == (calls, 0, 0, 0, 0, 0, sum(TALKS), sum(TALKS))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FORMS)
 def test_platform_exports_are_read_without_options(form: str, tmp_path: Path) -> None:
     assert_same(tmp_path, FORMS[form], PLAIN, len(CALLS))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ANSWERED_FORMS)
 def test_units_are_inferred_from_the_other_file(form: str, tmp_path: Path) -> None:
     assert_same(tmp_path, ANSWERED_FORMS[form], PLAIN_ANSWERED, len(ANSWERED))
@@ -249,6 +251,7 @@ def test_calls_on_several_sheets_and_in_several_files(tmp_path: Path) -> None:
         Comparison(apart, tmp_path / "plain.csv")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("column", "normal", "expired"),
     [

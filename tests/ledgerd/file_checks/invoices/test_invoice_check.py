@@ -114,11 +114,13 @@ def invoices() -> Iterator[tuple[str, str, list[list[object]]]]:
     yield "cents", ",", [*above, named, *cents, ["", "", "", "", total]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("delimiter", "rows"), [pytest.param(*rest, id=name) for name, *rest in invoices()])
 def test_each_invoice_layout_gives_the_expected_reasons(folder: Path, delimiter: str, rows: list[list[object]]) -> None:
     assert reasons_of(folder, write(folder / "invoice.csv", rows, delimiter)) == REASONS
 
 
+@pytest.mark.slow
 def test_unlisted_destination_is_reported_as_unpriced_or_unexplained(folder: Path) -> None:
     rows: list[list[object]] = [["Destination", "Calls", "Minutes", "Amount"], ["Atlantis", 10, 15, "2.50"]]
     rows += [[name, 10, 15, "1.50"] for name in NUMBERS]
@@ -175,6 +177,7 @@ def test_a_total_that_is_far_too_low_is_compared_with_the_sum_of_the_lines(folde
         ]
 
 
+@pytest.mark.slow
 def test_lines_are_matched_to_calls_by_date_range_and_prefix(folder: Path) -> None:
     rows: list[list[object]] = [
         ["From", "To", "Code", "Calls", "Minutes", "Rate", "Amount"],
@@ -272,6 +275,7 @@ def test_lines_in_another_currency_are_not_compared(folder: Path) -> None:
         check_of(folder, invoice)
 
 
+@pytest.mark.slow
 def test_an_itemised_invoice_is_checked_call_by_call(folder):
     calls = list(csv.reader((folder / "ours.csv").read_text().splitlines()))[1:11]
     rows = [[time, number, "1:30", "0.25" if index == 3 else "0.15"] for index, (time, _, number) in enumerate(calls)]

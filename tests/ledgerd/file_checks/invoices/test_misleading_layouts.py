@@ -73,6 +73,7 @@ def test_an_unknown_line_can_be_confirmed(tmp_path):
     assert check(tmp_path, INVOICE + "Zona 7,5,0.50\n", include_lines=("Zona 7",)) == (1450, 1400, [])
 
 
+@pytest.mark.slow
 def test_inbound_calls_labelled_in_an_unknown_language_are_excluded(tmp_path):
     rows = [f"{call},Lähtevä" for call in CALLS] + [f"{call.replace(' 10:', ' 12:')},Saapuva" for call in CALLS[:4]]
     assert check(tmp_path, ours="\n".join(["start,called,billsec,Suunta", *rows])) == (1400, 1400, [])
@@ -106,6 +107,7 @@ def with_columns(names, *cells):
     return "\n".join(f"{line},{more}" for line, more in zip(INVOICE.split(), (names, *cells), strict=True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("invoice", "other"),
     [
@@ -157,6 +159,7 @@ def test_a_surcharge_that_mentions_tax_is_not_tax(name, kind):
     assert kind_by_words(name) == kind
 
 
+@pytest.mark.slow
 def test_outside_line_prefix_is_stripped_from_called_numbers(tmp_path):
     numbers = [f"9{start}{at}" for at in range(6) for start in ("0207946010", "0740012345", "003314268530")]
     rows = [f"2026-11-10 10:{at:02}:00,02079460991,{number},600" for at, number in enumerate(numbers)]

@@ -30,12 +30,14 @@ def our_amount(command):
     return json.loads(Path("out.json").read_text())["amount_ours"]
 
 
+@pytest.mark.slow
 def test_profile_saved_by_files_command_is_used_by_invoice_command():
     rounded = our_amount(f"{FILES} --call-rounding 2-up --period 2026-11 --save-profile a.toml")
     assert rounded != "106.09"
     assert our_amount(f"{INVOICE} --profile a.toml") == rounded
 
 
+@pytest.mark.slow
 def test_the_manual_s_commands_and_profile_work():
     manual = (SAMPLES.parents[1] / "docs" / "settle" / "browser-check.md").read_text().replace("\\\n", "")
     commands = re.findall(r"^ledger-settle (.*profile.*)", manual.replace("examples/settlement/", ""), re.MULTILINE)

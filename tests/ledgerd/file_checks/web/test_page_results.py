@@ -80,6 +80,7 @@ def write_calls(seed, *, has_increments=True):
     return cost, charged
 
 
+@pytest.mark.slow
 def test_lines_days_and_calls_of_a_comparison_add_up_to_the_known_amounts(worker):
     cost, charged = write_calls(1)
     findings = worker.answer(RunCheck(FILES, Choices())).findings
@@ -110,6 +111,7 @@ def test_a_second_added_to_every_call_is_disputed_although_the_calls_match(worke
     )
 
 
+@pytest.mark.slow
 def test_the_package_of_an_invoice_has_the_disputed_lines_only(worker):
     steps = []
     with listen_to_progress(steps.append):
@@ -131,6 +133,7 @@ def test_the_package_of_an_invoice_has_the_disputed_lines_only(worker):
     assert "ours.csv" not in f"{letter}{sheets}"
 
 
+@pytest.mark.slow
 def test_an_answer_gives_the_amount_that_its_question_names(worker):
     write_calls(0, has_increments=False)
     shutil.copy("ours.csv", "theirs.csv")

@@ -88,6 +88,7 @@ def test_the_other_file_names_the_caller(tmp_path: Path) -> None:
         assert any("is a surcharge per minute" in guess.reading for guess in comparison.guesses())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prefix", ["1212", "212"])
 def test_us_calls_are_priced_as_interstate_intrastate_or_indeterminate(prefix: str, tmp_path: Path) -> None:
     deck = f"npanxx,Interstate,Intrastate,Indeterminate,Effective\n{prefix},0.01,0.03,0.05,11/1/2026\n"
@@ -95,6 +96,7 @@ def test_us_calls_are_priced_as_interstate_intrastate_or_indeterminate(prefix: s
     assert prices(tmp_path, deck, *callers) == [300, 100, 500, 500]
 
 
+@pytest.mark.slow
 def test_price_depends_on_the_local_time_weekday_and_holidays(tmp_path: Path) -> None:
     deck = "prefix,Day,Evening,Weekend,Currency\n44,0.03,0.02,0.01,GBP\n"
     days = ("2026-12-10 07:59:59", "2026-12-10 08:00:00", "2026-12-10 18:00:00", "2026-12-12 10:00:00")
@@ -162,6 +164,7 @@ def test_calls_to_a_blocked_prefix_have_no_price(tmp_path: Path) -> None:
     assert prices(tmp_path, deck, at(UK, GERMANY), at(UK, "+498912345678")) == [None, 200]
 
 
+@pytest.mark.slow
 def test_a_later_list_amends_an_earlier_one(tmp_path: Path) -> None:
     whole = "prefix,rate,effective\n49,0.02,2026-01-01\n44,0.01,2026-01-01\n"
     calls = at(UK, GERMANY, "2026-12-10 10:00:00"), at(UK, GERMANY, "2026-12-12 10:00:00"), at(GERMANY, UK)

@@ -51,6 +51,7 @@ def test_a_notice_that_cannot_work_is_not_sent(carriers, tmp_path, rows, effecti
     assert len(carriers.chain.blocks) == blocks
 
 
+@pytest.mark.slow
 def test_both_carriers_bill_the_new_rate_from_its_day_also_after_a_rebuild(carriers, tmp_path):
     alpha, beta = carriers.both
     carriers.call("before the notice", at(1), 60)

@@ -51,6 +51,7 @@ def groups_of(carrier: Carrier, breakdown: Breakdown = PLAIN, *, without: str = 
         return Counter(make_call_groups(read_call_sums(snapshot, breakdown), breakdown))
 
 
+@pytest.mark.slow
 def test_cached_sums_of_closed_days_match_the_calls_for_every_breakdown(ours: Carrier) -> None:
     named = {record for (record,) in ours.tables.fetch_rows("SELECT record_theirs FROM book.settled LIMIT 2")}
     close_all(ours)
@@ -61,6 +62,7 @@ def test_cached_sums_of_closed_days_match_the_calls_for_every_breakdown(ours: Ca
         assert groups_of(ours, breakdown, without="settled") == expected
 
 
+@pytest.mark.slow
 def test_every_change_of_a_call_reopens_its_day(ours: Carrier) -> None:
     def add(number: int, *, is_ours: bool, time_ms: int) -> None:
         call = Call(MIDNIGHT_MS + number, MIDNIGHT_MS + number, MIDNIGHT_MS + 60_000, "442079400001", f"late {number}")
@@ -82,6 +84,7 @@ def test_every_change_of_a_call_reopens_its_day(ours: Carrier) -> None:
         assert list(make_gaps(read_call_sums(ours.tables, PLAIN), days)) == read_gaps(ours.tables, "bravo", days)
 
 
+@pytest.mark.slow
 def test_the_service_closes_quiet_days_and_a_new_agreement_reopens_them(pair: Carriers) -> None:
     pair.start(deck("1.00"))
     pair.chain.now_ms = at(5)

@@ -18,6 +18,7 @@ from tests.ledgerd.settlement.accounts.steps import send
 from tests.ledgerd.settlement.carriers_kit import Carriers, Cdr, at, deck
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("period", ["2027-01-30", "2027-01"])
 def test_either_carrier_can_prove_calls_in_the_partners_statement(pair: Carriers, period: str) -> None:
     pair.start(deck("1.00"))

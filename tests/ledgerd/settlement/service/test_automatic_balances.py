@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from structlog.testing import capture_logs
 
 from ledgerd.rating.periods import Calendar, format_period
@@ -32,6 +33,7 @@ def run(pair: Carriers, *turns: AutomaticBalances) -> list[str]:
     return [line.get("text", line["event"]) for line in logs]
 
 
+@pytest.mark.slow
 def test_balance_is_agreed_automatically_an_hour_after_the_period_ends(pair: Carriers) -> None:
     pair.start(deck("1.00"))
     pair.call("a", at(34, 100), 60)

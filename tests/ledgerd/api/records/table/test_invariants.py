@@ -66,6 +66,7 @@ async def test_queries_equal_a_scan_while_the_table_grows_and_is_pruned(tmp_path
     table.close()
 
 
+@pytest.mark.slow
 async def test_pages_and_downloads_keep_their_order_across_partitions(tmp_path, monkeypatch):
     history, draw = await kit.history_of(seed=2, blocks=12), Random(2)
     table = kit.opened(history.node, tmp_path)
