@@ -244,7 +244,7 @@ def invoice_json(check: InvoiceCheck) -> dict[str, Any]:
         "reconciliation": {role: rows.to_json() for role, rows in zip(check.files.sides, check.calls, strict=True)}
         | {"invoice": _invoice_parts_json(check)},
         "assumptions": [assumption.to_json() for assumption in check.assumptions],
-        "read": describe_reading(check),
+        "read": list(map(str, describe_reading(check))),
         "notes": list(map(str, invoice_notes(check))),
     }
 
