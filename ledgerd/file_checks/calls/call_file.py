@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import date
 from functools import cached_property
 from pathlib import Path
@@ -224,13 +224,14 @@ class CallFile:
             WHERE regexp_full_match(digits, '\\+?[0-9]{{1,24}}') ORDER BY hash(digits)"""
         return self._numbers.setdefault(column, [digits for (digits,) in self._db.execute(query).fetchall()])
 
-    def choose_numbering(self, other: CallFile | None) -> None:
-        """Work out how the numbers were dialled. other: the other carrier's file."""
+    def choose_numbering(self, other: CallFile | None, expected: Callable[[], list[str]]) -> None:
+        """Work out how the numbers were dialled. other: the other carrier's file. expected: the likely countries."""
         evidence = NumberEvidence(
             self.file,
-            self.dialled_numbers(self.columns["called"]),
-            self.dialled_numbers(self.columns.get("caller")),
-            lambda: other.dialled_numbers(other.columns["called"]) if other else [],
+            called=self.dialled_numbers(self.columns["called"]),
+            callers=self.dialled_numbers(self.columns.get("caller")),
+            other=lambda: other.dialled_numbers(other.columns["called"]) if other else [],
+            expected=expected,
         )
         self.numbering = evidence.choose(self.choices)
         self.callers_plan = evidence.plan_for_callers(self.numbering.plan)

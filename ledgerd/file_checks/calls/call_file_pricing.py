@@ -10,6 +10,7 @@ import shutil
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
@@ -19,6 +20,7 @@ from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.call_selection import exclude_calls, select_own_calls, selection_sql
 from ledgerd.file_checks.calls.call_table import CallTable, load_call_table
 from ledgerd.file_checks.calls.doubts import find_doubts
+from ledgerd.file_checks.calls.numbering import country_of
 from ledgerd.file_checks.calls.time_zones import ZONE_MS_MAX, zone_guesses
 from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE, SECONDS, Totals
 from ledgerd.file_checks.verdict.choices import Choices
@@ -53,6 +55,9 @@ if TYPE_CHECKING:
 RATING_BY_LRN: Final = "rating by LRN"
 PORTED_RATE_FACTOR: Final = 20
 """A ported number may cost this many times the average rate."""
+DECK_COUNTRIES_MAX: Final = 10
+"""A deck with more countries than this does not suggest where calls were dialled."""
+EXPECTED_COUNTRIES_MAX: Final = 30
 MEMORY_MIB: Final = 3_000
 """Default memory limit of DuckDB; half of the machine's memory if that is less."""
 
@@ -71,15 +76,23 @@ class PricedFiles:
     """
 
     def __init__(
-        self, files: Mapping[str, Files], price_list: Files | None, choices: Choices, *, has_details: bool = False
+        self,
+        files: Mapping[str, Files],
+        price_list: Files | None,
+        choices: Choices,
+        *,
+        has_details: bool = False,
+        countries: tuple[str, ...] = (),
     ) -> None:
         """Read and price the calls of each side. Raises ConfigError that names the file, column or line.
 
         has_details: also store each call's rate, billed seconds and whole caller number.
+        countries: the calling codes of the countries that an invoice names.
         """
         import duckdb
 
         self.choices, self._has_details = choices.checked(), has_details
+        self._invoiced_countries = countries
         self._guesses: list[Guess] = []
         self._has_period = False
         self._zone_offset_ms = 0
@@ -118,10 +131,11 @@ class PricedFiles:
             with columns_of_role(name):
                 opened[name] = CallFile(self.db, name, paths, self.new_temporary_folder(name), choices)
         extras = self._choose_columns(opened)
-        for file in opened.values():
-            file.choose_numbering(next((other for other in opened.values() if other is not file), None))
-        self.country = opened["ours"].numbering.plan.country
         self.price_list = PriceList("", (), ()) if price_list is None else self._load_deck(price_list, opened["ours"])
+        expected = cache(self._expected_countries)
+        for file in opened.values():
+            file.choose_numbering(next((other for other in opened.values() if other is not file), None), expected)
+        self.country = opened["ours"].numbering.plan.country
         self.has_callers = not set(self.price_list.conditions) <= set(HOURS)
         for name, condition in selection_sql(list(opened.values()), choices.where).items():
             extras[name]["is_selected"] = condition
@@ -134,6 +148,21 @@ class PricedFiles:
         report_progress("Matching and rating the calls" if len(opened) > 1 else "Rating the calls")
         self._prepare_calls()
         self._price()
+
+    def _expected_countries(self) -> list[str]:
+        """Return the calling codes that the currency, the invoice and the deck suggest, the likeliest first."""
+        from phonenumbers import country_code_for_region
+
+        listed = []
+        if self.price_list.lengths:
+            query = "SELECT DISTINCT left(prefix::VARCHAR, 3) FROM price_list ORDER BY 1"
+            starts = (start for (start,) in self.db.execute(query).fetchall() if start and start.isdecimal())
+            listed = list(dict.fromkeys(filter(None, (country_of(int(start)) for start in starts))))
+        # The code of a national currency begins with that of its country; dollars are used everywhere.
+        home = [str(country_code_for_region(self.price_list.currency[:2]))] if self.price_list.currency else []
+        named = [*self._invoiced_countries, *(listed if len(listed) <= DECK_COUNTRIES_MAX else ())]
+        ordered = [*(code for code in home if code in named), *named, *(code for code in home if code in listed)]
+        return list(dict.fromkeys(ordered))[:EXPECTED_COUNTRIES_MAX]
 
     def _load_deck(self, price_list: Files, ours: CallFile) -> PriceList:
         with columns_of_role("price"):
@@ -312,9 +341,9 @@ class PricedFiles:
         self.close()
 
 
-def rate_calls(ours: Files, price_list: Files, choices: Choices) -> PricedFiles:
+def rate_calls(ours: Files, price_list: Files, choices: Choices, *, countries: tuple[str, ...] = ()) -> PricedFiles:
     """Read and rate our calls alone, with each call's rate and billed seconds. Close the result. Raises ConfigError."""
-    return PricedFiles({"ours": ours}, price_list, choices, has_details=True)
+    return PricedFiles({"ours": ours}, price_list, choices, has_details=True, countries=countries)
 
 
 @contextmanager

@@ -141,10 +141,17 @@ class Comparison(PricedFiles):
         choices: Choices | None = None,
         *,
         has_details: bool = False,
+        countries: tuple[str, ...] = (),
     ) -> None:
         """Read, match and price the calls. Raises ConfigError that names the file, column or line."""
         _check_two_files(ours, theirs)
-        super().__init__({"ours": ours, "theirs": theirs}, price_list, choices or Choices(), has_details=has_details)
+        super().__init__(
+            {"ours": ours, "theirs": theirs},
+            price_list,
+            choices or Choices(),
+            has_details=has_details,
+            countries=countries,
+        )
 
     def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:
         choose_by_agreement(self.db, opened["ours"], opened["theirs"])

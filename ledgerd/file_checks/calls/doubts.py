@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from ledgerd.file_checks.calls.call_table import CallTable
     from ledgerd.rating.decks.price_list import PriceList
 
+TRAFFIC: Final = "traffic"
+"""The subject of the doubt that an invoice is for our calls at all."""
 UNRELATED_SHARE: Final = 0.05
 """If a smaller share of the calls is in both files, the files are probably of different days or partners."""
 MISREAD_SHARE: Final = 0.2

@@ -39,7 +39,9 @@ COUNTRIES: Final = tuple(map(str, (
     1, 44, 34, 33, 61, 91, 49, 39, 31, 43, 41, 32, 48, 46, 55, 52, 27, 353, 64, 7, 90, 351, 45, 47, 358, 420, 36, 40,
     30, 380, 81, 82, 86, 62, 63, 60, 65, 66, 84, 92, 880, 971, 966, 972, 20, 234, 254, 54, 56, 57,
 )))  # fmt: skip
-"""The countries that are tried if nothing suggests one. Of several that fit equally well, the first is taken."""
+"""The countries that are tried first. Of several that fit equally well, the earlier one is taken."""
+USUAL_LENGTHS_MAX: Final = 4
+"""In a plan with more lengths than this, such as Germany's, nearly any number is valid."""
 
 
 def country_of(number: int) -> str:
@@ -87,6 +89,18 @@ def complete_numbers(numbers: Iterable[str]) -> list[int]:
     return complete
 
 
+def _without_local_numbers(country: str, numbers: Sequence[str]) -> Sequence[str]:
+    """Return the numbers apart from those dialled without their area code, unless nearly all are that short."""
+    from phonenumbers import PhoneMetadata, region_code_for_country_code
+
+    metadata = PhoneMetadata.metadata_for_region(region_code_for_country_code(int(country))) if country else None
+    if metadata is None or metadata.general_desc is None:
+        return numbers
+    local = set(metadata.general_desc.possible_length_local_only) - set(national_lengths(country))
+    complete = [digits for digits in numbers if digits[0] == "0" or len(digits) not in local]
+    return complete if len(complete) >= min(CERTAIN_NUMBERS, len(numbers) / 2) else numbers
+
+
 def _most_common_country(numbers: Iterable[int]) -> str:
     counts = Counter(country_of(int(str(number)[:3])) for number in numbers)
     return next((country for country, count in counts.most_common(1) if 2 * count > counts.total()), "")
@@ -105,9 +119,20 @@ class NumberEvidence:
     """The numbers of one call file, and what is known about them."""
 
     def __init__(
-        self, file: str, called: Sequence[str], callers: Sequence[str], other: Callable[[], list[str]]
+        self,
+        file: str,
+        *,
+        called: Sequence[str],
+        callers: Sequence[str],
+        other: Callable[[], list[str]],
+        expected: Callable[[], list[str]],
     ) -> None:
-        """Collect the evidence. called, callers: distinct numbers as dialled. other: returns the other file's."""
+        """Collect the evidence.
+
+        called, callers: distinct numbers as dialled. other: returns those of the other file. expected: returns the
+        calling codes that the invoice, the deck and the currency suggest.
+        """
+        self._expected = expected
         self._file, self._callers, self._other = file, callers, other
         self._unmarked = [digits for digits in called if digits[0] != "+" and len(digits) > EXTENSION_DIGITS_MAX]
         self._marked = [digits for digits in called if digits[0] == "+"]
@@ -207,7 +232,7 @@ class NumberEvidence:
 
         def fit(country: str) -> float:
             plans[country] = self._with_bare_lengths(DialPlan(country), numbers)
-            return self._fit(plans[country], numbers)
+            return self._fit(plans[country], _without_local_numbers(country, numbers))
 
         pairs = ((digits.lstrip("0"), self._reference.get(int(digits[-7:]), 0)) for digits in numbers)
         known = [number for digits, number in pairs if str(number).endswith(digits)]
@@ -234,7 +259,7 @@ class NumberEvidence:
             return plan
         # The callers are of the same country, and may rule out some that the called numbers fit.
         numbers += callers[: len(numbers) // 4]
-        fits = {country: fit(country) for country in dict.fromkeys(("", self.callers_country, *COUNTRIES))}
+        fits = self._fit_countries(fit)
         rivals = [country for country, score in fits.items() if score >= max(fits.values()) - RIVAL_MARGIN]
         near = (country for country in fits if country and self._fits_but_for_one_range(plans[country], numbers))
         rivals = [rivals[0], *suggested, *rivals, *sorted(near, key=lambda country: -fits[country])]
@@ -244,6 +269,18 @@ class NumberEvidence:
             rivals = [*suggested, "", *rivals]
         guesses += self._country_guesses(list(dict.fromkeys(rivals)), numbers)
         return self._with_bare_lengths(plan._replace(country=rivals[0]))
+
+    def _fit_countries(self, fit: Callable[[str], float]) -> dict[str, float]:
+        """Return the score of each country, the likeliest first. All are tried unless a usual one fits well."""
+        from phonenumbers import COUNTRY_CODE_TO_REGION_CODE
+
+        expected = ("", self.callers_country, *self._expected())
+        fits = {country: fit(country) for country in dict.fromkeys((*expected, *COUNTRIES))}
+        fitting = [country for country, score in fits.items() if score >= VALID - RIVAL_MARGIN]
+        if any(country in expected or len(national_lengths(country)) <= USUAL_LENGTHS_MAX for country in fitting):
+            return fits
+        others = (str(code) for code, regions in COUNTRY_CODE_TO_REGION_CODE.items() if regions[0].isalpha())
+        return fits | {country: fit(country) for country in others if country not in fits}
 
     def _fits_but_for_one_range(self, plan: DialPlan, numbers: Sequence[str]) -> bool:
         """Return whether only one range speaks against a plan. That range may be newer than our data."""

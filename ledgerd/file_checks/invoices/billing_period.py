@@ -231,6 +231,15 @@ def _weight(label: str) -> int:
     return 0 if not (against or towards) else 3 if max(towards, default=-1) > max(against, default=-1) else -3
 
 
+def excludes_last_day(first: date, last: date, end_time: timedelta | None) -> bool:
+    """Return whether a period ends at midnight before its last date.
+
+    Spreadsheets add 00:00 to plain dates, so the last day of a month still belongs to that month or its second half.
+    """
+    is_end_of_month = (last + DAY).day == 1 and first.day in {1, 16} and (last - first).days % 7 != 0
+    return end_time == timedelta() and last > first and not is_end_of_month
+
+
 def _spans(first: WrittenDate, last: WrittenDate, given_order: str, rank: int) -> Iterator[StatedPeriod]:
     """Yield the periods that two dates may mean."""
     orders = [order for order in first.readings if order in last.readings]
@@ -238,17 +247,17 @@ def _spans(first: WrittenDate, last: WrittenDate, given_order: str, rank: int) -
         start, final = first.readings[order].start + (first.time or timedelta()), last.readings[order]
         # "1 November to 1 December" is one month, and so is a period that ends at 00:00 on 1 December.
         is_round = not last.is_month and final.start.day == start.day and final.start.month != start.month
-        is_midnight = last.time == timedelta() and final.end.day != 1 and final.start > start
+        is_midnight = excludes_last_day(start.date(), final.start.date(), last.time)
         if last.time:
             ends = [
                 final.start
                 + last.time
                 + timedelta(seconds=-last.time.seconds % 60 or 60 * (last.time.seconds % 3600 == 3540))
             ]
-        elif is_round and last.time is not None:
+        elif is_midnight or (is_round and last.time is not None):
             ends = [final.start]
         else:
-            ends = [final.start, final.end] if is_round else [final.end, final.start] if is_midnight else [final.end]
+            ends = [final.start, final.end] if is_round else [final.end]
         yield from (StatedPeriod(Period(start, end), rank) for end in ends if start < end <= start + PERIOD_MAX)
 
 

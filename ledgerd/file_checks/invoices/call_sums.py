@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import date, tzinfo
 from operator import add
 from pathlib import Path
@@ -39,9 +39,16 @@ class CallSums(NamedTuple):
 
     def add(self, other: CallSums) -> CallSums:
         """Return the sum of these totals and ``other``."""
-        calls, seconds, billed, worth, price, unpriced = map(add, self[:6], other[:6])
-        rounded, in_cents = tuple(map(add, self.rounded, other.rounded)), tuple(map(add, self.in_cents, other.in_cents))
-        return CallSums(calls, seconds, billed, worth, price, unpriced, rounded, in_cents)
+        return CallSums(
+            calls=self.calls + other.calls,
+            seconds=self.seconds + other.seconds,
+            billed=self.billed + other.billed,
+            worth=self.worth + other.worth,
+            price=self.price + other.price,
+            unpriced=self.unpriced + other.unpriced,
+            rounded=tuple(map(add, self.rounded, other.rounded)),
+            in_cents=tuple(map(add, self.in_cents, other.in_cents)),
+        )
 
 
 class CallGroup(NamedTuple):
@@ -87,50 +94,85 @@ def day_sql(milliseconds: str, zone: tzinfo) -> str:
     return f"CAST({local_timestamp_sql(milliseconds, zone)} AS DATE)"
 
 
-_KEYS: Final = "prefixes, destination, rate, day, outcome, party, country_code"
+_KEYS: Final = ("prefixes", "destination", "rate", "day", "outcome", "party", "country_code")
+"""The fields of ``CallGroup`` in which its calls are alike; they are columns of the view ``SIDE_invoiced``."""
+_BILLED_BY_INCREMENT: Final = ", ".join(
+    f"sum({minimum} + (greatest(seconds - {minimum}, 0) + {step - 1}) // {step} * {step})"
+    for minimum, step, _ in COMMON_INCREMENTS
+)
+_SUMS: Final = {
+    "calls": "count(*)",
+    "seconds": "sum(seconds)",
+    "billed": "sum(coalesce(billed, seconds))",
+    "worth": "coalesce(sum(rate * billed), 0)",
+    "price": "coalesce(sum(price), 0)",
+    "unpriced": "count(*) FILTER (price IS NULL)",
+    "rounded": f"[{_BILLED_BY_INCREMENT}]",
+    "in_cents": "[coalesce(sum((price + 50) // 100), 0) * 100, coalesce(sum((price + 99) // 100), 0) * 100]",
+}
+"""The SQL of each field of ``CallSums``."""
 
 
 def sum_calls(files: PricedFiles, lines: Sequence[InvoiceLine], zone: tzinfo, where: str) -> list[CallGroup]:
     """Return the totals of each carrier's answered calls. lines: those for calls. where: the invoice, for errors."""
-    lengths = _load_prefixes(files, sorted({line.prefixes for line in lines} - {""}), where)
+    prefix_lengths = _load_prefixes(files, sorted({line.prefixes for line in lines} - {""}), where)
     party = _party_sql(files, lines)
-    rounded = ", ".join(
-        f"sum({minimum} + (greatest(seconds - {minimum}, 0) + {step - 1}) // {step} * {step})"
-        for minimum, step, _ in COMMON_INCREMENTS
-    )
+    day_zone = zone if any(line.days for line in lines) else None
     groups = []
     for side in files.sides:
-        time, outcome = "answer_ms", "(SELECT NULL::BIGINT AS row, '' AS outcome)"
-        if isinstance(files, Comparison):
-            time = files.clocks.to_our_clock_sql(time) if side == "theirs" else time
-            outcome = f"(SELECT row_{side} AS row, coalesce(why, outcome) AS outcome FROM difference)"
-        day = day_sql(time, zone) if any(line.days for line in lines) else "NULL::DATE"
-        files.db.execute(f"""CREATE OR REPLACE TEMP VIEW {side}_invoiced AS
-            WITH call AS (SELECT row, answer_ms, caller_number, CAST(number AS VARCHAR) AS digits, {day} AS day,
-                    {party} AS party FROM {side} WHERE answer_ms IS NOT NULL),
-                line AS (SELECT row, arg_max(cell, length(prefix)) AS cell
-                    FROM (SELECT row, left(digits, length) AS prefix FROM call, (SELECT unnest({lengths}) AS length))
-                    JOIN invoiced_prefix USING (prefix) GROUP BY row)
-            SELECT row, answer_ms, caller_number, digits, seconds, billed, price, coalesce(cell, '') AS prefixes,
-                {country_code_sql("digits")} AS country_code, rate, day, coalesce(d.outcome, 'matched') AS outcome,
-                coalesce(nullif(destination, ''), '+' || country_code) AS destination, party
-            FROM {side}_price JOIN call USING (row) LEFT JOIN line USING (row) LEFT JOIN {outcome} d USING (row)""")
-        files.db.execute(f"""CREATE OR REPLACE TEMP TABLE {side}_group AS SELECT {_KEYS},
-                [count(*), sum(seconds), sum(coalesce(billed, seconds)), coalesce(sum(rate * billed), 0),
-                    coalesce(sum(price), 0), count(*) FILTER (price IS NULL)] AS sums, [{rounded}] AS rounded,
-                [coalesce(sum((price + 50) // 100), 0) * 100, coalesce(sum((price + 99) // 100), 0) * 100] AS in_cents
-            FROM {side}_invoiced GROUP BY ALL ORDER BY ALL""")
-        for key, *keys, party_digits, code, sums, by_increment, in_cents in files.db.execute(
-            f"SELECT rowid, * FROM {side}_group"
-        ).fetchall():
-            totals = CallSums._make([*sums, tuple(by_increment), tuple(in_cents)])
-            groups.append(CallGroup._make([side, *keys, totals, party_digits, code, key]))
+        _create_invoiced_view(files, side, prefix_lengths=prefix_lengths, party=party, day_zone=day_zone)
+        groups += _sum_groups(files, side)
     return groups
+
+
+def _create_invoiced_view(
+    files: PricedFiles, side: str, *, prefix_lengths: list[int], party: str, day_zone: tzinfo | None
+) -> None:
+    """Create the view ``SIDE_invoiced``: each answered call with its price and _KEYS.
+
+    A call belongs to the longest prefix on the invoice. party: SQL. day_zone: None if the lines have no days.
+    """
+    time, outcomes = "answer_ms", "(SELECT NULL::BIGINT AS row, '' AS outcome)"
+    if isinstance(files, Comparison):
+        time = files.clocks.to_our_clock_sql(time) if side == "theirs" else time
+        outcomes = f"(SELECT row_{side} AS row, coalesce(why, outcome) AS outcome FROM difference)"
+    day = "NULL::DATE" if day_zone is None else day_sql(time, day_zone)
+    files.db.execute(f"""CREATE OR REPLACE TEMP VIEW {side}_invoiced AS
+        WITH call AS (
+            SELECT row, answer_ms, caller_number, CAST(number AS VARCHAR) AS digits, {day} AS day, {party} AS party
+            FROM {side} WHERE answer_ms IS NOT NULL
+        ),
+        call_prefix AS (
+            SELECT row, left(digits, length) AS prefix FROM call, (SELECT unnest({prefix_lengths}) AS length)
+        ),
+        longest_prefix AS (
+            SELECT row, arg_max(cell, length(prefix)) AS cell
+            FROM call_prefix JOIN invoiced_prefix USING (prefix) GROUP BY row
+        )
+        SELECT row, answer_ms, caller_number, digits, seconds, billed, price, rate, day, party,
+            coalesce(cell, '') AS prefixes,
+            {country_code_sql("digits")} AS country_code,
+            coalesce(compared.outcome, 'matched') AS outcome,
+            coalesce(nullif(destination, ''), '+' || country_code) AS destination
+        FROM {side}_price JOIN call USING (row)
+            LEFT JOIN longest_prefix USING (row) LEFT JOIN {outcomes} compared USING (row)""")
+
+
+def _sum_groups(files: PricedFiles, side: str) -> Iterator[CallGroup]:
+    """Create the table ``SIDE_group`` with the totals of the calls that have the same _KEYS, and yield its rows."""
+    keys, sums = ", ".join(_KEYS), ", ".join(f"{sql} AS total_{name}" for name, sql in _SUMS.items())
+    files.db.execute(f"""CREATE OR REPLACE TEMP TABLE {side}_group AS
+        SELECT {keys}, {sums} FROM {side}_invoiced GROUP BY ALL ORDER BY ALL""")
+    for key, *values in files.db.execute(f"SELECT rowid, * FROM {side}_group").fetchall():
+        row = dict(zip((*_KEYS, *_SUMS), values, strict=True))
+        row["rounded"], row["in_cents"] = tuple(row["rounded"]), tuple(row["in_cents"])
+        totals = CallSums(**{name: row[name] for name in _SUMS})
+        yield CallGroup(side=side, key=key, sums=totals, **{name: row[name] for name in _KEYS})
 
 
 def create_line_calls(files: PricedFiles, keys: Sequence[Sequence[tuple[str, int]]]) -> None:
     """Create the table ``line_call``. keys: for each line, the side and the key of its groups of calls."""
-    same = " AND ".join(f"call.{key} IS NOT DISTINCT FROM alike.{key}" for key in _KEYS.split(", "))
+    same = " AND ".join(f"call.{key} IS NOT DISTINCT FROM alike.{key}" for key in _KEYS)
     files.db.execute("CREATE OR REPLACE TEMP TABLE line_call (line BIGINT, side VARCHAR, row BIGINT)")
     for side in files.sides:
         lines = {key: line for line, groups in enumerate(keys) for own, key in groups if own == side}
@@ -153,13 +195,13 @@ def _party_sql(files: PricedFiles, lines: Sequence[InvoiceLine]) -> str:
         [",".join(parties)],
     )
     columns = [f"ltrim(right(CAST({column} AS VARCHAR), {PARTY_DIGITS}), '0')" for column in ("caller", "number")]
-    matches = [
-        files.first_row(f"SELECT count(*) FROM invoiced_party WHERE digits IN (SELECT {column} FROM ours)")[0]
-        for column in columns
-    ]
-    if max(matches) < len(parties) / 2:
+    matches = dict[str, int]()
+    for column in columns:
+        query = f"SELECT count(*) FROM invoiced_party WHERE digits IN (SELECT {column} FROM ours)"
+        (matches[column],) = files.first_row(query)
+    column = max(columns, key=matches.__getitem__)
+    if matches[column] < len(parties) / 2:
         return "''"
-    column = columns[matches.index(max(matches))]
     return f"CASE WHEN {column} IN (FROM invoiced_party) THEN {column} ELSE '' END"
 
 

@@ -52,7 +52,12 @@ INVOICE_COLUMNS: Final = ColumnVocabulary(
     (),
     {
         "destination": name_patterns(r"dest\w*|description", "prefix|codes?|id|currency"),
-        "calls": name_patterns(r"(?:number|no|nr|count|total) (?:of )?calls\b|calls count", "failed|charge|cost"),
+        "calls": name_patterns(
+            r"(?:number|no|nr|count|total) (?:of )?calls\b|calls count|"
+            r"(?:n\w{0,5}|cant\w*|qtde?|anzahl|aantal) (?:de |di |d )?"
+            r"(?:llamadas|chamadas|chiamate|appels|anrufe|gesprekken)\b",
+            "failed|charge|cost",
+        ),
         "talk": name_patterns(
             r"\w*minutes|\w*mins?\b|\w*duration|\w*seconds|\w*secs?\b|talk|(?:call|billed|charged) time",
             _NO_TALK + "|average|avg|acd|per|a|free",

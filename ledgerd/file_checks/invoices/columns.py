@@ -43,6 +43,8 @@ _UNIT_NAMES: Final = {
 }
 _PHONE_NUMBER: Final = re.compile(r"'?\+?[0-9() ]{1,6}(?:[ -]?[0-9]){8,14}")
 _PREFIXES: Final = re.compile(r"\+?[0-9][0-9 ,;/|+-]*")
+_TIME_OF_DAY: Final = re.compile(r"(?:[01]?[0-9]|2[0-3]):[0-5][0-9](?::[0-5][0-9])?(?: ?[AaPp][Mm])?")
+_DURATION: Final = re.compile(r"dur|dauer|min|sec|talk|bill|charg|length|total")
 _ACTUAL: Final = re.compile(r"\b(?:actual|real|raw|talk|used|conversation|effective|reel\w*|tats\w*)\b")
 _BILLED: Final = re.compile(r"\b(?:bill|charg|rated|round|factur|fattur|abgerech|berech|verrech|tarif|getakt)")
 _QUANTITY: Final = re.compile(r"\b(?:quantit\w*|qty|menge|anzahl|cantidad|aantal|units|count)\b")
@@ -253,11 +255,13 @@ class InvoiceColumns:
         }
         unnamed = [column for column in numeric if column not in claimed and not self._is_counter(column)]
         unnamed = unnamed[-NUMBER_COLUMNS_MAX:]
-        clocks = [column for column in self._free(_clock_seconds) if column not in claimed and column not in numeric]
+        # "Total (dur.)" is named like an amount, but its cells are durations.
+        clocks = [c for c in self._free(_clock_seconds) if not self.is_named("talk", c) and c not in numeric]
         named_talks = [column for column in self._named.get("talk", ()) if column not in self.chosen.values()]
         talks = named_talks if "talk" in self._given else [*named_talks, *clocks, *unnamed]
         readings = [reading for column in talks for reading in self._read_minutes(column)]
-        readings = self._add_time_bands(readings)
+        durations = [reading for reading in readings if not self._is_time_of_day(reading.column)]
+        readings = self._add_time_bands(durations if durations and "talk" not in self._given else readings)
         amounts = self._amount_candidates(numeric, unnamed)
         rates = [self.chosen["rate"]] if "rate" in self.chosen else [*self._candidates("rate", numeric), *unnamed]
         # "Usage" may be the charge for the minutes, and not the minutes.
@@ -293,6 +297,12 @@ class InvoiceColumns:
         elif confirmed and "amount" not in self._given:
             self._consider_later_amounts(numeric, confirmed)
         return [confirmed._replace(is_certain=True)] if confirmed else self._sort_minutes(readings)
+
+    def _is_time_of_day(self, column: int) -> bool:
+        """Return whether a column has the times that belong to the dates on its left."""
+        is_after_date = column - 1 in {self.chosen.get("valid_from"), self.chosen.get("valid_to")}
+        is_named_so = _DURATION.search(split_column_name(self.names[column]))
+        return is_after_date and not is_named_so and self._share(column, _TIME_OF_DAY.fullmatch) == 1
 
     def _consider_later_amounts(self, numeric: Sequence[int], minutes: MinutesReading) -> None:
         """Deal with the amounts to the right of minutes times rate: connection fees, or the amount after a discount."""
@@ -486,7 +496,14 @@ class InvoiceColumns:
             if _BILLED.search(names[reading.column]) and reading.column in self._named.get("talk", ())
         ]:
             return billed
+        # Beside figures that are evidently durations, whole numbers under an unknown name are counts.
+        if any(reading.is_certain for reading in readings):
+            readings = sorted(readings, key=self._may_be_count)
         return sorted(readings, key=lambda reading: bool(_ACTUAL.search(names[reading.column])))
+
+    def _may_be_count(self, reading: MinutesReading) -> bool:
+        is_whole = self._is_numeric(reading.column) and _decimals(self._values(reading.column)) <= 0
+        return is_whole and not reading.is_certain and not self.is_named("talk", reading.column)
 
     def drop_calls(self) -> None:
         """Stop reading a column as numbers of calls; it may then have the durations."""

@@ -99,6 +99,15 @@ class InvoiceStyle(NamedTuple):
         return (Fraction(10 ** (CALL_PLACES - self.decimals), 2) + _cost(rate, self.step_s)) * billed.lines + 1
 
 
+def is_consistent(line: InvoiceLine, style: InvoiceStyle) -> bool:
+    """Return whether a line's minutes times its rate give its amount, as far as it states them."""
+    if not (line.seconds and line.rate):
+        return True
+    rate, billed = Fraction(line.rate), LineSums.from_lines([line])
+    cost = abs(_cost(rate, Fraction(line.seconds)))
+    return abs(abs(line.amount) - cost) <= style.precision(billed, abs(rate)) + cost * PRICE_TOLERANCE
+
+
 def find_style(pairs: Sequence[tuple[LineSums, CallSums]], step_s: Fraction, decimals: int) -> InvoiceStyle:
     """Return what the lines of an invoice, each with its calls, have in common."""
     style = InvoiceStyle(step_s, decimals)

@@ -11,11 +11,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import date, tzinfo
 from pathlib import Path
-from typing import Final, Self
+from typing import Final, NamedTuple, Self
 
 import msgspec
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, InputError
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.invoices.call_sums import create_line_calls
@@ -33,6 +33,7 @@ from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.file_checks.invoices.line_check import CheckedLines, InvoiceFiles, LineCheck
 from ledgerd.file_checks.invoices.line_kinds import CALLS, CHARGE_KINDS
 from ledgerd.file_checks.invoices.totals import InvoiceReconciliation
+from ledgerd.file_checks.invoices.traffic import invoiced_countries
 from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE, Assumption, Totals, price_guesses
 from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.file_checks.verdict.progress import listen_to_progress, report_progress
@@ -44,6 +45,8 @@ from ledgerd.tables.table_file import Files
 
 ADOPTIONS_MAX: Final = 4
 """Number of guesses that the invoice may overturn, one after the other."""
+NEVER_SETTLED: Final = frozenset({INCREMENT, FINAL_AMOUNT})
+"""These are terms of the contract, which a good fit does not prove."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,41 +128,72 @@ class InvoiceCheck:
         self.close()
 
 
+class _Outcome(NamedTuple):
+    """The result of one way to read the files."""
+
+    totals: Totals
+    fit: Fit
+
+
+class _Trial(NamedTuple):
+    """An alternative to a guess, and what the check gives with it."""
+
+    alternative: Alternative
+    fit: Fit
+    is_material: bool
+    """It moves one of the totals by more than MATERIAL_SHARE."""
+
+
+class _BetterReading(NamedTuple):
+    """An alternative that the invoice shows to be right."""
+
+    trial: _Trial
+    settled_guess: Guess
+    """Says what was adopted, and why."""
+
+    def rank(self) -> tuple[float, float]:
+        """Return a key that is least for the reading that agrees best: in its minutes, then in its amounts."""
+        return self.trial.fit.usage_gap or 0, -self.trial.fit.agreeing
+
+
 class _Trials:
     """Runs the check with other choices, once for each."""
 
     def __init__(self, inputs: InvoiceFiles) -> None:
         self._inputs = inputs
-        self._results: dict[bytes, tuple[Totals, Fit] | ConfigError] = {}
+        self._outcomes: dict[bytes, _Outcome | ConfigError] = {}
 
-    def run(self, choices: Choices) -> tuple[Totals, Fit]:
-        """Return the totals, and how well the calls agree with the invoice. Raises ConfigError."""
+    def run(self, choices: Choices) -> _Outcome:
+        """Return the outcome of the check with some choices. Raises ConfigError."""
         key = msgspec.json.encode(choices)
-        if key not in self._results:
-            report_progress(f"Trying alternative reading {len(self._results) + 1}")
+        if key not in self._outcomes:
+            report_progress(f"Trying alternative reading {len(self._outcomes) + 1}")
             try:
                 with listen_to_progress(None), LineCheck(self._inputs, choices) as check:
-                    self._results[key] = check.totals(), measure_fit(check.pairs, check.style)
+                    self._outcomes[key] = _Outcome(check.totals(), measure_fit(check.pairs, check.style))
             except ConfigError as error:
-                self._results[key] = error
-        if isinstance(result := self._results[key], ConfigError):
-            raise result
-        return result
+                self._outcomes[key] = error
+        outcome = self._outcomes[key]
+        if isinstance(outcome, ConfigError):
+            raise outcome
+        return outcome
 
-    def alternatives(self, guess: Guess, check: LineCheck) -> list[tuple[Alternative, Fit, bool]]:
-        """Return the alternatives that can be read, each with its fit and whether it moves the result materially."""
-        results = []
-        for alternative in () if guess.evidence else guess.alternatives:
+    def of_guess(self, guess: Guess, check: LineCheck) -> list[_Trial]:
+        """Return a trial for each alternative of an open guess with which the files can be read."""
+        if guess.evidence:
+            return []
+        trials, amounts = [], check.totals().amounts
+        for alternative in guess.alternatives:
             try:
-                totals, fit = self.run(add_options(check.choices, alternative.options))
+                outcome = self.run(add_options(check.choices, alternative.options))
             except ConfigError:
                 continue
-            moves = (
-                abs(totals.amounts[label] - amount) > abs(amount) * MATERIAL_SHARE
-                for label, amount in check.totals().amounts.items()
+            is_material = any(
+                abs(outcome.totals.amounts[label] - amount) > abs(amount) * MATERIAL_SHARE
+                for label, amount in amounts.items()
             )
-            results.append((alternative, fit, any(moves)))
-        return results
+            trials.append(_Trial(alternative, outcome.fit, is_material))
+        return trials
 
 
 def check_invoice(
@@ -184,59 +218,81 @@ def check_invoice(
     """
     choices = choices.checked()
     report_progress("Reading the invoice")
-    inputs = InvoiceFiles(read_document(invoice), ours, decks, theirs)
+    document = read_document(invoice)
+    inputs = InvoiceFiles(document, ours=ours, decks=decks, theirs=theirs, countries=invoiced_countries(document))
+    try:
+        check = LineCheck(inputs, choices)
+    except ConfigError:
+        _refuse_swapped_files(invoice, inputs, choices)
+        raise
     trials, adopted = _Trials(inputs), list[Guess]()
-    check = LineCheck(inputs, choices)
     try:
         while len(adopted) < ADOPTIONS_MAX and (better := _find_better_reading(check, trials)):
             check.files.close()
-            check = LineCheck(inputs, add_options(check.choices, better[0].options))
-            adopted.append(better[1])
+            check = LineCheck(inputs, add_options(check.choices, better.trial.alternative.options))
+            adopted.append(better.settled_guess)
         guesses = [*adopted, *(_settle(guess, check, trials) for guess in _open_guesses(check))]
-        return _result(check, price_guesses(guesses, check.choices, check.totals(), lambda other: trials.run(other)[0]))
+        assumptions = price_guesses(guesses, check.choices, check.totals(), lambda other: trials.run(other).totals)
+        return _result(check, assumptions)
     except BaseException:
         check.files.close()
         raise
 
 
+def _refuse_swapped_files(invoice: Files, inputs: InvoiceFiles, choices: Choices) -> None:
+    """Raise InputError if files that cannot be checked can be once the invoice and the deck change places."""
+    try:
+        swapped = inputs._replace(invoice=read_document(inputs.decks), decks=invoice, theirs=None)
+        with listen_to_progress(None), LineCheck(swapped, choices) as check:
+            has_usage = any(line.seconds or line.calls for line in check.invoice_lines)
+    except ConfigError:
+        return
+    if has_usage:
+        raise InputError(
+            "the invoice and the rate deck appear to be swapped",
+            where=inputs.invoice.name,
+            expected="an invoice",
+            actual="a rate deck",
+            hint=f"Use {Path(swapped.invoice.name).name} as the invoice, and this file as the rate deck",
+        ) from None
+
+
 def _open_guesses(check: LineCheck) -> list[Guess]:
+    """Return the guesses of the readers, and the doubts that arise from how badly the invoice fits."""
     fit = measure_fit(check.pairs, check.style)
     guesses = [
         settle_increment(guess, check.pairs, fit) if guess.subject == INCREMENT else guess for guess in check.guesses()
     ]
-    guesses += list(unit_guesses(fit, guesses, is_unit_given=bool(check.choices.rate_unit)))
-    return [*guesses, *(() if "amount" in check.choices.invoice_columns else amount_guesses(fit))]
+    on_units = list(unit_guesses(fit, guesses, is_unit_given=bool(check.choices.rate_unit)))
+    on_amounts = [] if "amount" in check.choices.invoice_columns else list(amount_guesses(fit))
+    return [*guesses, *on_units, *on_amounts]
 
 
-def _find_better_reading(check: LineCheck, trials: _Trials) -> tuple[Alternative, Guess] | None:
-    """Return the alternative that the invoice shows most clearly to be right, and the settled guess that says so."""
-    fit, better = measure_fit(check.pairs, check.style), []
+def _find_better_reading(check: LineCheck, trials: _Trials) -> _BetterReading | None:
+    """Return the alternative that the invoice shows most clearly to be right, if there is one."""
+    current_fit, readings = measure_fit(check.pairs, check.style), []
     for guess in _open_guesses(check):
-        for alternative, other, _ in trials.alternatives(guess, check):
-            if may_adopt(guess, alternative) and (evidence := other.outweighs(fit)):
-                settled = Guess(
-                    guess.subject,
-                    f"{guess.subject}: assumed that {alternative.reading}",
-                    (),
-                    evidence,
-                    alternative.options,
-                )
-                better.append(((other.usage_gap or 0, -other.agreeing), alternative, settled))
-    return min(better, key=lambda option: option[0])[1:] if better else None
+        for trial in trials.of_guess(guess, check):
+            evidence = trial.fit.outweighs(current_fit)
+            if evidence and may_adopt(guess, trial.alternative):
+                reading = f"{guess.subject}: assumed that {trial.alternative.reading}"
+                settled = Guess(guess.subject, reading, evidence=evidence, confirm=trial.alternative.options)
+                readings.append(_BetterReading(trial, settled))
+    return min(readings, key=_BetterReading.rank, default=None)
 
 
 def _settle(guess: Guess, check: LineCheck, trials: _Trials) -> Guess:
     """Return a guess with the invoice as its evidence, or with the alternatives that the invoice does not rule out."""
-    if guess.subject in {INCREMENT, FINAL_AMOUNT}:
+    if guess.subject in NEVER_SETTLED:
         return guess
-    fit = measure_fit(check.pairs, check.style)
-    material = [
-        (alternative, fit.outweighs(other)) for alternative, other, moves in trials.alternatives(guess, check) if moves
-    ]
-    if material and all(evidence for _, evidence in material):
-        return guess._replace(evidence=material[0][1])
-    left = tuple(alternative for alternative, evidence in material if not evidence)
-    return guess._replace(alternatives=left) if left else guess
+    current_fit = measure_fit(check.pairs, check.style)
+    material = [trial for trial in trials.of_guess(guess, check) if trial.is_material]
+    if not material:
+        return guess
+    still_possible = tuple(trial.alternative for trial in material if not current_fit.outweighs(trial.fit))
+    if still_possible:
+        return guess._replace(alternatives=still_possible)
+    return guess._replace(evidence=current_fit.outweighs(material[0].fit))
 
 
 def _result(check: LineCheck, assumptions: list[Assumption]) -> InvoiceCheck:

@@ -1,7 +1,6 @@
 """Reads a whole invoice: finds the table with the calls, and relates the other tables to it.
 
-A cover sheet or an itemised list repeats amounts of the main table. Their lines are marked as restated, so that nothing
-counts twice.
+A cover sheet, an itemised list or a copy repeats amounts of the main table; ``accounting`` decides which.
 """
 
 from __future__ import annotations
@@ -17,12 +16,22 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError, InputError
 from ledger.texts import Setting, Text
+from ledgerd.file_checks.invoices.accounting import Accounts, Entry, account_for, is_itemised, names_calls
 from ledgerd.file_checks.invoices.billing_period import Period, find_dates
+from ledgerd.file_checks.invoices.blocks import Block, RowPlace, read_loose_amounts, split_blocks
 from ledgerd.file_checks.invoices.columns import join_names
 from ledgerd.file_checks.invoices.document import Document, Section
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine, InvoiceTable
-from ledgerd.file_checks.invoices.line_kinds import CALLS, OTHER, RESTATED, TOTAL, UNREADABLE, mentions_calls
-from ledgerd.file_checks.invoices.totals import InvoiceReconciliation, is_equal, mark_unnamed_totals, sums_by_kind
+from ledgerd.file_checks.invoices.line_kinds import (
+    CALLS,
+    CHARGE_KINDS,
+    OTHER,
+    TOTAL,
+    UNREADABLE,
+    is_information,
+    mentions_calls,
+)
+from ledgerd.file_checks.invoices.totals import InvoiceReconciliation, mark_unnamed_totals
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.destination_names import parse_destination_name
 from ledgerd.rating.money import format_total
@@ -38,7 +47,7 @@ PRINTED_TOTAL: Final = "invoice total"
 NAMED_MAX: Final = 5
 """Number of lines that a note names."""
 TABLES_MAX: Final = 50
-SUMMARY_LINES_MAX: Final = 20
+_IN_ADVANCE: Final = re.compile(r"in advance|im voraus|d.avance|por adelantado|vooruit", re.IGNORECASE)
 
 
 class InvoiceFile:
@@ -76,7 +85,7 @@ class InvoiceFile:
                 else InputError("the invoice contains no lines", document.name)
             )
         self.table = max(eligible, key=_rank) if len(eligible) > 1 else eligible[0]
-        self._summaries: list[tuple[int, int]] = []
+        self._choices, self._accounts = choices, Accounts([], [], None)
 
     def read_lines(self) -> list[InvoiceLine]:
         """Return all lines, in the order of the tables. Raises ConfigError if none is for calls."""
@@ -87,41 +96,47 @@ class InvoiceFile:
             raise InputError(
                 "the invoice contains no lines for outbound calls", where=self._document.name, actual=names, hint=hint
             )
-        self._summaries, lines = [], []
-        for table in self._tables:
-            lines += main if table is self.table else self._relate(table, main)
-        return lines
+        self._accounts = account_for(list(self._read_blocks(main)), self._choices)
+        return self._accounts.lines
 
-    def _relate(self, table: InvoiceTable, main: Sequence[InvoiceLine]) -> list[InvoiceLine]:
-        """Return the lines of a further table, with those marked that repeat amounts of the main table."""
-        lines = mark_unnamed_totals(table.read_lines())
-        if table.minutes is None:
-            # A letterhead has numbers too: of the account, the invoice, the bank.
-            lines = [line for line in lines if line.number in table.money_rows and line.kind != UNREADABLE]
-        sums = sums_by_kind(main) | {line.amount for line in main if line.kind == TOTAL}
-        lines = _mark_repeated(lines, main, sums)
-        usage = [line for line in lines if line.kind == CALLS or (line.kind == OTHER and line.is_doubtful)]
-        if _is_itemised(usage):
-            # The totals of an itemised list are its own, and it may leave out cheap calls.
-            return [line._replace(kind=RESTATED) if line.kind in {CALLS, TOTAL} else line for line in lines]
-        amount = sum(line.amount for line in usage)
-        if not any(is_equal(amount, total, len(usage) + len(main)) for total in sums):
-            if any(line.seconds and line.seconds != 60 for line in usage):
-                # These are further calls, such as the international ones.
-                return lines
-            usage = [line for line in usage if _names_calls(line)]
-            amount, calls = (sum(line.amount for line in some) for some in (usage, _calls(main)))
-            self._summaries += [(amount, calls)] if usage and not is_equal(amount, calls, len(main)) else []
-        kinds = {id(line): OTHER for line in _calls(lines)} | {id(line): RESTATED for line in usage}
-        return [line._replace(kind=kinds[id(line)], is_doubtful=False) if id(line) in kinds else line for line in lines]
+    def _read_blocks(self, main: Sequence[InvoiceLine]) -> Iterator[Block]:
+        """Yield every printed amount: the lines of each table, and the amounts in the text around them."""
+        sections = self._document.sections
+        rows = [(row, index) for index, section in enumerate(sections) for row in section.rows]
+        places = {(row.part, row.number): RowPlace(position, section) for position, (row, section) in enumerate(rows)}
+        tables = [self.table, *(table for table in self._tables if table is not self.table)]
+        read = set[tuple[str, int]]()
+        for number, table in enumerate(tables):
+            lines = main if table is self.table else _further_lines(table)
+            keys = [(line.part, line.number) for line in lines]
+            read.update(keys)
+            if lines:
+                yield from split_blocks(lines, [places[key] for key in keys], sections, number)
+            if tax := table.tax_column_line():
+                yield Block([tax], places[tax.part, tax.number].position, number, is_optional=True)
+        currencies = {line.currency for line in main} - {""}
+        for position, (row, _) in enumerate(rows):
+            if not row.number or (row.part, row.number) not in read:
+                for line in read_loose_amounts(row):
+                    # A total may be converted to another currency for information.
+                    if not (currencies and line.currency) or line.currency in currencies:
+                        yield Block([line], position, len(tables) + position)
 
     def text_lines(self) -> list[str]:
-        """Return the text of the invoice that may state its period and time zone."""
+        """Return the text that may state the period and time zone of the calls. Rentals have periods of their own."""
+        other_charges = {
+            (line.part, line.number)
+            for line in self._accounts.lines
+            if line.number and line.kind in CHARGE_KINDS and line.kind != CALLS and not mentions_calls(line.name)
+        }
         rows: list[Sequence[str]] = []
         for section in self._document.sections:
+            rows.append(section.names)
             rows += [
-                section.names,
-                *(row.cells if len(row.cells) > 1 else row.cells[0].split("  ") for row in section.rows),
+                row.cells if len(row.cells) > 1 else row.cells[0].split("  ")
+                for row in section.rows
+                if (row.part, row.number) not in other_charges
+                and (mentions_calls(row.text) or not _IN_ADVANCE.search(row.text))
             ]
         lines = []
         for above, cells in pairwise([(), *([cell for cell in row if cell] for row in rows if any(row))]):
@@ -159,15 +174,37 @@ class InvoiceFile:
                 )
         if unread := [str(line.number) for line in lines if line.kind == UNREADABLE]:
             yield Guess(LINE_KIND, f"{self.name}: cannot read the amount on line {', '.join(unread[:NAMED_MAX])}")
-        for line, closest in reconciliation.wrong_totals[:NAMED_MAX]:
+        for cell, number in self.table.damaged_cells()[:NAMED_MAX]:
+            if str(number) not in unread:
+                yield Guess(LINE_KIND, f'{self.name}: cannot read "{cell}" on line {number}')
+        yield from map(self._entry_guess, self._accounts.unproven[:NAMED_MAX])
+        yield from self._total_guesses(reconciliation)
+
+    def _entry_guess(self, entry: Entry) -> Guess:
+        """Return the doubt about amounts that are neither shown to repeat others, nor to be part of the total."""
+        title = f' ("{entry.title}")' if entry.title else ""
+        what = f"{self.name}: {entry.label}{title}, for {format_total(entry.amount)},"
+        include, exclude = Setting("include_lines", entry.label), Setting("exclude_lines", entry.label)
+        if entry.is_counted:
+            reading = f"{what} is counted, but no grand total shows that it is charged in addition"
+            advice = Text("if it repeats other lines, use ", exclude, ", or confirm with ", include)
+        else:
+            reading = f"{what} is not counted, but it does not equal a sum of the counted lines"
+            advice = Text("if it is charged in addition, use ", include, ", or confirm with ", exclude)
+        confirm = {"include_lines" if entry.is_counted else "exclude_lines": (entry.label,)}
+        return Guess(PRINTED_TOTAL, reading, confirm=confirm, advice=advice)
+
+    def _total_guesses(self, reconciliation: InvoiceReconciliation) -> Iterator[Guess]:
+        """Yield a doubt for each total that the counted lines do not reach."""
+        wrong = dict(reconciliation.wrong_totals[:NAMED_MAX])
+        if self._accounts.missed_total is not None:
+            wrong.setdefault(self._accounts.missed_total, reconciliation.total)
+        for line, closest in wrong.items():
             where = line.part if line.part.startswith("page") else f"line {line.number}"
             printed = f"{line.name or 'a total'} is {format_total(line.amount)}"
             yield Guess(
                 PRINTED_TOTAL, f"{self.name}, {where}: {printed}, but the lines add up to {format_total(closest)}"
             )
-        for summary, detail in self._summaries:
-            amounts = f"{format_total(summary)} for calls, but its detailed lines add up to {format_total(detail)}"
-            yield Guess(PRINTED_TOTAL, f"{self.name}: the summary shows {amounts}")
 
     def _column_guesses(self, lines: Sequence[InvoiceLine]) -> Iterator[Guess]:
         columns, names = self.table.columns, self.table.names
@@ -206,19 +243,19 @@ def _calls(lines: Sequence[InvoiceLine]) -> list[InvoiceLine]:
     return [line for line in lines if line.kind == CALLS]
 
 
-def _names_calls(line: InvoiceLine) -> bool:
-    return mentions_calls(line.name) or bool(parse_destination_name(line.name).countries)
-
-
-def _mark_repeated(lines: Sequence[InvoiceLine], main: Sequence[InvoiceLine], sums: set[int]) -> list[InvoiceLine]:
-    """Mark the lines that repeat a charge of the main table, or, in a short summary, one of its sums."""
-    charged = {(line.kind, line.amount) for line in main if line.kind != CALLS}
-
-    def is_repeated(line: InvoiceLine) -> bool:
-        is_sum = len(lines) <= SUMMARY_LINES_MAX and any(is_equal(line.amount, total, len(main)) for total in sums)
-        return line.kind != TOTAL and (is_sum or (line.kind, line.amount) in charged)
-
-    return [line._replace(kind=RESTATED) if is_repeated(line) else line for line in lines]
+def _further_lines(table: InvoiceTable) -> list[InvoiceLine]:
+    """Return the lines of a table other than the main one."""
+    lines = mark_unnamed_totals(table.read_lines())
+    if table.minutes is not None:
+        return lines
+    # A letterhead has numbers too: of the account, the invoice, the bank.
+    return [
+        line
+        for line in lines
+        if line.number in table.money_rows
+        and line.kind != UNREADABLE
+        and not is_information(line.name, has_currency=table.has_header or bool(line.currency))
+    ]
 
 
 def _rank(table: InvoiceTable) -> tuple[int, ...]:
@@ -229,7 +266,7 @@ def _rank(table: InvoiceTable) -> tuple[int, ...]:
     return (
         bool(lines),
         has_usage or bool(placed),
-        not _is_itemised(lines),
+        not is_itemised(lines),
         bool(placed),
         has_usage,
         len(table.columns.chosen),
@@ -237,16 +274,11 @@ def _rank(table: InvoiceTable) -> tuple[int, ...]:
     )
 
 
-def _is_itemised(lines: Sequence[InvoiceLine]) -> bool:
-    """Return whether each line is a single call."""
-    return bool(lines) and all(line.party and line.days and line.calls is None for line in lines)
-
-
 def _with_calls(lines: list[InvoiceLine]) -> list[InvoiceLine]:
     """Return the lines; if none is for calls, one such as ``Total outbound minutes`` or ``Call charges`` becomes so."""
     if any(line.kind == CALLS for line in lines):
         return lines
-    usage = [line for line in lines if line.kind == OTHER and line.is_doubtful and _names_calls(line)]
+    usage = [line for line in lines if line.kind == OTHER and line.is_doubtful and names_calls(line)]
     usage = usage or [line for line in lines if line.kind == TOTAL and (line.seconds or mentions_calls(line.name))][:1]
     chosen = set(map(id, usage))
     return [line._replace(kind=CALLS, is_doubtful=False) if id(line) in chosen else line for line in lines]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from datetime import date
 from decimal import ROUND_HALF_UP, Decimal
@@ -11,7 +12,7 @@ from typing import Final, NamedTuple
 
 from ledger.errors import InputError
 from ledgerd.file_checks.invoices import line_kinds
-from ledgerd.file_checks.invoices.billing_period import Period, find_dates
+from ledgerd.file_checks.invoices.billing_period import Period, excludes_last_day, find_dates
 from ledgerd.file_checks.invoices.columns import InvoiceColumns, MinutesReading
 from ledgerd.file_checks.invoices.document import Row, Section
 from ledgerd.file_checks.invoices.line_kinds import CALLS, INBOUND, OTHER, TOTAL, UNREADABLE
@@ -19,12 +20,14 @@ from ledgerd.file_checks.invoices.unused_columns import UnusedColumns
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.destination_names import MOBILE, country_of_code, parse_destination_name
 from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
-from ledgerd.tables.amounts import find_currency
+from ledgerd.tables.amounts import CURRENCY, find_currency
 from ledgerd.tables.file_reading import ColumnReading
 
 HEADING_WORDS_MAX: Final = 8
 """A longer line without figures is a sentence, and no heading."""
 _TIME_UNIT: Final = re.compile(r"min(?:s|ut\w*)?\.?|se[ck](?:s|onds?|unden)?\.?", re.IGNORECASE)
+_STRAY_LETTER: Final = re.compile(r"[-(€$£0-9.,:]*([^\W\d_])(?!\$)[-0-9.,:]*[ )€$£]*")
+_UNIT_LETTERS: Final = "hmspc"
 _INBOUND_CELLS: Final = frozenset({"in", "i"})
 _LABELS: Final = {"valid_from": "from", "valid_to": "to", "number": "telephone number"}
 
@@ -79,6 +82,7 @@ class InvoiceTable:
         width = max(len(sections[0].names), *(len(row.cells) for row in self._rows))
         names = [*sections[0].names, *[""] * width][:width]
         self.names = tuple(name or f"column {number}" for number, name in enumerate(names, 1))
+        self.has_header = bool(sections[0].names)
         self._cells = [[*row.cells, *[""] * (width - len(row.cells))] for row in self._rows]
         self.columns = InvoiceColumns(self.names, self._cells, choices.invoice_columns, where)
         self._align_totals()
@@ -141,6 +145,49 @@ class InvoiceTable:
         rows = [at for at, row in enumerate(self._rows) if (row.part, row.number) in calls]
         tax = sum(line.amount for line in lines if line.kind == line_kinds.TAX) / 10**CALL_PLACES
         return UnusedColumns(self.columns, self.minutes, rows, tax)
+
+    def tax_column_line(self) -> InvoiceLine | None:
+        """Return the sum of a column of tax as a line; None if there is no such column."""
+        items = [at for at, cells in enumerate(self._cells) if not any(map(line_kinds.is_total, cells))]
+        for column, name in enumerate(self.names):
+            if line_kinds.kind_by_words(name) != line_kinds.TAX or column in self.columns.chosen.values():
+                continue
+            figures = self.columns.numbers(column)
+            taxed = [at for at in items if figures[at] and "%" not in self._cells[at][column]]
+            if taxed:
+                row, tax = self._rows[taxed[-1]], sum((figures[at] or 0 for at in taxed), Decimal(0))
+                return InvoiceLine(
+                    number=row.number,
+                    kind=line_kinds.TAX,
+                    name=name,
+                    prefixes="",
+                    calls=None,
+                    seconds=None,
+                    rate=None,
+                    amount=_to_units(tax, CALL_PLACES),
+                    currency="",
+                    part=row.part,
+                )
+        return None
+
+    def damaged_cells(self) -> list[tuple[str, int]]:
+        """Return the figures with a stray letter, such as ``12.3O``, each with the number of its row."""
+        fields = ("amount", "rate", "calls", "talk")
+        columns = {column for field, column in self.columns.chosen.items() if field in fields}
+        columns |= {reading.column for reading in self.columns.minutes}
+        columns |= {at for at in range(len(self.names)) if any(self.columns.is_named(field, at) for field in fields)}
+        damaged = []
+        for column in sorted(columns):
+            figures = [(row, cells[column]) for row, cells in zip(self._rows, self._cells, strict=True)]
+            figures = [(row, cell) for row, cell in figures if re.search("[0-9]", cell) or len(cell) == 1]
+            # A letter that other figures have too is a unit.
+            letters = Counter(letter for _, cell in figures for letter in set(cell))
+            for row, cell in figures:
+                match = _STRAY_LETTER.fullmatch(CURRENCY.sub("", cell).strip())
+                is_unit = match and (letters[match[1]] > 1 or (len(figures) == 1 and cell[-1] in _UNIT_LETTERS))
+                if match and not is_unit and sum(map(bool, row.cells)) > 1:
+                    damaged.append((cell, row.number))
+        return damaged
 
     def describe_columns(self) -> tuple[ColumnReading, ...]:
         """Return which columns were read."""
@@ -370,7 +417,8 @@ class InvoiceTable:
                 )
                 continue
             first, last = row[0].readings[order].days[0], row[-1].readings[order].days[1]
-            is_exclusive = last > first and last.day == first.day == 1 and not row[-1].is_month
+            is_whole_months = last > first and last.day == first.day == 1 and not row[-1].is_month
+            is_exclusive = is_whole_months or excludes_last_day(first, last, row[-1].time)
             days.append((first, date.fromordinal(last.toordinal() - is_exclusive)) if first <= last else None)
         is_one_date = len({span for span in days if span}) == 1 and all(span[0] == span[1] for span in days if span)
         # The same day in all lines is the date of the invoice, unless the calls are all of that day.

@@ -14,6 +14,7 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, rate_calls
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.invoices.call_sums import CallGroup, day_sql, sum_calls
+from ledgerd.file_checks.invoices.columns import join_names
 from ledgerd.file_checks.invoices.document import Document
 from ledgerd.file_checks.invoices.explanation import (
     InvoiceStyle,
@@ -22,6 +23,7 @@ from ledgerd.file_checks.invoices.explanation import (
     Reason,
     explain_lines,
     find_style,
+    is_consistent,
     round_amount,
     round_reasons,
     usage_lines,
@@ -32,6 +34,7 @@ from ledgerd.file_checks.invoices.line_groups import LineGroup, group_lines
 from ledgerd.file_checks.invoices.line_kinds import CALLS, CHARGE_KINDS, OTHER_CURRENCY
 from ledgerd.file_checks.invoices.period_choice import OTHER_PERIOD_HINT, HourSums, choose_period, span_of
 from ledgerd.file_checks.invoices.totals import reconcile
+from ledgerd.file_checks.invoices.traffic import traffic_guesses
 from ledgerd.file_checks.verdict.assumptions import Totals
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.destination_names import parse_destination_name
@@ -40,6 +43,7 @@ from ledgerd.runtime.count_format import format_count
 from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.table_file import Files
 
+LINE_ARITHMETIC: Final = "line arithmetic"
 LISTED_PRICES_MAX: Final = 100
 """Number of prices of a destination that are compared with the invoice's price."""
 NAMES_MAX: Final = 3
@@ -69,6 +73,8 @@ class InvoiceFiles(NamedTuple):
     ours: Files
     decks: Files
     theirs: Files | None
+    countries: tuple[str, ...] = ()
+    """The calling codes of the countries that the invoice names."""
 
 
 class CheckedLines(NamedTuple):
@@ -113,9 +119,9 @@ class LineCheck:
         """Read the files. Raises ConfigError that names the file, column or line."""
         self.choices = choices
         self.files: PricedFiles = (
-            Comparison(inputs.ours, inputs.theirs, inputs.decks, choices, has_details=True)
+            Comparison(inputs.ours, inputs.theirs, inputs.decks, choices, has_details=True, countries=inputs.countries)
             if inputs.theirs
-            else rate_calls(inputs.ours, inputs.decks, choices)
+            else rate_calls(inputs.ours, inputs.decks, choices, countries=inputs.countries)
         )
         self._base = "theirs" if inputs.theirs else "ours"
         try:
@@ -133,7 +139,9 @@ class LineCheck:
         hours = list(map(HourSums._make, rows))
         self.invoice = InvoiceFile(document, self.choices, span_of(hours))
         lines = self._read_lines(document.name)
-        period, self.zone, self._period_guesses = choose_period(self.invoice.text_lines(), lines, hours, self.choices)
+        period, self.zone, self._period_guesses = choose_period(
+            self.invoice.text_lines(), lines, hours, self.choices, currency=self.currency
+        )
         self.period = period and period.days
         if period is not None:
             files.restrict_to_period(*period.bounds_ms(self.zone))
@@ -238,7 +246,38 @@ class LineCheck:
             *self._period_guesses,
             *self.invoice.guesses(self.invoice_lines, self.reconciliation),
             *self._unplaced_line_guesses(),
+            *self._inconsistent_line_guesses(),
+            *traffic_guesses(self._groups, self.choices.include_lines, period=self.period, days=self.days),
         ]
+
+    def _inconsistent_line_guesses(self) -> list[Guess]:
+        """Return a doubt about lines whose amount is not minutes times rate, even with the deck's fees."""
+        if "amount" in self.choices.invoice_columns:
+            return []
+        numbers = [
+            str(line.number)
+            for group in self._groups
+            if (lines := [line for line in group.lines if not is_consistent(line, self.style)])
+            and (not group.calls or any(why.kind == "sum" for why in self._explain_group(group, self._listed).reasons))
+            for line in lines
+        ]
+        if not numbers:
+            return []
+        table, columns = self.invoice.table, self.invoice.table.columns
+        amount = (
+            join_names(columns.amount_terms())
+            if len(columns.amount_terms()) > 1
+            else table.names[columns.chosen["amount"]]
+        )
+        where = f"line{'s' * (len(numbers) > 1)} {shorten_list(numbers, ', ')}"
+        advice = Text(
+            "if a column is misread, use ",
+            Setting("invoice_columns"),
+            "; if the supplier miscalculated, confirm with ",
+            Setting("invoice_columns", amount, key="amount"),
+        )
+        reading = f"{self.invoice.name}, {where}: the amount does not equal the minutes times the rate"
+        return [Guess(LINE_ARITHMETIC, reading, confirm={"invoice_columns": {"amount": amount}}, advice=advice)]
 
     def _unplaced_line_guesses(self) -> list[Guess]:
         """Return a doubt about lines that name neither a country nor a destination of the deck, and have no calls."""

@@ -33,6 +33,17 @@ _TOTAL: Final = re.compile(
     r"^(?:new|closing) balance|^(?:new|current) charges|^montant (?:ht|ttc)|^(?:amount|bedrag) (?:in|ex)cl",
     re.IGNORECASE,
 )
+_GRAND_TOTAL: Final = _words(
+    r"grand|invoice|overall|due|payable|to pay|rechnungsbetrag|gesamtbetrag|endbetrag|zahlbetrag|zu zahlen|à payer|"
+    r"a pagar|te betalen|ttc"
+)
+_SUBTOTAL: Final = re.compile(r"\b(?:sub|sous|zwischen|previous|last|past|overdue)", re.IGNORECASE)
+_CARRIED_OVER: Final = _words(r"forward|übertrag|reporter|page")
+_INFORMATION: Final = _words(
+    r"limit|\w*[ck]apital\w*|average|avg|asr|acd|exchange|threshold|remaining|available|saved|version|"
+    r"(?:rate|price|cost) per|per min\w*"
+)
+_QUANTITY: Final = _words(r"minut\w+|mins?|seconds|hours|duration|dauer|durée|duración|time|rate|no|nr|number")
 _KINDS: Final = (
     (
         BALANCE,
@@ -90,6 +101,26 @@ _FREEPHONE: Final = _words(r"toll[ -]?free|free ?(?:phone|call)|0?80[08]|uifn|it
 def is_total(name: str) -> bool:
     """Return whether a line's name says that it adds up other lines."""
     return bool(_TOTAL.search(name))
+
+
+def is_grand_total(name: str) -> bool:
+    """Return whether the name of a total says that it is that of the whole invoice."""
+    return bool(_GRAND_TOTAL.search(name)) and not is_subtotal(name)
+
+
+def is_subtotal(name: str) -> bool:
+    """Return whether the name of a total says that it covers only some of the lines."""
+    return bool(_SUBTOTAL.search(name) or is_carried_over(name) or mentions_calls(name))
+
+
+def is_carried_over(name: str) -> bool:
+    """Return whether a total is that of a table that continues on another page."""
+    return bool(_CARRIED_OVER.search(name))
+
+
+def is_information(name: str, *, has_currency: bool) -> bool:
+    """Return whether a figure outside the tables is no charge, but e.g. a credit limit or a number of minutes."""
+    return bool(_INFORMATION.search(name) or (not has_currency and _QUANTITY.search(name)))
 
 
 def kind_by_words(text: str) -> str:

@@ -22,7 +22,15 @@ from ledgerd.tables.guesses import Alternative, Guess
 PERIOD: Final = "period"
 INVOICE_ZONE: Final = "time zone of the invoice"
 """The subjects of the guesses."""
-OFFSETS_H: Final = range(-12, 15)
+OFFSETS_H: Final = range(-10, 14)
+COMMON_OFFSETS_H: Final = (1, 2, -5, -4, 3, -6, -8, 8)
+USUAL_OFFSETS_H: Final = {
+    "GBP": (1,), "AUD": (10, 11, 8), "NZD": (12, 13), "JPY": (9,), "INR": (5, 6), "BRL": (-3,), "AED": (4,),
+    **dict.fromkeys(("EUR", "CHF", "SEK", "NOK", "DKK", "PLN", "CZK", "HUF", "ZAR", "TRY"), (1, 2, 3)),
+}  # fmt: skip
+"""The time zones in which suppliers bill, by currency; COMMON_OFFSETS_H for any other."""
+BETTER_FIT_FACTOR: Final = 2
+"""An unusual time zone is suggested only if our calls are then this many times closer to the invoice."""
 ALTERNATIVES_MAX: Final = 3
 CLEAR_RANK: Final = 2
 """A period of a lower rank may be about something else than the calls."""
@@ -56,7 +64,12 @@ def span_of(hours: Sequence[HourSums]) -> Period:
 
 
 def choose_period(
-    texts: Sequence[str], lines: Sequence[InvoiceLine], hours: Sequence[HourSums], choices: Choices
+    texts: Sequence[str],
+    lines: Sequence[InvoiceLine],
+    hours: Sequence[HourSums],
+    choices: Choices,
+    *,
+    currency: str = "",
 ) -> PeriodChoice:
     """Return the period of an invoice with this text and these lines for calls. hours: our calls, in order."""
     stated_zone = find_zone(texts)
@@ -71,7 +84,7 @@ def choose_period(
         hint = OTHER_PERIOD_HINT
         raise InputError("no calls in the invoice period", expected=period, actual=span_of(hours), hint=hint)
     if period is not None and not given_zone and not stated_zone:
-        guesses += _guess_zone(period, lines, hours)
+        guesses += _guess_zone(period, lines, hours, currency)
     return PeriodChoice(period, zone, guesses)
 
 
@@ -133,8 +146,8 @@ def _busiest_months(hours: Sequence[HourSums]) -> list[Period]:
     return [Period.from_option(month) for month, calls in busiest if calls > busiest[0][1] / 4]
 
 
-def _guess_zone(period: Period, lines: Sequence[InvoiceLine], hours: Sequence[HourSums]) -> list[Guess]:
-    """Return a guess if another time zone would bring calls into the period, or fits the days of the lines better."""
+def _guess_zone(period: Period, lines: Sequence[InvoiceLine], hours: Sequence[HourSums], currency: str) -> list[Guess]:
+    """Return a guess if another time zone fits the invoice far better, or a usual one brings calls into the period."""
     times = [hour.hour_ms for hour in hours]
     running = [[0, *accumulate(hour[field] for hour in hours)] for field in (1, 2, 3)]
     invoiced = _sum_by_days(period, lines)
@@ -155,10 +168,11 @@ def _guess_zone(period: Period, lines: Sequence[InvoiceLine], hours: Sequence[Ho
     )
     by_distance = sorted(OFFSETS_H, key=abs)
     moving = [offset for offset in by_distance if is_near and sums(period, offset) != sums(period, 0)]
-    offsets = [min(by_distance, key=gap)] if len(invoiced) > 1 else []
-    if moving:
-        offsets.append(min(moving, key=gap))
-        offsets.append(max(moving, key=lambda offset: abs(sums(period, offset)[2] - sums(period, 0)[2])))
+    usual = [offset for offset in USUAL_OFFSETS_H.get(currency, COMMON_OFFSETS_H) if offset in moving]
+    best = min(by_distance if len(invoiced) > 1 else moving or [0], key=gap)
+    is_evident = any(BETTER_FIT_FACTOR * own < in_utc for own, in_utc in zip(gap(best), gap(0), strict=True))
+    offsets = [*([best] if is_evident else []), *sorted(usual, key=gap)[:1]]
+    offsets += sorted(usual, key=lambda offset: abs(sums(period, offset)[2] - sums(period, 0)[2]))[-1:]
     alternatives = tuple(
         # The sign in these names is the opposite of the usual one.
         Alternative(f"they are in UTC{offset:+}", {"invoice_timezone": f"Etc/GMT{-offset:+}"})

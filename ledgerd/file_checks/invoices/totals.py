@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import accumulate, combinations
 from math import isqrt
 from typing import Final, NamedTuple
@@ -50,11 +50,8 @@ def is_equal(amount: int, total: int, lines: int) -> bool:
     return abs(amount - total) <= CENT * min(lines / 2, 1 + isqrt(lines))
 
 
-def sums_by_kind(lines: Sequence[InvoiceLine]) -> set[int]:
+def sums_of_kinds(amounts: Mapping[str, int]) -> set[int]:
     """Return the sums that a total of the whole invoice may have: with or without tax, other charges and payments."""
-    amounts = Counter[str]()
-    for line in lines:
-        amounts[line.kind] += line.amount
     present = [amounts[kind] for kind in CHARGE_KINDS if kind in amounts]
     return {sum(chosen) for size in range(1, len(present) + 1) for chosen in combinations(present, size)}
 
@@ -74,7 +71,10 @@ def _find_wrong_totals(lines: Sequence[InvoiceLine]) -> list[tuple[InvoiceLine, 
     """Return the totals that equal neither the lines above or below them, nor the whole invoice."""
     running = [0, *accumulate(line.amount if line.kind in CHARGE_KINDS else 0 for line in lines)]
     positions = [index for index, line in enumerate(lines) if line.kind == TOTAL]
-    whole, exact, wrong = sums_by_kind(lines), set(running), []
+    amounts = Counter[str]()
+    for line in lines:
+        amounts[line.kind] += line.amount
+    whole, exact, wrong = sums_of_kinds(amounts), set(running), []
     # A list of charges may have further lines of other kinds above it.
     first_call = next((index for index, line in enumerate(lines) if line.kind == CALLS), 0)
     for order, index in enumerate(positions):

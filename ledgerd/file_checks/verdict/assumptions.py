@@ -38,7 +38,7 @@ class Totals(NamedTuple):
 
 
 class Assumption(NamedTuple):
-    """A guess, with the alternative that would move the result most."""
+    """A guess, with its likeliest material alternative, or else the one that would move the result most."""
 
     guess: Guess
     is_provisional: bool = False
@@ -78,6 +78,15 @@ class Assumption(NamedTuple):
         }
 
 
+class _Move(NamedTuple):
+    """By what share an alternative moves one of the totals."""
+
+    share: Fraction
+    label: str
+    alternative: Alternative
+    totals: Totals
+
+
 def price_guesses(
     guesses: Iterable[Guess], choices: Choices, totals: Totals, evaluate: Callable[[Choices], Totals]
 ) -> list[Assumption]:
@@ -96,7 +105,7 @@ def price_guesses(
 def _price_guess(guess: Guess, choices: Choices, totals: Totals, evaluate: Callable[[Choices], Totals]) -> Assumption:
     if guess.evidence or not guess.alternatives:
         return Assumption(guess, is_provisional=not guess.evidence)
-    moves: list[tuple[Fraction, str, Alternative, Totals]] = []
+    moves: list[_Move] = []
     for alternative in guess.alternatives:
         report_progress(f"Pricing an alternative reading: {guess.subject}")
         try:
@@ -106,10 +115,13 @@ def _price_guess(guess: Guess, choices: Choices, totals: Totals, evaluate: Calla
             continue
         for label, amount in totals.amounts.items():
             share = Fraction(abs(other.amounts.get(label, 0) - amount), max(abs(amount), 1))
-            moves.append((share, label, alternative, other))
+            moves.append(_Move(share, label, alternative, other))
     if not moves:
         return Assumption(guess._replace(evidence="the files cannot be read in any other way"))
-    share, label, alternative, other = max(moves, key=lambda move: move[0])
+    # Alternatives are in the order of their likelihood, so the first that matters is the one to name.
+    likeliest = next((move.alternative for move in moves if move.share > MATERIAL_SHARE), None)
+    candidates = (move for move in moves if likeliest is None or move.alternative is likeliest)
+    share, label, alternative, other = max(candidates, key=lambda move: move.share)
     return Assumption(
         guess,
         is_provisional=share > MATERIAL_SHARE,

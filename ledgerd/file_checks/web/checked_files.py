@@ -12,6 +12,8 @@ from typing import Final, NamedTuple
 from zoneinfo import ZoneInfo
 
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
+from ledgerd.file_checks.calls.comparison import Comparison
+from ledgerd.file_checks.calls.doubts import TRAFFIC, are_unrelated
 from ledgerd.file_checks.calls.report import PAGE_ROWS, ComparisonReport
 from ledgerd.file_checks.invoices.explanation import Reason, round_amount, round_reasons
 from ledgerd.file_checks.invoices.invoice_check import InvoiceCheck, check_invoice
@@ -111,6 +113,12 @@ class CheckedFiles:
     def open_subjects(self) -> list[str]:
         """Return the subjects of the assumptions that make the result provisional."""
         return list(dict.fromkeys(each.guess.subject for each in self.assumptions if each.is_provisional))
+
+    @property
+    def is_same_traffic(self) -> bool:
+        """Return whether the files describe the same calls, without which there is nothing to put to the supplier."""
+        comparison = self.files if isinstance(self.files, Comparison) else None
+        return TRAFFIC not in self.open_subjects and not (comparison and are_unrelated(comparison))
 
     @property
     def their_label(self) -> str:

@@ -15,6 +15,7 @@ from zipfile import ZIP_DEFLATED, ZipFile
 
 import xlsxwriter
 
+from ledger.errors import ConfigError
 from ledgerd.file_checks.web.call_list import write_calls_csv
 from ledgerd.file_checks.web.checked_files import CheckedFiles, Usage
 from ledgerd.file_checks.web.findings import to_decimal, totals_by_day
@@ -27,6 +28,11 @@ _USAGE_NAMES: Final = ("calls", "minutes", "amount")
 
 def write_package(checked: CheckedFiles, details: WritePackage, path: Path) -> None:
     """Write the dispute package. Raises ConfigError."""
+    if not checked.is_same_traffic:
+        raise ConfigError(
+            "no letter can be written, because the files may not describe the same calls",
+            hint="Resolve the open questions, and check the files again",
+        )
     differing = [index for index, line in enumerate(checked.lines) if line.differs]
     with ZipFile(path, "w", ZIP_DEFLATED) as package:
         # With the byte order mark, Excel reads the file as UTF-8.
