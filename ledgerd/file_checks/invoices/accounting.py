@@ -8,7 +8,7 @@ without a further amount, that is done. What neither a sum nor the grand total a
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, combinations
 from typing import Final, NamedTuple
@@ -61,6 +61,8 @@ class Accounts(NamedTuple):
     unproven: list[Entry]
     missed_total: InvoiceLine | None
     """The grand total, if the counted lines do not reach it."""
+    table_totals: Collection[InvoiceLine] = ()
+    """The totals that equal the lines of their own table."""
 
 
 def account_for(blocks: Sequence[Block], choices: Choices) -> Accounts:
@@ -77,6 +79,7 @@ def account_for(blocks: Sequence[Block], choices: Choices) -> Accounts:
         lines=list(_mark_lines(blocks, ledger)),
         unproven=[entry for entry in ledger.entries if not entry.is_proven],
         missed_total=grand_totals[0] if grand_totals and not is_reached else None,
+        table_totals={line for block in blocks for line in _own_totals(block)},
     )
 
 
@@ -125,6 +128,10 @@ class _Ledger:
 
     def _repeats(self, lines: Sequence[InvoiceLine]) -> bool:
         """Return whether lines add up to a known sum, or to one counted line of their kind."""
+        if tax := _sum(line for line in lines if line.kind == TAX):
+            rest = [line for line in lines if line.kind != TAX]
+            taxes = {self._by_kind[TAX], *(line.amount for line in self._counted if line.kind == TAX)}
+            return tax in taxes and (not rest or self._repeats(rest))
         amount, is_for_calls = _sum(lines), any(map(_may_be_calls, lines))
         return self.is_known_sum(amount, len(lines)) or any(
             is_equal(amount, line.amount, len(lines))
@@ -150,8 +157,10 @@ class _Ledger:
         for block in others:
             calls = _calls(block.lines)
             if _has_usage(calls) or _names_countries(calls):
-                is_regrouped = len(calls) > 1 and is_equal(_sum(calls), self._by_kind[CALLS], len(calls))
-                is_regrouped = is_regrouped and _has_same_usage(calls, _calls(self._counted))
+                # A single destination may equal the others by chance.
+                is_regrouped = len(calls) > 1 or not _names_countries(calls)
+                is_regrouped &= is_equal(_sum(calls), self._by_kind[CALLS], len(calls) + len(self._counted))
+                is_regrouped &= _has_same_usage(calls, _calls(self._counted))
                 self._enter(self._entry([block], is_counted=not is_regrouped))
             else:
                 self._enter_charges(block)
@@ -205,9 +214,14 @@ class _Ledger:
     def _enter_each(self, lines: Sequence[InvoiceLine]) -> None:
         """Enter lines one by one. They may repeat other tables, but not each other."""
         entries = []
+        exact = {line.amount for line in lines} & (sums_of_kinds(self._by_kind) | self._subtotals)
         for line in lines:
             label = self._line_labels[id(line)]
-            if self._repeats([line]):
+            # A sum that one line states exactly does not account for another line that is merely close to it.
+            is_taken = line.amount not in exact and any(
+                is_equal(line.amount, amount, len(self._counted) + 1) for amount in exact
+            )
+            if not is_taken and self._repeats([line]):
                 entries.append(Entry([line], label, line.label, is_counted=False))
             elif _may_be_calls(line) and names_calls(line):
                 entries.append(Entry([line], label, line.label, is_counted=False, is_proven=not line.amount))
@@ -288,12 +302,13 @@ def _mark_lines(blocks: Sequence[Block], ledger: _Ledger) -> Iterator[InvoiceLin
         is_counted = {entries[id(line)].is_counted for line in _charges(block.lines)}
         if block.is_optional and True not in is_counted:
             continue
-        own_totals = set() if is_counted == {True} else set(map(id, _own_totals(block)))
+        own_totals = set(map(id, _own_totals(block)))
         is_summary = block.table != 0 and not _has_usage(block.lines)
         for line in block.lines:
             if line.kind == TOTAL:
                 is_whole = any(is_equal(line.amount, total, len(counted)) for total in whole_sums)
-                is_repeated = id(line) in own_totals or (is_summary and ledger.is_known_sum(line.amount))
+                is_own = id(line) in own_totals
+                is_repeated = False in is_counted if is_own else is_summary and ledger.is_known_sum(line.amount)
                 is_final = is_whole or line_kinds.is_grand_total(line.name)
                 yield line._replace(kind=RESTATED) if is_repeated and not is_final else line
             elif id(line) in entries and not entries[id(line)].is_counted:

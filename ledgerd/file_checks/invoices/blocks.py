@@ -60,15 +60,19 @@ def split_blocks(
     for index in range(1, len(lines)):
         above, section, section_above = lines[index - 1], places[index].section, places[index - 1].section
         follows_total = above.kind == TOTAL and not line_kinds.is_carried_over(above.name)
-        if follows_total or section != section_above or places[index].position > places[index - 1].position + 1:
+        follows_text = places[index].position > places[index - 1].position + 1
+        is_new_page = "page" in above.part and above.part != lines[index].part
+        if follows_total or follows_text or section != section_above:
             breaks.add(index)
         if section != section_above:
             title = sections[section].title
-            is_new_page = "page" in above.part and above.part != lines[index].part
             has_new_title = bool(title) and title not in titles and not is_new_page
             if follows_total or has_new_title or section > section_above + 1:
                 starts.add(index)
             titles.add(title)
+        elif follows_text and (follows_total or is_new_page) and _is_summary_line(lines[index]):
+            # A cover has no header, so its lines seem to continue the table before it.
+            starts.add(index)
     copies = dict(_find_copies(lines, breaks))
     starts = {start for start in starts if not any(first < start < end for first, end in copies.items())}
     bounds = sorted({*starts, *copies, *copies.values(), len(lines)})
@@ -105,6 +109,11 @@ def _find_copies(lines: Sequence[InvoiceLine], breaks: set[int]) -> Iterator[tup
                 original[_line_key(line)] += 1
                 calls += line.kind == CALLS
         start = end
+
+
+def _is_summary_line(line: InvoiceLine) -> bool:
+    has_figures = line.seconds or line.calls or line.party or line.prefixes
+    return not has_figures and line.kind != TOTAL and line_kinds.mentions_calls(line.name)
 
 
 def _is_charged(line: InvoiceLine) -> bool:
@@ -144,4 +153,5 @@ def read_loose_amounts(row: Row) -> Iterator[InvoiceLine]:
                 amount=int(amount.scaleb(CALL_PLACES)),
                 currency=currency,
                 part=row.part,
+                is_doubtful=kind == OTHER and line_kinds.mentions_calls(label) and not line_kinds.kind_by_words(label),
             )

@@ -19,6 +19,7 @@ from ledger.texts import Setting, Text
 from ledgerd.file_checks.invoices.accounting import Accounts, Entry, account_for, is_itemised, names_calls
 from ledgerd.file_checks.invoices.billing_period import Period, find_dates
 from ledgerd.file_checks.invoices.blocks import Block, RowPlace, read_loose_amounts, split_blocks
+from ledgerd.file_checks.invoices.column_names import INVOICE_COLUMNS
 from ledgerd.file_checks.invoices.columns import join_names
 from ledgerd.file_checks.invoices.document import Document, Section
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine, InvoiceTable
@@ -35,6 +36,7 @@ from ledgerd.file_checks.invoices.totals import InvoiceReconciliation, mark_unna
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.destination_names import parse_destination_name
 from ledgerd.rating.money import format_total
+from ledgerd.tables.column_names import guess_columns
 from ledgerd.tables.file_reading import FileReading
 from ledgerd.tables.guesses import Alternative, Guess
 
@@ -67,6 +69,7 @@ class InvoiceFile:
         if len(by_header) > TABLES_MAX:
             raise InputError("too many different tables", document.name, f"at most {TABLES_MAX}", len(by_header))
         self._tables: list[InvoiceTable] = []
+        self._unread: list[Section] = []
         eligible, errors = list[InvoiceTable](), list[tuple[int, ConfigError]]()
         for sections in by_header.values():
             # The columns that the user named are those of the main table.
@@ -78,6 +81,8 @@ class InvoiceFile:
                     continue
                 eligible += self._tables[-1:] if attempt is choices else []
                 break
+            else:
+                self._unread += filter(_has_amounts, sections)
         if not eligible:
             raise (
                 max(errors, key=lambda pair: pair[0])[1]
@@ -174,9 +179,12 @@ class InvoiceFile:
                 )
         if unread := [str(line.number) for line in lines if line.kind == UNREADABLE]:
             yield Guess(LINE_KIND, f"{self.name}: cannot read the amount on line {', '.join(unread[:NAMED_MAX])}")
-        for cell, number in self.table.damaged_cells()[:NAMED_MAX]:
+        for cell, number in [cell for table in self._tables for cell in table.damaged_cells()][:NAMED_MAX]:
             if str(number) not in unread:
                 yield Guess(LINE_KIND, f'{self.name}: cannot read "{cell}" on line {number}')
+        for section in self._unread[:NAMED_MAX]:
+            names = ", ".join(filter(None, section.names))
+            yield Guess(LINE_KIND, f"{self.name}: cannot read the amounts in the table with the columns {names}")
         yield from map(self._entry_guess, self._accounts.unproven[:NAMED_MAX])
         yield from self._total_guesses(reconciliation)
 
@@ -196,10 +204,12 @@ class InvoiceFile:
 
     def _total_guesses(self, reconciliation: InvoiceReconciliation) -> Iterator[Guess]:
         """Yield a doubt for each total that the counted lines do not reach."""
-        wrong = dict(reconciliation.wrong_totals[:NAMED_MAX])
+        wrong = {
+            line: closest for line, closest in reconciliation.wrong_totals if line not in self._accounts.table_totals
+        }
         if self._accounts.missed_total is not None:
             wrong.setdefault(self._accounts.missed_total, reconciliation.total)
-        for line, closest in wrong.items():
+        for line, closest in list(wrong.items())[:NAMED_MAX]:
             where = line.part if line.part.startswith("page") else f"line {line.number}"
             printed = f"{line.name or 'a total'} is {format_total(line.amount)}"
             yield Guess(
@@ -241,6 +251,13 @@ class InvoiceFile:
 
 def _calls(lines: Sequence[InvoiceLine]) -> list[InvoiceLine]:
     return [line for line in lines if line.kind == CALLS]
+
+
+def _has_amounts(section: Section) -> bool:
+    """Return whether a column that is named like an amount has figures with decimals."""
+    columns = guess_columns(section.names, INVOICE_COLUMNS).get("amount", ())
+    cells = (cell for row in section.rows for column, cell in enumerate(row.cells) if column in columns)
+    return any(re.search("[0-9][.,][0-9]", cell) and not find_dates(cell) for cell in cells)
 
 
 def _further_lines(table: InvoiceTable) -> list[InvoiceLine]:

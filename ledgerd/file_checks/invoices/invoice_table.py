@@ -185,7 +185,9 @@ class InvoiceTable:
             for row, cell in figures:
                 match = _STRAY_LETTER.fullmatch(CURRENCY.sub("", cell).strip())
                 is_unit = match and (letters[match[1]] > 1 or (len(figures) == 1 and cell[-1] in _UNIT_LETTERS))
-                if match and not is_unit and sum(map(bool, row.cells)) > 1:
+                # Without a header, this may be the number of an invoice or an account.
+                is_figure = sum(map(bool, row.cells)) > 1 and (self.has_header or bool(re.search("[.,:]", cell)))
+                if match and is_figure and not is_unit:
                     damaged.append((cell, row.number))
         return damaged
 
@@ -264,7 +266,7 @@ class InvoiceTable:
             name, country = self._line_name(index, country)
             # Figures without an amount show a line that could not be read, unless they are free or a total.
             has_figures = bool(re.search("[0-9]|^#", cell)) or (
-                bool(seconds[index]) and not cell and not line_kinds.is_total(name)
+                bool(seconds[index]) and not (cell or line_kinds.is_total(name) or _is_labelled_amount(row))
             )
             if amount is None and (not has_figures or find_dates(cell)):
                 yield row, None
@@ -423,6 +425,12 @@ class InvoiceTable:
         is_one_date = len({span for span in days if span}) == 1 and all(span[0] == span[1] for span in days if span)
         # The same day in all lines is the date of the invoice, unless the calls are all of that day.
         return [None] * len(days) if is_one_date and (self._calls.end - self._calls.start).days > 3 else days
+
+
+def _is_labelled_amount(row: Row) -> bool:
+    """Return whether a row is only a label and a sum of money, which belongs to no column of the table above it."""
+    filled = [cell for cell in row.cells if cell]
+    return len(filled) == 2 and bool(find_currency(filled[-1]))
 
 
 def _is_country(text: str) -> bool:

@@ -73,7 +73,7 @@ _KINDS: Final = (
         OTHER,
         _words(
             r"rentals?|rent|subscriptions?|monthly(?! (?:calls?|usage|traffic))|recurring|"
-            r"mrc|nrc|licen[cs]es?|dids?|ddis?|channels?(?! island)|"
+            r"^(?:fixed|standing) (?:charges?|fees?|costs?)|mrc|nrc|licen[cs]es?|dids?|ddis?|channels?(?! island)|"
             r"phone numbers?|number (?:fee|charge)s?|porting|recordings?|transcriptions?|lookups?|cnam|e911|support|"
             r"installation|maintenance|storage|seats?|late fee|interest|shortfall|commitment|pcs|per month|hosted|"
             r"platform|\w*miete|grund(?:gebühr|preis)|monatlich\w*|abonnement|mensuel\w*|cuota|alquiler|mensual|"
@@ -83,7 +83,8 @@ _KINDS: Final = (
 )
 _CALL_WORDS: Final = _words(
     r"calls?|voice|minutes?|mins?|traffic|termination|outbound|outgoing|usage|telephony|destinations?|national|"
-    r"international|local|mobile|fixed|landlines?|zone|\w*verbindung\w*|\w*gespräch\w*|anrufe|minuten|appels?|"
+    r"international|local|mobile|fixed(?! (?:charge|fee|cost))|landlines?|zone|"
+    r"\w*verbindung\w*|\w*gespräch\w*|anrufe|minuten|appels?|"
     r"communications|llamadas|tráfico|chiamate|traffico|gesprekken|chamadas|połączenia|звонки"
 )
 _CREDIT: Final = _words(

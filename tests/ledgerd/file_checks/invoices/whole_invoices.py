@@ -170,7 +170,7 @@ def write_pdf(invoice, path):
         if table.title == "Copy" or pdf.will_page_break(30):
             pdf.add_page()
         pdf.ln(6)
-        pdf.cell(h=8, text=table.title, new_x="LMARGIN", new_y="NEXT")
+        pdf.cell(h=8, text=table.title or " ", new_x="LMARGIN", new_y="NEXT")
         if table.is_text or not table.rows:
             pdf.multi_cell(0, 6, "\n".join(map(": ".join, table.rows)), new_x="LMARGIN")
             continue
@@ -180,6 +180,17 @@ def write_pdf(invoice, path):
             pass
     pdf.output(path)
     return path
+
+
+def write_files(invoice, path):
+    """Write the invoice, our calls and the deck, and return them."""
+    calls = [[f"2026-11-{call.day:02} 12:00:00Z", call.number, call.seconds] for call in invoice.calls]
+    rates = [[prefix, name, rate, "1/1"] for prefix, _, name, _, rate in (*DESTINATIONS, PREMIUM)]
+    return (
+        write_invoice(invoice, path),
+        write_csv(path.with_name("ours.csv"), [["answer", "called", "billsec"], *calls], ","),
+        write_csv(path.with_name("deck.csv"), [["Prefix", "Destination", "Rate", "Increment"], *rates], ","),
+    )
 
 
 def read(invoice, path):
