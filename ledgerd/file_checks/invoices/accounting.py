@@ -355,7 +355,7 @@ def _has_usage(lines: Sequence[InvoiceLine]) -> bool:
 
 
 def _has_same_usage(first: Sequence[InvoiceLine], second: Sequence[InvoiceLine]) -> bool:
-    seconds, other = (sum(line.seconds or 0 for line in lines) for lines in (first, second))
+    seconds, other = (sum(float(line.seconds or 0) for line in lines) for lines in (first, second))
     return abs(seconds - other) <= len(first) + len(second)
 
 

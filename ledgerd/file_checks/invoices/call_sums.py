@@ -118,7 +118,7 @@ def sum_calls(files: PricedFiles, lines: Sequence[InvoiceLine], zone: tzinfo, wh
     prefix_lengths = _load_prefixes(files, sorted({line.prefixes for line in lines} - {""}), where)
     party = _party_sql(files, lines)
     day_zone = zone if any(line.days for line in lines) else None
-    groups = []
+    groups: list[CallGroup] = []
     for side in files.sides:
         _create_invoiced_view(files, side, prefix_lengths=prefix_lengths, party=party, day_zone=day_zone)
         groups += _sum_groups(files, side)

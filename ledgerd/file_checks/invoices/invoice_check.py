@@ -18,6 +18,7 @@ import msgspec
 from ledger.errors import ConfigError, InputError
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.comparison import Comparison
+from ledgerd.file_checks.calls.doubts import TRAFFIC
 from ledgerd.file_checks.invoices.call_sums import create_line_calls
 from ledgerd.file_checks.invoices.document import read_document
 from ledgerd.file_checks.invoices.evidence import (
@@ -265,7 +266,8 @@ def _open_guesses(check: LineCheck) -> list[Guess]:
     ]
     on_units = list(unit_guesses(fit, guesses, is_unit_given=bool(check.choices.rate_unit)))
     on_amounts = [] if "amount" in check.choices.invoice_columns else list(amount_guesses(fit))
-    return [*guesses, *on_units, *on_amounts]
+    # Any of the other doubts may be the cause of traffic that does not correspond, so that one comes last.
+    return sorted([*guesses, *on_units, *on_amounts], key=lambda guess: guess.subject == TRAFFIC)
 
 
 def _find_better_reading(check: LineCheck, trials: _Trials) -> _BetterReading | None:

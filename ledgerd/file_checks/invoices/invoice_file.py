@@ -49,6 +49,11 @@ PRINTED_TOTAL: Final = "invoice total"
 NAMED_MAX: Final = 5
 """Number of lines that a note names."""
 TABLES_MAX: Final = 50
+_WRONG_TOTAL_ADVICE: Final = Text(
+    "if the amounts are in another column, use ",
+    Setting("invoice_columns", key="amount"),
+    "; otherwise ask the supplier to account for the difference",
+)
 _IN_ADVANCE: Final = re.compile(r"in advance|im voraus|d.avance|por adelantado|vooruit", re.IGNORECASE)
 
 
@@ -212,9 +217,8 @@ class InvoiceFile:
         for line, closest in list(wrong.items())[:NAMED_MAX]:
             where = line.part if line.part.startswith("page") else f"line {line.number}"
             printed = f"{line.name or 'a total'} is {format_total(line.amount)}"
-            yield Guess(
-                PRINTED_TOTAL, f"{self.name}, {where}: {printed}, but the lines add up to {format_total(closest)}"
-            )
+            reading = f"{self.name}, {where}: {printed}, but the lines add up to {format_total(closest)}"
+            yield Guess(PRINTED_TOTAL, reading, advice=_WRONG_TOTAL_ADVICE)
 
     def _column_guesses(self, lines: Sequence[InvoiceLine]) -> Iterator[Guess]:
         columns, names = self.table.columns, self.table.names

@@ -155,7 +155,7 @@ class InvoiceTable:
             figures = self.columns.numbers(column)
             taxed = [at for at in items if figures[at] and "%" not in self._cells[at][column]]
             if taxed:
-                row, tax = self._rows[taxed[-1]], sum((figures[at] or 0 for at in taxed), Decimal(0))
+                row, tax = self._rows[taxed[-1]], sum((figures[at] or Decimal(0) for at in taxed), Decimal(0))
                 return InvoiceLine(
                     number=row.number,
                     kind=line_kinds.TAX,

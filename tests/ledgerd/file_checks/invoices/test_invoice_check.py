@@ -159,7 +159,7 @@ def test_taxes_totals_and_credits(folder: Path) -> None:
         assert sum(line.amount for line in check.lines) == 71_000
         assert [(line.name, line.amount) for line in check.others] == [("Port rental", 250_000), ("VAT", 64_200)]
         # 38.52 would be right.
-        assert [note for note in notes_of(check) if "add up" in note] == [
+        assert [note.partition(": if")[0] for note in notes_of(check) if "add up" in note] == [
             "invoice.csv, line 9: Total is 39.52, but the lines add up to 38.52"
         ]
 
@@ -172,7 +172,7 @@ def test_a_total_that_is_far_too_low_is_compared_with_the_sum_of_the_lines(folde
         ["Total", 30, "9.00"],
     ]
     with check_of(folder, write(folder / "invoice.csv", rows)) as check:
-        assert [note for note in notes_of(check) if "add up" in note] == [
+        assert [note.partition(": if")[0] for note in notes_of(check) if "add up" in note] == [
             "invoice.csv, line 4: Total is 9.00, but the lines add up to 54.00"
         ]
 

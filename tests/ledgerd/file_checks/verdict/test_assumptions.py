@@ -33,8 +33,8 @@ def test_more_than_half_a_percent_is_provisional(amounts, is_provisional):
     assert price(*amounts).is_provisional == is_provisional
 
 
-def test_the_note_names_the_most_expensive_alternative_and_its_option():
-    assumption = price(1_010_000, None, 500_000)
+def test_the_note_names_the_first_alternative_that_matters_and_its_option():
+    assumption = price(1_001_000, None, 500_000, 100_000)
     assert (
         str(assumption.sentence()) == "a guess. If it is 2, our amount is 50.00 EUR instead of 100.00: use --country 2"
     )
