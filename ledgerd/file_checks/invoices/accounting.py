@@ -160,7 +160,7 @@ class _Ledger:
                 # A single destination may equal the others by chance.
                 is_regrouped = len(calls) > 1 or not _names_countries(calls)
                 is_regrouped &= is_equal(_sum(calls), self._by_kind[CALLS], len(calls) + len(self._counted))
-                is_regrouped &= _has_same_usage(calls, _calls(self._counted))
+                is_regrouped = is_regrouped and _has_same_usage(calls, _calls(self._counted))
                 self._enter(self._entry([block], is_counted=not is_regrouped))
             else:
                 self._enter_charges(block)
@@ -198,13 +198,13 @@ class _Ledger:
     def _enter_charges(self, block: Block) -> None:
         """Enter a table without durations: a summary, or charges such as rentals."""
         entry = self._entry([block])
-        for_calls = [line for line in entry.lines if _may_be_calls(line) and names_calls(line)]
+        for_calls = [line for line in entry.lines if _is_named_as_calls(line)]
         if self._repeats(entry.lines):
             entry.is_counted = False
             self._enter(entry)
         elif len(for_calls) > 1 and self._repeats(for_calls):
             self._enter(Entry(for_calls, entry.label, entry.title, is_counted=False))
-            self._enter_each([line for line in entry.lines if line not in for_calls])
+            self._enter_each([line for line in entry.lines if not _is_named_as_calls(line)])
         elif len(entry.lines) <= SUMMARY_LINES_MAX:
             self._enter_each(entry.lines)
         else:
@@ -223,7 +223,7 @@ class _Ledger:
             )
             if not is_taken and self._repeats([line]):
                 entries.append(Entry([line], label, line.label, is_counted=False))
-            elif _may_be_calls(line) and names_calls(line):
+            elif _is_named_as_calls(line):
                 entries.append(Entry([line], label, line.label, is_counted=False, is_proven=not line.amount))
             else:
                 entries.append(Entry([line], label, line.label))
@@ -348,6 +348,10 @@ def _may_be_calls(line: InvoiceLine) -> bool:
     return line.kind == CALLS or (line.kind == OTHER and line.is_doubtful)
 
 
+def _is_named_as_calls(line: InvoiceLine) -> bool:
+    return _may_be_calls(line) and names_calls(line)
+
+
 def _has_usage(lines: Sequence[InvoiceLine]) -> bool:
     """Return whether lines have durations, counts or called numbers. A quantity of 1 reads as 60 seconds."""
     calls = _calls(lines)
@@ -366,7 +370,7 @@ def _names_countries(lines: Sequence[InvoiceLine]) -> bool:
 def _detail(blocks: Sequence[Block]) -> tuple[bool, bool, bool, bool, int]:
     """Return a key that is greatest for the table that should be counted, of several that have the same charges."""
     lines = [line for block in blocks for line in _charges(block.lines)]
-    is_summary = any(_may_be_calls(line) and names_calls(line) for line in lines)
+    is_summary = any(_is_named_as_calls(line) for line in lines)
     has_figures = any(line.seconds or line.rate or line.calls for line in lines)
     return _has_usage(lines), not is_itemised(_calls(lines)), not is_summary, has_figures, len(lines)
 
