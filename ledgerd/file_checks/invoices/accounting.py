@@ -16,7 +16,17 @@ from typing import Final, NamedTuple
 from ledgerd.file_checks.invoices import line_kinds
 from ledgerd.file_checks.invoices.blocks import Block
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
-from ledgerd.file_checks.invoices.line_kinds import BALANCE, CALLS, CHARGE_KINDS, OTHER, RESTATED, TAX, TOTAL
+from ledgerd.file_checks.invoices.line_kinds import (
+    BALANCE,
+    CALLS,
+    CHARGE_KINDS,
+    INBOUND,
+    MESSAGES,
+    OTHER,
+    RESTATED,
+    TAX,
+    TOTAL,
+)
 from ledgerd.file_checks.invoices.totals import is_equal, sums_of_kinds
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.destination_names import parse_destination_name
@@ -91,6 +101,7 @@ class _Ledger:
         self._counted: list[InvoiceLine] = []
         self._by_kind = Counter[str]()
         self._subtotals: set[int] = set()
+        self._call_sums: set[int] = set()
         printed = [block for block in blocks if not block.is_optional and _charges(block.lines)]
         self._labels = {id(block): f"table {number}" for number, block in enumerate(printed, 1)}
         self._line_labels = {
@@ -120,6 +131,7 @@ class _Ledger:
             self._subtotals |= {entry.amount, _sum(_calls(entry.lines))}
             for line in entry.lines:
                 self._by_kind[line.kind] += line.amount
+            self._call_sums |= {self._by_kind[CALLS], _sum(_calls(entry.lines))} - {0}
 
     def is_known_sum(self, amount: int, lines: int = 1) -> bool:
         """Return whether an amount, which is the sum of some lines, equals a table or whole kinds of counted lines."""
@@ -132,8 +144,16 @@ class _Ledger:
             rest = [line for line in lines if line.kind != TAX]
             taxes = {self._by_kind[TAX], *(line.amount for line in self._counted if line.kind == TAX)}
             return tax in taxes and (not rest or self._repeats(rest))
+        return self.is_known_sum(_sum(lines), len(lines)) or self._repeats_line(lines)
+
+    def _repeats_calls(self, lines: Sequence[InvoiceLine]) -> bool:
+        """Return whether lines add up to counted calls, with or without inbound calls and messages."""
+        usage = sums_of_kinds({kind: self._by_kind[kind] for kind in (CALLS, INBOUND, MESSAGES)}) - {0}
+        return any(is_equal(_sum(lines), total, len(lines) + len(self._counted)) for total in self._call_sums | usage)
+
+    def _repeats_line(self, lines: Sequence[InvoiceLine]) -> bool:
         amount, is_for_calls = _sum(lines), any(map(_may_be_calls, lines))
-        return self.is_known_sum(amount, len(lines)) or any(
+        return any(
             is_equal(amount, line.amount, len(lines))
             and (_may_be_calls(line) and self._has_room(lines) if is_for_calls else line.kind != CALLS)
             for line in self._counted
@@ -199,10 +219,10 @@ class _Ledger:
         """Enter a table without durations: a summary, or charges such as rentals."""
         entry = self._entry([block])
         for_calls = [line for line in entry.lines if _is_named_as_calls(line)]
-        if self._repeats(entry.lines):
+        if len(for_calls) < len(entry.lines) and self._repeats(entry.lines):
             entry.is_counted = False
             self._enter(entry)
-        elif len(for_calls) > 1 and self._repeats(for_calls):
+        elif len(for_calls) > 1 and (self._repeats_calls(for_calls) or self._repeats_line(for_calls)):
             self._enter(Entry(for_calls, entry.label, entry.title, is_counted=False))
             self._enter_each([line for line in entry.lines if not _is_named_as_calls(line)])
         elif len(entry.lines) <= SUMMARY_LINES_MAX:
@@ -221,7 +241,11 @@ class _Ledger:
             is_taken = line.amount not in exact and any(
                 is_equal(line.amount, amount, len(self._counted) + 1) for amount in exact
             )
-            if not is_taken and self._repeats([line]):
+            if line.amount in exact or not _is_named_as_calls(line):
+                is_repeated = self._repeats([line])
+            else:
+                is_repeated = self._repeats_calls([line]) or self._repeats_line([line])
+            if is_repeated and not is_taken:
                 entries.append(Entry([line], label, line.label, is_counted=False))
             elif _is_named_as_calls(line):
                 entries.append(Entry([line], label, line.label, is_counted=False, is_proven=not line.amount))
