@@ -241,7 +241,7 @@ class _Ledger:
             is_taken = line.amount not in exact and any(
                 is_equal(line.amount, amount, len(self._counted) + 1) for amount in exact
             )
-            if line.amount in exact or not _is_named_as_calls(line):
+            if line.amount in exact - {self._by_kind[TAX]} or not _is_named_as_calls(line):
                 is_repeated = self._repeats([line])
             else:
                 is_repeated = self._repeats_calls([line]) or self._repeats_line([line])
