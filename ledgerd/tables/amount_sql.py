@@ -12,6 +12,7 @@ from ledgerd.tables.amount_grammar import (
     amount_pattern,
     number_pattern,
 )
+from ledgerd.tables.cell_lookup import quote_sql
 
 AMOUNT_TYPE: Final = "DECIMAL(18, 8)"
 
@@ -24,24 +25,22 @@ def amount_sql(cell: str, *, separator: str = "", letters: str = "") -> str:
         separator: the column's decimal separator. If empty, each cell has its own, and ``1,234`` is a fraction.
         letters: see ``find_unit_letters``.
     """
-    parts = f"regexp_extract({cell}, {_literal(amount_pattern(letters))}, ['before', 'number', 'after'])"
+    parts = f"regexp_extract({cell}, {quote_sql(amount_pattern(letters))}, ['before', 'number', 'after'])"
     plain = f"[0-9]+([{separator or '.,'}][0-9]+)?"
-    digits = f"regexp_replace(part.number, {_literal(GROUP_BLANK)}, '', 'g')"
+    digits = f"regexp_replace(part.number, {quote_sql(GROUP_BLANK)}, '', 'g')"
     # Each form of the number, with the SQL that writes it with a decimal point and nothing else.
     forms = {plain: "replace(part.number, ',', '.')"}
     if separator != ",":
         forms[number_pattern(".")] = f"replace({digits}, ',', '')"
     if separator != ".":
         forms[number_pattern(",")] = f"replace(replace({digits}, '.', ''), ',', '.')"
-    cases = " ".join(f"WHEN regexp_full_match(part.number, {_literal(form)}) THEN {sql}" for form, sql in forms.items())
+    cases = " ".join(
+        f"WHEN regexp_full_match(part.number, {quote_sql(form)}) THEN {sql}" for form, sql in forms.items()
+    )
     sign = f"""CASE WHEN contains(part.before || part.after, '%') THEN NULL
-        WHEN regexp_matches(part.before, {_literal(NEGATIVE_BEFORE)})
-            OR regexp_matches(part.after, {_literal(NEGATIVE_AFTER)}) THEN '-' ELSE '' END"""
+        WHEN regexp_matches(part.before, {quote_sql(NEGATIVE_BEFORE)})
+            OR regexp_matches(part.after, {quote_sql(NEGATIVE_AFTER)}) THEN '-' ELSE '' END"""
     # Most cells are plain numbers, which are much faster to read.
     return f"""try_cast(CASE WHEN regexp_full_match({cell}, '-?{plain}') THEN replace({cell}, ',', '.')
-        WHEN NOT regexp_matches({cell}, {_literal(ABBREVIATION_POINT)})
+        WHEN NOT regexp_matches({cell}, {quote_sql(ABBREVIATION_POINT)})
             THEN list_transform([{parts}], lambda part: {sign} || CASE {cases} END)[1] END AS {AMOUNT_TYPE})"""
-
-
-def _literal(pattern: str) -> str:
-    return "'" + pattern.replace("'", "''") + "'"

@@ -39,4 +39,4 @@ class FileReading(NamedTuple):
             else f"{used.label} {used.format}"
             for used in self.columns
         )
-        return "; ".join([f"{self.file}: {', '.join(columns)}", *self.remarks])
+        return f"{self.file}: {'; '.join(filter(None, [', '.join(columns), *self.remarks]))}"

@@ -47,6 +47,7 @@ from ledgerd.client.receipt import check_receipt
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.invoices.billing_period import Period, find_periods
 from ledgerd.file_checks.invoices.document import read_document
+from ledgerd.file_checks.invoices.electronic.documents import ElectronicInvoiceFile, read_electronic_documents
 from ledgerd.file_checks.invoices.invoice_file import InvoiceFile
 from ledgerd.file_checks.invoices.totals import reconcile
 from ledgerd.file_checks.verdict.choices import Choices
@@ -62,6 +63,7 @@ from tests.ledgerd.agent.spool.kit import DOCUMENTS, START
 from tests.ledgerd.audit.transparency_log.kit import CHECKPOINT, EXAMPLE
 from tests.ledgerd.closing import test_verification as closing_archives
 from tests.ledgerd.file_checks.calls.file_forms import FORMS, PLAIN
+from tests.ledgerd.file_checks.invoices.electronic.documents import cii, ubl
 from tests.ledgerd.vault.kit import WHOLE_CDR
 from tests.p2p.message_vectors import IDS as BLOCK_IDS
 from tests.p2p.message_vectors import example_block
@@ -303,6 +305,17 @@ Total,,,,1032.80
 """
 
 
+def check_electronic_invoice(data: bytes) -> None:
+    """Read an electronic invoice. If its totals add up, so do its lines."""
+    with folder_with("invoice.xml", data) as folder:
+        documents = read_electronic_documents(folder / "invoice.xml")
+    if documents is not None:
+        invoice = ElectronicInvoiceFile(documents, Choices())
+        *charges, total = invoice.read_lines()
+        if not any(documents.invoices[0].wrong_totals()):
+            assert abs(sum(line.amount for line in charges) - total.amount) <= len(charges)
+
+
 def check_invoice_lines(data: bytes) -> None:
     """Read the lines and the period of a supplier's invoice, and account for each line."""
     with folder_with("invoice.csv", data) as folder:
@@ -341,6 +354,7 @@ TARGETS: Final = (
     Target("receipt", lambda: [one["file"].encode() for one in RECEIPTS["receipts"][:3]], check_receipts),
     Target("genesis", lambda: [text.encode() for text in RECEIPTS["genesis"].values()], check_genesis),
     Target("invoice", lambda: [INVOICE], check_invoice_lines, (ConfigError,)),
+    Target("electronic-invoice", lambda: [ubl().encode(), cii().encode()], check_electronic_invoice, (ConfigError,)),
     Target("award", lambda: [encode_award(AWARD)], check_award, (ConfigError,)),
     Target("signed-note", lambda: [EXAMPLE.encode(), CHECKPOINT.encode()], check_note, (EncodingError,)),
     Target(

@@ -23,7 +23,7 @@ from ledgerd.cli.settle.file_options import (
 @expand_option_classes
 def invoice(
     *,
-    invoice: Annotated[list[Path], typer.Option(help="The supplier's invoice: PDF, CSV or Excel.")],
+    invoice: Annotated[list[Path], typer.Option(help="The supplier's invoice: PDF, XML (UBL or CII), CSV or Excel.")],
     ours: Annotated[
         list[Path], typer.Option(help="Our calls in the invoice period (CSV or Excel). Multiple files are combined.")
     ],

@@ -41,6 +41,7 @@ from ledgerd.rating.decks.price_conditions import CURRENCY_TIME_ZONES, HOURS, Pr
 from ledgerd.rating.decks.price_list import PriceList, load_price_list
 from ledgerd.rating.decks.sql_rating import price_calls
 from ledgerd.runtime.count_format import format_count
+from ledgerd.tables.cell_lookup import quote_sql
 from ledgerd.tables.column_names import column_hint
 from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
@@ -124,7 +125,7 @@ class PricedFiles:
     def _load_and_price(self, files: Mapping[str, Files], price_list: Files | None) -> None:
         choices = self.choices
         self.db.execute(f"""SET memory_limit = '{choices.memory_mib or _default_memory_mib()}MiB'; SET TimeZone = 'UTC';
-            SET threads = {os.cpu_count() or 1}; SET temp_directory = '{self._folder}/spill'""")
+            SET threads = {os.cpu_count() or 1}; SET temp_directory = {quote_sql(str(self._folder / "spill"))}""")
         report_progress("Detecting the columns")
         opened = {}
         for name, paths in files.items():

@@ -14,7 +14,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE
 from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
-from ledgerd.tables.amounts import detect_decimal_separator, find_currency, read_amount
+from ledgerd.tables.amount_grammar import find_unit_letters
+from ledgerd.tables.amount_sql import amount_sql
+from ledgerd.tables.amounts import detect_decimal_separator, find_currency, read_amounts
 from ledgerd.tables.guesses import Alternative, Guess
 
 if TYPE_CHECKING:
@@ -89,15 +91,15 @@ class SupplierCharges:
     def _use_charges(self, column: Column) -> None:
         self._file.columns["charge"], self._file.roles.candidates["charge"] = column, self._candidates
         separator = detect_decimal_separator(column.filled)
-        amounts = [amount for cell in column.filled if (amount := read_amount(cell, separator)) is not None]
+        amounts = [amount for amount in read_amounts(column.filled, separator) if amount is not None]
         self._places = max(-int(amount.as_tuple().exponent) for amount in amounts)
         stated = (cell for other in self._file.roles.named("currency") for cell in other.filled[:1])
         self.currency = next(filter(None, map(find_currency, (column.name, *stated))), "")
         # Some suppliers write what they debit as negative.
         sign = -1 if sum(amounts) < 0 else 1
-        digits = f"replace(regexp_replace({column.sql}, '[^-0-9{separator}]', '', 'g'), ',', '.')"
-        plain = f"try_cast({column.sql} AS DECIMAL(18, 8))" if separator == "." else "NULL"
-        value = f"coalesce({plain}, try_cast({digits} AS DECIMAL(18, 8)))::DECIMAL(28, 8)"
+        value = (
+            f"{amount_sql(column.sql, separator=separator, letters=find_unit_letters(column.filled))}::DECIMAL(28, 8)"
+        )
         self.columns["charge"] = f"CAST({value} * {sign * 10**RATE_PLACES} AS BIGINT)"
 
     def check(self) -> None:
@@ -186,7 +188,7 @@ def _find_charge_columns(file: CallFile) -> list[Column]:
 
 def _amounts(column: Column) -> list[float | None]:
     separator = detect_decimal_separator(column.filled)
-    return [None if (amount := read_amount(cell, separator)) is None else abs(float(amount)) for cell in column.cells]
+    return [None if amount is None else abs(float(amount)) for amount in read_amounts(column.cells, separator)]
 
 
 def _has_amounts(column: Column) -> bool:

@@ -22,7 +22,7 @@ from ledgerd.file_checks.invoices.line_kinds import is_total, mentions_calls
 from ledgerd.rating.decks.deck_columns import NO_COLUMN
 from ledgerd.rating.decks.destination_names import country_codes_of
 from ledgerd.rating.decks.price_list_reader import detect_rate_unit
-from ledgerd.tables.amounts import CURRENCY, CURRENCY_SIGNS, detect_decimal_separator, read_amount
+from ledgerd.tables.amounts import CURRENCY, CURRENCY_SIGNS, detect_decimal_separator, read_amount, read_amounts
 from ledgerd.tables.column_names import find_columns, normalize_column_name, split_column_name
 from ledgerd.tables.durations import parse_duration_ms
 
@@ -161,7 +161,7 @@ class InvoiceColumns:
             ]
             figures = [cell for cell in figures if not find_dates(cell)]
             separator = detect_decimal_separator(figures) if figures else separator
-        return [read_amount(cell, separator) for cell in cells]
+        return read_amounts(cells, separator)
 
     def _values(self, column: int) -> list[Decimal]:
         return [value for at in self._sample if (value := self.numbers(column)[at]) is not None]

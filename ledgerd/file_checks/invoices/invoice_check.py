@@ -20,7 +20,7 @@ from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.calls.doubts import TRAFFIC
 from ledgerd.file_checks.invoices.call_sums import create_line_calls
-from ledgerd.file_checks.invoices.document import read_document
+from ledgerd.file_checks.invoices.contents import read_invoice
 from ledgerd.file_checks.invoices.evidence import (
     Fit,
     amount_guesses,
@@ -208,7 +208,7 @@ def check_invoice(
     """Check an invoice, and return the result, which the caller closes.
 
     Args:
-        invoice: CSV, spreadsheets or PDF.
+        invoice: CSV, spreadsheets, PDF or XML.
         ours: our calls.
         decks: the supplier's rate deck, and its amendments.
         choices: how to read the files.
@@ -219,7 +219,7 @@ def check_invoice(
     """
     choices = choices.checked()
     report_progress("Reading the invoice")
-    document = read_document(invoice)
+    document = read_invoice(invoice, choices.memory_mib)
     inputs = InvoiceFiles(document, ours=ours, decks=decks, theirs=theirs, countries=invoiced_countries(document))
     try:
         check = LineCheck(inputs, choices)
@@ -243,7 +243,7 @@ def check_invoice(
 def _refuse_swapped_files(invoice: Files, inputs: InvoiceFiles, choices: Choices) -> None:
     """Raise InputError if files that cannot be checked can be once the invoice and the deck change places."""
     try:
-        swapped = inputs._replace(invoice=read_document(inputs.decks), decks=invoice, theirs=None)
+        swapped = inputs._replace(invoice=read_invoice(inputs.decks, choices.memory_mib), decks=invoice, theirs=None)
         with listen_to_progress(None), LineCheck(swapped, choices) as check:
             has_usage = any(line.seconds or line.calls for line in check.invoice_lines)
     except ConfigError:

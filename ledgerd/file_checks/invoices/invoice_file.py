@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from decimal import Decimal
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
@@ -100,12 +101,7 @@ class InvoiceFile:
     def read_lines(self) -> list[InvoiceLine]:
         """Return all lines, in the order of the tables. Raises ConfigError if none is for calls."""
         main = _with_calls(mark_unnamed_totals(self.table.read_lines()))
-        if not any(line.kind == CALLS for line in main):
-            hint = Text("If a line is a call charge, include it with ", Setting("include_lines", "TEXT"))
-            names = ", ".join(line.label for line in main[:NAMED_MAX])
-            raise InputError(
-                "the invoice contains no lines for outbound calls", where=self._document.name, actual=names, hint=hint
-            )
+        require_calls(main, self._document.name)
         self._accounts = account_for(list(self._read_blocks(main)), self._choices)
         return self._accounts.lines
 
@@ -169,19 +165,7 @@ class InvoiceFile:
     def guesses(self, lines: Sequence[InvoiceLine], reconciliation: InvoiceReconciliation) -> Iterator[Guess]:
         """Yield what is in doubt about the invoice's columns, lines and totals."""
         yield from self._column_guesses(lines)
-        for kind, reading, other, options in (
-            (CALLS, "is treated as a call charge", "it is not a call charge", ("exclude_lines", "include_lines")),
-            (OTHER, "is not treated as a call charge", "it is a call charge", ("include_lines", "exclude_lines")),
-        ):
-            if labels := tuple(dict.fromkeys(line.label for line in lines if line.is_doubtful and line.kind == kind)):
-                alternative = Alternative(other, {options[0]: labels[:NAMED_MAX]})
-                named = ", ".join(f'"{label}"' for label in labels[:NAMED_MAX])
-                yield Guess(
-                    LINE_KIND,
-                    f"{self.name}: {named} {reading}",
-                    (alternative,),
-                    confirm={options[1]: labels[:NAMED_MAX]},
-                )
+        yield from line_kind_guesses(lines, self.name)
         if unread := [str(line.number) for line in lines if line.kind == UNREADABLE]:
             yield Guess(LINE_KIND, f"{self.name}: cannot read the amount on line {', '.join(unread[:NAMED_MAX])}")
         for cell, number in [cell for table in self._tables for cell in table.damaged_cells()][:NAMED_MAX]:
@@ -248,9 +232,44 @@ class InvoiceFile:
             )
 
     @property
+    def places(self) -> int:
+        """Return the number of decimals of the amounts."""
+        return self.table.places
+
+    @property
+    def step_s(self) -> Decimal:
+        """Return the precision of the durations; 0 if there are none."""
+        return Decimal(self.table.minutes.step_s if self.table.minutes else 0)
+
+    @property
     def is_pdf(self) -> bool:
         """Return whether the lines were reconstructed from the layout of a PDF."""
         return self._document.is_pdf
+
+
+def require_calls(lines: Sequence[InvoiceLine], where: str) -> None:
+    """Raise InputError if no line is for calls."""
+    if not any(line.kind == CALLS for line in lines):
+        hint = Text("If a line is a call charge, include it with ", Setting("include_lines", "TEXT"))
+        names = ", ".join(line.label for line in lines[:NAMED_MAX])
+        raise InputError("the invoice contains no lines for outbound calls", where=where, actual=names, hint=hint)
+
+
+def line_kind_guesses(lines: Sequence[InvoiceLine], name: str) -> Iterator[Guess]:
+    """Yield the doubts about whether lines are for calls. name: of the invoice's file."""
+    for kind, reading, other, options in (
+        (CALLS, "is treated as a call charge", "it is not a call charge", ("exclude_lines", "include_lines")),
+        (OTHER, "is not treated as a call charge", "it is a call charge", ("include_lines", "exclude_lines")),
+    ):
+        if labels := tuple(dict.fromkeys(line.label for line in lines if line.is_doubtful and line.kind == kind)):
+            alternative = Alternative(other, {options[0]: labels[:NAMED_MAX]})
+            named = ", ".join(f'"{label}"' for label in labels[:NAMED_MAX])
+            yield Guess(
+                LINE_KIND,
+                f"{name}: {named} {reading}",
+                (alternative,),
+                confirm={options[1]: labels[:NAMED_MAX]},
+            )
 
 
 def _calls(lines: Sequence[InvoiceLine]) -> list[InvoiceLine]:

@@ -16,6 +16,7 @@ from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.invoices.call_sums import CallGroup, day_sql, sum_calls
 from ledgerd.file_checks.invoices.columns import join_names
 from ledgerd.file_checks.invoices.document import Document
+from ledgerd.file_checks.invoices.electronic.documents import ElectronicDocuments, ElectronicInvoiceFile
 from ledgerd.file_checks.invoices.explanation import (
     InvoiceStyle,
     LineSums,
@@ -29,7 +30,7 @@ from ledgerd.file_checks.invoices.explanation import (
     usage_lines,
 )
 from ledgerd.file_checks.invoices.invoice_file import NAMED_MAX, UNKNOWN_LINE, InvoiceFile
-from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
+from ledgerd.file_checks.invoices.invoice_table import InvoiceLine, InvoiceTable
 from ledgerd.file_checks.invoices.line_groups import LineGroup, group_lines
 from ledgerd.file_checks.invoices.line_kinds import CALLS, CHARGE_KINDS, OTHER_CURRENCY
 from ledgerd.file_checks.invoices.period_choice import OTHER_PERIOD_HINT, HourSums, choose_period, span_of
@@ -69,7 +70,7 @@ CALL_REASONS: Final = {
 class InvoiceFiles(NamedTuple):
     """The inputs of a check."""
 
-    invoice: Document
+    invoice: Document | ElectronicDocuments
     ours: Files
     decks: Files
     theirs: Files | None
@@ -130,14 +131,20 @@ class LineCheck:
             self.files.close()
             raise
 
-    def _pair_lines(self, document: Document) -> None:
+    def _pair_lines(self, document: Document | ElectronicDocuments) -> None:
         files, our_file = self.files, self.files.sides["ours"].sheet.name
         rows = files.db.execute(f"""SELECT answer_ms // {HOUR_MS} * {HOUR_MS}, count(*), sum(coalesce(billed, seconds)),
             coalesce(sum(price), 0) FROM ours_price JOIN ours USING (row) GROUP BY 1 ORDER BY 1""").fetchall()
         if not rows:
             raise InputError("the file contains no answered outbound calls", where=our_file)
         hours = list(map(HourSums._make, rows))
-        self.invoice = InvoiceFile(document, self.choices, span_of(hours))
+        self.invoice = (
+            InvoiceFile(document, self.choices, span_of(hours))
+            if isinstance(document, Document)
+            else ElectronicInvoiceFile(document, self.choices)
+        )
+        # Only the columns of a table can be misread.
+        self._table = self.invoice.table if isinstance(self.invoice, InvoiceFile) else None
         lines = self._read_lines(document.name)
         period, self.zone, self._period_guesses = choose_period(
             self.invoice.text_lines(), lines, hours, self.choices, currency=self.currency
@@ -152,12 +159,11 @@ class LineCheck:
             raise InputError("no calls in the invoice period", our_file, period, span_of(hours), hint)
         calls, self._listed = sum_calls(files, lines, self.zone, document.name), self._read_listed_prices()
         self._groups = group_lines(lines, calls, filter(None, self._listed))
-        if self._drop_unlikely_counts() | self._choose_minutes(calls):
+        if self._table and self._drop_unlikely_counts(self._table) | self._choose_minutes(self._table, calls):
             self._groups = group_lines(self._read_lines(document.name), calls, filter(None, self._listed))
         self.pairs = [(LineSums.from_lines(usage_lines(group.lines)), group.sums(self._base)) for group in self._groups]
-        table = self.invoice.table
-        step_s = Fraction(table.minutes.step_s if table.minutes else 0)
-        self.style: InvoiceStyle = find_style([pair for pair in self.pairs if pair[0].lines], step_s, table.places)
+        invoiced_pairs = [(billed, ours) for billed, ours in self.pairs if billed.lines]
+        self.style: InvoiceStyle = find_style(invoiced_pairs, Fraction(self.invoice.step_s), self.invoice.places)
         self.reconciliation = reconcile(self.invoice_lines)
         self.amount = round_amount(sum(line.amount for line in self.invoice_lines if line.kind == CALLS), TOTAL_PLACES)
         self.amount_ours = round_amount(sum(call.sums.price for call in calls if call.side == "ours"), TOTAL_PLACES)
@@ -165,7 +171,7 @@ class LineCheck:
     def _read_lines(self, where: str) -> list[InvoiceLine]:
         """Read all lines, choose the currency, and return the lines that are compared. Raises InputError."""
         lines, wanted = self.invoice.read_lines(), self.files.price_list.currency
-        if wanted in _DOLLARS and not any("US" in name for name in self.invoice.table.names):
+        if wanted in _DOLLARS and self._table and not any("US" in name for name in self._table.names):
             lines = [line._replace(currency=wanted) if line.currency == "USD" else line for line in lines]
         named = sorted({line.currency for line in lines if line.kind == CALLS and line.currency})
         named = named or sorted({line.currency for line in lines if line.currency})[:1]
@@ -190,9 +196,8 @@ class LineCheck:
         ]
         return [line for line in self.invoice_lines if line.kind == CALLS]
 
-    def _choose_minutes(self, calls: Sequence[CallGroup]) -> bool:
+    def _choose_minutes(self, table: InvoiceTable, calls: Sequence[CallGroup]) -> bool:
         """Choose the reading of the invoice's durations that agrees with the calls; return whether it changed."""
-        table = self.invoice.table
         readings, first = table.columns.minutes, table.minutes
         if first is None or (len(readings) == 1 and first.is_certain):
             return False
@@ -216,9 +221,9 @@ class LineCheck:
             table.minutes = table.columns.find_rounded_up(chosen, readings, share) or chosen
         return table.minutes is not first
 
-    def _drop_unlikely_counts(self) -> bool:
+    def _drop_unlikely_counts(self, table: InvoiceTable) -> bool:
         """Drop an unnamed column of calls if its figures are nowhere near our calls; return whether that happened."""
-        columns = self.invoice.table.columns
+        columns = table.columns
         if "calls" not in columns.chosen or columns.is_named("calls", columns.chosen["calls"]):
             return False
         paired = [group for group in self._groups if group.lines and group.calls]
@@ -252,7 +257,8 @@ class LineCheck:
 
     def _inconsistent_line_guesses(self) -> list[Guess]:
         """Return a doubt about lines whose amount is not minutes times rate, even with the deck's fees."""
-        if "amount" in self.choices.invoice_columns:
+        # In an electronic invoice, nothing can be misread: the line's difference is the supplier's.
+        if self._table is None or "amount" in self.choices.invoice_columns:
             return []
         numbers = [
             str(line.number)
@@ -263,20 +269,16 @@ class LineCheck:
         ]
         if not numbers:
             return []
-        table, columns = self.invoice.table, self.invoice.table.columns
-        amount = (
-            join_names(columns.amount_terms())
-            if len(columns.amount_terms()) > 1
-            else table.names[columns.chosen["amount"]]
-        )
         where = f"line{'s' * (len(numbers) > 1)} {shorten_list(numbers, ', ')}"
+        reading = f"{self.invoice.name}, {where}: the amount does not equal the minutes times the rate"
+        terms = self._table.columns.amount_terms()
+        amount = join_names(terms) if len(terms) > 1 else self._table.names[self._table.columns.chosen["amount"]]
         advice = Text(
             "if a column is misread, use ",
             Setting("invoice_columns"),
             "; if the supplier miscalculated, confirm with ",
             Setting("invoice_columns", amount, key="amount"),
         )
-        reading = f"{self.invoice.name}, {where}: the amount does not equal the minutes times the rate"
         return [Guess(LINE_ARITHMETIC, reading, confirm={"invoice_columns": {"amount": amount}}, advice=advice)]
 
     def _unplaced_line_guesses(self) -> list[Guess]:

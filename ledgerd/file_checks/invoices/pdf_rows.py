@@ -131,7 +131,9 @@ def _read_lines(file: Path) -> list[_Line]:
                     )
                 lines += text
                 page.close()
-    except (PSException, PdfminerException, MalformedPDFException, LookupError, TypeError, ValueError):
+    except (PSException, PdfminerException, MalformedPDFException, LookupError, TypeError, ValueError) as error:
+        if isinstance(error.__context__, MemoryError):  # pdfplumber wraps every error
+            raise error.__context__ from None
         raise InputError("the PDF is damaged or password-protected", where=str(file), hint=hint) from None
     if not lines or any("(cid:" in phrase.text for line in lines if line.is_data for phrase in line.phrases[1:]):
         raise InputError("the PDF contains no readable text", where=str(file), hint=hint)

@@ -12,6 +12,7 @@ from ledger.texts import Setting, Text
 from ledgerd.file_checks.calls.doubts import TRAFFIC
 from ledgerd.file_checks.invoices.call_sums import CallSums
 from ledgerd.file_checks.invoices.document import Document
+from ledgerd.file_checks.invoices.electronic.documents import ElectronicDocuments
 from ledgerd.file_checks.invoices.evidence import PLAUSIBLE_PRICE_RATIOS
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.file_checks.invoices.line_groups import LineGroup
@@ -35,10 +36,13 @@ class Counterparts(NamedTuple):
     ours: float
 
 
-def invoiced_countries(document: Document) -> tuple[str, ...]:
+def invoiced_countries(document: Document | ElectronicDocuments) -> tuple[str, ...]:
     """Return the calling codes of the countries that the rows of an invoice name, the most frequent first."""
-    rows = (row for section in document.sections for row in section.rows if row.numbers)
-    cells = (cell for row in islice(rows, SAMPLE_ROWS) for cell in row.cells if cell[:1].isalpha())
+    if isinstance(document, Document):
+        rows = (row.cells for section in document.sections for row in section.rows if row.numbers)
+    else:
+        rows = ((item.name, item.description) for invoice in document.invoices for item in invoice.items)
+    cells = (cell for row in islice(rows, SAMPLE_ROWS) for cell in row if cell[:1].isalpha())
     return tuple(code for code, _ in Counter(code for cell in cells for code in country_codes_of(cell)).most_common())
 
 

@@ -9,7 +9,8 @@ from typing import Final
 
 from ledger.errors import ConfigError
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
-from ledgerd.file_checks.invoices.document import read_document
+from ledgerd.file_checks.invoices.contents import read_invoice
+from ledgerd.file_checks.invoices.document import Document
 from ledgerd.file_checks.web.controls import FIELDS, capitalise
 from ledgerd.file_checks.web.messages import ColumnChoice, FileColumns
 from ledgerd.file_checks.web.wording import page_text
@@ -26,6 +27,12 @@ def column_lists(readings: Sequence[FileReading]) -> dict[str, FileColumns]:
     lists = {}
     for role, labels in FIELDS.items():
         if not (files := [reading for reading in readings if reading.role == role]):
+            continue
+        if not any(file.names for file in files):
+            # An electronic invoice has no columns to choose.
+            lists[role] = FileColumns(
+                [], [], [page_text(text) for file in files for text in file.remarks], allows_none=False
+            )
             continue
         columns: dict[str, ColumnChoice] = {}
         for used in (column for file in files for column in file.columns):
@@ -56,7 +63,9 @@ def unread_column_lists(files: Mapping[str, list[Path]]) -> dict[str, FileColumn
 def _column_names(role: str, paths: list[Path]) -> Sequence[str]:
     try:
         if role == "invoice":
-            return [name for section in read_document(paths).sections for name in section.names]
+            document = read_invoice(paths)
+            sections = document.sections if isinstance(document, Document) else []
+            return [name for section in sections for name in section.names]
         vocabulary = (DECK_COLUMNS if role == "price" else CALL_COLUMNS)._replace(by_content=True)
         with tempfile.TemporaryDirectory() as folder:
             return open_table(paths[0], vocabulary, Path(folder)).names

@@ -10,7 +10,7 @@ _NO_PRICE: Final = r"fee|increment|interval|setup|connect\w*|date|minimum|code|p
 _NO_RATE: Final = (
     rf"{_NO_PRICE}|buy\w*|next|new|effective|disconnect\w*|plan|id|group|center|class|type|change|country|area|currency|"
     r"initial|previous|old|inter|intra|interstate|intrastate|indeter\w*|eea|eer|eu|europe|row|invalid|call|rounding|sms|"
-    r"base cost"
+    r"base (?:call )?cost"
 )
 _NO_PREFIX: Final = r"orig\w*|source|caller|a|tech|strip|add|prepend|name"
 _NO_SECONDS: Final = r"rate|rates|price|cost|charge|fee|pence|cents?|buy\w*|new|date|id|decimals"
@@ -38,7 +38,7 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             preciominuto precioporminuto prezzo prezzominuto tarifa tariffa tarief preco cena stawka цена тариф
         fee: connectionfee setup connectfee connectioncharge connectcharge setupfee setupcharge callsetupfee
             callfee fee fees flagfall surchargepercall ratesurcharge accesscharge startfee setupcost setupprice
-            basecost basecharge basefee
+            basecost basecharge basefee basecallcost basecallcharge
             connectioncost connectcost connectionprice percall pricepercall costpercall ratepercall feepercall
             chargepercall fixedfee fixedcharge initialcharge verbindungsgebuehr verbindungspreis
             verbindungsentgelt fraisdeconnexion fraisdetablissement establecimiento costeestablecimiento
@@ -47,7 +47,7 @@ DECK_COLUMNS: Final = ColumnVocabulary(
         minimum: minimums minimum minimumseconds minimumsec minimumduration minimumtime rateminimum minduration
             mintime initialincrement initialinterval initialperiod firstincrement firstinterval firstperiod
             interval1 intervalone intervalfirst initblock initialblock mininc mindur mcd minimumcallduration
-            firststep firstpulse initialpulse mindestdauer durataminima
+            firststep firstpulse initialpulse mindestdauer durataminima duration
         increment: increments increment incrementseconds incrementsec nextincrement nextinterval nextperiod
             interval2 intervaltwo intervaln subsequentincrement subsequentinterval additionalincrement
             billingincrement billingincrements billingunit billing interval intervals rounding roundrules step pulse
@@ -77,8 +77,8 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             network comment comments remarks note notes
         origin_prefix: originprefix originprefixes originationprefix originationprefixes origincode origincodes
             callerprefix callerprefixes sourceprefix anumberprefix
-        interstate: interstate inter
-        intrastate: intrastate intra
+        interstate: interstate inter interrate
+        intrastate: intrastate intra intrarate
         indeterminate: ij ijrate indeterminate indeterminant indeter unknownjurisdiction
         day: day daytime peak peakrate dayrate standard tag
         evening: evening eveningrate offpeak offpeakrate night nightrate nacht

@@ -35,6 +35,7 @@ def read_cii(root: Field) -> ElectronicInvoice:
     return ElectronicInvoice(
         file=root.where,
         syntax="CII",
+        number=root.text("ExchangedDocument/ID"),
         is_credit_note=root.text("ExchangedDocument/TypeCode") in CREDIT_NOTE_TYPES,
         currency=currency,
         days=_read_days(settlement),

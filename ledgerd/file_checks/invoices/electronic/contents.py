@@ -64,6 +64,7 @@ class ElectronicInvoice(NamedTuple):
     file: str
     syntax: str
     """``UBL`` or ``CII``."""
+    number: str
     is_credit_note: bool
     currency: str
     days: Days | None

@@ -27,7 +27,7 @@ class _Builder(TreeBuilder):
         super().__init__()
         self._depth = 0
 
-    def start(self, tag: str, attributes: dict[str, str], /) -> Element:  # type: ignore[override]
+    def start(self, tag: str, attributes: dict[str, str], /) -> Element:
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise ParseError(f"more than {DEPTH_MAX} nested elements")

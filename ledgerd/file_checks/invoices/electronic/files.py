@@ -77,7 +77,7 @@ def _find_attached_invoice(file: Path) -> bytes | None:
 
 def _attached_streams(catalog: dict[str, Any]) -> Iterator[Any]:
     """Yield the streams in the name tree of embedded files. Source: ISO 32000-1, 7.9.6 and 7.11.4."""
-    from pdfplumber.utils import resolve
+    from pdfplumber.utils.pdfinternals import resolve
 
     nodes = [resolve(catalog.get("Names", {})).get("EmbeddedFiles", {})]
     for _ in range(ATTACHMENT_NODES_MAX):

@@ -35,14 +35,6 @@ def read_lines(invoice: ElectronicInvoice, choices: Choices) -> list[InvoiceLine
     ]
 
 
-def calculated_amount(item: Item) -> Decimal | None:
-    """Return what an item's quantity, price and adjustments come to; None if it lacks a figure for that."""
-    if item.quantity is None or item.price is None:
-        return None
-    adjustments = sum(adjustment.amount for adjustment in item.adjustments)
-    return item.quantity * item.price / _base_quantity_in_item_units(item) + adjustments
-
-
 def _closing_lines(invoice: ElectronicInvoice) -> Iterator[tuple[str, str, Decimal]]:
     totals = invoice.totals
     for reason, amount in invoice.adjustments:

@@ -26,6 +26,7 @@ def read_ubl(root: Field) -> ElectronicInvoice:
     return ElectronicInvoice(
         file=root.where,
         syntax="UBL",
+        number=root.text("ID"),
         is_credit_note=kind == "CreditNote" or root.text("InvoiceTypeCode") in CREDIT_NOTE_TYPES,
         currency=currency,
         days=root.days("InvoicePeriod/StartDate", "InvoicePeriod/EndDate"),

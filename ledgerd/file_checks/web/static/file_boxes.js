@@ -3,7 +3,7 @@
 import { h, setContent } from "./explorer/lib/dom.js";
 
 const HINTS = {
-  invoice: "The supplier's invoice, as PDF, Excel or CSV",
+  invoice: "The supplier's invoice, as PDF, XML, Excel or CSV",
   ours: "The call export from your switch or PBX",
   price: "The supplier's rate deck. Add any amendments after it",
   theirs: "Optional if you add an invoice. Shows which calls differ",

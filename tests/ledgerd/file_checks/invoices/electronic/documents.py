@@ -68,7 +68,7 @@ def ubl(lines=LINES, *, is_credit=False, discount="2.00", prepaid="5.00"):
     )
     return f"""<?xml version="1.0" encoding="UTF-8"?><!-- An example. -->
     <{kind} xmlns="{UBL}:{kind}-2" xmlns:a="{UBL}:CommonAggregateComponents-2" xmlns:b="{UBL}:CommonBasicComponents-2">
-    <b:IssueDate>2027-01-05</b:IssueDate><b:DocumentCurrencyCode>EUR</b:DocumentCurrencyCode>
+    <b:ID>17</b:ID><b:IssueDate>2027-01-05</b:IssueDate><b:DocumentCurrencyCode>EUR</b:DocumentCurrencyCode>
     <a:InvoicePeriod><b:StartDate>2026-12-01</b:StartDate><b:EndDate>2026-12-31</b:EndDate></a:InvoicePeriod>
     {allowance(discount)}
     <a:TaxTotal>{money("TaxAmount", 11 * sums.tax, "SEK")}</a:TaxTotal>
@@ -129,7 +129,7 @@ def cii(lines=LINES, *, is_credit=False, discount="2.00", prepaid="5.00"):
     return f"""<?xml version="1.0" encoding="UTF-8"?>
     <rsm:CrossIndustryInvoice xmlns:rsm="{CII}:CrossIndustryInvoice:100" xmlns:udt="{CII}:UnqualifiedDataType:100"
     xmlns:ram="{CII}:ReusableAggregateBusinessInformationEntity:100">
-    <rsm:ExchangedDocument>{tag("TypeCode", 381 if is_credit else 380)}</rsm:ExchangedDocument>
+    <rsm:ExchangedDocument>{tag("ID", 17)}{tag("TypeCode", 381 if is_credit else 380)}</rsm:ExchangedDocument>
     <rsm:SupplyChainTradeTransaction>{"".join(map(item, lines))}{settlement}</rsm:SupplyChainTradeTransaction>
     </rsm:CrossIndustryInvoice>"""
 

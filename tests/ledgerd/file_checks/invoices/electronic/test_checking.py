@@ -1,0 +1,84 @@
+"""An electronic invoice is checked from its data, with fifteen minutes of calls to each destination."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+import zlib
+
+import pytest
+
+from ledger.errors import InputError
+from ledgerd.file_checks.invoices.contents import read_invoice
+from ledgerd.file_checks.invoices.invoice_check import check_invoice
+from ledgerd.file_checks.invoices.report import invoice_json, invoice_notes
+from ledgerd.file_checks.verdict.choices import Choices
+from tests.ledgerd.file_checks.invoices.electronic.documents import LINES, Line, cii, hybrid_pdf, ubl
+
+NUMBERS = ("493012345", "331234567", "390612345", "349123456")
+DECK = """prefix,destination,rate,increment,currency
+49,Germany,0.30,1/1,EUR
+33,France,0.40,1/1,EUR
+39,Italy,0.50,1/1,EUR
+34,Spain,0.10,1/1,EUR
+"""
+"""The invoice charges 0.12 for Spain, which is 0.30 too much."""
+
+
+@pytest.fixture
+def check(tmp_path):
+    starts = [f"2026-12-{day:02}T10:00:00Z" for day in (1, 4, 8, 11, 14, 17, 20, 24, 28, 31)] + ["2027-01-02T10:00:00Z"]
+    rows = [f"{start},90,+{number}{index:02}\n" for number in NUMBERS for index, start in enumerate(starts)]
+    (tmp_path / "ours.csv").write_text("start,billsec,called\n" + "".join(rows))
+    (tmp_path / "deck.csv").write_text(DECK)
+
+    def check(*documents):
+        paths = [tmp_path / f"invoice-{number}" for number in range(len(documents))]
+        for path, document in zip(paths, documents, strict=True):
+            path.write_bytes(document if isinstance(document, bytes) else document.encode())
+        with check_invoice(paths, tmp_path / "ours.csv", tmp_path / "deck.csv", Choices()) as result:
+            return json.loads(json.dumps(invoice_json(result))), list(map(str, invoice_notes(result)))
+
+    return check
+
+
+def test_the_data_in_a_pdf_takes_precedence_and_its_copy_counts_once(check, tmp_path, monkeypatch):
+    (tmp_path / "o'clock").mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "o'clock"))
+    result, notes = check(hybrid_pdf(cii()), ubl())
+    assert (result["amount"], result["amount_ours"], result["provisional"], notes) == ("19.80", "19.50", False, [])
+    assert (result["first_day"], result["last_day"]) == ("2026-12-01", "2026-12-31")
+    assert [reason["reason"] for line in result["lines"] for reason in line["reasons"]] == ["price"]
+
+
+def test_a_credit_note_and_an_allowance_on_a_line_reduce_the_amount(check):
+    reduced = LINES[0]._replace(amount="4.00", allowance="0.50")
+    credit = ubl([Line("Spain Fixed", "1", "LS", "0.30", "0.30")], is_credit=True, discount="0", prepaid="0")
+    result, _ = check(cii([reduced, *LINES[1:]]), credit)
+    assert (result["amount"], result["amount_ours"], result["provisional"]) == ("19.00", "19.50", False)
+
+
+def test_a_total_that_is_one_cent_too_high_makes_the_verdict_provisional(check):
+    result, notes = check(ubl().replace(">40.36<", ">40.37<"))
+    assert result["provisional"]
+    assert "the amount due is 40.37, but its parts add up to 40.36" in notes[0]
+
+
+def test_a_table_is_not_mixed_with_an_electronic_invoice(check):
+    with pytest.raises(InputError, match="invoice-1: this file cannot be checked together"):
+        check(ubl(), "Destination,Amount\nGermany,4.50\n")
+
+
+@pytest.mark.slow
+def test_a_pdf_that_expands_beyond_the_memory_limit_is_refused(tmp_path):
+    content = zlib.compress(b" " * (150 << 20), 1)
+    objects = [
+        b"<</Type/Catalog/Pages 2 0 R>>",
+        b"<</Type/Pages/Kids[3 0 R]/Count 1>>",
+        b"<</Type/Page/Parent 2 0 R/MediaBox[0 0 595 842]/Contents 4 0 R>>",
+        b"<</Length %d/Filter/FlateDecode>>stream\n%b\nendstream" % (len(content), content),
+    ]
+    body = b"".join(b"%d 0 obj\n%b\nendobj\n" % entry for entry in enumerate(objects, 1))
+    (tmp_path / "invoice.pdf").write_bytes(b"%PDF-1.4\n" + body + b"trailer\n<</Root 1 0 R>>\n%%EOF")
+    with pytest.raises(InputError, match=r"needs too much memory \(expected at most 100 MiB"):
+        read_invoice(tmp_path / "invoice.pdf", 100)
