@@ -90,6 +90,7 @@ def describe_findings(checked: CheckedFiles) -> Findings:
         lines_title="Invoice lines" if checked.has_invoice else "Destinations",
         line_names=_line_names(checked),
         lines=[_page_line(checked, line) for line in checked.lines],
+        has_package=checked.is_same_traffic,
         package_note=_package_note(checked),
     )
 

@@ -144,6 +144,8 @@ class Findings(Struct, kw_only=True):
     lines_title: str
     line_names: list[str]
     lines: list[PageLine]
+    has_package: bool
+    """Whether a dispute package can be written."""
     package_note: str
 
 

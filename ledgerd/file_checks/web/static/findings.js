@@ -25,6 +25,7 @@ import { h, setContent, table } from "./explorer/lib/dom.js";
  * @property {string} lines_title
  * @property {string[]} line_names
  * @property {Line[]} lines
+ * @property {boolean} has_package
  * @property {string} package_note
  */
 /**

@@ -104,6 +104,7 @@ function showOutcome(next) {
   const loadCalls = (line, offset) => attempt(async () => (await currentCheck().ask("calls", { line, offset })).json());
   setContent(element("findings"), findings && findingPanels(findings, runCheck, loadCalls));
   element("package").hidden = !findings;
+  element("package-details").hidden = !findings?.has_package;
   setContent(element("package-note"), findings?.package_note);
   showReading();
   markStale(false);

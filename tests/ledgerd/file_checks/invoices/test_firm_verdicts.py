@@ -58,6 +58,7 @@ def test_no_letter_is_written_for_an_invoice_of_other_traffic(tmp_path, monkeypa
         findings = worker.answer(RunCheck(files, Choices())).findings
         assert "no line for your calls to Germany" in findings.questions[0].text
         assert findings.package_note.startswith("No letter")
+        assert not findings.has_package
         with pytest.raises(ConfigError, match="no letter can be written"):
             worker.answer(WritePackage())
     assert not (tmp_path / "dispute.zip").exists()
