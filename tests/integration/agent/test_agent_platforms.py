@@ -73,7 +73,7 @@ def that_night(monkeypatch: pytest.MonkeyPatch) -> None:
     def now_ms() -> int:
         return LEDGER_MS + int((time.monotonic() - started) * 1000)
 
-    monkeypatch.setattr("tests.integration.agent.test_agent.now_ms", now_ms)
+    monkeypatch.setattr("tests.integration.agent.agent_kit.now_ms", now_ms)
     monkeypatch.setattr("ledgerd.agent.agent.now_ms", now_ms)
     monkeypatch.setattr("ledgerd.agent.spool_service.now_ms", now_ms)
     monkeypatch.setattr("ledgerd.programs.ledger_agent.STOP_S", 0.3)

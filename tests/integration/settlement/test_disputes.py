@@ -66,6 +66,8 @@ def _day(carriers: list[Carrier], tmp_path_factory: pytest.TempPathFactory) -> I
         count = day.differs + day.only_ours + day.only_theirs + twice
         for side in sides:
             wait_until(f"{count} differences", lambda side=side: side.outcomes().total() == count)
+        # The statement brings the prices of the calls that only they have recorded.
+        said(theirs, "balance", "send", ours.name, DATE)
         yield day
 
 
@@ -74,10 +76,10 @@ def _day_before(call: Call) -> Call:
     return replace(call, **shifted, call_id="the day before")
 
 
-@pytest.mark.usefixtures("day")
-def test_dispute_is_opened_countered_and_accepted(carriers: list[Carrier]) -> None:
+@pytest.fixture(name="countered", scope="module")
+def _countered(carriers: list[Carrier], day: Day) -> str:
+    """Return the name of a dispute about durations, which was closed by a counter-offer after some wrong steps."""
     ours, theirs = carriers
-    said(theirs, "balance", "send", ours.name, DATE)
     assert "calls in this period differ" in ours.settle("balance", "agree", theirs.name, DATE).stderr
     refused = ours.settle("dispute", "open", theirs.name, DATE, "--reason", "duration", "--words", "call +442071838750")
     assert "must not contain a telephone number" in refused.stderr
@@ -93,13 +95,20 @@ def test_dispute_is_opened_countered_and_accepted(carriers: list[Carrier]) -> No
     assert "exceeds the disputed amount" in theirs.settle("dispute", "counter", name, "1000000").stderr
     said(theirs, "dispute", "counter", name, "0,01")
     assert "is credited 0.01 EUR" in said(ours, "dispute", "accept", name)
-    shown = [json.loads(said(side, "dispute", "show", name, "--json")) for side in (ours, theirs)]
+    return name
+
+
+def test_dispute_is_opened_countered_and_accepted(carriers: list[Carrier], countered: str) -> None:
+    shown = [json.loads(said(side, "dispute", "show", countered, "--json")) for side in carriers]
     assert shown[0]["course"] == shown[1]["course"]
     assert [one["step"] for one in shown[0]["course"]] == ["open", "counter", "accept"]
 
 
-def test_an_arbiter_decides_and_learns_nothing_else(carriers: list[Carrier], day: Day, tmp_path: Path) -> None:
+@pytest.fixture(name="decided", scope="module")
+def _decided(carriers: list[Carrier], countered: str, tmp_path_factory: pytest.TempPathFactory) -> tuple[str, Path]:
+    """Return the name of a second dispute, which an arbiter has decided, and the evidence for the arbiter."""
     ours, theirs = carriers
+    tmp_path = tmp_path_factory.mktemp("arbiter")
     name = opened(ours, theirs.name, DATE, "--reason", "volume")["id"][:8]
     said(theirs, "dispute", "reject", name, "--words", "We have all calls")
     said(ours, "dispute", "refer", name)
@@ -124,9 +133,16 @@ def test_an_arbiter_decides_and_learns_nothing_else(carriers: list[Carrier], day
     assert "The evidence is valid" in heard.stdout, heard.stderr
     assert "no record" in heard.stdout
     assert f'{theirs.name} rejects this: "We have all calls"' in heard.stdout
-    _check_curious_arbiter(ours, file.read_bytes(), day)
-    _check_forged(file.read_bytes(), genesis.read_bytes())
     assert "is credited 0.01 EUR" in said(theirs, "dispute", "decide", name, award)
+    return name, file
+
+
+def test_an_arbiter_decides_and_learns_nothing_else(
+    carriers: list[Carrier], day: Day, decided: tuple[str, Path]
+) -> None:
+    (ours, _), (name, file) = carriers, decided
+    _check_curious_arbiter(ours, file.read_bytes(), day)
+    _check_forged(file.read_bytes(), (ours.home.parent / "genesis.json").read_bytes())
     assert "is credited 0.01 EUR" in said(ours, "dispute", "show", name)
 
 
@@ -217,7 +233,7 @@ def _alter_record(receipt: dict[str, Any]) -> None:
     receipt["record"]["end_ms"] += 1_000
 
 
-@pytest.mark.usefixtures("day")
+@pytest.mark.usefixtures("decided")
 def test_both_sides_reach_the_same_balance_after_disputes_close(carriers: list[Carrier], tmp_path: Path) -> None:
     """Whoever of them sends it."""
     ours, theirs = carriers

@@ -14,7 +14,7 @@ SERVER = f"""
 import asyncio, resource, sys
 resource.setrlimit(resource.RLIMIT_NOFILE, ({FILES}, {FILES}))
 from ledgerd.http.http_server import HttpServer
-from tests.ledgerd.http.test_http_server import Echo
+from tests.ledgerd.http.http_peer import Echo
 
 async def main():
     server = HttpServer(Echo())
