@@ -19,9 +19,18 @@ from ledgerd.tables.amount_grammar import (
     number_pattern,
 )
 
+_COMMON_CODES: Final = "USD EUR GBP CHF JPY CNY INR AUD CAD SEK NOK DKK PLN CZK HUF TRY ZAR BRL MXN AED"
+"""Currency codes that are recognised in any letter case."""
+_OTHER_CODES: Final = (
+    "AFN ANG AOA ARS AWG AZN BAM BBD BDT BGN BHD BIF BMD BND BOB BSD BWP BYN BZD CDF CLP COP CRC CVE DJF DOP DZD EGP "
+    "ERN ETB FJD FKP GEL GHS GIP GMD GNF GTQ GYD HKD HNL HRK HTG IDR ILS IQD IRR ISK JMD JOD KES KGS KHR KMF KPW KRW "
+    "KWD KYD KZT LAK LBP LKR LRD LSL LYD MAD MDL MGA MKD MMK MNT MOP MRU MUR MVR MWK MYR MZN NAD NGN NIO NPR NZD OMR "
+    "PAB PEN PGK PHP PKR PYG QAR RON RSD RUB RWF SAR SBD SCR SDG SGD SHP SLE SRD SSP STN SYP SZL THB TJS TMT TND TTD "
+    "TWD TZS UAH UGX UYU UZS VES VND VUV WST XAF XCD XCG XDR XOF XPF YER ZMW ZWG"
+)
+"""The rest of ISO 4217, in capitals only. ALL, AMD, BTN, CUP, SOS and TOP mean other things in telephone files."""
 CURRENCY: Final = re.compile(
-    r"(?<![a-z])(USD|EUR|GBP|CHF|JPY|CNY|INR|AUD|CAD|SEK|NOK|DKK|PLN|CZK|HUF|TRY|ZAR|BRL|MXN|AED)(?![a-z])",
-    re.IGNORECASE,
+    rf"(?<![a-z])({'|'.join(_COMMON_CODES.split())}|(?-i:{'|'.join(_OTHER_CODES.split())}))(?![a-z])", re.IGNORECASE
 )
 LONG_DIGITS: Final = 4
 """In a column with thousands separators, all numbers with at least this many digits have them."""

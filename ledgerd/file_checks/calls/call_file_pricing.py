@@ -152,7 +152,7 @@ class PricedFiles:
 
     def _expected_countries(self) -> list[str]:
         """Return the calling codes that the currency, the invoice and the deck suggest, the likeliest first."""
-        from phonenumbers import country_code_for_region
+        from phonenumbers import country_code_for_region, region_code_for_country_code
 
         listed = []
         if self.price_list.lengths:
@@ -163,7 +163,9 @@ class PricedFiles:
         home = [str(country_code_for_region(self.price_list.currency[:2]))] if self.price_list.currency else []
         named = [*self._invoiced_countries, *(listed if len(listed) <= DECK_COUNTRIES_MAX else ())]
         ordered = [*(code for code in home if code in named), *named, *(code for code in home if code in listed)]
-        return list(dict.fromkeys(ordered))[:EXPECTED_COUNTRIES_MAX]
+        # Codes such as 882 belong to no country, so that nobody dials their numbers in national format.
+        countries = (code for code in ordered if region_code_for_country_code(int(code)).isalpha())
+        return list(dict.fromkeys(countries))[:EXPECTED_COUNTRIES_MAX]
 
     def _load_deck(self, price_list: Files, ours: CallFile) -> PriceList:
         with columns_of_role("price"):

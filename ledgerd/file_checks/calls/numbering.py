@@ -262,6 +262,7 @@ class NumberEvidence:
         fits = self._fit_countries(fit)
         rivals = [country for country, score in fits.items() if score >= max(fits.values()) - RIVAL_MARGIN]
         near = (country for country in fits if country and self._fits_but_for_one_range(plans[country], numbers))
+        suggested += self._expected_rival(fits, rivals)
         rivals = [rivals[0], *suggested, *rivals, *sorted(near, key=lambda country: -fits[country])]
         # If most numbers have a country code without a plus, the shorter ones are unlikely to lack it.
         is_international = not zero and 2 * len(complete_numbers(d for d in bare if d[0] != "1")) > len(bare)
@@ -281,6 +282,13 @@ class NumberEvidence:
             return fits
         others = (str(code) for code, regions in COUNTRY_CODE_TO_REGION_CODE.items() if regions[0].isalpha())
         return fits | {country: fit(country) for country in others if country not in fits}
+
+    def _expected_rival(self, fits: Mapping[str, float], rivals: Sequence[str]) -> list[str]:
+        """Return the country that the other files suggest, if it is possible and they suggest none of the best."""
+        expected = self._expected()
+        if "" in rivals or set(expected) & set(rivals):
+            return []
+        return [country for country in expected if fits[country] >= POSSIBLE + RIVAL_MARGIN][:1]
 
     def _fits_but_for_one_range(self, plan: DialPlan, numbers: Sequence[str]) -> bool:
         """Return whether only one range speaks against a plan. That range may be newer than our data."""

@@ -20,6 +20,8 @@ from ledgerd.tables.guesses import Alternative, Guess
 
 USAGE_GAP_MAX: Final = 0.15
 """A reading whose minutes are further from the invoice's than this share is never confirmed by it."""
+OTHER_TRAFFIC_GAP: Final = 0.5
+"""If the minutes are further apart than this share, the invoice does not show the country of national numbers."""
 NOISE: Final = 0.003
 """Shares below this are within what two carriers' records usually differ by."""
 PLAUSIBLE_PRICE_RATIOS: Final = (1 / 4, 4)

@@ -19,9 +19,11 @@ from ledger.errors import ConfigError, InputError
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.calls.doubts import TRAFFIC
+from ledgerd.file_checks.calls.numbering import COUNTRY
 from ledgerd.file_checks.invoices.call_sums import create_line_calls
 from ledgerd.file_checks.invoices.contents import read_invoice
 from ledgerd.file_checks.invoices.evidence import (
+    OTHER_TRAFFIC_GAP,
     Fit,
     amount_guesses,
     may_adopt,
@@ -288,6 +290,9 @@ def _settle(guess: Guess, check: LineCheck, trials: _Trials) -> Guess:
     if guess.subject in NEVER_SETTLED:
         return guess
     current_fit = measure_fit(check.pairs, check.style)
+    # A reading that puts our calls on some line of the invoice is not right just because that line has the deck's rate.
+    if guess.subject == COUNTRY and (current_fit.usage_gap or 0) > OTHER_TRAFFIC_GAP:
+        return guess
     material = [trial for trial in trials.of_guess(guess, check) if trial.is_material]
     if not material:
         return guess

@@ -337,7 +337,7 @@ class LineCheck:
                     f"{format_count(known.calls, 'call')} not on the invoice",
                 )
             ]
-        elif not group.is_listed:
+        elif not group.is_listed and any(line.name for line in lines):
             reasons = [Reason("no price", amount, "the rate deck has no destination with this name")]
         else:
             reasons = explain_lines(lines, known, _prices_of(group, listed), self.style)

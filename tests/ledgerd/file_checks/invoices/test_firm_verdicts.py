@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, LedgerError
 from ledgerd.file_checks.invoices.call_sums import CallGroup, CallSums
 from ledgerd.file_checks.invoices.invoice_check import check_invoice
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
@@ -50,6 +50,26 @@ def test_the_invoice_shows_the_country_of_national_numbers(line, numbers, tmp_pa
     assert (result["amount_ours"], result["provisional"]) == (line.split(",")[-1].strip(), False)
 
 
+@pytest.mark.slow
+def test_an_agreeing_rate_does_not_show_the_country_of_national_numbers(tmp_path):
+    """These numbers are valid in Brazil and in Germany, and neither reading gives the invoice's minutes."""
+    numbers = [f"49{32 + at % 2}2216{at:02}" for at in range(12)]
+    with check_invoice(
+        *write(tmp_path, "Germany,6,60,0.10,6.00\nSri Lanka,6,60,0.20,12.00\n", numbers), Choices()
+    ) as check:
+        assert invoice_json(check)["provisional"]
+
+
+@pytest.mark.parametrize("currency", ["USD", "RUB", "VND", "NZD"])
+def test_a_deck_in_another_currency_is_refused(currency, tmp_path):
+    invoice, ours, deck = write(tmp_path, "Germany,6,60,0.10,6.00\n", GERMAN)
+    invoice.write_text(invoice.read_text().replace("Amount", f"Amount {currency}"))
+    deck.write_text(DECK.replace("rate", "rate EUR"))
+    with pytest.raises(LedgerError, match="currenc"):
+        check_invoice(invoice, ours, deck, Choices())
+
+
+@pytest.mark.slow
 def test_no_letter_is_written_for_an_invoice_of_other_traffic(tmp_path, monkeypatch):
     write(tmp_path, "Sri Lanka,6,60,0.20,12.00\n", GERMAN)
     monkeypatch.chdir(tmp_path)
