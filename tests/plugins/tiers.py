@@ -42,10 +42,13 @@ ADDED_TESTS = {"quick": NODE_TESTS, "default": (*NODE_TESTS, *JOURNEYS)}
 SAMPLED_WHEN_QUICK = (
     "tests/ledgerd/file_checks/",
     "tests/ledgerd/rating/decks/",
-    "tests/ledgerd/audit/reference/",
+    "tests/ledgerd/audit/",
+    "tests/ledgerd/settlement/",
+    "tests/ledgerd/cli/",
+    "tests/ledgerd/calls/service/",
     "tests/model/",
 )
-"""Directories in which most tests take over 0.1 s. The quick tier runs one test of each file there."""
+"""The directories that take the most time. The quick tier runs one test of each file there."""
 QUICK_EXAMPLES = 5
 """The number of examples of each property in the quick tier."""
 
