@@ -68,6 +68,14 @@ def until_equal(read, expected):
     until(read, lambda result: result == expected, expected)
 
 
+async def drop_tls_connections():
+    """Do what the end of a process does: asyncio keeps a closed TLS connection until the peer confirms the closure."""
+    for transport in list(asyncio.get_running_loop()._transports.values()):
+        if isinstance(transport.get_protocol(), asyncio.sslproto.SSLProtocol):
+            transport.abort()
+    await asyncio.sleep(0)
+
+
 def cents_from_alpha(payments):
     return sum(int(Decimal(each["amount"]) * 100) * (1 if each["pays"] == "alpha" else -1) for each in payments)
 
@@ -100,6 +108,8 @@ class Service:
                 if started.done():
                     raise
                 started.set_exception(error)
+            finally:
+                await drop_tls_connections()
 
         self._thread = threading.Thread(target=lambda: asyncio.run(serve()), daemon=True)
         self._thread.start()
