@@ -25,6 +25,7 @@ from ledger.errors import ConfigError, LedgerError
 from ledgerd.http.errors import ApiError, Busy, HeadTooLarge, TooLarge, TooSlow
 from ledgerd.http.messages import HEAD_BYTES_MAX, HEADERS_MAX, Head, Reply, encode_reply, head_too_large, path_of
 from ledgerd.runtime.file_limit import backlog_allowed, connections_allowed
+from ledgerd.runtime.listeners import stop_listening
 
 WIRE_FACTOR: Final = 3
 """A request as sent may be this many times as large as the largest body, because chunked encoding adds bytes."""
@@ -119,7 +120,7 @@ class HttpServer:
         """Accept no more requests, finish those in progress within ``timeout_s``, and close all connections."""
         self.is_closing = True
         if self._server is not None:
-            self._server.close()
+            await stop_listening(self._server)
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)

@@ -67,6 +67,7 @@ from ledgerd.runtime.keyfile import (
     read_small_file,
     read_tokens,
 )
+from ledgerd.runtime.listeners import stop_listening
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.node_counters import measure_loop_lag
 from ledgerd.runtime.python_process import run_main
@@ -416,7 +417,7 @@ async def serve_app(
         listener = await port.open(runner.server, address.host, address.port, tls)
     except OSError as error:
         raise listen_error(error, f"{option} {address}") from None
-    stack.callback(listener.close)
+    stack.push_async_callback(stop_listening, listener)
     return Address(address.host, listener.sockets[0].getsockname()[1])
 
 

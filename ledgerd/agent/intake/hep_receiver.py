@@ -29,6 +29,7 @@ from ledgerd.cdr.platforms.hep_cdrs import make_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.quality.rtcp_reports import pack_report
 from ledgerd.runtime.clock import now_ms, steady_ms
+from ledgerd.runtime.listeners import stop_listening
 from ledgerd.sip.calls import Call
 from ledgerd.sip.legs import Leg
 from ledgerd.sip.messages import Endpoint
@@ -175,7 +176,7 @@ class HepReceiver:
             self._socket.close()
             self._socket = None
         if self._server is not None:
-            self._server.close()
+            await stop_listening(self._server)
             for writer in self._connections:
                 writer.close()
         if self._calls is not None and self._journal is not None:

@@ -28,6 +28,7 @@ from ledgerd.http.connection_limits import PortLimits, PortListener
 from ledgerd.http.errors import Forbidden, NotFound, TooManyRequests
 from ledgerd.http.json_responses import json_response, problem_middleware
 from ledgerd.runtime.clock import steady_ms
+from ledgerd.runtime.listeners import stop_listening
 from ledgerd.runtime.logs import run_in_background
 from p2p.rate_limit import RateLimit
 
@@ -85,7 +86,7 @@ class PlacementService:
 
     async def close(self) -> None:
         """Close all connections."""
-        self._server.close()
+        await stop_listening(self._server)
         await self._runner.cleanup()
 
     async def _post_passport(self, request: web.Request) -> web.Response:
