@@ -12,7 +12,7 @@ vote would stand still meanwhile. There the wait ends sooner, once every node of
 
 This module uses no clock, disk or network.
 
-Source: docs/spec/consensus.md, "After a start"; docs/adr/0008-silence-after-a-lost-vote-record.md.
+Source: docs/spec/consensus.md, "After a start"; docs/adr/0008.
 """
 
 from __future__ import annotations

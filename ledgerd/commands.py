@@ -6,7 +6,7 @@ project's. So such folders go behind, here and in the processes that a command s
 
 The rest of the project is named here and never imported by the client.
 
-Source: docs/adr/0019-commands-begin-in-the-client-package.md.
+Source: docs/adr/0019.
 """
 
 from __future__ import annotations

@@ -242,6 +242,15 @@ def test_pages_are_in_sections_and_have_unique_names() -> None:
     assert [name for name, count in names.items() if count > 1] == []
 
 
+def test_decision_records_are_named_after_their_titles_and_listed() -> None:
+    index = (DOCS / "adr" / "README.md").read_text()
+    for path in DOCS.glob("adr/0*.md"):
+        number, title = path.read_text().splitlines()[0].removeprefix("# ").split(": ", 1)
+        words = re.findall(r"[a-z0-9]+", title.lower().replace("'", ""))
+        assert path.stem == "-".join([number, *words])
+        assert f"| [{number}]({path.name}) | {title} |" in index
+
+
 def headings_of(path: Path) -> set[str]:
     return {title.replace("`", "") for title in re.findall(r"^#+ (.+)$", path.read_text(), flags=re.MULTILINE)}
 

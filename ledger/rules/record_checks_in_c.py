@@ -5,7 +5,7 @@ The C module returns the summary of a transaction that it finds valid, and nothi
 are the definition: the C module must never accept a record that they refuse. Rules that members wrote are applied in
 Python afterwards, to only the fields that they name.
 
-Source: docs/adr/0035-usual-records-are-checked-in-c.md.
+Source: docs/adr/0035.
 """
 
 from __future__ import annotations

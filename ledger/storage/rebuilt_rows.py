@@ -8,7 +8,7 @@
 
 The caller holds the lock of DIR. The old rows stay in use and do not change until ``replace_rows`` is called.
 
-Source: docs/adr/0028-damaged-rows-are-made-anew.md.
+Source: docs/adr/0028.
 """
 
 from __future__ import annotations

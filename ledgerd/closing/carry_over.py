@@ -3,7 +3,7 @@
 The cut is by day. Days that an agreed statement has closed stay on the closed chain, and what has changed about them
 since becomes a note. The calls of all other days are recorded again. Every step can be repeated.
 
-Source: docs/operate/leaving.md, "What is carried over"; docs/adr/0052-open-days-are-recorded-again.md.
+Source: docs/operate/leaving.md, "What is carried over"; docs/adr/0052.
 """
 
 from __future__ import annotations

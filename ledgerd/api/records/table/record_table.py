@@ -2,7 +2,7 @@
 
 It contains nothing that the chain lacks, so it may be deleted. After a crash, it continues from its last commit.
 
-Source: docs/settle/records.md, "The table"; docs/adr/0048-the-table-of-records-is-immutable-files.md.
+Source: docs/settle/records.md, "The table"; docs/adr/0048.
 """
 
 from __future__ import annotations
