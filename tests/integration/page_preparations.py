@@ -311,6 +311,6 @@ PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
     ("docs/connect/streaming.md", "Troubleshooting"): with_streams,
     ("docs/connect/streaming.md", "Try it"): with_viewer,
     ("docs/connect/voice-metrics.md", "Five minutes"): files("vq-reports/rfc6035-session.txt as report.txt"),
-    ("README.md", "Try a ledger"): on_its_own,
+    ("docs/start/install.md", "Development"): on_its_own,
 }
 """By document and heading; where nothing is named, what the desk has is enough."""

@@ -1,4 +1,4 @@
-"""The tutorials in docs/start, typed as they stand on one or two machines: network namespaces joined by one link."""
+"""The tutorials and the README's carrier work as typed, on one or two machines (linked network namespaces)."""
 
 import os
 import re
@@ -153,10 +153,18 @@ def pair(alpha, beta, invite, join):
         machine.finish(process)
 
 
-def wait_until_compared(machine, partner, day):
+def start_of_yesterday():
+    """Shortly before midnight, wait for the new day, so that "yesterday" keeps its meaning during the test."""
+    now = datetime.now(UTC)
+    today = (now + timedelta(minutes=2)).replace(hour=0, minute=0, second=0, microsecond=0)
+    time.sleep(max(0, (today - now).total_seconds()))
+    return today - timedelta(days=1)
+
+
+def wait_until_compared(machine, partner):
     """Wait as the page says, until the calls of both sides are there."""
     agreed = re.compile(r"According to our records, .* 1\.03 EUR\.\nAccording to theirs, .* 1\.03 EUR")
-    wait_for(lambda: agreed.search(machine.run(f"ledger-settle statement {partner} {day}")), machine.everything)
+    wait_for(lambda: agreed.search(machine.run(f"ledger-settle statement {partner} yesterday")), machine.everything)
 
 
 def test_the_page_has_at_most_twelve_commands_and_writes_no_file():
@@ -167,8 +175,7 @@ def test_the_page_has_at_most_twelve_commands_and_writes_no_file():
 
 def test_two_carriers_reach_an_agreed_balance(machines):
     alpha, beta = machines.values()
-    midnight = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0) - timedelta(days=2)
-    day = f"{midnight:%F}"
+    midnight = start_of_yesterday()
     write_cdrs(alpha.folder / "Master.csv", midnight, "office", "beta")
     write_cdrs(beta.folder / "Master.csv", midnight, "alpha", "customer")
     shutil.copy(ROOT / "examples/settlement/rates.csv", alpha.folder / "beta-rates.csv")
@@ -180,17 +187,15 @@ def test_two_carriers_reach_an_agreed_balance(machines):
             pair(alpha, beta, command, next(steps)[1])
         else:
             if "balance send" in command:
-                wait_until_compared(alpha, "beta", day)
-                wait_until_compared(beta, "alpha", day)
-                assert "1 call (1.7 minutes) on unassigned trunks" in alpha.run(
-                    f"! {command.replace('2027-01-04', day)}"
-                )
+                wait_until_compared(alpha, "beta")
+                wait_until_compared(beta, "alpha")
+                assert "1 call (1.7 minutes) on unassigned trunks" in alpha.run(f"! {command}")
                 own_trunks = re.search(r"`(ledgerctl trunks assign alpha .*)`", (ROOT / PAGE).read_text())[1]
                 for own_name, machine in machines.items():
                     machine.run(own_trunks.replace("alpha", own_name))
             terms = re.search(r"agreement accept alpha (\w+)", printed)
             run = machines[name].run_when_in_step if command.startswith("ledger-settle") else machines[name].run
-            printed = run(command.replace("2027-01-04", day).replace("TERMS", terms[1] if terms else ""))
+            printed = run(command.replace("TERMS", terms[1] if terms else ""))
     assert "alpha pays beta 1.03 EUR" in printed
 
     (alpha.folder / ".ledgerd/govern.pem").rename(alpha.folder / "offline.pem")
@@ -231,3 +236,18 @@ def test_a_carrier_alone_checks_its_first_invoice(machines):
     # 700 minutes to each destination, at 0.02, 0.11 and 0.14 EUR; the last is invoiced at 0.17 EUR.
     assert alpha.run_when_in_step("python3 upload.py") == "disputed 21.00 21.00 0.00\n"
     assert all(f"{amount} EUR" in (ROOT / page).read_text() for amount in ("189.00", "21.00"))
+
+
+def test_the_call_from_the_readmes_program_is_billed(machines):
+    alpha, readme = machines["alpha"], (ROOT / "README.md").read_text()
+    (alpha.folder / "examples").symlink_to(ROOT / "examples")
+    (alpha.folder / "program.py").write_text(re.search(r"^```python\n(.*?)^```", readme, re.MULTILINE | re.DOTALL)[1])
+    (block,) = (block for block in blocks_of("README.md") if block.section == "Run a carrier")
+    *set_up, serve = logical_lines(block.commands)
+    for command in set_up:
+        alpha.run(command)
+    alpha.read(alpha.start(serve.removesuffix("&")), r"(http://127.0.0.1:8080/)\n")
+    assert alpha.run("python3 program.py") == "final\n"
+    command, balance = re.search(r"`(ledger-settle account beta)` shows `(.*?)`", readme).groups()
+    assert balance == "alpha pays beta 0.85 EUR"  # ten minutes at 0.085 EUR
+    wait_for(lambda: balance in alpha.run_when_in_step(command), alpha.everything)

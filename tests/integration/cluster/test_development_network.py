@@ -1,24 +1,22 @@
-"""Three nodes on the project's own genesis file, started by hand, as the documents say, and audited."""
+"""The README's three-node cluster finalises a record and passes an audit."""
 
 from __future__ import annotations
 
 import re
-import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.integration.cluster_kit import wait_until
-from tests.integration.documented_commands import ROOT, logical_lines
+from tests.integration.documented_commands import ROOT, blocks_of, logical_lines
 from tests.integration.typed_commands import Terminal
 
 pytestmark = pytest.mark.xdist_group("cluster")
 
-README = (ROOT / "README.md").read_text()
-SECTION = (ROOT / "docs" / "start" / "install.md").read_text().split("\n### Development\n")[1].split("\n## ")[0]
-NODES, RECORDS = (textwrap.dedent(block) for block in re.findall(r"(?:^    .*\n)+", SECTION, re.MULTILINE))
-(PROGRAM,) = re.findall(r"^```python\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
+NODES, CHECKS = (logical_lines(block.commands) for block in blocks_of("README.md") if block.section == "Run a cluster")
+CLIENT_SECTION = (ROOT / "docs" / "develop" / "client.md").read_text().split("\n## Submit records\n")[1]
+PROGRAM = re.findall(r"^```python\n(.*?)^```", CLIENT_SECTION, re.MULTILINE | re.DOTALL)[0]
 
 
 @pytest.fixture
@@ -34,16 +32,13 @@ def terminal(tmp_path: Path) -> Iterator[Terminal]:
 
 
 def test_a_record_is_final_on_each_of_three_nodes(terminal: Terminal) -> None:
-    assert f"```\n{NODES}```" in README
-    commands = logical_lines(NODES)
-    tokens = [terminal.start(command, r"API http://\S+  token (\S+)\n") for command in commands]
-    (terminal.folder / "program.py").write_text(PROGRAM.replace("lt_...", tokens[0]))
+    tokens = [terminal.start(command, r"API http://\S+  token (\S+)\n") for command in NODES]
+    (terminal.folder / "program.py").write_text(PROGRAM)
     terminal.variables["LEDGERCTL_URL"] = terminal.here("http://127.0.0.1:8080")
-    printed = terminal.type("python program.py")
-    assert re.fullmatch(r"\S+ \S+ alpha 200 60\.0\n", printed)
+    assert terminal.type(f"LEDGERCTL_TOKEN={tokens[0]} python program.py") == "stored None\n"
+    records, audit = CHECKS
     for port in ("8080", "8081", "8082"):
-        assert f"--api 127.0.0.1:{port}" in NODES
-        shown = RECORDS.replace("8082", port)
+        shown = records.replace("8082", port)
         wait_until(f"the record is final at port {port}", lambda shown=shown: "  alpha  " in terminal.type(shown))
-    verdict = terminal.type("ledger-verify chain http://127.0.0.1:8082 --genesis genesis.json --jobs 1")
+    verdict = terminal.type(audit)
     assert re.search(r"^OK: \d+ blocks?, .*\b1 record", verdict, re.MULTILINE), verdict

@@ -41,7 +41,8 @@ ELSEWHERE = {
     ("docs/operate/availability.md", "Set up the standby"): (2, "tests/integration/carrier/test_availability.py"),
     ("docs/operate/availability.md", "Take over"): (1, "tests/integration/carrier/test_availability.py"),
     ("docs/operate/availability.md", "A member without a node"): (4, "tests/integration/carrier/test_availability.py"),
-    ("docs/start/install.md", "Development"): (2, "tests/integration/cluster/test_development_network.py"),
+    ("README.md", "Run a carrier"): (1, "tests/integration/carrier/test_two_carriers.py"),
+    ("README.md", "Run a cluster"): (2, "tests/integration/cluster/test_development_network.py"),
     ("docs/operate/separate-services.md", "Upgrade a node or agent"): (
         1,
         "tests/integration/cluster/test_upgrade_and_rollback.py",
@@ -89,7 +90,6 @@ NOT_TYPED = {
     r"duckdb ": "needs DuckDB's own program",
     r"psql ": "needs PostgreSQL",
     r"ledger-settle ": "tests/integration/settlement/test_settlement_docs.py types them, as two carriers",
-    r"ledgerd --dev --genesis genesis\.json": "tests/integration/cluster/test_development_network.py types them",
     r".*https://ledger\.alpha\.example": "needs an expired certificate; test_trust.py makes one",
 }
 """Commands that are not typed here, and why."""

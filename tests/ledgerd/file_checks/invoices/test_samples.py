@@ -33,4 +33,4 @@ def test_documented_commands_print_the_shown_output_and_same_amount(tmp_path):
                 shown = [line for line in blocks[index + 1].splitlines() if line != "..."]
                 assert [line for line in shown if " ".join(line.split()) not in " ".join(printed.split())] == []
                 amounts.append(json.loads((tmp_path / "out.json").read_text())["amount_ours"])
-    assert amounts == [amounts[0]] * 3
+    assert amounts == [amounts[0]] * 2
