@@ -1,0 +1,190 @@
+"""Two carriers upgrade from 1.1.0 in turn while calls arrive, and settle before, between and after the upgrades."""
+
+import json
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+
+import pytest
+from harness.earlier_releases import RELEASES, python_of
+
+from ledgerd.carrier.directory import Carrier
+from ledgerd.rating.periods import format_day
+from tests.carrier_kit import CLOCK_VARIABLES, free_addresses
+from tests.integration.carrier.settling_kit import (
+    ADDRESSES,
+    PROGRAMS,
+    TODAY,
+    TRUNKS,
+    Call,
+    Party,
+    agree_on_balance,
+    agree_on_rates,
+    cents_from_alpha,
+    owed_by_alpha,
+)
+from tests.service_kit import Served
+from tests.unpacking import install_release, unpack_commit
+from tests.waiting import WAIT_S
+
+AGREED, SENT_BY_NEW, SENT_BY_OLD, DISPUTED, HELD, BUSY = range(TODAY - 7, TODAY - 1)
+SPARE_TRUNK = "198.51.100.7"
+CREATE_CARRIERS = """
+import json, pathlib, sys
+from tests.carrier_kit import make_carrier, make_chain
+folder, (settings, trunks) = pathlib.Path(sys.argv[1]), json.loads(sys.argv[2])
+make_chain(*(make_carrier(folder, name, **own) for name, own in settings.items()), partners=trunks)
+"""
+
+
+class UpgradingParty(Party):
+    """A carrier that runs the release in ``programs`` until it upgrades."""
+
+    def __init__(self, carrier, stack, programs):
+        super().__init__(carrier, stack)
+        self.programs = programs
+
+    def start(self):
+        if self.programs is None:
+            super().start()
+        else:
+            self.service = self._running.enter_context(self._serving())
+
+    def upgrade(self):
+        self.stop()
+        self.programs = None
+        self.start()
+        self.wait_until_running(self.partner)
+
+    def run(self, program, *arguments):
+        if self.programs is None:
+            return super().run(program, *arguments)
+        with self._start(PROGRAMS[program], *arguments, errors=subprocess.STDOUT) as process:
+            printed = process.communicate(timeout=2 * WAIT_S)[0]
+        assert process.returncode == 0, printed
+        return printed
+
+    def post_until_accepted(self, call):
+        """Retry as a proxy does while the service is down."""
+
+        def is_accepted():
+            try:
+                self.send([call])
+            except (OSError, AssertionError):
+                return False
+            return True
+
+        retry = threading.Event()
+        assert any(is_accepted() or retry.wait(0.2) for _ in range(int(5 * WAIT_S)))
+
+    def _start(self, module, *arguments, errors):
+        command = [python_of(self.programs), "-P", "-m", module, *map(str, arguments)]
+        environment = {"LEDGERD_HOME": str(self.carrier.path), **CLOCK_VARIABLES}
+        return subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=errors, text=True)
+
+    @contextmanager
+    def _serving(self):
+        log = self.carrier.path.with_suffix(".log")
+        with log.open("ab") as errors, self._start("ledgerd.cli.ledgerd", "serve", errors=errors) as process:
+            try:
+                assert process.stdout.readline(), log.read_text()
+                yield Served(self.carrier, process, log)
+                process.terminate()
+                assert process.wait(WAIT_S) == 0, log.read_text()[-3000:]
+            finally:
+                process.kill()
+
+
+@pytest.fixture
+def parties(tmp_path):
+    """Alpha and beta with an agreement, in directories that release 1.1.0 has created."""
+    programs = install_release(RELEASES["1.1.0"], tmp_path / "program")
+    unpack_commit(RELEASES["1.1.0"], programs, "tests/carrier_kit.py")
+    settings = {}
+    for name in ADDRESSES:
+        listen, api, agent = free_addresses(3)
+        addresses = {"endpoint": f"wss://{listen}", "listen": listen, "api": api, "agent_listen": agent}
+        settings[name] = {**addresses, "settlement": {"wait": 1}}
+    command = [python_of(programs), "-c", CREATE_CARRIERS, tmp_path, json.dumps([settings, TRUNKS])]
+    subprocess.run(command, cwd=programs, env=CLOCK_VARIABLES, check=True)
+    with ExitStack() as stack:
+        alpha, beta = (UpgradingParty(Carrier.open(tmp_path / name), stack, programs) for name in ADDRESSES)
+        for party in (alpha, beta):
+            party.start()
+        for party in (alpha, beta):
+            party.wait_until_running(party.partner)
+        beta.run("ledger-settle", "agreement", "mailbox")
+        agree_on_rates(alpha, beta, AGREED)
+        yield alpha, beta
+
+
+@contextmanager
+def arriving_calls(parties):
+    """Send both carriers a call twice a second; yield the list of these calls."""
+    calls, stop = [], threading.Event()
+
+    def send():
+        while not stop.wait(0.5):
+            calls.append(Call(BUSY, 1000 + len(calls), "beta" if len(calls) % 3 else "alpha"))
+            for party in parties:
+                party.post_until_accepted(calls[-1])
+
+    with ThreadPoolExecutor(1) as pool:
+        sending = pool.submit(send)
+        try:
+            yield calls
+        finally:
+            stop.set()
+    sending.result()
+
+
+def wait_for_calls(parties, days, count):
+    for party in parties:
+        party.wait_for_calls(party.partner, days, count, count)
+
+
+def settle(sender, receiver, *days):
+    return cents_from_alpha(agree_on_balance(sender, receiver, days)["payments"])
+
+
+@pytest.mark.timeout(600)
+def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties):
+    alpha, beta = parties
+    calls = {
+        day: [Call(day, 100 + 10 * index), Call(day, 11 + index, "beta")]
+        for index, day in enumerate(range(AGREED, BUSY))
+    }
+    overcharged, *_ = calls[DISPUTED]
+    for party in parties:
+        cdrs = {call: call.cdr(party.name) for of_day in calls.values() for call in of_day}
+        for call in calls[HELD]:
+            cdrs[call]["dst_ip" if call.sender == party.name else "src_ip"] = SPARE_TRUNK
+        if party is beta:
+            cdr, extra_s = cdrs[overcharged], 600
+            cdr |= {name: f"{float(cdr[name]) + extra_s:.3f}" for name in ("end_time", "duration")}
+        party.service.post_cdrs(list(cdrs.values()))
+    wait_for_calls(parties, (AGREED, HELD), 8)
+    agreed = agree_on_balance(alpha, beta, [AGREED])
+    beta.run("ledger-settle", "balance", "send", "alpha", format_day(DISPUTED))
+    claim = alpha.run("ledger-settle", "dispute", "open", "beta", format_day(DISPUTED), "--reason", "duration").split()[
+        1
+    ]
+
+    with arriving_calls(parties) as calls[BUSY]:
+        alpha.upgrade()
+        wait_for_calls(parties, (AGREED, HELD), 8)
+        assert settle(alpha, beta, SENT_BY_NEW) == owed_by_alpha(calls[SENT_BY_NEW])
+        assert settle(beta, alpha, SENT_BY_OLD) == owed_by_alpha(calls[SENT_BY_OLD])
+        beta.upgrade()
+
+    for party in parties:
+        party.run("ledgerctl", "trunks", "assign", party.partner, SPARE_TRUNK)
+    wait_for_calls(parties, (AGREED, BUSY), sum(map(len, calls.values())))
+    beta.run("ledger-settle", "dispute", "accept", claim)
+    assert settle(beta, alpha, DISPUTED, BUSY) == owed_by_alpha(calls[DISPUTED] + calls[HELD] + calls[BUSY])
+    for party in parties:
+        kept = json.loads(party.run("ledger-settle", "balance", "show", party.partner, format_day(AGREED), "--json"))
+        assert (kept["digest"], kept["payments"]) == (agreed["digest"], agreed["payments"])
+        assert cents_from_alpha(kept["payments"]) == owed_by_alpha(calls[AGREED])
+        assert json.loads(party.run("ledger-settle", "account", party.partner, "--json"))["adjustments"] == []
