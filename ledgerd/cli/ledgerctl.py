@@ -32,25 +32,26 @@ class LedgerctlCommands(Program):
     sections = {  # noqa: RUF012 - nothing changes it
         "Getting started": {
             "init": ("carrier.init:init", "Create your carrier's keys, tokens and configuration."),
-            "partner": ("carrier.partner:partner_app", "Add a partner that does not run ledgerd, or change its rates."),
-            "invite": ("carrier.invite:invite", "Invite a partner to start a chain with you."),
-            "join": ("carrier.join:join", "Accept an invitation."),
-            "trunks": ("ctl.trunks:trunks_app", "Show and assign the trunks of your partners."),
-            "payments": ("carrier.payments:payments_app", "Record payments, and export the journal."),
-            "mail": ("carrier.mail:mail_app", "Test e-mail notifications."),
-            "address": ("carrier.address:address", "Show or change the address of a partner."),
-            "adopt": ("carrier.adopt:adopt", "Move a separate node, agent and settlement service to ledgerd serve."),
+            "invite": ("carrier.invite:invite", "Invite a partner that runs ledgerd to a chain with you."),
+            "join": ("carrier.join:join", "Accept a partner's invitation."),
+            "partner": ("carrier.partner:partner_app", "Add and bill a partner that does not run ledgerd."),
+            "trunks": ("ctl.trunks:trunks_app", "List, assign and remove the trunks of your partners."),
         },
-        "Nodes and blocks": {
+        "Running a carrier": {
             "status": ("ctl.show:status", "Show whether nodes are in sync."),
-            "doctor": ("ctl.doctor:doctor", "Diagnose problems with nodes and agents, and suggest fixes."),
-            "show": ("ctl.show:show_app", "Show blocks, transactions, records and peers."),
-            "tail": ("ctl.show:tail", "Print blocks as they become final."),
-            "follow": ("ctl.follow:follow", "Print blocks as they are proven final, without trusting a node."),
+            "doctor": ("ctl.doctor:doctor", "Diagnose problems, and suggest fixes."),
+            "payments": ("carrier.payments:payments_app", "Record and list payments, and export the journal."),
+            "token": ("ctl.tokens:token_app", "Create, list and revoke access tokens."),
+            "backup": ("ctl.backup:backup", "Back up chains, vaults, keys and configuration."),
+            "restore": ("ctl.backup:restore", "Restore a backup."),
+            "resent": ("ctl.backup:resent", "Confirm that missing CDRs were resent after a restore."),
+            "address": ("carrier.address:address", "Show or change the network address of a partner."),
+            "mail": ("carrier.mail:mail_app", "Test e-mail notifications."),
+            "adopt": ("carrier.adopt:adopt", "Move a separate node, agent and settlement service to ledgerd serve."),
         },
         "Calls": {
             "submit": ("ctl.submit:submit", "Submit call records."),
-            "records": ("ctl.records:records", "Search final records by time, carrier, quality and more."),
+            "records": ("ctl.records:records", "Search calls by number, time, quality and more."),
             "export": ("ctl.export:export", "Write final records to Parquet, CSV or JSON files."),
             "receipt": ("ctl.show:receipt", "Fetch the proof that a record is on the chain."),
             "numbers": ("ctl.numbers:numbers_app", "Show and change which member serves which phone numbers."),
@@ -62,16 +63,17 @@ class LedgerctlCommands(Program):
             "erase": ("carrier.erase:erase", "Erase a person from all your chains, and verify the result."),
             "erasures": ("ctl.erasures:erasures", "Show which private fields members have erased."),
         },
+        "Blocks": {
+            "show": ("ctl.show:show_app", "Show blocks, transactions, records and peers."),
+            "tail": ("ctl.show:tail", "Print blocks as they become final."),
+            "follow": ("ctl.follow:follow", "Print blocks as they are proven final, without trusting a node."),
+        },
         "Node files": {
             "keygen": ("ctl.keys:keygen", "Generate a key pair or a member secret."),
             "key": ("ctl.keys:key_app", "Show, add, rotate or revoke member keys."),
-            "token": ("ctl.tokens:token_app", "Manage the access tokens of a node or agent."),
             "genesis": ("ctl.genesis:genesis_app", "Create or inspect a genesis file."),
             "network": ("ctl.genesis:network_app", "Create a test network on this machine."),
             "template": ("ctl.template:template", "Print a systemd unit or a proxy configuration."),
-            "backup": ("ctl.backup:backup", "Back up chains, vaults, keys and configuration."),
-            "restore": ("ctl.backup:restore", "Restore a backup."),
-            "resent": ("ctl.backup:resent", "Confirm that missing CDRs were resent after a restore."),
             "archive": ("ctl.archive:archive", "Write final blocks to compressed files that can be verified."),
             "witness": ("ctl.witness:witness_app", "Have witnesses cosign a node's checkpoints."),
         },
@@ -97,8 +99,9 @@ class LedgerctlCommands(Program):
 
 app = make_program(
     LedgerctlCommands,
-    "Query nodes, submit and search records, prepare a node's files, and govern a chain.",
+    "Set up and run a carrier, search call records, and govern a chain.",
     RENAMED_OPTIONS,
+    "For statements, rates, invoices and disputes, see ledger-settle --help. To read CDRs, see ledger-agent --help.",
 )
 
 

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, Literal
 import typer
 
 from ledger.errors import LedgerError, ProgramTooOld
-from ledgerd.cli.common.command_groups import CommandGroup, Version, accept_old_options
+from ledgerd.cli.common.command_groups import Command, CommandGroup, Version, accept_old_options
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
 from ledgerd.cli.common.option_spelling import command_line_spellings, options_as_given
 from ledgerd.config.options import NodeConfig, load_config, option_origins
@@ -38,17 +38,11 @@ OPTION_SECTIONS: Final = {
 class NodeCommand(CommandGroup):
     """The ``ledgerd`` command, whose help lists its options in sections."""
 
-    def format_options(self, ctx: Any, formatter: Any) -> None:
-        """Write the commands, then the options, to the help text."""
-        self.format_commands(ctx, formatter)
+    def help_sections(self, ctx: Any) -> dict[str, list[tuple[str, str]]]:
+        """Return the options with their descriptions, by the title of their section."""
         # The internal name of --help differs between versions of Click.
-        records = {
-            "help" if "--help" in parameter.opts else parameter.name: parameter.get_help_record(ctx)
-            for parameter in self.get_params(ctx)
-        }
-        for title, names in OPTION_SECTIONS.items():
-            with formatter.section(title):
-                formatter.write_dl([records[name] for name in names.split()])
+        rows = {"help" if "--help" in each.opts else each.name: row for each, row in self.help_rows(ctx)}
+        return {title: [rows[name] for name in names.split()] for title, names in OPTION_SECTIONS.items()}
 
 
 app = typer.Typer(
@@ -68,7 +62,14 @@ EXIT_PROGRAM_TOO_OLD = 4
 def run(context: typer.Context, config: ConfigFile = None, _version: Version = False, *, flags: dict[str, Any]) -> None:
     """Run a node of the call record ledger.
 
-    To try it out: ledgerd --dev. In production, put the options in a file: ledgerd --config node.toml.
+    A carrier runs ledgerd serve. Without a command, this runs a single node: --dev is for trying it out, and in
+    production the options belong in a file.
+
+    Example: ledgerd serve
+
+    Example: ledgerd --dev
+
+    Example: ledgerd --config node.toml
 
     Options can also be set as environment variables, e.g. LEDGERD_LOG_LEVEL for --log-level.
     """
@@ -76,7 +77,7 @@ def run(context: typer.Context, config: ConfigFile = None, _version: Version = F
         sys.exit(_run(context, flags, config))
 
 
-@app.command()
+@app.command(cls=Command)
 def serve(
     home: Annotated[
         Path | None, typer.Option(help="The carrier's directory. [default: LEDGERD_HOME, else ~/.ledgerd]")
@@ -90,7 +91,10 @@ def serve(
         typer.Option(envvar="LEDGERD_LOG_FORMAT", help="Log format; auto uses text on a terminal and JSON otherwise."),
     ] = "auto",
 ) -> None:
-    """Run the node, agent and settlement service for every chain in a carrier's directory."""
+    """Run the node, agent and settlement service for every chain in a carrier's directory.
+
+    Example: ledgerd serve --home /var/lib/ledgerd-serve
+    """
     import_structlog()
     from ledgerd.carrier.directory import Carrier
     from ledgerd.carrier_service.main import run_service
@@ -106,6 +110,7 @@ def serve(
 
 @app.command(
     "sim",
+    cls=Command,
     context_settings={"allow_extra_args": True, "ignore_unknown_options": True, "help_option_names": []},
     add_help_option=False,
 )

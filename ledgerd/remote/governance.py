@@ -86,11 +86,12 @@ class TransactionSubmitter:
         """Return the id of the member that has this key. Raises ConfigError if the key lacks the role."""
         if self._member_id is None:
             key_id = self.key.key_id.hex()
+            option = "--submit-key" if self.role == "submit" else "--governance-key"
             found = next((key for key in self.get("/v1/keys")["keys"] if key["key_id"] == key_id), None)
             if found is None:
                 raise ConfigError(
                     "the key is not registered on this chain",
-                    where="--key",
+                    where=option,
                     expected=f"a member's {self.role} key",
                     actual=key_id,
                     hint=Text(
@@ -105,7 +106,7 @@ class TransactionSubmitter:
                     f"this key does not have the {self.role} role"
                     if found["standing"] == "active"
                     else "this key is not active",
-                    where="--key",
+                    where=option,
                     expected=f"an active {self.role} key of {found['member_id']}",
                     actual=f"{found['standing']}, {' and '.join(found['roles'])}",
                 )

@@ -33,11 +33,12 @@ def _describe(context: typer.Context, words: list[str], page: Path) -> Iterator[
     yield f"{'#' * len(words)} {' '.join(words)}"
     yield f"```text\n{' '.join([*words, *command.collect_usage_pieces(context)])}\n```"
     yield from _paragraphs(command.help, page)
-    records = [(each.param_type_name, each.get_help_record(context)) for each in command.params]
-    for kind in ("argument", "option"):
-        rows = [record for of_kind, record in records if record and of_kind == kind]
-        yield table((kind, "meaning"), [(f"`{name}`", to_markdown(text, page)) for name, text in rows])
+    for title, rows in command.help_sections(context).items():
+        cells = [(f"`{name}`", to_markdown(text, page)) for name, text in rows if not name.endswith("--help")]
+        yield table((title.partition(" (")[0].lower(), "meaning"), cells)
     yield from _paragraphs(command.epilog, page)
+    for example in command.examples:
+        yield f"Example:\n\n```text\n{example}\n```"
     for name, child in getattr(command, "commands", {}).items():
         if not child.hidden:
             yield from _describe(typer.Context(child, parent=context, info_name=name), [*words, name], page)
@@ -47,7 +48,5 @@ def _paragraphs(text: str | None, page: Path) -> Iterator[str]:
     for paragraph in re.split(r"\n\s*\n", (text or "").partition("\f")[0]):
         if paragraph.lstrip(" \n").startswith(VERBATIM):
             yield f"```text\n{paragraph.partition(VERBATIM)[2].strip(chr(10))}\n```"
-        elif example := re.match(r"\s*Example: (ledger.*)", paragraph, re.DOTALL):
-            yield f"Example:\n\n```text\n{' '.join(example[1].split())}\n```"
         else:
             yield to_markdown(paragraph, page)

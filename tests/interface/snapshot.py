@@ -31,6 +31,8 @@ PROGRAMS = {
     "ledger-verify": "verify.verify",
     "ledger-verify TARGET": "verify.earlier_command_line",
 }
+EARLIER_NAMES = {"ledger-settle traffic": "ledger-settle statement"}
+"""Commands that also answer to the name of a group, if no subcommand follows it."""
 PUBLIC_MODULES = (
     "ledgerd",
     "ledgerd.own_number",
@@ -99,9 +101,12 @@ def commands():
             parts += [f"{name}=..." for name in names if option.multiple]
             variables = [option.envvar] if isinstance(option.envvar, str) else option.envvar or []
             parts += [f"${name}" for name in variables]
-        yield f"command {words}", parts
         required = [f"argument {place}" for place, each in enumerate(arguments) if each.required]
-        yield f"{REQUIRED}{words}", [*required, *(option.opts[0] for option in options if option.required)]
+        # The last flag of an option is its oldest.
+        required += [option.opts[-1] for option in options if option.required]
+        for name in {words, EARLIER_NAMES.get(words, words)}:
+            yield f"command {name}", parts
+            yield f"{REQUIRED}{name}", required
 
 
 def configuration():

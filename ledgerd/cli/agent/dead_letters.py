@@ -59,7 +59,10 @@ class _Queue(NamedTuple):
 
 @dead_app.command("list")
 def list_dead_letters(spool: SpoolOption = None, as_json: Json = False, home: Home = None) -> None:
-    """List undeliverable CDRs, oldest first, with ID, time, stage and reason."""
+    """List undeliverable CDRs, oldest first, with ID, time, stage and reason.
+
+    Example: ledger-agent dead list
+    """
     queues = _open_queues(spool, home)
     width = max((len(queue.place) for queue in queues if len(queue.letters)), default=0)
     each = [zip(queue.letters, repeat(queue)) for queue in queues]
@@ -85,7 +88,10 @@ def show(
     ] = False,
     home: Home = None,
 ) -> None:
-    """Show an undeliverable CDR and the reason it failed."""
+    """Show an undeliverable CDR and the reason it failed.
+
+    Example: ledger-agent dead show 17
+    """
     (queue, _), *_ = _select(_open_queues(spool, home), [id_], is_all=False)
     letter = queue.letters.get(id_)
     data = letter.data if document else msgspec.json.format(msgspec.json.encode(letter_to_json(letter)), indent=2)
@@ -101,7 +107,10 @@ def retry(
     document: Annotated[str, typer.Option("--record", help="File with the corrected CDR; - for standard input.")] = "",
     home: Home = None,
 ) -> None:
-    """Retry delivering CDRs. A running agent retries within seconds; a stopped agent retries when it next starts."""
+    """Retry delivering CDRs. A running agent retries within seconds; a stopped agent retries when it next starts.
+
+    Example: ledger-agent dead retry --all
+    """
     selected = _select(_open_queues(spool, home), ids, is_all=is_all)
     data = _read_corrected_cdr(document, selected) if document else None
     for queue, chosen in selected:
@@ -145,7 +154,10 @@ def _check_corrected_cdr(kind: int, data: bytes) -> None:
 
 @dead_app.command()
 def drop(spool: SpoolOption = None, ids: Ids = None, is_all: All = False, home: Home = None) -> None:
-    """Drop CDRs permanently, so that they are never recorded."""
+    """Drop CDRs permanently, so that they are never recorded.
+
+    Example: ledger-agent dead drop 17
+    """
     selected = _select(_open_queues(spool, home), ids, is_all=is_all)
     for queue, chosen in selected:
         queue.add([QueueEvent("dropped", id_, now_ms()) for id_ in chosen])

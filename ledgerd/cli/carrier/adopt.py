@@ -38,7 +38,10 @@ def adopt(
     key: Annotated[
         Path | None,
         typer.Option(
-            metavar="FILE", help="Your governance key, to copy into the directory. [default: keep it offline]"
+            "--governance-key",
+            "--key",
+            metavar="FILE",
+            help="Your governance key, to copy into the directory. [default: keep it offline]",
         ),
     ] = None,
     home: Home = None,
@@ -116,7 +119,7 @@ def _tasks(old: OldInstallation, result: Adoption) -> Iterator[str]:
     if result.dead_letters:
         yield f"Retry or drop the dead letters ({result.dead_letters}), which can stop a statement's signature."
     if not carrier.govern_key.exists():
-        yield f"When a command needs your governance key, pass it with --key or copy it to {carrier.govern_key}."
+        yield f"When a command needs your governance key, use --governance-key or copy it to {carrier.govern_key}."
     for file in result.remaining_keys:
         yield f"Delete {file}, which could not be renamed. Two nodes must never run with this key."
     yield (

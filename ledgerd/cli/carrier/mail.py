@@ -22,7 +22,10 @@ mail_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Test e-mail
 
 @mail_app.command("test")
 def send_test(home: Home = None) -> None:
-    """Send a test message to the recipients in carrier.toml. The service need not be running."""
+    """Send a test message to the recipients in carrier.toml. The service need not be running.
+
+    Example: ledgerctl mail test
+    """
     carrier = Carrier.open(home)
     if (server := read_mail_server(carrier)) is None:
         hint = "Add a [mail] table; see docs/operate/notifications.md"

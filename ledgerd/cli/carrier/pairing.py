@@ -54,7 +54,10 @@ Trunks = Annotated[
 GovernanceKey = Annotated[
     Path | None,
     typer.Option(
-        "--key", envvar="LEDGERCTL_KEY", help="Governance key file (PEM), if it is not in the carrier's directory."
+        "--governance-key",
+        "--key",
+        envvar="LEDGERCTL_KEY",
+        help="Governance key file (PEM), if it is not in the carrier's directory.",
     ),
 ]
 
@@ -113,7 +116,7 @@ def finish(chain: Chain, partner: str, trunks: Sequence[Trunk], key: Path | None
     if not key.exists():
         typer.echo(
             "Partners cannot send you offers until you open your mailbox, which requires the governance "
-            f"key:\n  ledger-settle agreement mailbox --chain {chain.name} --key FILE"
+            f"key:\n  ledger-settle agreement mailbox --chain {chain.name} --governance-key FILE"
         )
         return
     typer.echo("Waiting for the first final block...")

@@ -15,13 +15,13 @@ from ledger.errors import ConfigError
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.trunks_file import direction_warnings, parse_trunk
 from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.day_names import resolve_days, resolve_partner_days, today_in
 from ledgerd.runtime.file_owner import keep_owner
 
-partner_app = typer.Typer(
-    help="Add a partner that does not run ledgerd, or change its rates.", no_args_is_help=True, rich_markup_mode=None
-)
+partner_app = command_group("Add a partner that does not run ledgerd, change its rates, or write its statement.")
 CYCLES = ("month", "half-month", "week", "day")
-Name = Annotated[str, typer.Argument(metavar="NAME", help="The partner's name, e.g. beta.")]
+Name = Annotated[str, typer.Argument(metavar="PARTNER", help="The partner's name, e.g. beta.")]
 Prices = Annotated[Path | None, typer.Option(metavar="FILE", help="The rate deck by which you charge the partner.")]
 TheirPrices = Annotated[
     Path | None, typer.Option(metavar="FILE", help="The rate deck by which the partner charges you.")
@@ -37,15 +37,22 @@ def add(
     ] = None,
     prices: Prices = None,
     their_prices: TheirPrices = None,
-    currency: Annotated[str, typer.Option(metavar="CODE", help="The currency, if the decks do not state it.")] = "",
-    their_currency: Annotated[str, typer.Option(metavar="CODE", help="The partner's currency, if it differs.")] = "",
+    currency: Annotated[str, typer.Option(metavar="CURRENCY", help="The currency, if the decks do not state it.")] = "",
+    their_currency: Annotated[
+        str, typer.Option(metavar="CURRENCY", help="The partner's currency, if it differs.")
+    ] = "",
     timezone: Annotated[
         str, typer.Option(metavar="ZONE", help="Time zone of billing days and time-of-day rates.")
     ] = "UTC",
-    cycle: Annotated[str, typer.Option(metavar="PERIOD", help=f"Billing cycle: {', '.join(CYCLES)}.")] = "month",
+    cycle: Annotated[str, typer.Option(metavar="CYCLE", help=f"Billing cycle: {', '.join(CYCLES)}.")] = "month",
     payment_days: Annotated[int, typer.Option(min=0, max=366, help="Days allowed for paying a statement.")] = 30,
     first_day: Annotated[
-        str, typer.Option("--from", metavar="DAY", help="The account's first day. [default: 36 days ago]")
+        str,
+        typer.Option(
+            "--from",
+            metavar="DATE",
+            help="The account's first day, e.g. 2027-01-04 or yesterday. [default: 36 days ago]",
+        ),
     ] = "",
     home: Home = None,
 ) -> None:
@@ -60,7 +67,7 @@ def add(
         raise ConfigError("invalid billing cycle", where="--cycle", expected=" | ".join(CYCLES), actual=cycle)
     carrier, trunks = Carrier.open(home), [parse_trunk(text) for text in trunk or ()]
     terms = ProposedTerms(
-        first_day=first_day,
+        first_day=resolve_days(first_day, lambda: today_in(timezone)),
         currency=currency,
         their_currency=their_currency,
         timezone=timezone,
@@ -79,7 +86,12 @@ def add(
 @partner_app.command()
 def rates(
     name: Name,
-    first_day: Annotated[str, typer.Option("--from", metavar="DAY", help="The day on which the rates take effect.")],
+    first_day: Annotated[
+        str,
+        typer.Option(
+            "--from", metavar="DATE", help="The day on which the rates take effect, e.g. 2027-02-01 or today."
+        ),
+    ],
     prices: Prices = None,
     their_prices: TheirPrices = None,
     home: Home = None,
@@ -90,7 +102,7 @@ def rates(
     """
     from ledgerd.carrier_service.own_partners import change_rates
 
-    carrier = Carrier.open(home)
+    carrier, first_day = Carrier.open(home), resolve_partner_days(first_day, home, name)
     with keep_owner(carrier.path):
         saved = change_rates(carrier, name, first_day, (prices, their_prices), actor=getpass.getuser())
     typer.echo("\n".join(saved.notes))
@@ -112,7 +124,7 @@ def statement(
     from ledgerd.rating.periods import format_period, parse_period_days
     from ledgerd.remote import Client
 
-    carrier, period = Carrier.open(home), format_period(parse_period_days(period))
+    carrier, period = Carrier.open(home), format_period(parse_period_days(resolve_partner_days(period, home, name)))
     client = Client(require_own_chain(carrier, name).api_url, carrier.read_admin_token())
     with client.stream_body(f"/v1/settlement/statements/{name}/{period}/proof") as parts:
         write_new_file(str(file), b"".join(parts), force=False, is_private=True)

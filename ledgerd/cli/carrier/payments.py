@@ -20,6 +20,7 @@ from ledger.texts import Setting
 from ledgerd.carrier.directory import Carrier
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
+from ledgerd.cli.common.day_names import resolve_days, resolve_partner_days
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
 from ledgerd.rating.periods import parse_period
@@ -59,7 +60,10 @@ def list_payments(
     home: Home = None,
     as_json: Json = False,
 ) -> None:
-    """List the agreed and closed periods with their due dates, and the payments."""
+    """List the agreed and closed periods with their due dates, and the payments.
+
+    Example: ledgerctl payments list beta
+    """
     books = _connect(home).get(f"/v1/payments?{urlencode({'partner': partner})}")
     if as_json:
         print_json(books)
@@ -77,7 +81,9 @@ def list_payments(
 def record(
     partner: Partner,
     period: Annotated[str, typer.Argument(help="An agreed or closed period, e.g. 2027-01.")],
-    day: Annotated[str, typer.Option("--date", metavar="DAY", help="The day on which the payment was made.")],
+    day: Annotated[
+        str, typer.Option("--date", metavar="DATE", help="The day of the payment, e.g. 2027-02-20 or today.")
+    ],
     reference: Annotated[str, typer.Option(help="The bank's reference.")],
     amount: Annotated[str, typer.Option(help="The amount of a partial payment. [default: all that is due]")] = "",
     currency: Annotated[str, typer.Option(help="Required if the period is billed in two currencies.")] = "",
@@ -87,6 +93,7 @@ def record(
 
     Example: ledgerctl payments record beta 2027-01 --date 2027-02-20 --reference TR-17 --amount 100
     """
+    period, day = (resolve_partner_days(text, home, partner) for text in (period, day))
     fields = {"partner": partner, "period": period, "reference": reference, "amount": amount, "currency": currency}
     result = _post(home, "/v1/payments", date=_parse_day(day, "--date"), **fields)
     verb, payment = "Recorded" if result["is_new"] else "Already recorded", result["payment"]
@@ -99,7 +106,10 @@ def reverse(
     reason: Annotated[str, typer.Option(help="Why the payment is reversed.")],
     home: Home = None,
 ) -> None:
-    """Reverse a payment. The payment and its reversal both stay in the journal."""
+    """Reverse a payment. The payment and its reversal both stay in the journal.
+
+    Example: ledgerctl payments reverse 3 --reason "Returned by the bank"
+    """
     payment = _post(home, f"/v1/payments/{quote(payment_id, safe='')}/reversal", reason=reason)
     print_line(f"Reversed payment {payment['id']}: {_describe(payment)}.")
 
@@ -109,12 +119,15 @@ def terms(
     partner: Partner,
     days: Annotated[int, typer.Argument(min=0, max=366, help="Days from the end of a period to its due date.")],
     first_day: Annotated[
-        str, typer.Option(metavar="DAY", help="Apply only to periods that end on or after this day.")
+        str, typer.Option("--from", metavar="DATE", help="Apply only to periods that end on or after this day.")
     ] = "",
     home: Home = None,
 ) -> None:
-    """Set the payment terms with a partner. The default is 30 days."""
-    since = _parse_day(first_day, "--first-day") if first_day else None
+    """Set the payment terms with a partner. The default is 30 days.
+
+    Example: ledgerctl payments terms beta 45
+    """
+    since = _parse_day(resolve_partner_days(first_day, home, partner), "--from") if first_day else None
     _post(home, f"/v1/payment-terms/{quote(partner, safe='')}", days=days, first_day=since)
     print_line(f"Payment terms with {partner}: net {days}.")
 
@@ -136,7 +149,7 @@ def journal(
         raise ConfigError("the file name must end in .csv or .xlsx", where=str(out))
     if out.exists():
         raise ConfigError("the file already exists", where=str(out), hint="Choose another name")
-    ends = [parse_period(part, Setting("period", option="PERIOD")) for part in period.split("..", 1)]
+    ends = [parse_period(part, Setting("period", option="PERIOD")) for part in resolve_days(period).split("..", 1)]
     query = {"first_day": ends[0][0], "last_day": ends[-1][1], "format": out.suffix[1:].lower()}
     path = f"/v1/journal?{urlencode(query | {'allow_incomplete': str(allow_incomplete).lower()})}"
     body = _connect(home).get_bytes(path, bytes_max=JOURNAL_BYTES_MAX)

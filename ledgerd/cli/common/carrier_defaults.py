@@ -44,7 +44,7 @@ ChainName = Annotated[
     ),
 ]
 SUBMIT_KEY: Final = "submit key"
-"""Annotates an option ``--key`` that takes the submit key, not the governance key."""
+"""Annotates a parameter ``key`` that takes the submit key, not the governance key."""
 
 _ADDRESSES: Final = ("url", "urls", "node", "path_or_url")
 _SETTLEMENT_FILES: Final = {
@@ -70,7 +70,7 @@ def add_carrier_defaults(app: typer.Typer) -> None:
 def governance_key_of(carrier: Carrier) -> Path:
     """Return the governance key in the carrier's directory. Raises ConfigError if it was taken offline."""
     if not carrier.govern_key.exists():
-        hint = "Specify the offline copy with --key FILE"
+        hint = "Specify the offline copy with --governance-key FILE"
         raise ConfigError("this command requires the governance key", where=str(carrier.govern_key), hint=hint)
     return carrier.govern_key
 
@@ -120,7 +120,8 @@ def _with_defaults(callback: Callable[..., None]) -> Callable[..., None]:
         # A command that opens a vault runs while the service is stopped.
         names_its_own = bool(given & {*command.addresses, *command.files, "vault"}) or given >= {"genesis", "out"}
         if is_asked or (not names_its_own and is_in_use(home)):
-            options |= command.defaults(_choose_chain(home, chain, options if command.files else {}), given)
+            partner = (options.get("partner") or options.get("member") or "") if command.files else ""
+            options |= command.defaults(choose_chain(home, chain, partner), given)
         for parameter in context.command.params:
             if parameter.name in command.required and options[parameter.name] is None:
                 label = (
@@ -156,13 +157,13 @@ def _variable_of(parameter: inspect.Parameter) -> str:
     return next((variable for variable in variables if isinstance(variable, str)), "")
 
 
-def _choose_chain(home: Path | None, name: str, options: Mapping[str, Any]) -> Chain:
-    """Return the named chain, else the one with the partner that a settlement command names, else the only one."""
+def choose_chain(home: Path | None, name: str, partner: str) -> Chain:
+    """Return the named chain, else the one with the partner, else the only one."""
     from ledgerd.carrier.directory import Carrier
     from ledgerd.carrier.invitations.storage import private_chain_with
     from ledgerd.carrier.own_chains import find_own_chain
 
-    carrier, partner = Carrier.open(home), options.get("partner") or options.get("member")
+    carrier = Carrier.open(home)
     if name or not partner:
         return carrier.chain(name)
     if private := private_chain_with(carrier, partner) or find_own_chain(carrier, partner):

@@ -9,17 +9,22 @@ from importlib import import_module
 from typing import Annotated, Any, ClassVar
 
 import typer
-from typer.core import TyperGroup
+from typer.core import TyperCommand, TyperGroup
 
 from ledger.errors import LedgerError
 from ledgerd.cli.common.ca_file import add_ca_file_option
 from ledgerd.cli.common.carrier_defaults import add_carrier_defaults
+from ledgerd.cli.common.help_layout import HelpLayout
 from ledgerd.cli.common.input_protection import protect_input_files
 from ledgerd.cli.common.option_spelling import ARGUMENTS_KEY, command_line_spellings, options_as_given
 from ledgerd.cli.common.output import print_error
 
 
-class _Group(TyperGroup):
+class Command(HelpLayout, TyperCommand):
+    """A command with the project's layout of the help."""
+
+
+class _Group(HelpLayout, TyperGroup):
     """A group whose commands accept ``-h``, and whose errors name options the way the user gave them."""
 
     def __init__(self, **options: Any) -> None:
@@ -75,9 +80,23 @@ def _load_command(name: str, import_path: str) -> Any:
     else:
         app.command(name)(found)
     add_ca_file_option(app)
-    add_carrier_defaults(app)
-    protect_input_files(app)  # last, so that it sees the added --token-file
+    complete_commands(app)
     return typer.main.get_group(app).commands[name]
+
+
+def complete_commands(app: typer.Typer) -> None:
+    """Give every command of ``app`` the carrier's defaults, input protection and the layout of the help."""
+    add_carrier_defaults(app)
+    protect_input_files(app)  # after the defaults, so that it sees the added --token-file
+    _set_command_class(app)
+
+
+def _set_command_class(app: typer.Typer) -> None:
+    for info in app.registered_commands:
+        info.cls = Command
+    for group in app.registered_groups:
+        if group.typer_instance is not None:
+            _set_command_class(group.typer_instance)
 
 
 class Program(_Group):
@@ -131,8 +150,13 @@ Version = Annotated[
 ]
 
 
-def make_program(commands: type[TyperGroup], purpose: str, renamed: Mapping[str, str]) -> typer.Typer:
-    """Return a program with these commands. ``renamed``: the new names of options by their old names."""
+def make_program(
+    commands: type[TyperGroup], purpose: str, renamed: Mapping[str, str], elsewhere: str = ""
+) -> typer.Typer:
+    """Return a program with these commands.
+
+    renamed: the new names of options by their old names. elsewhere: a sentence on related tasks in other programs.
+    """
     app = typer.Typer(
         cls=commands,
         add_completion=False,
@@ -141,7 +165,7 @@ def make_program(commands: type[TyperGroup], purpose: str, renamed: Mapping[str,
         no_args_is_help=True,
         context_settings=accept_old_options(renamed),
         help=purpose,
-        epilog="Run COMMAND --help for help on a command.",
+        epilog=f"Run COMMAND --help for help on a command. {elsewhere}".strip(),
     )
 
     @app.callback()

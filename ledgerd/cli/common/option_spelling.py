@@ -17,7 +17,14 @@ from ledger.errors import LedgerError
 
 ARGUMENTS_KEY: Final = "ledgerd.arguments"
 """The key in a context's ``meta`` under which a program keeps its unparsed command line."""
+FORMER_FLAGS: Final = frozenset({"--key", "--words", "--for-arbiter", "--node-key", "--submit-key", "--govern-key"})
+"""Flags that an option keeps after its present one, so that scripts continue to work. The help omits them."""
 _FLAG: Final = re.compile(r"(?:^|(?<=, )|(?<= or ))--[a-z0-9-]+(?=$|[ ,])")
+
+
+def current_flags(option: Any) -> list[str]:
+    """Return the flags of an option, without those that it had in earlier releases."""
+    return [option.opts[0], *(flag for flag in option.opts[1:] if flag not in FORMER_FLAGS)]
 
 
 @contextmanager
@@ -36,8 +43,9 @@ def options_as_given(find_spellings: Callable[[], Mapping[str, str]]) -> Iterato
             error.args = (error.sentence(),)
         raise
     except typer.BadParameter as error:
-        if error.param and not error.param_hint and (spelling := find_spellings().get(error.param.opts[0])):
-            error.param_hint = f"'{spelling}'"
+        if error.param and not error.param_hint and error.param.param_type_name == "option":
+            flag = error.param.opts[0]
+            error.param_hint = f"'{find_spellings().get(flag, flag)}'"
         raise
 
 

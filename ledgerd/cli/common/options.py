@@ -98,10 +98,13 @@ class PrivateQueryOptions(NodeAccessOptions, NodeQueryOptions):
 
 
 def expand_option_classes(command: Callable[..., None]) -> Callable[..., None]:
-    """Return a command with an option for each field of its parameters that are dataclasses."""
+    """Return a command with an option for each field of its parameters that are dataclasses.
+
+    The options of a class with the attribute ``HELP_SECTION`` are listed under that title.
+    """
     parameters = typer_parameters(command)
     kinds: dict[str, Any] = {each.name: each.annotation for each in parameters if is_dataclass(each.annotation)}
-    groups = {name: typer_parameters(kind) for name, kind in kinds.items()}
+    groups = {name: _options_of(kind) for name, kind in kinds.items()}
 
     @wraps(command)
     def run(**options: Any) -> None:
@@ -111,6 +114,14 @@ def expand_option_classes(command: Callable[..., None]) -> Callable[..., None]:
 
     own = [each for each in parameters if each.name not in groups]
     return set_parameters(run, [*own, *(each for shared in groups.values() for each in shared)])
+
+
+def _options_of(kind: Any) -> list[inspect.Parameter]:
+    parameters = typer_parameters(kind)
+    if title := getattr(kind, "HELP_SECTION", ""):
+        for each in parameters:
+            each.annotation.__metadata__[0].rich_help_panel = title
+    return parameters
 
 
 def typer_parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:

@@ -143,6 +143,8 @@ def restore(
 
     Stop the services first, on every machine. A restored node does not sign until it has established what it signed
     after the backup. This takes two minutes on a chain with two or three members, and otherwise one epoch.
+
+    Example: ledgerctl restore /mnt/backup/carrier.backup
     """
     with ExitStack() as stack:
         try:
@@ -175,6 +177,8 @@ def resent(
     """Confirm that you have resent the CDRs that were missing after a restore.
 
     The doctor names the interval to resend, and reports it until you run this command.
+
+    Example: ledgerctl resent
     """
     from ledgerd.carrier.directory import Carrier
 

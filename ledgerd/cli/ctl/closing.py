@@ -16,6 +16,7 @@ import typer
 from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
 from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.day_names import billing_today, resolve_days
 from ledgerd.cli.common.options import expand_option_classes, refuse_unused_options
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.file_owner import keep_owner
@@ -198,9 +199,11 @@ def carry_over(
     files, carrier = at.find_files(is_closed=True), Carrier.open(at.home)
     if not (files.node.data / CLOSED_FILE).exists():
         raise ConfigError("this chain is not closed", where=str(files.node.data), hint="Run ledgerctl close first")
-    first_day, token = parse_period_days(first)[0] if first else None, carrier.read_admin_token()
+    token = carrier.read_admin_token()
     set_up_logs("error", "text")
     with keep_owner(files.node.data), keep_owner(carrier.path), open_closed_chain(files) as closed:
+        first = resolve_days(first, lambda: billing_today(closed.settlement, closed.partner))
+        first_day = parse_period_days(first)[0] if first else None
         chain = _find_successor(carrier, to, {closed.settlement.member_id, closed.partner})
         successor = SettlementOptions(
             chain.submit_key, chain.member_secret, folder=chain.settlement, node=[chain.api_url], token=token

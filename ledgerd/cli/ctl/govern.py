@@ -111,16 +111,26 @@ def _describe_effect_at_election(action: str) -> Any:
 def admit(
     member: MemberArgument,
     weight: Annotated[int, typer.Option(min=1, max=10**9, help="Voting weight.")],
-    node_key: Annotated[str, typer.Option(help="The new member's node key: a .pub or PEM file, or hex.")],
-    submit_key: Annotated[str, typer.Option(help="The new member's submit key. [default: the node key]")] = "",
-    govern_key: Annotated[str, typer.Option(help="The new member's governance key. [default: the node key]")] = "",
+    node_key: Annotated[
+        str, typer.Option("--new-node-key", "--node-key", help="The new member's node key: a .pub or PEM file, or hex.")
+    ],
+    submit_key: Annotated[
+        str,
+        typer.Option("--new-submit-key", "--submit-key", help="The new member's submit key. [default: the node key]"),
+    ] = "",
+    govern_key: Annotated[
+        str,
+        typer.Option(
+            "--new-governance-key", "--govern-key", help="The new member's governance key. [default: the node key]"
+        ),
+    ] = "",
     days: Days = 7,
 ) -> Change:
     """Propose a new member."""
     keys = member_keys(
-        parse_public_key(node_key, where="--node-key"),
-        parse_public_key(submit_key, where="--submit-key") if submit_key else None,
-        parse_public_key(govern_key, where="--govern-key") if govern_key else None,
+        parse_public_key(node_key, where="--new-node-key"),
+        parse_public_key(submit_key, where="--new-submit-key") if submit_key else None,
+        parse_public_key(govern_key, where="--new-governance-key") if govern_key else None,
     )
     return _propose(ProposalAction.ADMIT, days, member=member, weight=weight, keys=keys)
 

@@ -45,8 +45,9 @@ def keygen(
 ) -> None:
     """Generate a key pair, a member secret or a log key, in a file that only its owner can read.
 
-    Example: ledgerctl keygen node.pem writes the private key to node.pem and the public key to node.pub, which you
-    can share with other members.
+    The public key is written next to the private one, e.g. to node.pub. You can share it with other members.
+
+    Example: ledgerctl keygen node.pem
     """
     if secret:
         warn_unused_options("--secret generates a different kind of key", {"--log": log, "--genesis": genesis})

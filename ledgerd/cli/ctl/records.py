@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 import typer
 
 from ledger.errors import ConfigError
+from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.common.formatting import format_significant, format_time
 from ledgerd.cli.common.options import PrivateQueryOptions, expand_option_classes
 from ledgerd.cli.common.output import print_rows, warn_if_incomplete
@@ -26,7 +27,9 @@ class Filters:
     from_: Annotated[
         str,
         typer.Option(
-            "--from", metavar="TIME", help="Only calls from this time onwards, e.g. 2026-11-21 or 2026-11-21T18:30Z."
+            "--from",
+            metavar="TIME",
+            help="Only calls from this time onwards (UTC), e.g. yesterday, 2026-11-21 or 2026-11-21T18:30Z.",
         ),
     ] = ""
     until: Annotated[str, typer.Option(metavar="TIME", help="Only calls before this time.")] = ""
@@ -71,6 +74,7 @@ class Filters:
     def query(self, **more: str) -> dict[str, str]:
         """Return these filters as parameters of the API, with ``more`` added."""
         given = {each.name.rstrip("_"): getattr(self, each.name) for each in fields(self)}
+        given |= {name: resolve_days(given[name]) for name in ("from", "until")}
         return {name: value for name, value in (given | more).items() if value}
 
 

@@ -113,7 +113,7 @@ def propose(
 ) -> None:
     """Propose a rule. It replaces any existing rule with the same name.
 
-    Example: ledgerctl rule propose long-calls "end_ms - setup_ms > 14_400_000" --flag --key govern.pem
+    Example: ledgerctl rule propose long-calls "end_ms - setup_ms > 14_400_000" --flag --governance-key govern.pem
     """
     signer = at.signer(key)
     wish = RuleChangeRequest(

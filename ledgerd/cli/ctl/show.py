@@ -56,6 +56,8 @@ def status(
     """Show each node's sync state, latest blocks, peers, pending records, clock and votes.
 
     The exit status is 1 if a node does not respond.
+
+    Example: ledgerctl status
     """
     found: dict[str, dict[str, Any]] = {}
     asked = choose_urls(urls, url)
@@ -179,6 +181,8 @@ def receipt(
     """Fetch a proof that a record is on the chain, which ledger-verify can check offline.
 
     --reveal adds private fields, each with its own proof, and requires a token with the private role.
+
+    Example: ledgerctl receipt TXID/0 --out receipt.json
     """
     from ledgerd.audit.receipts.revealed_fields import parse_private_fields
 

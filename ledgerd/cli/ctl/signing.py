@@ -52,11 +52,19 @@ USUAL_WAIT_S: Final = 10
 
 KeyFile = Annotated[
     Path,
-    typer.Option("--key", envvar="LEDGERCTL_KEY", help="PEM file of the governance key to sign with.", readable=False),
+    typer.Option(
+        "--governance-key",
+        "--key",
+        envvar="LEDGERCTL_KEY",
+        help="PEM file of the governance key to sign with.",
+        readable=False,
+    ),
 ]
 SubmitKeyFile = Annotated[
     Path,
-    typer.Option("--key", envvar="LEDGERCTL_KEY", help="PEM file of the submit key to sign with.", readable=False),
+    typer.Option(
+        "--submit-key", "--key", envvar="LEDGERCTL_KEY", help="PEM file of the submit key to sign with.", readable=False
+    ),
     SUBMIT_KEY,
 ]
 MemberName = Annotated[

@@ -38,6 +38,8 @@ def submit(
 
     A record is a bare CallRecord, or {"record": ..., "private": ...}. It is safe to submit a record again.
     The exit status is 1 if a record was refused, or did not reach the --wait status in time.
+
+    Example: ledgerctl submit records.json --wait final
     """
     if wait not in WAIT_STATES:
         raise ConfigError("invalid record status", where="--wait", expected=" | ".join(WAIT_STATES), actual=wait)

@@ -72,7 +72,10 @@ def new(
 
 @token_app.command("list")
 def list_tokens(file: File = None, as_json: Json = False, home: Home = None) -> None:
-    """List the names, roles and expiry times of all tokens. The tokens themselves cannot be shown."""
+    """List the names, roles and expiry times of all tokens. The tokens themselves cannot be shown.
+
+    Example: ledgerctl token list
+    """
     tokens = read_tokens(_tokens_file(file, home), bytes_max=EDITED_BYTES_MAX)
     if as_json:
         facts = [{"name": one.name, "roles": one.roles, "ends_ms": one.ends_ms or None} for one in tokens]
@@ -99,7 +102,10 @@ def expire(
     file: File = None,
     home: Home = None,
 ) -> None:
-    """Set when a token expires. The change takes effect within a second."""
+    """Set when a token expires. The change takes effect within a second.
+
+    Example: ledgerctl token expire kamailio-1 2027-03-31
+    """
     ends_ms = 0 if when == "never" else _parse_expiry_time(when, "WHEN")
     file = _tokens_file(file, home)
     with edit_tokens(file) as tokens:
@@ -110,7 +116,10 @@ def expire(
 
 @token_app.command("revoke")
 def revoke(name: Name, file: File = None, home: Home = None) -> None:
-    """Revoke a token. This takes effect within a second and cannot be undone."""
+    """Revoke a token. This takes effect within a second and cannot be undone.
+
+    Example: ledgerctl token revoke kamailio-1
+    """
     file = _tokens_file(file, home)
     with edit_tokens(file) as tokens:
         del tokens[_find_token(tokens, name, file)]

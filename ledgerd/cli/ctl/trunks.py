@@ -30,7 +30,10 @@ _TRUNKS_HELP = "An address or network, FIELD=PATTERN, incoming:FIELD=PATTERN or 
 
 @trunks_app.command("list")
 def list_trunks(home: Home = None, as_json: Json = False) -> None:
-    """List the assigned trunks, and those that the running service has seen in recent calls."""
+    """List the assigned trunks, and those that the running service has seen in recent calls.
+
+    Example: ledgerctl trunks list
+    """
     from ledgerd.remote import Client
 
     carrier = Carrier.open(home)
@@ -91,7 +94,10 @@ def remove(
     trunks: Annotated[list[str] | None, typer.Argument(help=f"{_TRUNKS_HELP} [default: all]")] = None,
     home: Home = None,
 ) -> None:
-    """Remove trunks from a partner. Calls that were already delivered stay on its chain."""
+    """Remove trunks from a partner. Calls that were already delivered stay on its chain.
+
+    Example: ledgerctl trunks remove beta 203.0.113.0/24
+    """
     carrier = Carrier.open(home)
     assigned = read_trunks(carrier)
     if partner not in assigned:

@@ -56,7 +56,7 @@ def propose(
 ) -> None:
     """Propose and approve a new version, rules or parameters.
 
-    Example: ledgerctl upgrade propose --set heartbeat_slots=120 --key govern.pem
+    Example: ledgerctl upgrade propose --set heartbeat_slots=120 --governance-key govern.pem
     """
     signer = at.signer(key)
     wish = RuleChangeRequest(version, rules, tuple(change or ()), after_days * DAY_MS, open_days * DAY_MS)

@@ -28,7 +28,7 @@ def push(
     witness: Annotated[
         str, typer.Argument(metavar="WITNESS", help="The witness's base URL for submissions, e.g. https://HOST/PREFIX.")
     ],
-    key: Annotated[str, typer.Option("--key", metavar="VKEY", help="The witness's verifier key.")],
+    key: Annotated[str, typer.Option("--verifier-key", "--key", metavar="VKEY", help="The witness's verifier key.")],
     node: PrivateQueryOptions,
     every: Annotated[
         int, typer.Option(help="Repeat at this interval in seconds, until interrupted; 0 runs once.", min=0)
@@ -38,7 +38,7 @@ def push(
 
     A witness only signs checkpoints that extend those it has seen. It must be listed in the node's witnesses option.
     """
-    asked = WitnessClient(witness, parse_note_key(key, where="--key", kinds=[COSIGNATURE]))
+    asked = WitnessClient(witness, parse_note_key(key, where="--verifier-key", kinds=[COSIGNATURE]))
     client, source = node.client(), ApiSource(node.url)
     if not every:
         _push_checkpoint(client, source, asked, as_json=node.as_json)

@@ -6,7 +6,6 @@ Source: docs/settle/partners.md, "Agree with a partner".
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from functools import wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -15,9 +14,10 @@ import typer
 
 from ledger.texts import Text
 from ledgerd.cli.common.command_groups import CommandGroup
+from ledgerd.cli.common.day_names import billing_today, resolve_days, today_in
 from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, expand_option_classes
 from ledgerd.cli.settle.billing_options import BillingOptions, describe_billing
-from ledgerd.rating.periods import EPOCH, format_day
+from ledgerd.rating.periods import format_day
 from ledgerd.runtime.file_owner import keep_owner
 
 if TYPE_CHECKING:
@@ -29,9 +29,9 @@ if TYPE_CHECKING:
     from ledgerd.settlement.messages.settlement_client import Correspondence, ReceivedOffer, SettlementClient
     from ledgerd.settlement.messages.terms import PriceListDigest
 
-app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with other carriers on how calls are settled.")
+app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on rates and terms.")
 
-Partner = Annotated[str, typer.Argument(help="The other carrier's name on the chain.")]
+Partner = Annotated[str, typer.Argument(metavar="PARTNER", help="The other carrier's name on the chain.")]
 _STATES = {
     "open": "",
     "void": ": void, because another offer was accepted",
@@ -52,7 +52,12 @@ class SettlementOptions:
     ]
     key: Annotated[
         Path | None,
-        typer.Option(envvar="LEDGER_SETTLE_KEY", help="Your governance key file (PEM), used to sign agreements."),
+        typer.Option(
+            "--governance-key",
+            "--key",
+            envvar="LEDGER_SETTLE_KEY",
+            help="Your governance key file (PEM), used to sign agreements.",
+        ),
     ] = None
     folder: Annotated[
         Path,
@@ -72,7 +77,7 @@ class SettlementOptions:
 
         if signs and self.key is None:
             raise ConfigError(
-                "this command requires the governance key", where="--key", hint="Specify the key's PEM file"
+                "this command requires the governance key", where="--governance-key", hint="Specify the key's PEM file"
             )
         submit = read_key(self.submit_key, is_dev=True)
         clients = make_clients(self.node, self.token, self.token_file)
@@ -98,12 +103,17 @@ class SettlementOptionsWithJson(SettlementOptions):
 def add_settlement_options(function: Callable[..., None]) -> Callable[..., None]:
     """Return a command with an option for each field of its parameter ``at``.
 
+    A parameter ``period`` receives dates in place of ``today`` and ``yesterday``.
     Files that root creates in the folder ``at.folder`` get the folder's owner, because the service has to read them.
     """
 
     @wraps(function)
     def command(*, at: SettlementOptions, **options: Any) -> None:
         with keep_owner(at.folder):
+            if "period" in options:
+                options["period"] = resolve_days(
+                    options["period"], lambda: billing_today(at.open(), options["partner"])
+                )
             function(at=at, **options)
 
     return expand_option_classes(command)
@@ -115,7 +125,10 @@ def _add_command(function: Any) -> Any:
 
 @_add_command
 def mailbox(at: SettlementOptionsWithJson) -> None:
-    """Publish a mailbox, so that others can send you offers. The propose command does this automatically."""
+    """Publish a mailbox, so that others can send you offers. The propose command does this automatically.
+
+    Example: ledger-settle agreement mailbox
+    """
     settlement = at.open(signs=True)
     is_new = settlement.publish_mailbox_key()
     _print_result(
@@ -142,7 +155,7 @@ def propose(
         typer.Option(
             "--from",
             metavar="DATE",
-            help="First day of the agreement. [default: that of the oldest held call, else tomorrow]",
+            help="First day, e.g. 2027-01-04 or yesterday. [default: that of the oldest held call, else tomorrow]",
         ),
     ] = "",
     talk_tolerance: Annotated[int, typer.Option(help="Tolerance for call durations, in seconds.", min=0, max=60)] = 2,
@@ -165,7 +178,10 @@ def propose(
         list[str] | None, typer.Option(metavar="YYYY-MM-DD", help="A day billed at weekend rates.")
     ] = None,
 ) -> None:
-    """Offer terms and rates to another carrier. Only the two of you can read the offer."""
+    """Offer terms and rates to another carrier. Only the two of you can read the offer.
+
+    Example: ledger-settle agreement propose beta --prices rates.csv --from yesterday
+    """
     from dataclasses import asdict
 
     from ledgerd.settlement.agreements.proposal import draft_offer
@@ -174,7 +190,7 @@ def propose(
     from ledgerd.setup.founding import parse_public_key
 
     terms = ProposedTerms(
-        first_day=first,
+        first_day=resolve_days(first, lambda: today_in(billing.billing_timezone, "billing_timezone")),
         currency=currency,
         talk_tolerance=talk_tolerance,
         clock_tolerance=clock_tolerance,
@@ -220,7 +236,10 @@ def accept(
     terms: Annotated[str, typer.Argument(help="The offer's terms ID, as listed by show; at least the first 8 digits.")],
     at: SettlementOptionsWithJson,
 ) -> None:
-    """Accept another carrier's offer. This records the agreement on the chain."""
+    """Accept another carrier's offer. This records the agreement on the chain.
+
+    Example: ledger-settle agreement accept beta 5d01c2a7
+    """
     from ledgerd.settlement.agreements.views import describe_charges, describe_offer
 
     settlement = at.open(signs=True)
@@ -240,9 +259,12 @@ def decline(
     member: Partner,
     terms: Annotated[str, typer.Argument(help="The offer's terms ID, as listed by show; at least the first 8 digits.")],
     at: SettlementOptionsWithJson,
-    words: Annotated[str, typer.Option(help="Comment for the partner.")] = "",
+    words: Annotated[str, typer.Option("--comment", "--words", help="Comment for the partner.")] = "",
 ) -> None:
-    """Decline another carrier's offer, and notify that carrier."""
+    """Decline another carrier's offer, and notify that carrier.
+
+    Example: ledger-settle agreement decline beta 5d01c2a7 --comment "The mobile rates are too high"
+    """
     from ledgerd.settlement.agreements.offers import decline_offer
 
     settlement = at.open()
@@ -253,7 +275,10 @@ def decline(
 
 @_add_command
 def end(member: Partner, at: SettlementOptionsWithJson) -> None:
-    """End an agreement today. It still applies to calls up to the end date."""
+    """End an agreement today. It still applies to calls up to the end date.
+
+    Example: ledger-settle agreement end beta
+    """
     settlement = at.open(signs=True)
     entry = settlement.end_agreement(member)
     _print_result(
@@ -271,7 +296,10 @@ def show(
         Path | None, typer.Option(metavar="DIR", help="Write the rate decks to this directory as CSV.")
     ] = None,
 ) -> None:
-    """Show the agreement with another carrier, and all offers with their terms."""
+    """Show the agreement with another carrier, and all offers with their terms.
+
+    Example: ledger-settle agreement show beta
+    """
     from ledgerd.cli.common.output import print_json
     from ledgerd.runtime.count_format import format_count
 
@@ -312,11 +340,14 @@ def show(
 
 @_add_command
 def forget(
-    before: Annotated[str, typer.Option(metavar="DATE", help="Delete the keys for days before this date.")],
+    before: Annotated[str, typer.Option(metavar="DATE", help="Delete the keys for days before this date (UTC).")],
     at: SettlementOptionsWithJson,
     is_dry: Annotated[bool, typer.Option("--dry-run", help="Show the consequences without changing anything.")] = False,
 ) -> None:
-    """Delete the link keys for past days, and ask partners to do the same. This cannot be undone."""
+    """Delete the link keys for past days, and ask partners to do the same. This cannot be undone.
+
+    Example: ledger-settle agreement forget --before 2026-07-01 --dry-run
+    """
     import sys
 
     from ledgerd.runtime.keyfile import read_secret
@@ -325,7 +356,7 @@ def forget(
     from ledgerd.settlement.messages.key_store import KeyStore
 
     key_store = KeyStore(at.folder, read_secret(at.member_secret))
-    day = parse_day(before, "--before")
+    day = parse_day(resolve_days(before), "--before")
     links = key_store.read_reference_keys()
     _check_keys_are_unused(links, day, before)
     partners = sorted({link.member_id for link in links})
@@ -356,7 +387,10 @@ def forget(
 def export_keys(
     member: Partner, file: Annotated[Path, typer.Argument(help="The file to write.")], at: SettlementOptions
 ) -> None:
-    """Write your link keys to a file for a partner that has lost them. Only that partner can decrypt it."""
+    """Write your link keys to a file for a partner that has lost them. Only that partner can decrypt it.
+
+    Example: ledger-settle agreement export-keys beta beta.keys
+    """
     from ledgerd.runtime.keyfile import write_private
     from ledgerd.settlement.agreements.key_transfer import export_link_keys
 
@@ -371,7 +405,10 @@ def export_keys(
 def import_keys(
     member: Partner, file: Annotated[Path, typer.Argument(help="The partner's file.")], at: SettlementOptions
 ) -> None:
-    """Recover lost link keys from a file that the partner wrote with export-keys."""
+    """Recover lost link keys from a file that the partner wrote with export-keys.
+
+    Example: ledger-settle agreement import-keys beta alpha.keys
+    """
     from ledgerd.runtime.keyfile import read_small_file
     from ledgerd.settlement.agreements.key_transfer import import_link_keys
 
@@ -386,11 +423,11 @@ def _check_keys_are_unused(links: list[ReferenceSecret], day: int, before: str) 
 
     latest = {link.member_id: link for link in sorted(links, key=lambda link: link.number)}
     going_on = sorted(link.member_id for link in latest.values() if link.last_day is None)
-    if day > _today() and going_on:
+    if day > today_in() and going_on:
         raise ConfigError(
             "these keys are still needed for current and future calls",
             where="--before",
-            expected=f"{format_day(_today())} or earlier, while there is an agreement with {', '.join(going_on)}",
+            expected=f"{format_day(today_in())} or earlier, while there is an agreement with {', '.join(going_on)}",
             actual=before,
             hint="To end an agreement, run ledger-settle agreement end",
         )
@@ -411,7 +448,7 @@ def _describe_deletion_consequences(at: SettlementOptionsWithJson, partners: lis
         settlement = at.open() if partners else None
         for partner in partners:
             assert settlement is not None
-            for one in find_unsettled_calls(settlement, partner, day, read, today=_today()):
+            for one in find_unsettled_calls(settlement, partner, day, read, today=today_in()):
                 days = " to ".join(dict.fromkeys(map(format_day, (one.first_day, one.last_day))))
                 lines.append(f"Not settled with {partner}: {one.calls:,} calls ({days}).")
     except LedgerError as error:
@@ -579,7 +616,3 @@ def _entry_to_json(own: str, member: str, entry: AgreementEntry | None) -> dict[
     from ledger.readable_json import to_readable
 
     return {"member_id": own, "with": member, "agreement": to_readable(entry)}
-
-
-def _today() -> int:
-    return (datetime.now(UTC).date() - EPOCH).days

@@ -35,13 +35,21 @@ def arbiter(
             metavar="AMOUNT", help="Decide the dispute by crediting this amount to the carrier that opened it."
         ),
     ] = "",
-    key: Annotated[Path | None, typer.Option(metavar="FILE", help="With --award: your private key file (PEM).")] = None,
-    words: Annotated[str, typer.Option(help="Your reasons, which both carriers can read.")] = "",
+    key: Annotated[
+        Path | None,
+        typer.Option("--arbiter-key", "--key", metavar="FILE", help="With --award: your private key file (PEM)."),
+    ] = None,
+    words: Annotated[
+        str, typer.Option("--comment", "--words", help="Your reasons, which both carriers can read.")
+    ] = "",
     out: Annotated[
         Path | None, typer.Option(metavar="FILE", help="File to write the award to. [default: award.json]")
     ] = None,
 ) -> None:
-    """Verify and show the evidence in a dispute. With --award, decide the dispute."""
+    """Verify and show the evidence in a dispute. With --award, decide the dispute.
+
+    Example: ledger-settle arbiter evidence.json --award 0.80 --arbiter-key arbiter.pem --comment "Half each"
+    """
     from ledger.errors import ConfigError
     from ledgerd.cli.common.options import warn_unused_options
     from ledgerd.cli.common.output import escape_unprintable, print_line, read_file, write_new_file
@@ -53,9 +61,9 @@ def arbiter(
     from ledgerd.settlement.messages.comments import normalize_comment
 
     if not award:
-        warn_unused_options("it only applies with --award", {"--words": words, "--out": out})
+        warn_unused_options("it only applies with --award", {"--comment": words, "--out": out})
     elif key is None:
-        raise ConfigError("a private key is required to sign the award", where="--key", expected="a PEM file")
+        raise ConfigError("a private key is required to sign the award", where="--arbiter-key", expected="a PEM file")
     evidence = decode_evidence(read_file(str(file), bytes_max=EVIDENCE_BYTES_MAX))
     verified = verify_evidence(evidence, trusted_genesis(genesis))
     for line in describe_dispute(verified):
@@ -68,7 +76,7 @@ def arbiter(
     write_new_file(str(place), encode_award(signed), force=False)
     name = verified.dispute.dispute_id.hex()[:8]
     typer.echo(f"Wrote your award to {place}. Send it to both carriers; either can submit it with:")
-    typer.echo(f"  ledger-settle dispute decide {name} {place.name}")
+    typer.echo(f"  ledger-settle dispute submit-award {name} {place.name}")
 
 
 def describe_dispute(verified: VerifiedEvidence) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""``ledger-settle balance`` and ``account``: review, send and agree to statements, and show the running account.
+"""``ledger-settle statement`` and ``account``: review, send and agree to statements, and show the running account.
 
 Source: docs/settle/balances.md, "Agree on a balance".
 """
@@ -21,12 +21,14 @@ if TYPE_CHECKING:
     from ledgerd.settlement.calls.call_database import DatabaseReader
     from ledgerd.settlement.messages.settlement_client import SettlementClient
 
-app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on the balance for a period.")
+app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Review, send and agree to the statement for a period.")
 
 PERIODS_SHOWN: Final = 40
 PastPeriod = Annotated[
     str,
-    typer.Argument(help="A past period, e.g. 2027-01, 2027-01-04, 2027-W02, 2027-01-H1 or 2027-01-05..2027-01-31."),
+    typer.Argument(
+        help="A past period, e.g. 2027-01, yesterday, 2027-01-04, 2027-W02, 2027-01-H1 or 2027-01-05..2027-01-31."
+    ),
 ]
 AcceptUnpriced = Annotated[
     int, typer.Option(metavar="COUNT", min=0, help="Sign even if up to this many calls have no price.")
@@ -43,7 +45,10 @@ AcceptUnexplained = Annotated[
 
 
 def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
-    """Show the running account with a partner: its periods, and the adjustments for the next statement."""
+    """Show the running account with a partner: its periods, and the adjustments for the next statement.
+
+    Example: ledger-settle account beta
+    """
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
@@ -90,7 +95,10 @@ def _warn_if_stalled(settlement: SettlementClient) -> None:
 
 
 def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) -> None:
-    """Show the statement for a period, including its lines, any gaps, and anything that prevents signing it."""
+    """Preview the statement for a period, with its lines, any gaps, and anything that prevents signing it.
+
+    Example: ledger-settle statement review beta 2027-01
+    """
     import msgspec
 
     from ledgerd.cli.common.output import print_json
@@ -138,6 +146,8 @@ def send(
     """Send a partner your statement for a period, and record its digest on the chain.
 
     If the account is based on your records alone, nothing is sent, and this closes the period.
+
+    Example: ledger-settle statement send beta 2027-01
     """
     from ledgerd.settlement.accounts.views import DOUBT_KINDS, Approval
     from ledgerd.settlement.calls.account_calls import read_left_out
@@ -163,7 +173,7 @@ def send(
     if found.is_own_records:
         typer.echo(f"Write the statement with:\n  ledgerctl partner statement {partner} {period} FILE")
     else:
-        typer.echo(f"{partner} can agree to it with:\n  ledger-settle balance agree {settlement.member_id} {period}")
+        typer.echo(f"{partner} can agree to it with:\n  ledger-settle statement agree {settlement.member_id} {period}")
 
 
 def agree(
@@ -180,7 +190,10 @@ def agree(
         typer.Option("--force", help="Like --accept-difference, but for any amount. All other checks still apply."),
     ] = False,
 ) -> None:
-    """Agree to a partner's statement if it matches the records. This closes the period."""
+    """Agree to a partner's statement if it matches the records. This closes the period.
+
+    Example: ledger-settle statement agree beta 2027-01
+    """
     from ledgerd.settlement.accounts.views import Approval
     from ledgerd.settlement.calls.account_calls import read_left_out
     from ledgerd.settlement.messages.balance import describe_balance, statement_gaps, statement_lines
@@ -203,8 +216,8 @@ def show(
     partner: Partner,
     period: PastPeriod,
     at: SettlementOptions,
-    as_json: Annotated[bool, typer.Option("--json", help="Print the balance as a JSON document.")] = False,
-    pdf: Annotated[Path | None, typer.Option(metavar="FILE", help="Write the balance to this file, as PDF.")] = None,
+    as_json: Annotated[bool, typer.Option("--json", help="Print the statement as a JSON document.")] = False,
+    pdf: Annotated[Path | None, typer.Option(metavar="FILE", help="Write the statement to this file, as PDF.")] = None,
     name: Annotated[
         list[str] | None,
         typer.Option(
@@ -216,7 +229,12 @@ def show(
         typer.Option(metavar="FILE", help="With --pdf: font file for the --name text. [default: an installed font]"),
     ] = None,
 ) -> None:
-    """Show the balance that you and a partner have agreed on. The exit status is 1 if there is none."""
+    """Show the statement that you and a partner have agreed on, or write it as PDF.
+
+    The exit status is 1 if there is none.
+
+    Example: ledger-settle statement show beta 2027-01 --pdf statement.pdf
+    """
     import msgspec
 
     from ledger.errors import ConfigError
@@ -236,7 +254,11 @@ def show(
         with open_tables(at.folder) as tables:
             found = find_agreed(settlement, partner, days, tables)
     if found is None:
-        raise ConfigError("no balance has been agreed", where=f"{partner}, {period}")
+        raise ConfigError(
+            "no balance has been agreed",
+            where=f"{partner}, {period}",
+            hint=f"To see the statement so far, run: ledger-settle statement review {partner} {period}",
+        )
     if pdf is not None:
         from ledgerd.settlement.service.statement_files import render_statement_pdf
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from ledgerd.cli.common.command_groups import CommandGroup
+from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.cli.settle.balance import current_user, open_tables
 from ledgerd.cli.settle.note import Reason
@@ -34,7 +35,10 @@ def withdraw(
     at: SettlementOptionsWithJson,
     reason: Reason,
 ) -> None:
-    """Withdraw calls, so that your records of them are treated as unanswered."""
+    """Withdraw calls, so that your records of them are treated as unanswered.
+
+    Example: ledger-settle correction withdraw beta 2027-01 calls.csv --reason "Test calls"
+    """
     _send(at, partner, period, file, "withdraw", reason)
 
 
@@ -47,7 +51,10 @@ def correct(
     at: SettlementOptionsWithJson,
     reason: Reason,
 ) -> None:
-    """Correct the durations of calls."""
+    """Correct the durations of calls.
+
+    Example: ledger-settle correction correct beta 2027-01 calls.csv --reason "The switch missed the BYE"
+    """
     _send(at, partner, period, file, "correct", reason)
 
 
@@ -70,10 +77,17 @@ def shift(
         str, typer.Option(metavar="TIME", help="Only calls recorded as starting before this time (UTC).")
     ] = "",
 ) -> None:
-    """Shift the times of your records after a wrong time zone. This replaces earlier shifts of the same calls."""
+    """Shift the times of your records after a wrong time zone. This replaces earlier shifts of the same calls.
+
+    Example: ledger-settle correction shift beta 2027-01 --by -1h --reason "Wrong time zone"
+    """
     from ledgerd.settlement.disputes.time_shifts import ShiftRequest, send_shift
 
-    days, request, settlement = parse_period_days(period), ShiftRequest(by, since, until), at.open()
+    days, request, settlement = (
+        parse_period_days(period),
+        ShiftRequest(by, resolve_days(since), resolve_days(until)),
+        at.open(),
+    )
     with open_tables(at.folder, settlement) as tables:
         sent = send_shift(settlement, tables, partner, days, request, reason=reason, actor=current_user())
     _print_corrections(sent, at)
@@ -141,7 +155,10 @@ def reassign(
     ] = "",
     is_dry: Annotated[bool, typer.Option("--dry-run", help="Count the calls, but send nothing.")] = False,
 ) -> None:
-    """Assign calls to a partner that your agents did not recognise when they recorded them."""
+    """Assign calls to a partner that your agents did not recognise when they recorded them.
+
+    Example: ledger-settle correction reassign beta 2027-01 --reason "New trunk" --dry-run
+    """
     from ledger.errors import ConfigError
     from ledgerd.cli.common.options import read_token
     from ledgerd.cli.common.output import print_json
@@ -174,7 +191,10 @@ def reassign(
 
 
 def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
-    """List your corrections and those of a partner. With --json, the affected records are included."""
+    """List your corrections and those of a partner. With --json, the affected records are included.
+
+    Example: ledger-settle correction list beta
+    """
     from ledgerd.settlement.history.correction_history import list_corrections
 
     settlement = at.open()

@@ -29,7 +29,7 @@ AWARD_BYTES_MAX: Final = 100_000
 ID_DIGITS_SHOWN: Final = 8
 """Number of digits of an id that are shown."""
 DisputeId = Annotated[str, typer.Argument(metavar="ID", help="Dispute ID, as shown by dispute list.")]
-WordsOption = Annotated[str, typer.Option("--words", help="Your comment. Do not include phone numbers.")]
+Comment = Annotated[str, typer.Option("--comment", "--words", help="Your comment. Do not include phone numbers.")]
 
 
 def open_(
@@ -39,6 +39,7 @@ def open_(
     reason: Annotated[
         str,
         typer.Option(
+            metavar="REASON",
             help=(
                 "duration: calls with different talk times, including tolerated ones if they lean one way; "
                 "time-zone: calls whose price differs because of a clock offset; "
@@ -47,7 +48,7 @@ def open_(
                 "UTC; rate: calls whose price differs because of the caller's origin. To claim an --amount "
                 "without selecting calls, use rate, shortfall, time-zone, declaration, double-count, "
                 "commitment or reverse-charge."
-            )
+            ),
         ),
     ],
     outcome: Annotated[
@@ -59,9 +60,12 @@ def open_(
         Literal["", "outgoing", "incoming"], typer.Option(help="Only calls in this direction.", show_default=False)
     ] = "",
     amount: Annotated[str, typer.Option(help="Amount to claim. [default: the value of the calls]")] = "",
-    words: WordsOption = "",
+    comment: Comment = "",
 ) -> None:
-    """Open a dispute to have calls billed from your records instead of the partner's. --reason selects the calls."""
+    """Open a dispute to have calls billed from your records instead of the partner's. --reason selects the calls.
+
+    Example: ledger-settle dispute open beta 2027-01 --reason duration --comment "These calls ended earlier"
+    """
     from ledgerd.rating.periods import parse_period_days
     from ledgerd.runtime.count_format import format_count
     from ledgerd.settlement.calls.disputed_calls import CallFilter
@@ -70,7 +74,7 @@ def open_(
     days, choice, settlement = parse_period_days(period), CallFilter(outcome, destination, direction), at.open()
     with open_tables(at.folder, settlement) as tables:
         found = open_dispute(
-            settlement, tables, partner, days, reason, choice, amount=amount, comment=words, actor=current_user()
+            settlement, tables, partner, days, reason, choice, amount=amount, comment=comment, actor=current_user()
         )
         unpriced = found.calls and select_claimable_calls(settlement, tables, partner, days, reason, choice).unpriced
     _print_dispute(found, at)
@@ -82,7 +86,10 @@ def open_(
 def list_(
     at: SettlementOptionsWithJson, partner: Annotated[str, typer.Argument(help="Only disputes with this carrier.")] = ""
 ) -> None:
-    """List all disputes and the actions available to you in each."""
+    """List all disputes and the actions available to you in each.
+
+    Example: ledger-settle dispute list beta
+    """
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
@@ -105,7 +112,10 @@ def show(
         bool, typer.Option("--calls", help="Also show the disputed calls, compared with your own records.")
     ] = False,
 ) -> None:
-    """Show a dispute, including both carriers' actions and comments."""
+    """Show a dispute, including both carriers' actions and comments.
+
+    Example: ledger-settle dispute show dcf5228d --calls
+    """
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
@@ -131,15 +141,21 @@ def accept(
     dispute_id: DisputeId,
     at: SettlementOptionsWithJson,
     amount: Annotated[str, typer.Option(help="Accept only if this is the amount on offer.")] = "",
-    words: WordsOption = "",
+    comment: Comment = "",
 ) -> None:
-    """Accept the partner's claim or latest offer. This ends the dispute."""
-    _answer(dispute_id, at, "accept", words, amount)
+    """Accept the partner's claim or latest offer. This ends the dispute.
+
+    Example: ledger-settle dispute accept dcf5228d --comment "Confirmed in our traces"
+    """
+    _answer(dispute_id, at, "accept", comment, amount)
 
 
-def reject(dispute_id: DisputeId, at: SettlementOptionsWithJson, words: WordsOption = "") -> None:
-    """Reject a claim. The partner may then make another offer, withdraw the claim, or refer it to the arbiter."""
-    _answer(dispute_id, at, "reject", words)
+def reject(dispute_id: DisputeId, at: SettlementOptionsWithJson, comment: Comment = "") -> None:
+    """Reject a claim. The partner may then make another offer, withdraw the claim, or refer it to the arbiter.
+
+    Example: ledger-settle dispute reject dcf5228d --comment "Our traces confirm the durations"
+    """
+    _answer(dispute_id, at, "reject", comment)
 
 
 def counter(
@@ -148,33 +164,45 @@ def counter(
         str, typer.Argument(help="Amount to credit to the carrier that opened the dispute, such as 12.50.")
     ],
     at: SettlementOptionsWithJson,
-    words: WordsOption = "",
+    comment: Comment = "",
 ) -> None:
-    """Make a counter-offer for a different amount."""
-    _answer(dispute_id, at, "counter", words, amount)
+    """Make a counter-offer for a different amount.
+
+    Example: ledger-settle dispute counter dcf5228d 12.50
+    """
+    _answer(dispute_id, at, "counter", comment, amount)
 
 
-def withdraw(dispute_id: DisputeId, at: SettlementOptionsWithJson, words: WordsOption = "") -> None:
-    """Withdraw one of your claims."""
-    _answer(dispute_id, at, "withdraw", words)
+def withdraw(dispute_id: DisputeId, at: SettlementOptionsWithJson, comment: Comment = "") -> None:
+    """Withdraw one of your claims.
+
+    Example: ledger-settle dispute withdraw dcf5228d
+    """
+    _answer(dispute_id, at, "withdraw", comment)
 
 
-def refer(dispute_id: DisputeId, at: SettlementOptionsWithJson, words: WordsOption = "") -> None:
-    """Refer a rejected claim to the arbiter named in your agreement."""
-    _answer(dispute_id, at, "refer", words)
+def refer(dispute_id: DisputeId, at: SettlementOptionsWithJson, comment: Comment = "") -> None:
+    """Refer a rejected claim to the arbiter named in your agreement.
+
+    Example: ledger-settle dispute refer dcf5228d
+    """
+    _answer(dispute_id, at, "refer", comment)
 
 
 def evidence(
     dispute_id: DisputeId,
     at: SettlementOptionsWithJson,
     file: Annotated[
-        Path, typer.Option("--for-arbiter", metavar="FILE", help="Evidence file to write for the arbiter.")
+        Path, typer.Option("--out", "--for-arbiter", metavar="FILE", help="Evidence file to write for the arbiter.")
     ],
     most: Annotated[
         int, typer.Option("--calls", help="Maximum number of calls to include, most expensive first.", min=1, max=1000)
     ] = 100,
 ) -> None:
-    """Write an evidence file for the arbiter. It contains no phone numbers, unrelated calls or unrelated messages."""
+    """Write an evidence file for the arbiter. It contains no phone numbers, unrelated calls or unrelated messages.
+
+    Example: ledger-settle dispute evidence dcf5228d --out evidence.json
+    """
     from ledgerd.cli.common.output import print_json, write_new_file
     from ledgerd.runtime.count_format import format_count
     from ledgerd.settlement.disputes.evidence import encode_evidence, make_evidence
@@ -194,28 +222,33 @@ def evidence(
     typer.echo(f"  ledger-settle arbiter {file.name} --genesis genesis.json")
 
 
-def decide(
+def submit_award(
     dispute_id: DisputeId,
-    award: Annotated[Path, typer.Argument(help="Award file signed by the arbiter.")],
+    award: Annotated[Path, typer.Argument(metavar="FILE", help="Award file signed by the arbiter.")],
     at: SettlementOptionsWithJson,
 ) -> None:
-    """Submit the arbiter's award. This ends the dispute."""
+    """Submit the arbiter's award. This ends the dispute.
+
+    Example: ledger-settle dispute submit-award dcf5228d award.json
+    """
     from ledgerd.cli.common.output import read_file
     from ledgerd.settlement.disputes.arbitration import decode_award
-    from ledgerd.settlement.disputes.disputes import submit_award
+    from ledgerd.settlement.disputes.disputes import submit_award as submit
 
     _print_dispute(
-        submit_award(
+        submit(
             at.open(), dispute_id, decode_award(read_file(str(award), bytes_max=AWARD_BYTES_MAX)), actor=current_user()
         ),
         at,
     )
 
 
-def _answer(dispute_id: str, at: SettlementOptionsWithJson, step: str, words: str, amount: str = "") -> None:
+def _answer(dispute_id: str, at: SettlementOptionsWithJson, step: str, comment: str, amount: str = "") -> None:
     from ledgerd.settlement.disputes.disputes import answer_dispute
 
-    _print_dispute(answer_dispute(at.open(), dispute_id, step, amount=amount, comment=words, actor=current_user()), at)
+    _print_dispute(
+        answer_dispute(at.open(), dispute_id, step, amount=amount, comment=comment, actor=current_user()), at
+    )
 
 
 # -- what is shown -------------------------------------------------------------------------------------------------
@@ -327,7 +360,8 @@ _COMMANDS: Final[dict[str, Callable[..., None]]] = {
     "withdraw": withdraw,
     "refer": refer,
     "evidence": evidence,
-    "decide": decide,
+    "submit-award": submit_award,
 }
 for _name, _command in _COMMANDS.items():
     app.command(_name)(add_settlement_options(_command))
+app.command("decide", hidden=True)(add_settlement_options(submit_award))

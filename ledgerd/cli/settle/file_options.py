@@ -1,4 +1,4 @@
-"""The options that ``ledger-settle files`` and ``ledger-settle invoice`` share, and how both write their results."""
+"""The options that ``ledger-settle compare`` and ``ledger-settle invoice`` share, and how both write their results."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from json import dumps
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Annotated, Any
+from typing import IO, TYPE_CHECKING, Annotated, Any, ClassVar
 
 import typer
 
 from ledger.errors import ConfigError, EncodingError
 from ledger.texts import Setting
+from ledgerd.cli.common.day_names import resolve_days, today_in
 
 if TYPE_CHECKING:
     from ledgerd.cdr.databases.address import DatabaseAddress
@@ -29,6 +30,8 @@ def column_names_option(file: str) -> Any:
 @dataclass(frozen=True)
 class FileOptions:
     """Options that say how to read files of calls, and how much two records of the same call may differ."""
+
+    HELP_SECTION: ClassVar[str] = "Reading, matching and rating"
 
     profile: Annotated[
         Path | None,
@@ -123,6 +126,10 @@ class FileOptions:
                 values[name] = parse_column_names(value, str(Setting(name))) if is_columns else tuple(value)
         return self._read_profile().with_options(values).checked()
 
+    def resolve_period(self, period: str) -> str:
+        """Return a period with dates in place of ``today`` and ``yesterday``, in the time zone of our file."""
+        return resolve_days(period, lambda: today_in(self.timezone or self._read_profile().choices.timezone))
+
     def write_profile(self, choices: Choices) -> None:
         """Save the choices if ``--save-profile`` was given. Raises ConfigError."""
         from ledgerd.file_checks.verdict.profiles import format_profile
@@ -205,6 +212,8 @@ def parse_column_names(texts: list[str] | None, option: str) -> dict[str, str]:
 @dataclass(frozen=True)
 class ReportOptions:
     """The options that name the files for a report."""
+
+    HELP_SECTION: ClassVar[str] = "Reports"
 
     json: Annotated[Path | None, typer.Option(help="Write all figures to this file, as JSON.")] = None
     differences: Annotated[Path | None, typer.Option(help="Write all differences to this file, as CSV.")] = None

@@ -52,7 +52,10 @@ def invoice(
     at: FileOptions,
     reports: ReportOptions,
 ) -> None:
-    """Check a supplier's invoice against our calls, and explain each overcharge. Does not require a node."""
+    """Check a supplier's invoice against our calls, and explain each overcharge. Does not require a node.
+
+    Example: ledger-settle invoice --invoice invoice.pdf --ours calls.csv --prices rates.xlsx
+    """
     from ledgerd.file_checks.calls.report import PAGE_ROWS
     from ledgerd.file_checks.invoices.invoice_check import check_invoice
     from ledgerd.file_checks.invoices.report import (
@@ -64,7 +67,7 @@ def invoice(
     from ledgerd.file_checks.verdict.report import render_report_html
 
     choices = at.to_choices(
-        period=period,
+        period=at.resolve_period(period),
         invoice_columns=parse_column_names(invoice_columns, "--invoice-columns"),
         invoice_timezone=invoice_timezone,
         include_lines=tuple(include_lines or ()),

@@ -36,7 +36,10 @@ def credit(
     reason: Reason,
     currency: Currency = "",
 ) -> None:
-    """Propose a credit note: you owe the partner this amount."""
+    """Propose a credit note: you owe the partner this amount.
+
+    Example: ledger-settle note credit beta 2027-01 12.50 --reason "Outage on 4 January"
+    """
     _propose(at, partner, period, "credit", amount=amount, reason=reason, currency=currency)
 
 
@@ -48,27 +51,42 @@ def debit(
     reason: Reason,
     currency: Currency = "",
 ) -> None:
-    """Propose a debit note: the partner owes you this amount."""
+    """Propose a debit note: the partner owes you this amount.
+
+    Example: ledger-settle note debit beta 2027-01 12.50 --reason "Port fee"
+    """
     _propose(at, partner, period, "debit", amount=amount, reason=reason, currency=currency)
 
 
 def accept(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -> None:
-    """Accept a partner's note. It becomes a line on the next statement."""
+    """Accept a partner's note. It becomes a line on the next statement.
+
+    Example: ledger-settle note accept beta 7be01c44
+    """
     _answer(at, partner, note_id, "accept")
 
 
 def reject(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -> None:
-    """Reject a partner's note."""
+    """Reject a partner's note.
+
+    Example: ledger-settle note reject beta 7be01c44
+    """
     _answer(at, partner, note_id, "reject")
 
 
 def withdraw(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -> None:
-    """Withdraw one of your notes before the partner has responded to it."""
+    """Withdraw one of your notes before the partner has responded to it.
+
+    Example: ledger-settle note withdraw beta 7be01c44
+    """
     _answer(at, partner, note_id, "withdraw")
 
 
 def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
-    """List the credit and debit notes exchanged with a partner."""
+    """List the credit and debit notes exchanged with a partner.
+
+    Example: ledger-settle note list beta
+    """
     import msgspec
 
     from ledgerd.cli.common.output import print_json

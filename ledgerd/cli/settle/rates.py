@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from ledgerd.cli.common.command_groups import CommandGroup
+from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.cli.settle.balance import current_user, open_tables
 
@@ -40,11 +41,16 @@ def send(
     is_complete: Annotated[bool, typer.Option("--complete", help="Remove prefixes that are not in the file.")] = False,
     is_dry: Annotated[bool, typer.Option("--dry-run", help="Show the changes, but send nothing.")] = False,
 ) -> None:
-    """Send a partner a rate notice. It is signed with your submit key and does not have to be accepted."""
+    """Send a partner a rate notice. It is signed with your submit key and does not have to be accepted.
+
+    Example: ledger-settle rates send beta --prices february.csv --dry-run
+    """
     from ledgerd.settlement.agreements.rates import describe_notice, draft_notice, send_notice
 
     settlement = at.open()
-    draft = draft_notice(settlement, partner, prices, effective, is_complete=is_complete, actor=current_user())
+    draft = draft_notice(
+        settlement, partner, prices, resolve_days(effective), is_complete=is_complete, actor=current_user()
+    )
     with open_tables(at.folder) as tables:
         notice = draft.notice if is_dry else send_notice(settlement, draft)
         _print_details(describe_notice(tables, notice, draft.notes), as_json=at.as_json)
@@ -58,7 +64,10 @@ def list_(
     at: SettlementOptionsWithJson,
     partner: Annotated[str, typer.Argument(help="Only notices to and from this partner.")] = "",
 ) -> None:
-    """List the rate notices that you have sent and received, newest first."""
+    """List the rate notices that you have sent and received, newest first.
+
+    Example: ledger-settle rates list beta
+    """
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
@@ -83,7 +92,10 @@ def show(
     notice_id: Annotated[str, typer.Argument(metavar="ID", help="Notice ID, or a unique prefix of it.")],
     at: SettlementOptionsWithJson,
 ) -> None:
-    """Show the changes in a rate notice, and their cost impact based on the previous month's calls."""
+    """Show the changes in a rate notice, and their cost impact based on the previous month's calls.
+
+    Example: ledger-settle rates show 3f21c0d9
+    """
     from ledger.errors import ConfigError
     from ledgerd.settlement.agreements.rates import describe_notice, list_notices, read_agreements
 

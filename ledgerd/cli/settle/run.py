@@ -64,7 +64,10 @@ AlertOver = Annotated[
     ),
 ]
 WaitSeconds = Annotated[
-    int, typer.Option(help="Seconds to wait for the other carrier's record of a call.", min=1, max=86_400)
+    int,
+    typer.Option(
+        metavar="SECONDS", help="Seconds to wait for the other carrier's record of a call.", min=1, max=86_400
+    ),
 ]
 
 
@@ -97,7 +100,10 @@ def run(
         typer.Option(help="Log format; auto uses text on a terminal and JSON otherwise."),
     ] = "auto",
 ) -> None:
-    """Run the settlement service, which compares your records with your partners' within seconds of each call."""
+    """Run the settlement service, which compares your records with your partners' within seconds of each call.
+
+    Example: ledger-settle run --submit-key submit.pem --member-secret secret --node http://127.0.0.1:8080
+    """
     import_structlog()
     from ledgerd.cli.common.options import read_token, warn_unused_options
     from ledgerd.config.options import parse_address
@@ -136,20 +142,27 @@ def run(
 
 
 def differences(
+    partner: Annotated[str, typer.Argument(help="Only differences with this partner.")] = "",
     folder: Folder = Path("ledger-settle"),
-    partner: Annotated[str, typer.Option(metavar="MEMBER", help="Only differences with this carrier.")] = "",
+    member: Annotated[str, typer.Option("--partner", hidden=True)] = "",
     last: Annotated[int, typer.Option(help="Number of most recent differences to show; 0 shows all.", min=0)] = SHOWN,
     follow: Annotated[
         bool, typer.Option("--follow", "-f", help="Keep printing new differences as they are found.")
     ] = False,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per call.")] = False,
 ) -> None:
-    """Show the calls that you and your partners recorded differently, oldest first."""
+    """Show the calls that you and your partners recorded differently, oldest first.
+
+    Example: ledger-settle differences beta --last 20
+    """
     import time
 
-    from ledger.errors import StoreError
+    from ledger.errors import ConfigError, StoreError
     from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
+    if partner and member and partner != member:
+        raise ConfigError("only one partner is allowed", where="--partner", expected=partner, actual=member)
+    partner = partner or member
     found = request_database(folder, DatabaseRequest(partner=partner, most=last))
     _print_differences(found.differences, as_json=as_json, is_first=True)
     after_ms = found.time_ms
@@ -164,10 +177,13 @@ def differences(
         after_ms = max(after_ms, found.time_ms)
 
 
-def copy(
+def copy_database(
     file: Annotated[Path, typer.Argument(help="DuckDB file to create.")], folder: Folder = Path("ledger-settle")
 ) -> None:
-    """Copy the settlement database to a file that you can query while the service is running."""
+    """Copy the settlement database to a file that you can query while the service is running.
+
+    Example: ledger-settle copy-database calls.duckdb
+    """
     import shutil
 
     from ledger.errors import ConfigError
@@ -217,7 +233,8 @@ def _table_row(row: dict[str, Any]) -> dict[str, Any]:
 
 
 def add_commands(app: typer.Typer) -> None:
-    """Add the commands ``run``, ``differences`` and ``copy`` to ``ledger-settle``."""
+    """Add the commands ``run``, ``differences`` and ``copy-database`` to ``ledger-settle``."""
     app.command("run")(add_settlement_options(run))
     app.command("differences")(differences)
-    app.command("copy")(copy)
+    app.command("copy-database")(copy_database)
+    app.command("copy", hidden=True)(copy_database)

@@ -13,6 +13,7 @@ from typing import Annotated
 
 import typer
 
+from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.settle.balance import open_tables
 from ledgerd.cli.settle.run import Folder
@@ -20,11 +21,16 @@ from ledgerd.rating.periods import parse_period_days
 
 
 def transit(
-    period: Annotated[str, typer.Argument(help="A period in UTC, e.g. 2027-01. [default: this month]")] = "",
+    period: Annotated[
+        str, typer.Argument(help="A period in UTC, e.g. 2027-01 or yesterday. [default: this month]")
+    ] = "",
     folder: Folder = Path("ledger-settle"),
     as_json: Json = False,
 ) -> None:
-    """Show the revenue, cost and margin of transit calls from one partner to another."""
+    """Show the revenue, cost and margin of transit calls from one partner to another.
+
+    Example: ledger-settle transit 2027-01
+    """
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
@@ -32,7 +38,7 @@ def transit(
     from ledgerd.settlement.calls.transit_margin import read_transit_routes
     from ledgerd.settlement.statements.statement_rows import minutes_of
 
-    period = period or f"{datetime.now(UTC):%Y-%m}"
+    period = resolve_days(period) or f"{datetime.now(UTC):%Y-%m}"
     days = parse_period_days(period)
     with open_tables(folder) as tables:
         routes = read_transit_routes([tables], days)

@@ -45,7 +45,10 @@ def web(
         int, typer.Option(min=64, help="Memory limit for each check; excess data is spilled to disk.")
     ] = 1000,
 ) -> None:
-    """Serve a web page that checks an invoice or compares two call files. Requires no node, and stores no files."""
+    """Serve a web page that checks an invoice or compares two call files. Requires no node, and stores no files.
+
+    Example: ledger-settle web
+    """
     import asyncio
 
     import_structlog()

@@ -11,7 +11,7 @@ import typer
 
 from ledger.errors import ConfigError
 from ledgerd.cli.common.ca_file import add_ca_file_option
-from ledgerd.cli.common.command_groups import Version
+from ledgerd.cli.common.command_groups import Command, Version
 from ledgerd.cli.common.input_protection import protect_input_files
 from ledgerd.cli.common.options import refuse_unused_options
 from ledgerd.cli.verify import subcommands
@@ -31,7 +31,7 @@ from ledgerd.cli.verify.target_detection import is_archive, is_note, is_receipt,
 app = typer.Typer(add_completion=False, rich_markup_mode=None, pretty_exceptions_enable=False)
 
 
-@app.command()
+@app.command(cls=Command)
 def verify(
     targets: Annotated[list[str], typer.Argument(metavar="TARGET")],
     genesis: GenesisFile = None,
@@ -52,7 +52,9 @@ def verify(
     of_chains: dict[str, object] = {"--save-checkpoint": save_checkpoint, "--resume": resume, "--dask": dask}
     of_blocks = of_chains | {"--archive": archive}
     if compare:
-        refuse_unused_options("--compare always starts from genesis", {"--since": since, "--key": keys, **of_chains})
+        refuse_unused_options(
+            "--compare always starts from genesis", {"--since": since, "--verifier-key": keys, **of_chains}
+        )
         refuse_unused_options(
             "--compare only requests proofs from the nodes",
             {"--reference": reference, "--full": full, "--archive": archive},
@@ -64,20 +66,24 @@ def verify(
     if reference:
         refuse_unused_options("the reference implementation cannot resume an audit", {"--resume": resume})
         refuse_unused_options("the reference implementation runs on one machine", {"--dask": dask})
-        refuse_unused_options("the reference implementation does not support signed notes", {"--key": keys})
+        refuse_unused_options("the reference implementation does not support signed notes", {"--verifier-key": keys})
         if since or save_checkpoint:
             raise ConfigError("the reference implementation does not support checkpoints", where="--reference")
         subcommands.reference(target, genesis, json_file, archive)
     if is_receipt(target):
-        refuse_unused_options("the target is a receipt, not a chain", {"--since": since, "--key": keys, **of_blocks})
+        refuse_unused_options(
+            "the target is a receipt, not a chain", {"--since": since, "--verifier-key": keys, **of_blocks}
+        )
         subcommands.receipt(target, genesis, json_file)
     if is_archive(target):
-        refuse_unused_options("an archive is verified on its own", {"--since": since, "--key": keys, **of_blocks})
+        refuse_unused_options(
+            "an archive is verified on its own", {"--since": since, "--verifier-key": keys, **of_blocks}
+        )
         subcommands.archive(target, genesis, json_file)
     if is_note(target):
         refuse_unused_options("the target is a signed note, not a chain", of_blocks)
         subcommands.note(target, genesis, since, keys, json_file)
-    refuse_unused_options("the target is a chain, not a signed note", {"--key": keys})
+    refuse_unused_options("the target is a chain, not a signed note", {"--verifier-key": keys})
     if is_url(target) and since and not full:
         refuse_unused_options(
             "only proofs are requested; use --full to audit blocks", {"--resume": resume, "--dask": dask}

@@ -81,7 +81,10 @@ ArchivePlace = Annotated[
 Keys = Annotated[
     list[str] | None,
     typer.Option(
-        "--key", metavar="VKEY", help="Verifier key of a log or witness whose signature is required; may be repeated."
+        "--verifier-key",
+        "--key",
+        metavar="VKEY",
+        help="Verifier key of a log or witness whose signature is required; may be repeated.",
     ),
 ]
 
@@ -226,7 +229,7 @@ def note(
 ) -> None:
     """Check a signed note from a node's transparency log.
 
-    Example: ledger-verify note checkpoint.note --genesis genesis.json --key witness.example/w1+89ab9c9a+BD...
+    Example: ledger-verify note checkpoint.note --genesis genesis.json --verifier-key VKEY
     """
     from ledgerd.cli.verify.verify_light import verify_note
 

@@ -13,9 +13,7 @@ import typer
 
 from ledger.errors import LedgerError, StoreDamaged, WorkInterrupted
 from ledgerd.cli.common.ca_file import add_ca_file_option
-from ledgerd.cli.common.carrier_defaults import add_carrier_defaults
-from ledgerd.cli.common.command_groups import CommandGroup, Version
-from ledgerd.cli.common.input_protection import protect_input_files
+from ledgerd.cli.common.command_groups import CommandGroup, Version, complete_commands
 from ledgerd.cli.verify import earlier_command_line
 from ledgerd.cli.verify.subcommands import archive, chain, compare, consistency, export, note, receipt, reference
 from ledgerd.cli.verify.target_detection import NOT_OK, UNREADABLE
@@ -64,8 +62,7 @@ app = typer.Typer(
 for _subcommand in (chain, receipt, statement, export, consistency, compare, archive, note, reference):
     app.command()(_subcommand)
 add_ca_file_option(app)
-add_carrier_defaults(app)
-protect_input_files(app)
+complete_commands(app)
 
 
 @app.callback()

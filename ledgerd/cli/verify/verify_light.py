@@ -197,7 +197,7 @@ def verify_note(
     from ledgerd.audit.light.seen_states import check_note, check_same_block, read_seen_state
     from ledgerd.audit.transparency_log.signed_notes import parse_note_key
 
-    wanted = [parse_note_key(text, where="--key") for text in keys]
+    wanted = [parse_note_key(text, where="--verifier-key") for text in keys]
     seen = read_earlier_states(since, genesis)
     checkpoints = [one.checkpoint for one in seen if one.checkpoint is not None]
     if len(checkpoints) < len(seen):
@@ -226,7 +226,7 @@ def verify_note(
         raise ConfigError(
             "nothing in the note can be verified" + (f": {found.unproven}" if found.unproven else ""),
             where=name,
-            hint="Specify the log's verifier key with --key, or a checkpoint of its voting set with --since",
+            hint="Specify the log's verifier key with --verifier-key, or a checkpoint of its voting set with --since",
         )
     line = f"OK: block {found.head.size:,}, history root {found.head.root.hex()}; {'; '.join(by)}"
     if found.unproven:

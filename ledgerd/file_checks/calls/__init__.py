@@ -1,1 +1,1 @@
-"""Reads call files, and compares those of two carriers for ``ledger-settle files``."""
+"""Reads call files, and compares those of two carriers for ``ledger-settle compare``."""

@@ -50,7 +50,7 @@ class ClaimRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class BalanceRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A request to send a statement or to approve the partner's, like ``ledger-settle balance``."""
+    """A request to send a statement or to approve the partner's, like ``ledger-settle statement``."""
 
     partner: str
     period: str

@@ -158,7 +158,7 @@ class ServedCarrier(Terminal):
 
     def review(self, partner: str, period: str) -> Any:
         """Return the statement of a period, with everything that stops this carrier from signing it."""
-        return json.loads(self._run("ledgerd.cli.settle.settle", "balance", "review", partner, period, "--json"))
+        return json.loads(self._run("ledgerd.cli.settle.settle", "statement", "review", partner, period, "--json"))
 
     def invite(self) -> Any:
         """Invite the partner to a chain that makes blocks faster than usual; return the invitation."""

@@ -165,25 +165,25 @@ class Settlement:
     def dispute(self) -> None:
         self.screen.title("alpha disputes beta's statement")
         ours, theirs = self.carriers
-        theirs.settle("balance", "send", ours.name, self.date)
+        theirs.settle("statement", "send", ours.name, self.date)
         ours.settle("statement", theirs.name, self.date)
         words = "Your switch missed the end of these calls"
-        opened = ours.settle("dispute", "open", theirs.name, self.date, "--reason", "duration", "--words", words)
+        opened = ours.settle("dispute", "open", theirs.name, self.date, "--reason", "duration", "--comment", words)
         name = opened.split()[1]
-        said = theirs.settle("dispute", "accept", name, "--words", "Confirmed in our traces")
+        said = theirs.settle("dispute", "accept", name, "--comment", "Confirmed in our traces")
         held(f"dispute {name} is settled", "Closed (accepted)" in said)
 
     def balance(self) -> None:
         self.screen.title("The carriers agree on the amount to pay")
         ours, theirs = self.carriers
-        theirs.settle("balance", "send", ours.name, self.date)
+        theirs.settle("statement", "send", ours.name, self.date)
         self.screen.say("alpha accepts the remaining differences, which are too small to dispute")
         review = ours.review(theirs.name, self.date)
         (difference,) = review["differences"]
         accepted = ("--accept-difference", difference["amount"], "--digest", review["digest"][:16])
-        ours.settle("balance", "agree", theirs.name, self.date, *accepted)
+        ours.settle("statement", "agree", theirs.name, self.date, *accepted)
         page = ours.home / "balance.pdf"
-        ours.settle("balance", "show", theirs.name, self.date, "--pdf", page)
+        ours.settle("statement", "show", theirs.name, self.date, "--pdf", page)
         held("the statement is available as a PDF", page.read_bytes().startswith(b"%PDF"))
 
     def carry_on(self) -> None:
@@ -195,7 +195,7 @@ class Settlement:
             carrier.post(month.later_documents(self._midnight_ms(0), side))
         day = self._date(month.SENT_DAY)
         self._wait_for_statement(theirs, ours.name, ours.name, day, month.LATER_DAY_PRICE)
-        theirs.settle("balance", "send", ours.name, day)
+        theirs.settle("statement", "send", ours.name, day)
 
     def close_periods(self) -> None:
         self.screen.title("alpha closes a period with each of the other partners, and records a part payment")

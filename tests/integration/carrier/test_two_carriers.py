@@ -186,7 +186,7 @@ def test_two_carriers_reach_an_agreed_balance(machines):
         elif " invite " in command:
             pair(alpha, beta, command, next(steps)[1])
         else:
-            if "balance send" in command:
+            if "statement send" in command:
                 wait_until_compared(alpha, "beta")
                 wait_until_compared(beta, "alpha")
                 assert "1 call (1.7 minutes) on unassigned trunks" in alpha.run(f"! {command}")

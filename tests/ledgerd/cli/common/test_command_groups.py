@@ -24,9 +24,7 @@ GROUPS = [
 @pytest.mark.parametrize(("app", "group"), GROUPS, ids=lambda each: "-".join(each) if isinstance(each, list) else "")
 def test_command_summaries_in_help_are_not_truncated(app, group: list[str]) -> None:  # type: ignore[no-untyped-def]
     done = CliRunner().invoke(app, [*group, "--help"], env={"COLUMNS": "80"})
-    before, _, after = done.output.partition("Show this message and exit.\n")
-    # ledgerd lists its commands before its options.
-    listed = before.partition("Commands:")[2].partition("Options:")[0] or after
+    listed = done.output.partition(":\n")[2].partition("Options:")[0]
     assert (done.exit_code, bool(listed), "..." in listed) == (0, True, False)
     assert listed.rstrip().endswith(".")
 

@@ -1,4 +1,4 @@
-"""``ledger-settle statement``: shows what two carriers owe each other for a day or a month.
+"""``ledger-settle traffic``: shows a partner's calls and their charges by destination.
 
 Source: docs/settle/balances.md, "See what is owed".
 """
@@ -12,28 +12,34 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.settle.agreement import Partner
+from ledgerd.cli.settle.balance import open_tables
 from ledgerd.cli.settle.run import Folder
 from ledgerd.rating.periods import parse_period, parse_period_days
+from ledgerd.runtime.clock import now_ms
 
 if TYPE_CHECKING:
     from ledgerd.settlement.calls.billing_totals import Balance, CarrierTotals, DestinationLine
 
 
-def statement(
+def traffic(
     partner: Partner,
-    period: Annotated[str, typer.Argument(help="A period, such as 2027-01 or 2027-01-04. [default: this month]")] = "",
+    period: Annotated[str, typer.Argument(help="A period, e.g. 2027-01 or yesterday. [default: this month]")] = "",
     folder: Folder = Path("ledger-settle"),
     as_json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
 ) -> None:
-    """Show a partner's calls by destination, as each side recorded them, before disputes and adjustments."""
+    """Show a partner's calls by destination, as each side recorded them, before disputes and adjustments.
+
+    Example: ledger-settle traffic beta yesterday
+    """
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
     from ledgerd.settlement.calls.billing_totals import balances_by_currency, line_amounts
     from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
-    period = period or datetime.now(UTC).strftime("%Y-%m")
+    period = resolve_days(period, lambda: _billing_today(folder, partner)) or datetime.now(UTC).strftime("%Y-%m")
     (first, last), days = parse_period(period), parse_period_days(period)
     found = request_database(folder, DatabaseRequest(partner=partner, days=days))
     lines, left_out = found.statement_lines(), found.left_out
@@ -59,6 +65,13 @@ def statement(
             typer.echo(f"According to {name}, {_describe_debt(partner, balance, unpriced)}.")
     for gap in found.gaps:
         typer.echo(f"{gap.text}.")
+
+
+def _billing_today(folder: Path, partner: str) -> int:
+    from ledgerd.settlement.calls.account_calls import read_calendar
+
+    with open_tables(folder) as tables:
+        return read_calendar(tables, partner).day_of(now_ms())
 
 
 def _line_to_json(line: DestinationLine) -> dict[str, Any]:

@@ -1,0 +1,62 @@
+"""Lets commands take ``today`` and ``yesterday`` in place of a date, also as the ends of a range."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from ledger.texts import Setting
+from ledgerd.rating.periods import EPOCH, Calendar, format_day
+from ledgerd.runtime.clock import now_ms
+
+if TYPE_CHECKING:
+    from ledgerd.settlement.messages.settlement_client import SettlementClient
+
+DAYS_AGO: Final = {"today": 0, "yesterday": 1}
+
+
+def today_in(zone: str = "", setting: str = "timezone") -> int:
+    """Return the present day in a time zone, by default UTC. Raises ConfigError, which names ``setting``."""
+    from ledgerd.cdr.platforms.local_times import parse_zone
+
+    return (datetime.fromtimestamp(now_ms() // 1000, parse_zone(zone or "UTC", Setting(setting))).date() - EPOCH).days
+
+
+def resolve_days(text: str, find_today: Callable[[], int] = today_in) -> str:
+    """Return a date or period with dates in place of the names of days. Any other text is returned unchanged.
+
+    find_today: returns the present day, as days since 1970. Only called if the text names a day.
+    """
+    ends = text.split("..")
+    if not any(end.lower() in DAYS_AGO for end in ends):
+        return text
+    today = find_today()
+    return "..".join(format_day(today - DAYS_AGO[end.lower()]) if end.lower() in DAYS_AGO else end for end in ends)
+
+
+def billing_today(settlement: SettlementClient, partner: str) -> int:
+    """Return the present billing day with a partner, in the time zone of the agreement. Raises LedgerError."""
+    from ledgerd.settlement.agreements.rates import read_agreements
+
+    agreements = read_agreements(settlement, partner)
+    zones = tuple((each.first_day, "UTC" if each.billing is None else each.billing.zone) for each in agreements)
+    return Calendar(zones).day_of(now_ms())
+
+
+def resolve_partner_days(text: str, home: Path | None, partner: str) -> str:
+    """Like ``resolve_days``, for the billing days with a partner of the carrier's running service."""
+
+    def find_today() -> int:
+        from ledgerd.cli.common.carrier_defaults import choose_chain
+        from ledgerd.cli.settle.agreement import SettlementOptions
+
+        chain = choose_chain(home, "", partner)
+        token = chain.carrier.read_admin_token()
+        options = SettlementOptions(
+            chain.submit_key, chain.member_secret, folder=chain.settlement, node=[chain.api_url], token=token
+        )
+        return billing_today(options.open(), partner)
+
+    return resolve_days(text, find_today)

@@ -1,0 +1,135 @@
+"""The help shows only present names and working examples, and released command lines are still accepted."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+import typer
+
+from ledgerd.cli.common.command_groups import Command
+from ledgerd.cli.ledgerctl import LedgerctlCommands
+from ledgerd.cli.settle.settle import SECTIONS
+from tests.interface.snapshot import all_commands
+
+RELEASED = json.loads((Path(__file__).parent / "released.json").read_text())
+
+
+@pytest.fixture(scope="module")
+def commands():
+    return dict(all_commands())
+
+
+@pytest.fixture(scope="module")
+def helps(commands):
+    """The help of every command that its parents list."""
+    hidden = tuple(f"{words} " for words, command in commands.items() if command.hidden or words.endswith("TARGET"))
+    return {
+        words: command.get_help(typer.Context(command, info_name=words))
+        for words, command in commands.items()
+        if not f"{words} ".startswith(hidden)
+    }
+
+
+@pytest.fixture
+def parse(commands, monkeypatch, tmp_path):
+    """Return a function that gives a line to its program, and returns the function and values that it would run."""
+    monkeypatch.chdir(tmp_path)
+    calls = []
+    monkeypatch.setattr(Command, "invoke", lambda self, ctx: calls.append((self.callback.__name__, ctx.params)))
+    monkeypatch.setattr("ledgerd.cli.ledgerd._run", lambda context, *_: calls.append(("run", context.params)))
+    monkeypatch.setattr("ledgerd.cli.ledgerd.sys.exit", lambda _: None)
+
+    def parse_line(line):
+        program, *arguments = shlex.split(line.partition(" < ")[0])
+        commands[program].main(arguments, prog_name=program, standalone_mode=False)
+        return calls.pop() if calls else None
+
+    return parse_line
+
+
+def test_every_example_parses(helps, parse):
+    examples = {
+        (words, line.strip())
+        for words, text in helps.items()
+        for line in "".join(re.findall(r"\nExamples?:\n(.*)", text, re.DOTALL)).splitlines()
+    }
+    assert len(examples) > 90
+    assert [line for words, line in examples if not line.startswith(words) or parse(line) is None] == []
+    assert [words for words, text in helps.items() if "Example: " in text] == []
+
+
+def test_the_help_of_every_everyday_command_ends_with_an_example(commands, helps):
+    names = [name for title in ("Getting started", "Running a carrier") for name in LedgerctlCommands.sections[title]]
+    everyday = ("ledger-settle ", "ledger-verify ", "ledgerd serve", *(f"ledgerctl {name} " for name in names))
+    leaves = [words for words in helps if f"{words} ".startswith(everyday) and not hasattr(commands[words], "commands")]
+    assert [words for words in leaves if not helps[words].splitlines()[-1].startswith(f"  {words}")] == []
+
+
+def test_ledger_settle_lists_each_of_its_commands_once(commands, helps):
+    leaves = [words for words in helps if words.startswith("ledger-settle") and isinstance(commands[words], Command)]
+    assert sorted(f"ledger-settle {name}" for section in SECTIONS.values() for name in section) == sorted(leaves)
+
+
+def test_no_help_shows_a_python_type_or_a_former_name(helps):
+    types = r"<(list|str|path|int|float|\w*\|)|^Usage: .*\{|<=x|x>="
+    former = r"--words|--for-arbiter|--govern-key|ledger-settle (balance|files|copy )|dispute decide"
+    assert [words for words, text in helps.items() if re.search(f"{types}|{former}", text)] == []
+    assert [words for words, text in helps.items() if re.search(r"--key\b", text)] == ["ledgerd"]
+
+
+def test_connection_options_stand_apart(helps):
+    own, _, connection = helps["ledger-settle dispute accept"].partition("\nConnection options")
+    assert re.findall(r"^  (--[\w-]+)", own, re.MULTILINE) == ["--amount", "--comment", "--json", "--help"]
+    assert len(re.findall(r"^  --", connection, re.MULTILINE)) == 9
+
+
+def test_a_partner_is_always_the_first_argument(helps):
+    usages = [text.partition("\n\n")[0] for text in helps.values()]
+    assert [usage for usage in usages if "PARTNER" in usage and not re.search(r"S\]\s+\[?PARTNER", usage)] == []
+    assert [words for words, text in helps.items() if re.search(r"--partner\b", text)] == []
+
+
+def test_every_released_command_accepts_its_options_and_arguments(parse):
+    refused = []
+    for name, parts in RELEASED.items():
+        if not name.startswith("command "):
+            continue
+        options = [part + "1" * part.endswith("=") for part in parts if re.fullmatch(r"-[\w-]+=?", part)]
+        arguments = ["1" for part in parts if part.startswith("argument")]
+        line = " ".join([name.removeprefix("command ").removesuffix(" TARGET"), *arguments, *options])
+        try:
+            parse(line)
+        except typer.BadParameter:
+            pass  # Values are checked only after all names have been recognised.
+        except Exception as error:  # noqa: BLE001 - typer does not export its usage errors
+            if type(error).__name__ != "NoArgsIsHelpError":
+                refused.append((line, str(error)))
+    assert refused == []
+
+
+@pytest.mark.parametrize(
+    ("line", "old", "new"),
+    [
+        ("ledger-settle {} beta 2027-01 --json", "statement", "traffic"),
+        ("ledger-settle {} --folder data beta", "statement", "traffic"),
+        *((f"ledger-settle {{}} {step} beta 2027-01", "balance", "statement") for step in ("send", "agree", "show")),
+        ("ledger-settle {} --ours a.csv --theirs b.csv", "files", "compare"),
+        ("ledger-settle {} calls.duckdb", "copy", "copy-database"),
+        ("ledger-settle dispute {} ab award.json", "decide", "submit-award"),
+        ("ledger-settle dispute reject ab {} No", "--words", "--comment"),
+        ("ledger-settle dispute evidence ab {} evidence.json", "--for-arbiter", "--out"),
+        ("ledger-settle agreement end beta {} govern.pem", "--key", "--governance-key"),
+        ("ledger-settle arbiter evidence.json {} arbiter.pem", "--key", "--arbiter-key"),
+        ("ledgerctl approve ab {} govern.pem", "--key", "--governance-key"),
+        ("ledgerctl numbers warn +44 pumped {} submit.pem", "--key", "--submit-key"),
+        ("ledgerctl propose admit gamma --weight 1 {} node.pub", "--with-key", "--new-node-key"),
+        ("ledgerctl propose admit gamma --weight 1 --node-key ab {} a.pub", "--govern-key", "--new-governance-key"),
+        ("ledger-verify note a.note {} VKEY", "--key", "--verifier-key"),
+    ],
+)
+def test_a_former_name_does_the_same_as_the_present_one(parse, line, old, new):
+    assert parse(line.format(old)) == parse(line.format(new)) is not None
