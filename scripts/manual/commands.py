@@ -25,7 +25,8 @@ VERBATIM = "\b"
 def program_page(program: str, page: Path) -> str:
     """Return the page of a program, with a section for each of its commands."""
     command = typer.main.get_command(import_module(PROGRAMS[program]).app)
-    return "\n\n".join(_describe(typer.Context(command, info_name=program), [program], page)) + "\n"
+    context = typer.Context(command, info_name=program, **command.context_settings)
+    return "\n\n".join(_describe(context, [program], page)) + "\n"
 
 
 def _describe(context: typer.Context, words: list[str], page: Path) -> Iterator[str]:

@@ -28,7 +28,7 @@ def helps(commands):
     """The help of every command that its parents list."""
     hidden = tuple(f"{words} " for words, command in commands.items() if command.hidden or words.endswith("TARGET"))
     return {
-        words: command.get_help(typer.Context(command, info_name=words))
+        words: command.get_help(typer.Context(command, info_name=words, help_option_names=["--help", "-h"]))
         for words, command in commands.items()
         if not f"{words} ".startswith(hidden)
     }
@@ -58,7 +58,9 @@ def test_every_example_parses(helps, parse):
         for line in "".join(re.findall(r"\nExamples?:\n(.*)", text, re.DOTALL)).splitlines()
     }
     assert len(examples) > 90
-    assert [line for words, line in examples if not line.startswith(words) or parse(line) is None] == []
+    for words, line in sorted(examples):
+        assert line.startswith(words)
+        assert parse(line), line
     assert [words for words, text in helps.items() if "Example: " in text] == []
 
 
@@ -83,7 +85,7 @@ def test_no_help_shows_a_python_type_or_a_former_name(helps):
 
 def test_connection_options_stand_apart(helps):
     own, _, connection = helps["ledger-settle dispute accept"].partition("\nConnection options")
-    assert re.findall(r"^  (--[\w-]+)", own, re.MULTILINE) == ["--amount", "--comment", "--json", "--help"]
+    assert re.findall(r"^  (-[\w-]+)", own, re.MULTILINE) == ["--amount", "--comment", "--json", "-h"]
     assert len(re.findall(r"^  --", connection, re.MULTILINE)) == 9
 
 
@@ -105,7 +107,7 @@ def test_every_released_command_accepts_its_options_and_arguments(parse):
             parse(line)
         except typer.BadParameter:
             pass  # Values are checked only after all names have been recognised.
-        except Exception as error:  # noqa: BLE001 - typer does not export its usage errors
+        except Exception as error:  # typer does not export its usage errors
             if type(error).__name__ != "NoArgsIsHelpError":
                 refused.append((line, str(error)))
     assert refused == []

@@ -198,7 +198,8 @@ def shred(
 ) -> None:
     """Permanently delete the private fields and dead letters of a person or a month.
 
-    Example: ledger-agent vault shred --subject +442071838750 --reason "request 17" --dry-run
+    Example: ledger-agent vault shred --subject +442071838750 --reason "request 17" --dry-run --vault vault
+    --member-secret secret
 
     Records under a hold are deleted when the hold is released.
     """

@@ -45,6 +45,15 @@ def billing_today(settlement: SettlementClient, partner: str) -> int:
     return Calendar(zones).day_of(now_ms())
 
 
+def stored_billing_today(folder: Path, partner: str) -> int:
+    """Like ``billing_today``, for a command that has only the settlement database."""
+    from ledgerd.settlement.calls.account_calls import read_calendar
+    from ledgerd.settlement.service.database_socket import open_database
+
+    with open_database(folder, 0) as tables:
+        return read_calendar(tables, partner).day_of(now_ms())
+
+
 def resolve_partner_days(text: str, home: Path | None, partner: str) -> str:
     """Like ``resolve_days``, for the billing days with a partner of the carrier's running service."""
 

@@ -95,7 +95,7 @@ def _option_label(command: Any, option: Any) -> str:
     if option.metavar:
         return f"{label} {option.metavar}"
     declared = next(each for each in typer_parameters(command.callback.__wrapped__) if each.name == option.name)
-    return f"{label} {option_value_name(flags[0], declared.annotation)}"
+    return f"{label} {option_value_name(flags[0], declared.annotation, option.help or '')}"
 
 
 def _section_of(command: Any, parameter: Any) -> str:

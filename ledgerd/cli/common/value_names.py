@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, get_args, get_origin
 
@@ -10,35 +11,45 @@ _OPTIONS_BY_VALUE: Final = {
     "COUNTRY": "country region",
     "CURRENCY": "currency their-currency",
     "DIR": "agent-spool backup data folder home keys settle-folder spool vault",
-    "DURATION": "records-retention retention scrub-interval",
+    "DURATION": "keep records-retention retention scrub-interval",
     "FILE": (
-        "certificate checkpoint-key genesis ingest-tokens kafka-config key links member-secret next-key out "
-        "phone-secret radius-clients revoked-certificates stir-certificate stir-key stir-roots submit-key "
+        "checkpoint-key genesis ingest-tokens kafka-config key links member-secret next-key out "
+        "phone-secret radius-clients revoked-certificates stir-cps-list stir-key stir-roots submit-key "
         "tls-certificate tls-key tokens"
     ),
-    "HOST:PORT": "agent-listen api calls-api calls-listen hep listen metrics radius stir-cps-listen",
-    "LIST": "allowed-hosts certificate-keys hep-senders members peers publish-fields senders trusted-proxies witnesses",
+    "HOST:PORT": (
+        "agent-listen api calls-api calls-listen hep listen metrics phone-address public-api radius stir-cps-listen"
+    ),
+    "LIST": (
+        "allowed-hosts certificate-keys hep-senders members peers publish-fields refuse-calls senders "
+        "trusted-proxies witnesses"
+    ),
     "MS": "jitter jitter-buffer ptime rtt",
     "NAME": "by codec destination feature field member method name observer source",
     "NUMBER": "bpl burst-ratio ie subject",
+    "ORDER": "dates",
+    "PLACE": "archive number-status records-archive",
     "PERCENT": "loss",
     "PERIOD": "billed period",
     "SECONDS": "clock-tolerance duration every incomplete-call-timeout-s talk-tolerance timeout",
     "TEXT": "comment reason reference",
     "TIME": "start until",
-    "URL": "agent endpoint node url",
+    "URL": "agent endpoint from node publish-to stir-certificate url",
     "URLS": "nodes",
     "ZONE": "invoice-timezone theirs-timezone timezone",
 }
 _VALUES: Final = {f"--{name}": value for value, names in _OPTIONS_BY_VALUE.items() for name in names.split()}
 """What an option takes, in every command that does not declare a ``metavar`` for it."""
+_CHOICES: Final = re.compile(r"[\w-]+(?: \| [\w-]+)+")
 
 
-def option_value_name(flag: str, annotation: Any) -> str:
-    """Return the name for the value of an option, from its type and else from its flag."""
+def option_value_name(flag: str, annotation: Any, description: str) -> str:
+    """Name the value of an option after its type, the choices that begin its description, or its flag."""
     kind = _value_type(annotation)
     if get_origin(kind) is Literal:
         return "|".join(filter(None, get_args(kind)))
+    if choices := _CHOICES.match(description):
+        return choices[0].replace(" ", "")
     if kind is Path:
         return "DIR" if _VALUES.get(flag) == "DIR" else "FILE"
     last_word = flag.rpartition("-")[2].upper()

@@ -12,12 +12,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledgerd.cli.common.day_names import resolve_days
+from ledgerd.cli.common.day_names import resolve_days, stored_billing_today
 from ledgerd.cli.settle.agreement import Partner
-from ledgerd.cli.settle.balance import open_tables
 from ledgerd.cli.settle.run import Folder
 from ledgerd.rating.periods import parse_period, parse_period_days
-from ledgerd.runtime.clock import now_ms
 
 if TYPE_CHECKING:
     from ledgerd.settlement.calls.billing_totals import Balance, CarrierTotals, DestinationLine
@@ -39,7 +37,7 @@ def traffic(
     from ledgerd.settlement.calls.billing_totals import balances_by_currency, line_amounts
     from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
-    period = resolve_days(period, lambda: _billing_today(folder, partner)) or datetime.now(UTC).strftime("%Y-%m")
+    period = resolve_days(period, lambda: stored_billing_today(folder, partner)) or datetime.now(UTC).strftime("%Y-%m")
     (first, last), days = parse_period(period), parse_period_days(period)
     found = request_database(folder, DatabaseRequest(partner=partner, days=days))
     lines, left_out = found.statement_lines(), found.left_out
@@ -65,13 +63,6 @@ def traffic(
             typer.echo(f"According to {name}, {_describe_debt(partner, balance, unpriced)}.")
     for gap in found.gaps:
         typer.echo(f"{gap.text}.")
-
-
-def _billing_today(folder: Path, partner: str) -> int:
-    from ledgerd.settlement.calls.account_calls import read_calendar
-
-    with open_tables(folder) as tables:
-        return read_calendar(tables, partner).day_of(now_ms())
 
 
 def _line_to_json(line: DestinationLine) -> dict[str, Any]:

@@ -15,6 +15,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.cli import ledgerctl
+from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.service_findings import examine_service
@@ -206,7 +207,15 @@ def test_accounts_without_a_partner_chain_bill_each_call_once(tmp_path):
         owed = {"receivable": "0.22", "payable": "0.00"}
         until_equal(lambda: [each["unpaid"] for each in alpha.request("GET", "/v1/money")["totals"]], [owed])
         again = tmp_path / "again.zip"
-        alpha.command("partner", "statement", "beta", DAYS[0], again)
+        with pytest.MonkeyPatch.context() as patch:
+            # One o'clock in Tokyo is still the day before in UTC, in which gamma's account is kept.
+            patch.setattr("ledgerd.cli.common.day_names.now_ms", lambda: int(at(1, 1)) * 1000)
+            alpha.command("partner", "statement", "beta", "yesterday", again)
+            for partner, day in (("beta", "yesterday"), ("gamma", "today")):
+                for command in ("traffic", "statement review"):
+                    line = f"{command} {partner} {day} --json --home {alpha.carrier.path}"
+                    shown = CliRunner().invoke(settle.app, line, catch_exceptions=False).stdout
+                    assert msgspec.json.decode(shown)["first_day"] == str(DAYS[0])
         assert rows_of(again) == rows_of(first)
         findings = examine_service(alpha.carrier, timeout_s=WAIT_S)
         assert [each for each in findings if each.level is Level.BAD] == []

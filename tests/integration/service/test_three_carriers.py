@@ -19,12 +19,10 @@ from typer.testing import CliRunner
 
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
-from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.directory import ChainKeys
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.agent import agent
 from ledgerd.cli.settle import settle
-from ledgerd.rating.periods import format_day
 from ledgerd.runtime.clock import now_ms
 from p2p.messages import VERSIONS, Close, Hello, decode_message, encode_message
 from tests.carrier_kit import make_carrier, make_chain
@@ -107,8 +105,7 @@ def test_calls_from_before_the_agreement_are_settled_in_the_right_direction(carr
 
     def seconds(served, partner):
         """Return the seconds in each direction, by our records and by theirs."""
-        days = f"{format_day(now_ms() // DAY_MS - 1)}..{format_day(now_ms() // DAY_MS)}"
-        lines = json.loads(run(settle, served, "statement", partner, days, "--json"))["lines"]
+        lines = json.loads(run(settle, served, "traffic", partner, "yesterday..today", "--json"))["lines"]
         return {line["direction"]: (line["ours"]["seconds"], line["theirs"]["seconds"]) for line in lines}
 
     alpha.until(lambda: seconds(alpha, "beta") == {"outgoing": (60, 60), "incoming": (120, 120)})

@@ -131,13 +131,13 @@ def test_the_page_leads_from_two_files_to_a_signed_balance(reader: Reader) -> No
         if words is not shift:
             reader.follow(words)
     assert {words[0] for words in followed} >= {
-        "files",
+        "compare",
         "agreement",
         "run",
         "statement",
         "dispute",
         "arbiter",
-        "balance",
+        "traffic",
         "account",
         "correction",
         "note",

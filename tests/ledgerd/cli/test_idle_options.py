@@ -60,7 +60,7 @@ def test_option_that_would_be_ignored_is_refused(line: str, where: str, tmp_path
         ("ledger-agent feed kamailio --token-file token", "--token-file"),
         ("ledger-settle files --ours a.csv --theirs b.csv --price-columns rate=Price", "--price-columns"),
         ("ledger-settle files --ours a.csv --theirs b.csv --currency EUR", "--currency"),
-        ("ledger-settle arbiter evidence.json --words late", "--words"),
+        ("ledger-settle arbiter evidence.json --comment late", "--comment"),
         ("ledger-settle arbiter evidence.json --out mine.json", "--out"),
         (f"ledger-settle balance show bravo 2027-01 --name alfa=Alfa {KEYS}", "--name"),
     ],

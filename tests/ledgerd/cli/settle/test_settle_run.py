@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import duckdb
 import pytest
@@ -72,3 +73,16 @@ def test_options_without_effect_get_a_warning(tmp_path: Path, monkeypatch: pytes
     ]
     used = ["--balances", "day", "--agent", "http://127.0.0.1:1"]
     assert CliRunner().invoke(app, ["run", *keys, *idle, *used]).stderr == ""
+
+
+@pytest.mark.parametrize("words", [["beta"], ["--partner", "beta"]])
+def test_differences_takes_the_partner_as_an_argument_or_as_the_former_option(words, tmp_path, monkeypatch):
+    partners = []
+
+    def answer(_folder, request):
+        partners.append(request.partner)
+        return SimpleNamespace(differences=[], time_ms=0)
+
+    monkeypatch.setattr("ledgerd.settlement.service.database_socket.request_database", answer)
+    assert CliRunner().invoke(app, ["differences", *words, "--folder", str(tmp_path)]).exit_code == 0
+    assert partners == ["beta"]
