@@ -75,9 +75,7 @@ def connect(
         str, typer.Option(help="With hep://: addresses of your SIP servers. With radius://: the clients file.")
     ] = "",
     kafka_config: Annotated[Path | None, typer.Option(help="The Kafka cluster's client.properties file.")] = None,
-    wait: Annotated[
-        int, typer.Option(min=1, metavar="SECONDS", help="Seconds to wait for calls when listening on a port.")
-    ] = WAIT_S,
+    wait: Annotated[int, typer.Option(min=1, help="Seconds to wait for calls when listening on a port.")] = WAIT_S,
     yes: Annotated[bool, typer.Option("--yes", help="Overwrite the configuration file without asking.")] = False,
     home: Home = None,
 ) -> None:

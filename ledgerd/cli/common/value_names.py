@@ -31,7 +31,7 @@ _OPTIONS_BY_VALUE: Final = {
     "PLACE": "archive number-status records-archive",
     "PERCENT": "loss",
     "PERIOD": "billed period",
-    "SECONDS": "clock-tolerance duration every incomplete-call-timeout-s talk-tolerance timeout",
+    "SECONDS": "clock-tolerance duration every incomplete-call-timeout-s talk-tolerance timeout wait",
     "TEXT": "comment reason reference",
     "TIME": "start until",
     "URL": "agent endpoint from node publish-to stir-certificate url",

@@ -52,9 +52,7 @@ def verify(
     of_chains: dict[str, object] = {"--save-checkpoint": save_checkpoint, "--resume": resume, "--dask": dask}
     of_blocks = of_chains | {"--archive": archive}
     if compare:
-        refuse_unused_options(
-            "--compare always starts from genesis", {"--since": since, "--verifier-key": keys, **of_chains}
-        )
+        refuse_unused_options("--compare always starts from genesis", {"--since": since, "--key": keys, **of_chains})
         refuse_unused_options(
             "--compare only requests proofs from the nodes",
             {"--reference": reference, "--full": full, "--archive": archive},
@@ -66,24 +64,20 @@ def verify(
     if reference:
         refuse_unused_options("the reference implementation cannot resume an audit", {"--resume": resume})
         refuse_unused_options("the reference implementation runs on one machine", {"--dask": dask})
-        refuse_unused_options("the reference implementation does not support signed notes", {"--verifier-key": keys})
+        refuse_unused_options("the reference implementation does not support signed notes", {"--key": keys})
         if since or save_checkpoint:
             raise ConfigError("the reference implementation does not support checkpoints", where="--reference")
         subcommands.reference(target, genesis, json_file, archive)
     if is_receipt(target):
-        refuse_unused_options(
-            "the target is a receipt, not a chain", {"--since": since, "--verifier-key": keys, **of_blocks}
-        )
+        refuse_unused_options("the target is a receipt, not a chain", {"--since": since, "--key": keys, **of_blocks})
         subcommands.receipt(target, genesis, json_file)
     if is_archive(target):
-        refuse_unused_options(
-            "an archive is verified on its own", {"--since": since, "--verifier-key": keys, **of_blocks}
-        )
+        refuse_unused_options("an archive is verified on its own", {"--since": since, "--key": keys, **of_blocks})
         subcommands.archive(target, genesis, json_file)
     if is_note(target):
         refuse_unused_options("the target is a signed note, not a chain", of_blocks)
         subcommands.note(target, genesis, since, keys, json_file)
-    refuse_unused_options("the target is a chain, not a signed note", {"--verifier-key": keys})
+    refuse_unused_options("the target is a chain, not a signed note", {"--key": keys})
     if is_url(target) and since and not full:
         refuse_unused_options(
             "only proofs are requested; use --full to audit blocks", {"--resume": resume, "--dask": dask}

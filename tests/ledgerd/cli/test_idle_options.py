@@ -36,7 +36,7 @@ def run(line: str) -> Result:
     [
         ("ledgerctl records --receipt receipt.json", "--receipt"),
         ("ledger-verify http://127.0.0.1:1 http://127.0.0.1:2 --compare --reference", "--reference"),
-        ("ledger-verify export.bin --reference --key log+1234+key", "--verifier-key"),
+        ("ledger-verify export.bin --reference --key log+1234+key", "--key"),
         ("ledger-verify http://127.0.0.1:1 --since 7:00 --archive old", "--archive"),
     ],
 )
