@@ -14,9 +14,10 @@ import typer
 from ledger.errors import ConfigError
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.trunks_file import direction_warnings, parse_trunk
+from ledgerd.cli.carrier.partner_days import resolve_partner_days
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import command_group
-from ledgerd.cli.common.day_names import resolve_days, resolve_partner_days, today_in
+from ledgerd.cli.common.day_names import resolve_days, today_in
 from ledgerd.runtime.file_owner import keep_owner
 
 partner_app = command_group("Add a partner that does not run ledgerd, change its rates, or write its statement.")

@@ -18,9 +18,10 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import store_error_of
 from ledger.texts import Setting
 from ledgerd.carrier.directory import Carrier
+from ledgerd.cli.carrier.partner_days import resolve_partner_days
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
-from ledgerd.cli.common.day_names import resolve_days, resolve_partner_days
+from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
 from ledgerd.rating.periods import parse_period

@@ -31,6 +31,9 @@ class HelpLayout:
         examples: whole command lines.
     """
 
+    help: str | None
+    examples: list[str]
+
     def __init__(self: Any, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         paragraphs = (self.help or "").split("\n\n")

@@ -106,6 +106,8 @@ def records(
 ) -> None:
     """Search final records by time, carrier, SIP response, quality, energy and more.
 
+    Example: ledgerctl records --number +442071838750 --from yesterday
+
     Example: ledgerctl records --from 2026-11-21 --sip 4xx --order worst
 
     A record is shown if all filters match. --number and --call-id only find calls that were submitted to this node, and

@@ -119,11 +119,8 @@ class SettleCommands(CommandGroup):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments. ``statement PARTNER`` is what earlier releases called ``traffic PARTNER``."""
-        if (
-            args[:1] == ["statement"]
-            and args[1:]
-            and args[1] not in {*self.commands["balance"].commands, "--help", "-h"}
-        ):  # type: ignore[attr-defined]
+        statement: Any = self.commands["statement"]
+        if args[:1] == ["statement"] and args[1:] and args[1] not in {*statement.commands, "--help", "-h"}:
             if sys.stderr.isatty():
                 note = "Note: running ledger-settle traffic. For statements, see ledger-settle statement --help."
                 typer.echo(note, err=True)

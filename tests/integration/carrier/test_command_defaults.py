@@ -108,7 +108,7 @@ def test_tokens_are_added_to_the_carriers_file(alpha):
 @pytest.mark.parametrize(
     ("app", "command", "missing"),
     [
-        (ledgerctl, "propose seats 4", "--key"),
+        (ledgerctl, "propose seats 4", "--governance-key"),
         (ledgerctl, "token list", "--file"),
         (ledger_settle, "account beta", "--submit-key"),
         (ledger_verify, "chain", "TARGET"),

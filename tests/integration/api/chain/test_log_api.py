@@ -470,7 +470,7 @@ async def test_witness_commands_in_the_guide_give_the_documented_output(
     monkeypatch.setattr("time.sleep", interrupt)
     keep(tmp_path / "token", TOKEN.encode())
     keep(tmp_path / "genesis.json", genesis_to_json(log.cluster.genesis))
-    key, url = cosign_newest_note[cosign_newest_note.index("--key") + 1], cosign_newest_note[3]
+    key, url = cosign_newest_note[cosign_newest_note.index("--verifier-key") + 1], cosign_newest_note[3]
     assert [node[node.index("--witnesses") + 1], verify[verify.index("--verifier-key") + 1]] == [key, key]
     own = {key: log.witness.note_key.to_text(), url: log.witness_url}
     done = await asyncio.to_thread(
