@@ -50,7 +50,8 @@ def test_pages_load_no_external_resources(site: Path) -> None:
 @pytest.mark.slow
 def test_the_reference_has_every_command_route_and_client_class(site: Path) -> None:
     documented = set().union(*map(headings, (site / "reference").glob("*.html")))
-    commands = {words for words, command in all_commands() if not command.hidden and "TARGET" not in words}
+    hidden = tuple(f"{words} " for words, command in all_commands() if command.hidden or "TARGET" in words)
+    commands = {words for words, _ in all_commands() if not f"{words} ".startswith(hidden)}
     paths = json.loads(openapi_document())["paths"]
     routes = {f"{method.upper()} {path}" for path in paths for method in paths[path] if method != "parameters"}
     assert {*commands, *routes, *ledgerd.__all__} - documented == set()

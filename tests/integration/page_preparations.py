@@ -170,13 +170,15 @@ def with_proposal(desk: Desk) -> None:
     for name in ("node", "submit", "govern"):
         (desk.terminal.folder / f"{name}.pub").write_text(PrivateKey.generate().public_key.hex())
     shown = "ledgerctl proposals | sed -n '2s/ .*//p'"
-    desk.terminal.places["approve 3f21c0 --key govern.pem"] = f"approve $({shown}) --key {desk.beta.home}/govern.pem"
+    approval = f"approve $({shown}) --governance-key {desk.beta.home}/govern.pem"
+    desk.terminal.places["approve 3f21c0 --governance-key govern.pem"] = approval
 
 
 def with_decision(desk: Desk) -> None:
     """Look at the decision that was proposed, and approve it as the other member."""
     shown = "ledgerctl upgrade status | sed -n 's/^decision //p'"
-    desk.terminal.places["approve 5d01c2 --key govern.pem"] = f"approve $({shown}) --key {desk.beta.home}/govern.pem"
+    approval = f"approve $({shown}) --governance-key {desk.beta.home}/govern.pem"
+    desk.terminal.places["approve 5d01c2 --governance-key govern.pem"] = approval
     desk.terminal.places["5d01c2"] = f"$({shown})"
 
 
