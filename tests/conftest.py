@@ -1,4 +1,4 @@
-"""What all tests share."""
+"""Shared fixtures and plugins."""
 
 from __future__ import annotations
 

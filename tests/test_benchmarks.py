@@ -1,4 +1,4 @@
-"""The benchmarks' own arithmetic, records and command; what they measure is not a matter for tests."""
+"""The benchmarks' arithmetic, records and command line. Their measurements are not checked."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The documents name what the code has: structs and their fields, tags, errors, spaces, frames."""
+"""The manual matches the code's structs, fields, tags, errors, key spaces and frames."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pages for operators are right: every command, parameter and error."""
+"""Every command, parameter and error in the operators' pages exists."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rules of the project that no other tool checks: sizes, integers only, documents that tell the truth."""
+"""Project rules that no other tool checks: size limits, integer-only code and accurate documents."""
 
 from __future__ import annotations
 

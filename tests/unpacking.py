@@ -1,4 +1,4 @@
-"""Unpacks archives that tests bring along, and earlier versions of the program."""
+"""Unpacks test archives and earlier releases."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Waiting for what comes about in its own time. The bound is there against hanging alone: no test says how fast."""
+"""Waits for asynchronous results. The timeout only guards against hangs; no test asserts a speed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A development node as a real process, and what the tests of the explorer ask of it."""
+"""Runs a development node as a real process for the explorer's tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Stand-ins for a carrier's node and SIP proxy, which tests can make forge, refuse, and go away.
+"""Stand-ins for a carrier's node and SIP proxy, which tests can make forge messages, refuse or disconnect.
 
 They relay what two pages say to each other. The real ones are in the test with two carriers.
 """

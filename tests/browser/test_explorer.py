@@ -1,4 +1,4 @@
-"""The explorer in a real browser: right figures, nothing taken for markup, usable by keyboard, eye and ear."""
+"""The explorer in a real browser: correct figures, escaped text and accessibility."""
 
 from __future__ import annotations
 

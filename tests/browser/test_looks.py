@@ -1,4 +1,4 @@
-"""The explorer as it is seen and reached: on a phone, at 200 %, in the dark, by keyboard, elsewhere on the globe."""
+"""The explorer on a phone, at 200 % zoom, in dark mode, by keyboard and in other locales."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The known answers of ``tests/vectors`` in the browser: encoding, hashes, signatures, trees."""
+"""The explorer's modules reproduce ``tests/vectors``: encoding, hashes, signatures and trees."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Own calls by number: for whoever has a token, and in nobody's log."""
+"""Searching a carrier's own calls by number needs a token, and leaves no number in a log."""
 
 from __future__ import annotations
 

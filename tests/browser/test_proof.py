@@ -1,4 +1,4 @@
-"""A person who holds a receipt against what she trusts, in the explorer."""
+"""Checking a receipt in the explorer against a trusted source."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Settlement as a billing analyst sees it: a day of made-up calls, and what is said where there is nothing to see."""
+"""The settlement pages with a day of generated calls, and their empty states."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One engine's answers: what it takes, ignores and refuses, when it seals and votes, and in which order it writes."""
+"""A single engine: which input it accepts, when it seals and votes, and the order of its writes."""
 
 from __future__ import annotations
 

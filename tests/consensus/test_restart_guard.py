@@ -1,4 +1,4 @@
-"""A key that may have forgotten what it signed is silent until that can do no harm, and no longer."""
+"""A key that may have lost its signing history waits until it can sign safely, and no longer."""
 
 from __future__ import annotations
 

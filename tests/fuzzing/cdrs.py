@@ -1,4 +1,4 @@
-"""Parsers of what SIP platforms, phones and players write, up to the record that is made of it."""
+"""Fuzz targets for the documents of SIP platforms, phones and players, up to the built record."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Parsers of files and streams that others give, or that a disk may have damaged.
+"""Fuzz targets for files and streams that may be untrusted or corrupt.
 
-Checksums are put right after the damage: whoever forges a file does so too.
+Checksums are recomputed after each mutation, as a forger would.
 """
 
 from __future__ import annotations

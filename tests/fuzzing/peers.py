@@ -1,4 +1,4 @@
-"""Parsers of what other members' nodes send: frames, what is encrypted in them, blocks and transactions."""
+"""Fuzz targets for peer input: frames, their encrypted payloads, blocks and transactions."""
 
 from __future__ import annotations
 

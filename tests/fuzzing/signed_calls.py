@@ -1,4 +1,4 @@
-"""Parsers of what comes with signed calls (STIR): signatures, certificates and revocation lists."""
+"""Fuzz targets for STIR: signatures, certificates and revocation lists."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every parser bears some damaged inputs in each run of the tests, and those at which one failed before."""
+"""Runs every fuzz target on some mutated inputs, and on the inputs that once made it fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Parsers of HTTP: what proxies and browsers ask, and what nodes answer to clients."""
+"""Fuzz targets for HTTP requests from proxies and browsers, and for nodes' responses."""
 
 from __future__ import annotations
 

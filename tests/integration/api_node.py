@@ -1,4 +1,4 @@
-"""A node for tests of the API: the real one, on a store in memory and a clock that the test moves."""
+"""A real node for API tests, with an in-memory store and a clock that the test controls."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A broker of Apache Kafka on this machine, for tests: one process that is broker and controller (KRaft).
+"""Runs a local Apache Kafka broker for tests, as one process that is also the controller (KRaft).
 
-Its jars are where ``./scripts/test --system`` puts them, ``.venv/kafka``, or where KAFKA_JARS says.
+Its jars are in ``.venv/kafka``, where ``./scripts/test --system`` puts them, or in KAFKA_JARS.
 """
 
 from __future__ import annotations

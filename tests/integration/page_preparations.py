@@ -1,4 +1,4 @@
-"""What somebody has at hand who follows a section of the documents, beyond what ``typing_desk`` gives everybody."""
+"""Prerequisites of individual sections of the manual, beyond those in ``typing_desk``."""
 
 from __future__ import annotations
 

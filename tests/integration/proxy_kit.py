@@ -1,4 +1,4 @@
-"""A Kamailio with the configuration of docs/kamailio, its rtpengine, a phone on either side, and where its CDRs go."""
+"""Runs Kamailio with the configuration in docs/kamailio, rtpengine, two phones and a CDR receiver."""
 
 from __future__ import annotations
 

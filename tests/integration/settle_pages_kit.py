@@ -1,4 +1,4 @@
-"""What ``ledger-settle run`` answers to pages, for a member that has sent no messages to anybody."""
+"""The settlement service's responses to pages, for a member that has sent no messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Types the commands of a document into a shell, as they stand there."""
+"""Runs a document's commands unchanged in a shell."""
 
 from __future__ import annotations
 

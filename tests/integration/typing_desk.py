@@ -1,4 +1,4 @@
-"""Where the commands of the documents are typed: a node, an agent, and folders with what the documents speak of."""
+"""The environment for the manual's commands: a node, an agent and the files that the pages mention."""
 
 from __future__ import annotations
 

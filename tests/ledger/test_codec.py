@@ -1,4 +1,4 @@
-"""One value, one spelling; and nothing but our own errors, whatever the bytes."""
+"""Each value has one encoding, and invalid bytes raise only the project's own errors."""
 
 from __future__ import annotations
 

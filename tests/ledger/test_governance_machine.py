@@ -1,4 +1,4 @@
-"""Members that do whatever they like: what holds of the state after any sequence of payloads and elections."""
+"""State invariants hold after any sequence of governance payloads and elections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Readable JSON: the same value there and back, and every fault named."""
+"""Readable JSON round-trips every value, and identifies every invalid field."""
 
 from __future__ import annotations
 

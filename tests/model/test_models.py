@@ -1,4 +1,4 @@
-"""The rules hold in every state; each of them, broken, is found out; and what is found is real."""
+"""The rules hold in every state, breaking any rule is detected, and each counterexample is real."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the models leave out changes nothing: compared, state by state, with models that do not leave it out."""
+"""The reduced models are equivalent, state by state, to the full ones."""
 
 from __future__ import annotations
 

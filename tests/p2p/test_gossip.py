@@ -1,4 +1,4 @@
-"""Gossip: every transaction reaches every node, each body about once; blocks wait for what they name."""
+"""Gossip delivers every transaction to every node about once, and blocks wait for their transactions."""
 
 from __future__ import annotations
 

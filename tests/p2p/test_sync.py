@@ -1,4 +1,4 @@
-"""Sync: headers first, from several peers, whatever some of them say; and an honest word on the way."""
+"""Sync fetches headers first from several peers, tolerates dishonest ones, and reports its true progress."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which worker runs which tests, where several do."""
+"""Distributes tests among workers."""
 
 from __future__ import annotations
 

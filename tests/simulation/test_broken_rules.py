@@ -1,4 +1,4 @@
-"""The test of the test: a rule deliberately broken must be found out within its fixed seeds."""
+"""The simulation detects each deliberately broken rule within its fixed seeds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command line: one seed told, many counted, figures written, failures cut down."""
+"""The simulator's command: tracing one seed, running many, writing figures and shrinking failures."""
 
 from __future__ import annotations
 

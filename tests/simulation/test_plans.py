@@ -1,4 +1,4 @@
-"""What a run is made of: plans that can be kept and cut down, clocks that are wrong, disks that tear."""
+"""The simulator's components: saving and shrinking plans, skewed clocks and torn writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whole clusters under faults: every invariant holds, and all is well again after healing."""
+"""Under faults, whole clusters keep every invariant, and they recover once the faults end."""
 
 from __future__ import annotations
 

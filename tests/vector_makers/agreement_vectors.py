@@ -1,4 +1,4 @@
-"""The maker of the vectors of what two members have with one another; ``make-vectors`` runs it."""
+"""Generates the test vectors for agreements between two members; run by ``make-vectors``."""
 
 from __future__ import annotations
 

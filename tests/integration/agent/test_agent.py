@@ -1,4 +1,4 @@
-"""The agent with real sockets: proxies on one side, nodes that fail in all ways on the other, kills in between."""
+"""The agent on real sockets, with failing nodes and forced kills."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The agent takes files: from folders, from a log that grows, and from a person's hand, over real files and sockets."""
+"""The agent reads CDRs from watched directories, growing logs and ``ledger-agent feed``."""
 
 from __future__ import annotations
 

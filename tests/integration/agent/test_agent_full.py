@@ -1,4 +1,4 @@
-"""A disk of its own for the agent, too small: what is answered 202 is on it, what is answered 507 is nowhere."""
+"""On a full disk, the agent stores every CDR that gets 202, and none that gets 507."""
 
 from __future__ import annotations
 

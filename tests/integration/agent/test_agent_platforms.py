@@ -1,4 +1,4 @@
-"""Every platform hands its calls to a real agent the way it does: its path, its Content-Type, its credentials."""
+"""A real agent accepts each platform's own path, Content-Type and credentials."""
 
 from __future__ import annotations
 

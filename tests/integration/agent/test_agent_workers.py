@@ -1,4 +1,4 @@
-"""A backlog that brings worker processes: killed with them and without them, the agent loses and doubles nothing."""
+"""No call is lost or duplicated if the agent or its workers are killed during a backlog."""
 
 from __future__ import annotations
 

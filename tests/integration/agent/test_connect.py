@@ -1,4 +1,4 @@
-"""``ledger-agent connect`` for each kind of place, and an agent with the configuration that it wrote."""
+"""``ledger-agent connect`` writes a working configuration for each kind of source."""
 
 from __future__ import annotations
 

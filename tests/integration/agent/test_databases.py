@@ -1,4 +1,4 @@
-"""Calls from tables in PostgreSQL and MariaDB, each a real server: read as they grow, whatever happens meanwhile."""
+"""The agent follows growing tables on real PostgreSQL and MariaDB servers, despite failures."""
 
 from __future__ import annotations
 

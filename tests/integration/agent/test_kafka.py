@@ -1,4 +1,4 @@
-"""Calls from a topic to a topic, with a real broker: whatever is killed on the way, each counts once."""
+"""With a real Kafka broker, each call counts once, whichever process is killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""RADIUS accounting as others send it: FreeRADIUS' radclient, and Kamailio with acc_radius."""
+"""RADIUS accounting from real senders: FreeRADIUS' radclient, and Kamailio with acc_radius."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The HTTP API over real sockets, in front of a real engine: records in exactly once, the chain out, bad input."""
+"""The HTTP API with a real engine: exactly-once submission, reading the chain, and invalid input."""
 
 from __future__ import annotations
 

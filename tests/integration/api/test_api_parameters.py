@@ -1,4 +1,4 @@
-"""What routes take, beside what the OpenAPI document says they take: over real sockets, both ways."""
+"""Routes accept exactly the parameters that the OpenAPI document lists."""
 
 from __future__ import annotations
 

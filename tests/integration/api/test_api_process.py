@@ -1,4 +1,4 @@
-"""A real ``ledgerd`` process behind the API: what was answered 2xx survives kill -9, and nothing counts twice."""
+"""With a real ``ledgerd`` process, acknowledged records survive SIGKILL and count once."""
 
 from __future__ import annotations
 

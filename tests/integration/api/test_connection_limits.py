@@ -1,4 +1,4 @@
-"""How many connections a port of the node takes, and for how long: whoever reaches it may open as many as he likes."""
+"""A node's ports limit the number of connections and their idle time."""
 
 from __future__ import annotations
 

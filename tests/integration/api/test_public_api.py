@@ -1,4 +1,4 @@
-"""The address for customers over real sockets: how much one client may ask there, with a reverse proxy and without."""
+"""Per-client limits of the public API, with and without a reverse proxy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``ledgerctl archive`` from a node over a real socket, and ``ledger-verify`` of what it wrote."""
+"""``ledgerctl archive`` writes a running node's blocks, and ``ledger-verify`` accepts the result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where the certificates of signatures and the lists of revoked ones come from: addresses that anybody can choose."""
+"""Fetching certificates and revocation lists from untrusted URLs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Signatures of calls that travel beside them: two carriers' nodes, and curl as anybody else's program."""
+"""Out-of-band call signatures between two carriers' nodes, and with curl as a third-party client."""
 
 from __future__ import annotations
 

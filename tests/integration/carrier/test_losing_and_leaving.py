@@ -1,4 +1,4 @@
-"""A carrier loses its machine, and later its partner. Every call is billed exactly once all the same."""
+"""Every call is billed exactly once, although a carrier loses its machine and later its partner."""
 
 import json
 import re

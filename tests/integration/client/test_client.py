@@ -1,4 +1,4 @@
-"""The client against a real node: killed, restarted, slow, lost on the way, or hidden behind nonsense."""
+"""The client copes with kills, restarts, slow nodes, lost responses and invalid responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The programs in docs/develop/client.md do what they say, as they stand, against a real node."""
+"""The programs in docs/develop/client.md work unchanged against a real node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Client and commands as users have them: from a wheel or a git URL, beside modules called like the project's."""
+"""The client and commands work from a wheel or git URL, even beside modules with clashing names."""
 
 from __future__ import annotations
 

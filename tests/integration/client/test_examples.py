@@ -1,4 +1,4 @@
-"""The programs in examples/ do what they say, one after the other, with one development node."""
+"""The programs in examples/ work, in order, with one development node."""
 
 from __future__ import annotations
 

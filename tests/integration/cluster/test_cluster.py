@@ -1,4 +1,4 @@
-"""Four real nodes: what was promised is kept, whatever dies."""
+"""Four real nodes keep every acknowledged record, whichever of them is killed."""
 
 from __future__ import annotations
 

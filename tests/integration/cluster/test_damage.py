@@ -1,4 +1,4 @@
-"""Bytes that change on the disk of a real node: it says so everywhere, and nobody else comes to harm."""
+"""A real node reports corruption on its disk, and does not spread it to peers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A producer of a running cluster commits faults: real processes, from the second vote to the empty seat."""
+"""A producer in a running cluster signs conflicting messages, and is ejected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Faults while four real nodes run: each has its sentence, and costs nothing that was good."""
+"""Four real nodes report each injected fault, and lose no valid data."""
 
 from __future__ import annotations
 

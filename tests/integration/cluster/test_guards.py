@@ -1,4 +1,4 @@
-"""Real nodes that lost their vote record, restored an old one, or run on a wrong clock: they say so, and wait."""
+"""Real nodes with a lost or outdated vote history, or a wrong clock, report it and wait."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A real node whose LevelDB is damaged makes its rows anew by itself, while the others go on."""
+"""A real node rebuilds its damaged LevelDB automatically, while the other nodes continue."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes that peer over TLS with certificates of their own making, bound to their node keys."""
+"""Nodes peer over TLS with self-signed certificates that are bound to their node keys."""
 
 from __future__ import annotations
 

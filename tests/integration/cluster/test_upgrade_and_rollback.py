@@ -1,4 +1,4 @@
-"""A network is upgraded from each earlier release, under load, and set back, with the commands of upkeep.md."""
+"""A network is upgraded from each earlier release under load and rolled back, as the manual describes."""
 
 from __future__ import annotations
 

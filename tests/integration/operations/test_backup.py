@@ -1,4 +1,4 @@
-"""``ledgerctl backup`` of processes that run: they go on, and the copy is of one moment."""
+"""``ledgerctl backup`` takes a consistent copy without stopping the services."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Starts that must fail: status 1, and one sentence that says what, where, what was expected and what to do.
-
-Every case is a real ``ledgerd`` process, given what an operator might give it.
-"""
+"""A misconfigured ``ledgerd`` process exits with status 1, and states the problem and its fix."""
 
 from __future__ import annotations
 

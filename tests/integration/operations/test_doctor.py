@@ -1,4 +1,4 @@
-"""``ledgerctl doctor`` before real nodes and agents, and before whatever else may listen at an address."""
+"""``ledgerctl doctor`` with real nodes and agents, and with unrelated servers at their addresses."""
 
 from __future__ import annotations
 

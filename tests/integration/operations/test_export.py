@@ -1,4 +1,4 @@
-"""``ledgerctl export`` from a node over a real socket: whole files, whatever happened on the way."""
+"""``ledgerctl export`` writes complete files, even if the transfer is interrupted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``ledgerctl`` against a node that runs: what an operator types, from the first record to its receipt."""
+"""``ledgerctl`` against a running node, from the first record to its receipt."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/monitoring: what is shown and judged exists, each alert is tried both ways and says what to do."""
+"""The metrics in docs/monitoring exist, and each alert has a remedy and tests for firing and not firing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node that runs takes up other tokens by itself, and on SIGHUP another certificate and log level."""
+"""A running node reloads tokens automatically, and its certificate and log level on SIGHUP."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""docs/operate/runbook.md: it knows every alert and message, and what it has an operator type helps against the fault.
+"""The runbook covers every alert and message, and its commands fix the faults.
 
-The commands of each section are carried out as they stand there, on a network with that fault. What is not ours is
-played: systemctl, journalctl and chronyc do to a process of this test what they would do to a service.
+Each section's commands run unchanged on a network with that fault. systemctl, journalctl and chronyc are simulated.
 """
 
 from __future__ import annotations

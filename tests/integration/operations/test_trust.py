@@ -1,4 +1,4 @@
-"""Commands over TLS: a server that is not trusted is named with its certificate, the reason, and what to do."""
+"""Commands report an untrusted TLS server with its certificate, the reason and the fix."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Who called whom is nowhere but in the carrier's own vault, encrypted, and among its dead letters.
+"""Phone numbers appear only in the carrier's encrypted vault and its dead letters.
 
-Four nodes, an agent beside one of them, calls with values that nothing else has, good documents and bad ones, and every
-byte that is written, sent, logged or answered.
+Four nodes and an agent process valid and invalid documents with unique values. The test searches every byte that is
+written, sent, logged or returned.
 """
 
 from __future__ import annotations

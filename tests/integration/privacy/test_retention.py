@@ -1,4 +1,4 @@
-"""A running agent, and a node that takes records in, keep to their vault's retention policy; no clock decides alone."""
+"""Running agents and nodes apply their retention policy, and a single wrong clock deletes nothing."""
 
 from __future__ import annotations
 

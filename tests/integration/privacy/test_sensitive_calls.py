@@ -1,4 +1,4 @@
-"""No file of a node and its agent has caller or callee of a sensitive call, nor anything to test them with."""
+"""No file of a node or agent contains the numbers of a sensitive call, or hashes of them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The demonstration holds, and leaves nothing behind: neither at its end nor when it is interrupted."""
+"""The demo succeeds, and cleans up both at its end and when interrupted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The scenario holds from beginning to end, and leaves nothing behind: neither at its end nor when interrupted."""
+"""The scenario succeeds, and cleans up both at its end and when interrupted."""
 
 from __future__ import annotations
 

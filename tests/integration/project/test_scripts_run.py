@@ -1,4 +1,4 @@
-"""Every benchmark and every script runs, at a tiny size. What the benchmarks measure is not a matter for tests."""
+"""Every benchmark and script runs at a tiny size. Their measurements are not checked."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The commands of the documents do what is said of them: each section is typed, in its order, as it stands there.
+"""The manual's commands work as documented when each section is run unchanged, in order.
 
-A new one is typed, too. Where that is not possible, it has to be listed here, with the reason.
+New commands are included automatically. Those that cannot run here must be listed with a reason.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A wheel built from this tree, unpacked where nothing else of the project is: its files, imports and programs."""
+"""The files, imports and programs of a wheel that is installed outside the source tree."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Calls that arrive now but ended days ago are reported by the time that the chain's record window leaves them."""
+"""Late calls are reported with the time that remains of the chain's record window."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""Two carriers agree, each beside its own node: offer, letters, acceptance, links for their agents, and the end."""
+"""Two carriers with their own nodes offer, accept and end an agreement, and their agents get link keys."""
 
 from __future__ import annotations
 

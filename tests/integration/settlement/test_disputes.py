@@ -1,4 +1,4 @@
-"""Two carriers dispute what they owe: answers, an arbiter who learns nothing else, and a balance that both sign."""
+"""Two carriers resolve disputes, directly or through an arbiter who sees only the disputed calls."""
 
 from __future__ import annotations
 

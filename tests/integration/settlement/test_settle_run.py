@@ -1,4 +1,4 @@
-"""Two carriers, each with a node and an agent: both find what they have differently, seconds after the calls."""
+"""Two carriers, each with a node and an agent, find their differences seconds after the calls."""
 
 from __future__ import annotations
 

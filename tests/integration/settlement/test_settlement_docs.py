@@ -1,4 +1,4 @@
-"""The commands of the pages about settlement, in their order: from two files to a balance that both have signed."""
+"""The manual's settlement commands lead from two files to a balance that both carriers have signed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""SIPp calls through a Kamailio that only mirrors its traffic; the final records say what SIPp did."""
+"""SIPp calls through a Kamailio that only mirrors its traffic produce the correct final records."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The whole way of one record: a SIP call through Kamailio and rtpengine, final on four nodes, audited, proven."""
+"""A SIP call through Kamailio and rtpengine becomes final on four nodes, is audited and gets a receipt."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Calls that do not go straight from INVITE to BYE: one CDR each, and what is in it is true."""
+"""Unusual SIP dialogs each produce one correct CDR."""
 
 from __future__ import annotations
 

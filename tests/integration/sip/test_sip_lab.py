@@ -1,4 +1,4 @@
-"""Real calls through a real Kamailio and rtpengine: their CDRs say what happened and what rtpengine measured."""
+"""CDRs of real calls through Kamailio and rtpengine have the correct outcome and measurements."""
 
 from __future__ import annotations
 

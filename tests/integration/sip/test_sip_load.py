@@ -1,4 +1,4 @@
-"""Kamailio and the agent under call load: the agent dies, the ledger dies; every call is on the chain exactly once."""
+"""Under call load, every call is recorded exactly once, although the agent and the ledger are killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The limits of MOS let pass what platforms report of calls that really may have been."""
+"""The MOS limits accept what platforms report for plausible calls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Usual records judged natively: never another verdict or summary than Python's, or nodes of one chain would part."""
+"""Record validation in C always agrees with Python's, because a difference would fork the chain."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rules: whatever the models make passes, whatever was changed afterwards fails, and each rule has its vectors."""
+"""The rules accept the models' output, reject altered values, and each has conformance vectors."""
 
 import ast
 import json

@@ -1,4 +1,4 @@
-"""What members may add to the chain in a day, and what a block beyond it is worth."""
+"""Members' daily allowances, and blocks that exceed them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which record keys have counted: exact, bounded in memory, the same after a restart."""
+"""The record index is exact, uses bounded memory and survives a restart."""
 
 from __future__ import annotations
 

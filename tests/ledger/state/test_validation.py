@@ -1,4 +1,4 @@
-"""Both kinds of checks on a transaction, and the summary that the first makes for the second."""
+"""Both stages of transaction validation, and the summary that the first passes to the second."""
 
 from __future__ import annotations
 

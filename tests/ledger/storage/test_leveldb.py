@@ -1,4 +1,4 @@
-"""What can go wrong with files: each fault is named and costs nothing that was acknowledged."""
+"""File faults are reported, and lose no acknowledged write."""
 
 import errno
 import fcntl

@@ -1,4 +1,4 @@
-"""Files of bodies that nobody needs are deleted whole; a crash at any moment leaves a store that opens."""
+"""Unneeded segment files are deleted, and the store opens after a crash at any point."""
 
 from __future__ import annotations
 

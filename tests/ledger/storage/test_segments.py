@@ -1,4 +1,4 @@
-"""Segment files give back the bodies that were written, and none that was damaged."""
+"""Segment files return the bodies that were written, and never a damaged one."""
 
 from __future__ import annotations
 

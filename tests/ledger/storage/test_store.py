@@ -1,4 +1,4 @@
-"""What every store promises, held by each of them."""
+"""The contract that every store implementation must meet."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path

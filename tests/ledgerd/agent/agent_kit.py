@@ -1,4 +1,4 @@
-"""A ledger in memory, and an agent's parts on a real disk, for tests of everything between spool and final."""
+"""An in-memory ledger and an agent's components on a real disk, for tests from the spool to finality."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the agent answers to whom: paths, tokens, types, and what became of each record."""
+"""The agent's HTTP API: paths, tokens, content types and per-record results."""
 
 from __future__ import annotations
 

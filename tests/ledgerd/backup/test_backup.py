@@ -1,4 +1,4 @@
-"""A backup is put back whole or not at all, and a node that was restored signs nothing for an epoch."""
+"""A restore is atomic, and a restored node signs nothing for an epoch."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One backup has every file of a carrier's directories, and puts each back where it belongs."""
+"""A full backup contains every file of a carrier's directories, and restores each to its location."""
 
 import io
 import shutil

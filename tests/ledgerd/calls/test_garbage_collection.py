@@ -1,4 +1,4 @@
-"""What is remembered of calls costs no time in Python's garbage collector, which stops all threads while it looks."""
+"""Stored calls add no work for Python's garbage collector, which pauses all threads."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Signatures of calls, as other programs and the standards' examples have them."""
+"""PASSporTs interoperate with other programs and match the standards' examples."""
 
 from __future__ import annotations
 

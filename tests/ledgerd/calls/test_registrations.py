@@ -1,4 +1,4 @@
-"""Where users are: by their carrier's word, or by their own with its certificate."""
+"""Registrations signed by the carrier, or by the user with a number certificate."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Certificates for signing calls, and the lists of those that were revoked; OpenSSL has to agree."""
+"""STIR certificates and revocation lists, cross-checked with OpenSSL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From a platform's call to a record: what is taken over, what is left out and said so."""
+"""Building a record from a parsed call: which values are kept, and which are omitted with a warning."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Calls in conferences: from a mapping's columns to a record that says topology and participants, and holds."""
+"""A mapping's conference columns produce a valid record with its topology and participants."""
 
 from __future__ import annotations
 

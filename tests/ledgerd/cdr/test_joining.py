@@ -1,4 +1,4 @@
-"""Calls put together from parts: any order, late, twice, and parts that do not belong together."""
+"""Joining calls from parts that are reordered, late, repeated or unrelated."""
 
 from __future__ import annotations
 

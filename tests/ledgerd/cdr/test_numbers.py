@@ -1,4 +1,4 @@
-"""One spelling for one party, and nothing that a platform writes makes it fail."""
+"""Each party is normalised to one form, and no input makes normalisation fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Calls with partners get a link that the partner reads; every other record stays as it is."""
+"""Calls with partners get a reference that the partner can read; other records are unchanged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Quality and levels of any method: taken over where they hold under the chain's rules, computed where they can be."""
+"""Reported quality and levels are kept if the chain's rules accept them, and are computed where possible."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever a platform says, its call becomes a record that every node accepts: each fixture, and calls made up."""
+"""Every fixture and generated call becomes a record that all nodes accept."""
 
 from __future__ import annotations
 

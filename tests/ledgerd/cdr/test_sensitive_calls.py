@@ -1,4 +1,4 @@
-"""Calls of which caller and callee are never stored."""
+"""Sensitive calls, whose caller and callee are never stored."""
 
 from __future__ import annotations
 

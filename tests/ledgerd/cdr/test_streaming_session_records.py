@@ -1,4 +1,4 @@
-"""From sessions to records: what contradicts itself is left out, and energy is that of the device which played."""
+"""Streaming records omit contradictory values, and use the energy of the playback device."""
 
 from __future__ import annotations
 

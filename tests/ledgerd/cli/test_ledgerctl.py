@@ -1,4 +1,4 @@
-"""The operator's command line where no node is needed: keys, tokens, genesis, networks, and what is said of errors."""
+"""``ledgerctl`` commands that need no node: keys, tokens, genesis files, networks and error messages."""
 
 from __future__ import annotations
 

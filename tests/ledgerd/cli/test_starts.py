@@ -1,4 +1,4 @@
-"""What a start of each command does without: a module that nobody needs costs CPU time at every start."""
+"""Commands do not import modules that they do not need, because that slows every start."""
 
 from __future__ import annotations
 

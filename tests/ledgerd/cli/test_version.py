@@ -1,4 +1,4 @@
-"""``--version`` of every command, without what the command otherwise needs."""
+"""``--version`` works for every command, without its otherwise required arguments."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands run the project's modules, whatever lies on Python's path."""
+"""Commands import the project's modules, even if others on Python's path have the same names."""
 
 from __future__ import annotations
 

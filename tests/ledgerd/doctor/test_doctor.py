@@ -1,4 +1,4 @@
-"""What the doctor says: every finding, both ways, from answers that no node had to give."""
+"""Each doctor finding, both present and absent, from constructed responses."""
 
 from __future__ import annotations
 

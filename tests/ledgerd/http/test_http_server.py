@@ -1,4 +1,4 @@
-"""The agent's HTTP server: requests in any pieces, bounds on everything, answers in order."""
+"""The agent's HTTP server: fragmented requests, limits and response order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster in memory, behind what the agent uses of aiokafka's consumer: partitions, groups, and what goes wrong."""
+"""An in-memory stand-in for aiokafka's consumer, with partitions, groups and injected faults."""
 
 from __future__ import annotations
 

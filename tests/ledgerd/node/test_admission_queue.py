@@ -1,4 +1,4 @@
-"""Short transactions are checked together, and each is answered for itself."""
+"""Short transactions are validated in batches, and each gets its own result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Many nodes that tell each other of calls, while connections and nodes come and go."""
+"""Many nodes announce calls to each other while connections and nodes fail and recover."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node takes in of a member in a day: on the chain, waiting and dropped together."""
+"""A node counts a member's included, pending and dropped transactions against its daily allowance."""
 
 from __future__ import annotations
 

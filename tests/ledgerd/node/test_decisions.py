@@ -1,4 +1,4 @@
-"""What members want is kept, counted by who governs now, and handed in by one node when its time has come."""
+"""Signed decisions are stored, counted by current weight, and submitted by one node when due."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The driver and its node over a store in memory: what is promised, and what no fault may cost."""
+"""The driver's guarantees under faults, with an in-memory store."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A peer whose frames have wrong bits in them, as of a store or a memory that fails: nothing of it is believed.
+"""Nodes accept nothing from a peer whose frames have bit errors.
 
-Whole nodes, with the gossip, sync and driver they run with, over links in memory.
+The nodes use the real gossip, sync and driver, over in-memory links.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What is due is handed in slot after slot, whatever becomes of one attempt."""
+"""Due governance transactions are retried in each slot, whatever the previous attempt's result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What peers tell each other of what the other has signed."""
+"""Status messages tell a peer what its key has been seen to sign."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Catching up through admissions, elections and key rotations: what later blocks need is known only from earlier ones.
+"""Syncing across admissions, elections and key rotations, where later blocks depend on earlier ones.
 
-Two whole nodes, with the gossip, sync and driver they run with, over a link in memory.
+Two nodes use the real gossip, sync and driver, over an in-memory link.
 """
 
 from __future__ import annotations

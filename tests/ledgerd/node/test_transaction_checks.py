@@ -1,4 +1,4 @@
-"""TransactionChecks begun with by workers: the same results, whoever came to them first."""
+"""Transaction checks give the same results whether or not a worker started them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A call service in a process of its own, seen from the node."""
+"""How a node supervises a call service in a separate process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The agent's options, and that its document speaks of all of them."""
+"""The agent's options, all of which must be documented."""
 
 from __future__ import annotations
 

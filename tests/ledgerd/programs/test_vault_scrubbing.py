@@ -1,4 +1,4 @@
-"""An agent reads its vault through, and remembers across restarts what does not hold."""
+"""An agent scrubs its vault, and remembers the damage across restarts."""
 
 from __future__ import annotations
 

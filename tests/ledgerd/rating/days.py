@@ -1,4 +1,4 @@
-"""Made-up days of two carriers: who called whom, what each side wrote of it, and what a comparison must find."""
+"""Generates days of calls between two carriers, with each side's records and the expected differences."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which calls of two carriers are the same one."""
+"""Matching two carriers' records of the same call."""
 
 from __future__ import annotations
 

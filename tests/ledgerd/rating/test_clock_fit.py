@@ -1,4 +1,4 @@
-"""By how much a clock is ahead, told by pairs of which many do not belong together."""
+"""Estimating a clock offset from candidate pairs, many of which are wrong."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How far two clocks are apart, told by the calls of large files: a part of them, where that is enough."""
+"""Estimating the clock offset between large files, from a sample where that is enough."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rounded sums that add up, by hand."""
+"""Rounded amounts add up to their total, in worked examples."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A program says at its start which C modules it has to do without."""
+"""A program logs its missing C modules at startup."""
 
 from __future__ import annotations
 

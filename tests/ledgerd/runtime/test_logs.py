@@ -1,4 +1,4 @@
-"""Logs: every line on standard error is one event, also what libraries say."""
+"""Every line on standard error is one log event, including those from libraries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Made-up days as the records of two carriers on a chain: what each side's node sees become final, in order."""
+"""Converts generated days into two carriers' records, in the order in which they become final."""
 
 from __future__ import annotations
 

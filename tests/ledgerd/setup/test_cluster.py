@@ -1,4 +1,4 @@
-"""Networks in one directory: what their nodes are told."""
+"""The node configurations of a local test network."""
 
 from __future__ import annotations
 

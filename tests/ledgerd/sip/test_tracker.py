@@ -1,4 +1,4 @@
-"""What becomes of calls that are only known by copies of their SIP messages."""
+"""Reconstructing calls from copies of their SIP messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files with tables become UTF-8 text, whoever saved and packed them, with one line for each row."""
+"""Table files in any encoding or archive format become UTF-8 text with one line per row."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Records are found by their Call-IDs, also where older ones have no marks."""
+"""Records are found by Call-ID, including those stored before the index existed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A vault is copied while records come in: the copy is what there was at one moment."""
+"""A copy of a vault is consistent, even while records are being added."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Forgetting: who is forgotten is gone, who is not stays provable, what is disputed stays, wherever a crash comes."""
+"""Erasure removes the subject, and keeps other and disputed records provable, despite a crash at any point."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is left of what was forgotten: nothing, unless an old copy came back; and what a backup still opens."""
+"""Verifying that erased data is gone, including from restored copies and backups."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the chain is told of erasures: each once, whatever comes between, and nothing that leads to a person."""
+"""Each erasure is reported to the chain once, with nothing that identifies a person."""
 
 from __future__ import annotations
 

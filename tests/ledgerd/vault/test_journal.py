@@ -1,4 +1,4 @@
-"""Commits of a backlog use another journal than those of single calls; both are whole after a crash, or not there."""
+"""Commits are atomic in both journal modes: that for a backlog and that for single calls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Records found by subject and month: all of them and no others, however they lie, and when tables are damaged."""
+"""Lookups by subject and month return exactly the matching records, even with damaged tables."""
 
 from __future__ import annotations
 

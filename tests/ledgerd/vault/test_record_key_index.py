@@ -1,4 +1,4 @@
-"""Records found by their keys: every one that is there, whatever was replaced, undone, or restored."""
+"""Lookups by record key find every stored record, after any replacement, rollback or restore."""
 
 from __future__ import annotations
 

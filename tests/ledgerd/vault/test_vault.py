@@ -1,4 +1,4 @@
-"""The party vault: what is kept, what is not on disk, and what survives damage and kill -9."""
+"""The vault stores private fields only in encrypted form, and survives damage and SIGKILL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A vault is read through: what cannot be opened any more is found, though nobody asks for it."""
+"""A full vault check finds unreadable records before anyone requests them."""
 
 from __future__ import annotations
 

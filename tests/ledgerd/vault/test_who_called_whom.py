@@ -1,7 +1,6 @@
-"""Who has the member secret, every byte of the vault and the chain tests each number of a range against each record.
+"""Tests every number of a range against every record, given the member secret, the vault and the chain.
 
-Before an erasure that finds all records of a number. Afterwards it finds none of the erased numbers', and all of the
-others'.
+Before an erasure, this finds all records of a number. Afterwards it finds only those of numbers that were not erased.
 """
 
 from __future__ import annotations

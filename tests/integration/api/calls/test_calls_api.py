@@ -1,4 +1,4 @@
-"""Calls as two carriers' proxies tell of them and ask about them, over HTTP; their nodes hear each other at once."""
+"""Two carriers' proxies announce and verify calls over HTTP, with no delay between their nodes."""
 
 from __future__ import annotations
 

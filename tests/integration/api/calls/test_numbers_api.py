@@ -1,4 +1,4 @@
-"""Who serves which numbers, as two members settle it with ``ledgerctl numbers`` and the API tells it."""
+"""Number ranges: assigning them with ``ledgerctl numbers``, and reading them from the API."""
 
 from __future__ import annotations
 

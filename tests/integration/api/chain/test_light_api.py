@@ -1,4 +1,4 @@
-"""What light clients ask for, over real sockets: answers as the document says, and a whole chain followed by them."""
+"""The routes for light clients match their schemas, and suffice to follow a whole chain."""
 
 from __future__ import annotations
 

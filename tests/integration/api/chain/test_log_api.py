@@ -1,4 +1,4 @@
-"""The history tree as a transparency log, over real sockets: checkpoint, tiles, and a witness that keeps the rules."""
+"""The transparency log over real sockets: checkpoints, tiles and a conforming witness."""
 
 from __future__ import annotations
 

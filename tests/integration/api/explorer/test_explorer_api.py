@@ -1,4 +1,4 @@
-"""What the explorer asks of a node, over a real socket: figures, blocks with names, search, and the page itself."""
+"""The explorer's routes: statistics, blocks with member names, search and static files."""
 
 from __future__ import annotations
 

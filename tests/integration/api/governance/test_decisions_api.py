@@ -1,4 +1,4 @@
-"""Decisions over the API, and as ``ledgerctl upgrade`` proposes, tries, shows and withdraws them."""
+"""Decisions through the API and ``ledgerctl upgrade``: propose, try, show and withdraw."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Evidence as the API shows it, on its whole way, and as ``ledgerctl evidence`` prints and checks it."""
+"""Evidence in each state, as the API returns it and ``ledgerctl evidence`` verifies it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Own calls by number or Call-ID from an agent that runs, with their state on the chain of a real node."""
+"""Searching a running agent by number or Call-ID returns calls with their state on the chain."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A member's own records by number and Call-ID: what its node's vault alone can tell, to tokens of role private."""
+"""Searching a node's vault by number or Call-ID, which requires the ``private`` role."""
 
 from __future__ import annotations
 

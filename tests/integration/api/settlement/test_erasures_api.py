@@ -1,4 +1,4 @@
-"""Erasures as the API finds them on the chain, and as ``ledgerctl erasures`` shows them."""
+"""Erasure receipts in the API and in ``ledgerctl erasures``."""
 
 from __future__ import annotations
 

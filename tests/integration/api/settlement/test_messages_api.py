@@ -1,4 +1,4 @@
-"""Who has written to whom, and who did what in disputes, as the API tells it."""
+"""The API's lists of encrypted messages and dispute steps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What ``ledger-settle run`` found, by way of the node's API: for whom, and what it says where there is nothing."""
+"""Settlement results through the node's API: access control and empty results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What becomes of the documents of one key: calls with their reports, dead letters, and more waiting."""
+"""Documents with the same key become a call with its reports, become dead letters, or keep waiting."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Calls told in parts, from the spool to the ledger: one record each, whatever comes first, late, or twice.
+"""A call reported in parts gets one record, even if the parts are reordered, late or repeated.
 
-The documents are those that the platforms wrote; what waits how long comes from an agent's configuration.
+The documents come from real platforms, and the timeouts from an agent's configuration.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Records of usual CDRs that are made at once: to the byte those that are made with care."""
+"""The fast path for typical CDRs builds the same bytes as the general builder."""
 
 from __future__ import annotations
 

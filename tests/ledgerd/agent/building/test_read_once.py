@@ -1,4 +1,4 @@
-"""What the door reads whole is read once: records are made of that, by the agent and by its workers."""
+"""The agent and its workers reuse calls that the intake has already parsed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Worker processes: they make what the agent makes, and whatever becomes of them, each call is on the ledger once."""
+"""Worker processes build the same records as the agent, and their failures lose or duplicate no call."""
 
 from __future__ import annotations
 

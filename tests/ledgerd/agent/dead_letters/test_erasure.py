@@ -1,4 +1,4 @@
-"""Forgetting among dead letters: what is of the subject or month goes, the rest stays as it was, and doubt is told."""
+"""Erasure deletes a subject's or month's dead letters, keeps the rest, and reports uncertain ones."""
 
 from __future__ import annotations
 

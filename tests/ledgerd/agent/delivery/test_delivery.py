@@ -1,4 +1,4 @@
-"""From the spool to final: each call once, whatever the nodes do and wherever the agent is killed."""
+"""Each spooled call becomes final once, however the nodes fail and whenever the agent is killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An agent tells the chain of erasures: each once, whatever nodes and crashes do, and nothing waits for it."""
+"""An agent reports each erasure to the chain once, despite failures, and without delaying records."""
 
 from __future__ import annotations
 

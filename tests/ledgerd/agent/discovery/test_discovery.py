@@ -1,4 +1,4 @@
-"""Where platforms say that their calls are, by the configurations in docs/ and their own samples."""
+"""Locating a platform's CDRs from its configuration, using the files in docs/ and the platforms' samples."""
 
 from __future__ import annotations
 

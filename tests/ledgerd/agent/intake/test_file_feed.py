@@ -1,4 +1,4 @@
-"""Files handed over by hand: all on disk, or how many are not and why."""
+"""A fed file is stored completely, or the result says how many rows were not, and why."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A file that grows for ever: every row is read, whatever rotation does, and restarts in between."""
+"""Every row of a growing file is read, despite rotation and restarts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A table that grows in any way: each row is stored once, whatever happens to database and agent."""
+"""Each row of a growing table is stored once, despite database and agent failures."""
 
 from __future__ import annotations
 

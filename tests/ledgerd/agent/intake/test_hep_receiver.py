@@ -1,4 +1,4 @@
-"""Mirrored traffic over real sockets: what Kamailio and rtpengine sent, and who may send."""
+"""Receiving Kamailio's and rtpengine's HEP packets over real sockets, from allowed senders only."""
 
 from __future__ import annotations
 

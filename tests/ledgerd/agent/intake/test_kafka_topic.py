@@ -1,4 +1,4 @@
-"""An agent in a consumer group: nothing is committed that is not on its disk, and nothing keeps a partition still."""
+"""An agent commits only the offsets that it has stored, and no message blocks a partition."""
 
 from __future__ import annotations
 

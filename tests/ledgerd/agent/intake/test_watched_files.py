@@ -1,4 +1,4 @@
-"""Watched folders: complete files are taken in, then moved; what is wrong is named; nothing is moved too early."""
+"""Files in watched directories are moved only after they are stored, and problems are reported."""
 
 from __future__ import annotations
 

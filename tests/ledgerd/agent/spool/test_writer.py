@@ -1,4 +1,4 @@
-"""Group commit: many who wait share one sync, and share its failure."""
+"""Group commit: concurrent writers share one sync, and its failure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which note a node shows: never a smaller tree than before, whatever is cosigned when, and across restarts."""
+"""A node's signed note never shrinks, whenever it is cosigned and across restarts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Forged variants of a chain that elects, rotates and strikes: none passes the audit, none the light client."""
+"""The audit and the light client reject forged variants of a chain with elections, rotations and ejections."""
 
 from __future__ import annotations
 

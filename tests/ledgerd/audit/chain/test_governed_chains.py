@@ -1,4 +1,4 @@
-"""Chains in which members come, go, rotate and are struck while votes and blocks are lost: all of it can be proved."""
+"""Chains with membership changes, key rotations and lost messages remain verifiable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""With workers the verdict, its place and the whole report are those of one job, on good chains and tampered ones."""
+"""A parallel audit gives the same report as a single job, for valid and tampered chains."""
 
 from __future__ import annotations
 

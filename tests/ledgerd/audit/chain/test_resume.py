@@ -1,4 +1,4 @@
-"""An audit that was interrupted goes on from its file to the report of one that was not."""
+"""A resumed audit produces the same report as an uninterrupted one."""
 
 from __future__ import annotations
 

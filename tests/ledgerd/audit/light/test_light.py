@@ -1,4 +1,4 @@
-"""The light client: follows a chain that elects, rotates and strikes, resumes, crosses gaps, and names who forked."""
+"""The light client follows voting set changes, resumes, crosses gaps, and identifies who forked."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Roots of subtrees that a node keeps: they save the pass over the chain, and a wrong one is never used."""
+"""Cached subtree roots avoid a pass over the chain, and an incorrect one is never used."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Receipts: a good one is verified with the genesis alone; changing any field of it makes it fail."""
+"""A receipt is verified with the genesis file alone, and fails if any field is changed."""
 
 from __future__ import annotations
 

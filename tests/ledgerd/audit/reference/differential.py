@@ -1,9 +1,9 @@
-"""Two verifiers that share no code, held against each other on mutants of good chains: verdict and place.
+"""Compares the verdicts and error locations of two independent verifiers on mutated chains.
 
-``./scripts/differential --count 20000 --seed 1``. Each mutant follows from its seed alone (``mutations.mutant``), so a
-disagreement is shown again by ``--seed N --count 1 --keep FILE``.
+Run ``./scripts/differential --count 20000 --seed 1``. Each mutant depends only on its seed (``mutations.mutant``), so
+``--seed N --count 1 --keep FILE`` reproduces a disagreement.
 
-Pure Python takes milliseconds for a signature, and most of a mutant is what its chain was before: see ``remembering``.
+Verifying a signature in pure Python takes milliseconds, and mutants are mostly unchanged; see ``remembering``.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""A share of what ``./scripts/differential`` does: both verifiers agree on mutants of chains and receipts.
+"""Both verifiers agree on a sample of mutated chains and receipts.
 
-More of them, by the thousand: ``./scripts/differential --count 20000``.
+For more, run ``./scripts/differential --count 20000``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The second implementation on chains whose members do anything at all: what fits, and what does not."""
+"""The reference verifier on chains with arbitrary valid and invalid governance transactions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The second implementation: all test vectors, and the verdict and place of the audit on good and forged chains."""
+"""The reference verifier passes all test vectors, and agrees with the audit on valid and forged chains."""
 
 from __future__ import annotations
 

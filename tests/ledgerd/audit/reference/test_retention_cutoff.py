@@ -1,4 +1,4 @@
-"""What the state says of records and transactions that counted: one with every node's index, and for both verifiers."""
+"""The state's digests of counted records and transactions match every node's index and both verifiers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rules, written twice: both name the same rule and field for whatever record there is."""
+"""Both implementations of the rules report the same rule and field for any record."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Signed notes: those of the specification, our own, and those that somebody changed."""
+"""Signed notes: the specification's examples, our own notes, and tampered ones."""
 
 from __future__ import annotations
 

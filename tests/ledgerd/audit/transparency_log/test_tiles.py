@@ -1,4 +1,4 @@
-"""Tiles of the history tree: their addresses, and that those of any size make up its root."""
+"""History tree tiles have the correct paths, and reproduce the root at any tree size."""
 
 from __future__ import annotations
 

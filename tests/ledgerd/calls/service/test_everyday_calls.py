@@ -1,4 +1,4 @@
-"""Calls as customers make them: from ported, shared and roaming numbers, forwarded, withheld; and forged ones."""
+"""Verdicts for ported, shared, roaming, forwarded, withheld and forged caller numbers."""
 
 from __future__ import annotations
 

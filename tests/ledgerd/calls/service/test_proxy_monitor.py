@@ -1,4 +1,4 @@
-"""Whether a node has told of all calls after a pause, in which its proxies sent some without waiting for it."""
+"""After a pause, a node determines whether it has announced all of its proxies' calls."""
 
 from __future__ import annotations
 

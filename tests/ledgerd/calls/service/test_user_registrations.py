@@ -1,4 +1,4 @@
-"""The carrier that serves a number is asked where its user is; nobody else hears of it."""
+"""A user's location is queried from the number's carrier, and is disclosed to no other member."""
 
 from __future__ import annotations
 

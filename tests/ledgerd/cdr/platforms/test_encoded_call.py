@@ -1,4 +1,4 @@
-"""A call as bytes beside its document: what comes out is what went in."""
+"""A parsed call survives encoding and decoding unchanged."""
 
 from __future__ import annotations
 

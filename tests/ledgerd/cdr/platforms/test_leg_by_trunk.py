@@ -1,4 +1,4 @@
-"""A platform that serves both sides of calls has each recorded as what it was, by the names of its trunks."""
+"""If a platform handles both directions, trunk names determine each call's leg."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every value in documents of SIP proxies and their relay, replaced by odd ones that were seen there."""
+"""Replaces each value in SIP proxy and media relay documents with unusual values seen in practice."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""One odd value beside the core of a document costs neither the call nor a report: it is left out.
+"""An unusable optional value is omitted, and loses neither the call nor a report.
 
-Each adapter gets samples of its own platform in which a single value is replaced by one that platforms, databases and
-people have been seen to write there. What a call is told by must come out as it was.
+In each platform's samples, one value at a time is replaced with unusual values seen in practice. The fields that
+identify the call must not change.
 """
 
 from __future__ import annotations

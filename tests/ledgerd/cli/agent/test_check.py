@@ -1,4 +1,4 @@
-"""``ledger-agent check`` as somebody uses it who connects a new platform."""
+"""``ledger-agent check``, as used to connect a new platform."""
 
 from __future__ import annotations
 

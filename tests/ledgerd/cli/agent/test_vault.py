@@ -1,4 +1,4 @@
-"""``ledger-agent vault``: what a person at a stopped agent can look up, show to others, forget and hold."""
+"""``ledger-agent vault`` on a stopped agent: search, disclosure, erasure and legal holds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What root does in the directory of a service leaves the service everything that it needs to start again."""
+"""Running a command as root leaves the service able to use its files."""
 
 from __future__ import annotations
 

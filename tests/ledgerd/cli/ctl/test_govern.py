@@ -1,4 +1,4 @@
-"""``ledgerctl`` signs what governs, without a node: every command's payload, checked as every node checks it."""
+"""``ledgerctl`` signs governance transactions offline, and nodes accept each command's payload."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who has a token: listed, ended, revoked, and never shown again."""
+"""Listing, expiring and revoking tokens, which are shown only once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What ``ledger-settle agreement`` shows and saves of offers, and which dates it takes."""
+"""How ``ledger-settle agreement`` shows and saves offers, and which dates it accepts."""
 
 from __future__ import annotations
 

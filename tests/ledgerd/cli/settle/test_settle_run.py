@@ -1,4 +1,4 @@
-"""``ledger-settle run`` and ``differences``: what is refused, and what is printed of what partners wrote."""
+"""``ledger-settle run`` and ``differences``: rejected input, and how partners' text is printed."""
 
 from __future__ import annotations
 

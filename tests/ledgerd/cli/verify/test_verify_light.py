@@ -1,4 +1,4 @@
-"""``ledger-verify`` without blocks: since the last time, nodes compared, notes; over sources without a network."""
+"""``ledger-verify`` as a light client, with in-memory sources: consistency, comparing nodes and notes."""
 
 from __future__ import annotations
 

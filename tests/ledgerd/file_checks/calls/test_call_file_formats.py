@@ -1,4 +1,4 @@
-"""One small day as carriers, spreadsheets and databases save it: read alike, or asked about."""
+"""One day of calls in different export formats is read identically, or raises a question."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whole days of two carriers, with clocks that differ in every way, against what is known to be true of them."""
+"""Comparing whole days of two carriers with differing clocks finds the known differences."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is left out of a call file, what is guessed about it, and how a report says so."""
+"""Reports state which rows of a call file were omitted and what was assumed."""
 
 from __future__ import annotations
 

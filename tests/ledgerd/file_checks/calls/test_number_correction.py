@@ -1,4 +1,4 @@
-"""What two files tell of each other: numbers without their country's code, counters that are no Call-IDs, days."""
+"""One file resolves the other's missing country codes, counters used as Call-IDs, and dates."""
 
 from __future__ import annotations
 

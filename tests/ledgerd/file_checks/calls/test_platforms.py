@@ -1,4 +1,4 @@
-"""The same calls as many platforms export them: read without any option, or doubted in a sentence."""
+"""Exports from many platforms are read without options, or with a stated doubt."""
 
 from __future__ import annotations
 

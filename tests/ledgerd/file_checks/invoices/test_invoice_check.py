@@ -1,4 +1,4 @@
-"""A month's invoice, written as carriers write them, beside ten calls to each destination."""
+"""A month's invoice in typical layouts, checked against ten calls to each destination."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Supplier profiles keep every choice, and refuse what they cannot mean."""
+"""Supplier profiles keep every choice, and reject invalid values."""
 
 from __future__ import annotations
 

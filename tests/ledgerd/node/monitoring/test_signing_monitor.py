@@ -1,4 +1,4 @@
-"""Whether a node may sign, as it is told to people."""
+"""How a node reports whether it may sign."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Increments, units, rounding and currencies of rate decks, columns without a known name, and what stays a guess."""
+"""Increments, units, rounding, currencies and unknown columns in rate decks, and the remaining assumptions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Price lists whose prices depend on more than the called number, and lists with names and units of their own."""
+"""Rate decks with conditions other than the called number, or with their own names and units."""
 
 from __future__ import annotations
 

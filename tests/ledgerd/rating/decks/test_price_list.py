@@ -1,4 +1,4 @@
-"""Price lists as carriers send them, and what they make of calls."""
+"""Reading carriers' rate decks, and pricing calls with them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The terms that calls are settled by, and what is said where they are not to be had."""
+"""Selecting the terms that apply to calls, and the messages when they are unavailable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two services that forget the links of past days: one is asked by the other, and answers once all is settled."""
+"""One service asks the other to delete past link keys, which it does once those days are settled."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is owed in a period, from the tables that follow the chain."""
+"""The amounts owed for a period, computed from the settlement database."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How calls with a partner sounded, from the carrier's own records alone."""
+"""Voice quality by partner, from the carrier's own records alone."""
 
 from __future__ import annotations
 

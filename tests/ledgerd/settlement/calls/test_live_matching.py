@@ -1,4 +1,4 @@
-"""Both carriers find what they have differently while the records of a day become final, each for itself."""
+"""Both carriers independently find their differences as a day's records become final."""
 
 from __future__ import annotations
 

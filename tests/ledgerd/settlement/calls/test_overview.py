@@ -1,4 +1,4 @@
-"""What an analyst looks at first, from the tables that follow the chain."""
+"""The analyst's overview, computed from the settlement database."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Among the records of a block, a member finds those that it and its partners have of the calls between them."""
+"""A member finds its own and its partners' records of their shared calls in a block."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A call's place in what a carrier stated, shown by either of the two: also in a month, and where only one has it."""
+"""Either carrier can prove that a statement includes a call, also for a month or a one-sided call."""
 
 from __future__ import annotations
 

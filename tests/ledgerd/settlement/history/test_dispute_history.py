@@ -1,4 +1,4 @@
-"""What came of a dispute, from the chain's steps and the letters: also where a letter is not what it should be."""
+"""Deriving a dispute's outcome from the chain and its messages, including invalid messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What carriers write in disputes, which calls they find, and what a dispute brings into either one's statement."""
+"""Dispute claims: their format, the calls they select, and their effect on either carrier's statement."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Terms and letters: one digest for both, readable by the two and by whoever is given a letter's key."""
+"""Terms have one digest, and only the two carriers or a holder of its key can read a message."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keys of settlement on disk: both sides come to one secret, and what it was made of is gone."""
+"""Both carriers derive the same settlement secret, and then delete the keys it was derived from."""
 
 from __future__ import annotations
 

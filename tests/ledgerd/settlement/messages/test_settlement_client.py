@@ -1,4 +1,4 @@
-"""What a member signs when it offers something to another one."""
+"""What a member signs when it sends an offer."""
 
 from __future__ import annotations
 

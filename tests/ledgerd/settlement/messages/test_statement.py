@@ -1,4 +1,4 @@
-"""Statements: totals of days and months, one call shown to be in them, and where two carriers' differ."""
+"""Statement totals, inclusion proofs for calls, and comparing two carriers' statements."""
 
 from __future__ import annotations
 

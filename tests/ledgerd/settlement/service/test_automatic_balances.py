@@ -1,4 +1,4 @@
-"""Two services that agree on balances without a person."""
+"""Two services agree on balances automatically."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a partner cannot know of calls that it did not record: it is told once, and not of each call by itself."""
+"""Prices of calls that a partner did not record are sent once, in batches."""
 
 from __future__ import annotations
 

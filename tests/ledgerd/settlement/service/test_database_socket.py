@@ -1,4 +1,4 @@
-"""What ledger-settle run answers on its socket."""
+"""Requests to the socket of ``ledger-settle run``."""
 
 from __future__ import annotations
 

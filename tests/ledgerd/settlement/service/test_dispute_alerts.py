@@ -1,4 +1,4 @@
-"""Which disputes wait for our answer, and when people are told of them."""
+"""Which disputes await our response, and when alerts are sent for them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A balance as a page, with names in any script for which there is a font."""
+"""The PDF of a balance, with names in any script that has a font."""
 
 from __future__ import annotations
 

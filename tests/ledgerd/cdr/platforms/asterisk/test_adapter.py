@@ -1,4 +1,4 @@
-"""The Asterisk adapters, on rows and objects laid out as its modules do and on ones that nobody should write."""
+"""The Asterisk adapters, with rows and objects in its modules' formats and with malformed ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The CUCM adapters, on files rebuilt from the examples in Cisco's guide, and on rows that nobody should send."""
+"""The CUCM adapters, with files rebuilt from the examples in Cisco's guide and with malformed rows."""
 
 from __future__ import annotations
 

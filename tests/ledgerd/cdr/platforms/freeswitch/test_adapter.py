@@ -1,4 +1,4 @@
-"""The FreeSWITCH adapters, on documents laid out as its modules do and on ones that nobody should write."""
+"""The FreeSWITCH adapters, with documents in its modules' formats and with malformed ones."""
 
 from __future__ import annotations
 

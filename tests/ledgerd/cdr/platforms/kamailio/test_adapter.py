@@ -1,4 +1,4 @@
-"""The Kamailio adapter, on documents that Kamailio wrote and on ones that nobody should."""
+"""The Kamailio adapter, with real documents and malformed ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""CDRs of Kamailio with an odd value: the call is recorded, and a note names what was left out."""
+"""A Kamailio CDR with an unusable value is recorded, with a note of what was omitted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Mapped CDRs: mappings that ship and mappings somebody wrote, on rows as PBXes write them and on damaged ones."""
+"""Bundled and custom mappings, with typical PBX rows and damaged ones."""
 
 from __future__ import annotations
 

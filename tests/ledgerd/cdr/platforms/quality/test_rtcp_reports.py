@@ -1,4 +1,4 @@
-"""RTCP sender and receiver reports alone: as packets, as Homer has them, and what they cannot say."""
+"""RTCP sender and receiver reports, as packets and in Homer's format, and their limitations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""RFC 3611 VoIP metrics: values and whole blocks, what is unavailable, and what is no block at all."""
+"""RFC 3611 VoIP metrics: single values, whole blocks, unavailable values and invalid blocks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which generation of rtpengine a call's figures are by."""
+"""Detecting which rtpengine formula produced a call's figures."""
 
 from __future__ import annotations
 
