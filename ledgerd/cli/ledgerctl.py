@@ -34,7 +34,7 @@ class LedgerctlCommands(Program):
             "init": ("carrier.init:init", "Create your carrier's keys, tokens and configuration."),
             "invite": ("carrier.invite:invite", "Invite a partner that runs ledgerd to a chain with you."),
             "join": ("carrier.join:join", "Accept a partner's invitation."),
-            "partner": ("carrier.partner:partner_app", "Add and bill a partner that does not run ledgerd."),
+            "partner": ("carrier.partner:partner_app", "Add a supplier or customer that does not run ledgerd."),
             "trunks": ("ctl.trunks:trunks_app", "List, assign and remove the trunks of your partners."),
         },
         "Running a carrier": {

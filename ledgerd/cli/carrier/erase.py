@@ -45,7 +45,7 @@ def erase(
     home: Home = None,
     as_json: Json = False,
 ) -> None:
-    """Permanently erase a person from the intake and all chains, and verify the result. The service may be running.
+    """Permanently erase a person from all your chains and pending calls, and verify the result.
 
     Example: ledgerctl erase +442071838750 --reason "letter of 21 November" --dry-run
 

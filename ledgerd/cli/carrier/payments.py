@@ -90,7 +90,7 @@ def record(
     currency: Annotated[str, typer.Option(help="Required if the period is billed in two currencies.")] = "",
     home: Home = None,
 ) -> None:
-    """Record a payment that you received or sent. Repeating the command records nothing.
+    """Record a payment by whichever carrier owes the period's balance. An identical payment is recorded only once.
 
     Example: ledgerctl payments record beta 2027-01 --date 2027-02-20 --reference TR-17 --amount 100
     """

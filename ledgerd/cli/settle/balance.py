@@ -34,13 +34,17 @@ AcceptUnpriced = Annotated[
     int, typer.Option(metavar="COUNT", min=0, help="Sign even if up to this many calls have no price.")
 ]
 AcceptMissing = Annotated[
-    int, typer.Option(metavar="COUNT", min=0, help="Sign even if up to this many calls have not reached the account.")
+    int,
+    typer.Option(
+        metavar="COUNT", min=0, help="Sign even if up to this many calls are held, failed or lost, and so not billed."
+    ),
 ]
 AcceptDifference = Annotated[
     str, typer.Option(metavar="AMOUNT", help="Sign even if the two carriers' records differ by up to this amount.")
 ]
 AcceptUnexplained = Annotated[
-    str, typer.Option(metavar="AMOUNT", help="Sign even if the records leave up to this amount unexplained.")
+    str,
+    typer.Option(metavar="AMOUNT", help="Sign even if up to this amount is not backed by the partner's own records."),
 ]
 
 
@@ -95,7 +99,9 @@ def _warn_if_stalled(settlement: SettlementClient) -> None:
 
 
 def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) -> None:
-    """Preview the statement for a period, with its lines, any gaps, and anything that prevents signing it.
+    """Show the statement that was sent for a period, by either carrier, or preview yours if there is none.
+
+    A statement covers the calls in both directions. The review lists its lines, and anything that prevents signing it.
 
     Example: ledger-settle statement review beta 2027-01
     """

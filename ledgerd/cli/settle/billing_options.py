@@ -44,7 +44,7 @@ class BillingOptions:
     ] = ""
     notice_days: Annotated[
         int | None,
-        typer.Option(min=0, max=366, help="Allow rate changes; increases require this many days' notice."),
+        typer.Option(min=0, max=366, help="Days of notice for rate increases. Required for later rate notices."),
     ] = None
 
 

@@ -38,22 +38,11 @@ def open_(
     at: SettlementOptionsWithJson,
     reason: Annotated[
         str,
-        typer.Option(
-            metavar="REASON",
-            help=(
-                "duration: calls with different talk times, including tolerated ones if they lean one way; "
-                "time-zone: calls whose price differs because of a clock offset; "
-                "volume: calls that only one side recorded; "
-                "destination: calls with different called numbers; midnight: calls that run past midnight "
-                "UTC; rate: calls whose price differs because of the caller's origin. To claim an --amount "
-                "without selecting calls, use rate, shortfall, time-zone, declaration, double-count, "
-                "commitment or reverse-charge."
-            ),
-        ),
+        typer.Option(metavar="REASON", help="One of the reasons listed above."),
     ],
     outcome: Annotated[
         Literal["", "differs", "only-ours", "only-theirs", "tolerated"],
-        typer.Option(help="Select calls by comparison result instead of by --reason.", show_default=False),
+        typer.Option(help="Select calls by comparison result, whatever the reason.", show_default=False),
     ] = "",
     destination: Annotated[str, typer.Option(help="Only calls to this destination.")] = "",
     direction: Annotated[
@@ -62,10 +51,22 @@ def open_(
     amount: Annotated[str, typer.Option(help="Amount to claim. [default: the value of the calls]")] = "",
     comment: Comment = "",
 ) -> None:
-    """Open a dispute to have calls billed from your records instead of the partner's. --reason selects the calls.
+    """Open a dispute to have calls billed from your records instead of the partner's.
 
-    Example: ledger-settle dispute open beta 2027-01 --reason duration --comment "These calls ended earlier"
-    """
+    \b
+    --reason selects the calls:
+      duration     with different talk times
+      volume       that only one side recorded
+      destination  with different called numbers
+      midnight     that differ and span midnight UTC
+      time-zone    whose price differs because of a clock offset
+      rate         whose price differs because of the caller's origin
+
+    To claim an --amount without selecting calls, use rate, time-zone, shortfall, declaration, double-count, commitment
+    or reverse-charge.
+
+    Example: ledger-settle dispute open beta 2027-01 --reason duration --comment "Late BYE"
+    """  # noqa: D301 - the backspace keeps Click from rewrapping the list
     from ledgerd.rating.periods import parse_period_days
     from ledgerd.runtime.count_format import format_count
     from ledgerd.settlement.calls.disputed_calls import CallFilter

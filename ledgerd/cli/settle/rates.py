@@ -35,7 +35,7 @@ def send(
     effective: Annotated[
         str,
         typer.Option(
-            metavar="DATE", help="Effective date (UTC). [default: the earliest date on which increases are allowed]"
+            metavar="DATE", help="Effective date in UTC, e.g. 2027-02-01. [default: the earliest that allows increases]"
         ),
     ] = "",
     is_complete: Annotated[bool, typer.Option("--complete", help="Remove prefixes that are not in the file.")] = False,

@@ -151,7 +151,7 @@ def differences(
     ] = False,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per call.")] = False,
 ) -> None:
-    """Show the calls that you and your partners recorded differently, oldest first.
+    """Show the most recent calls that you and your partners recorded differently.
 
     Example: ledger-settle differences beta --last 20
     """
