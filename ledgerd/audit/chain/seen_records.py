@@ -17,7 +17,7 @@ from typing import BinaryIO, Final, cast
 from ledger.errors import StoreError
 from ledger.state.final_keys import FinalKeys
 from ledger.state.record_index import Overlay
-from ledger.state.record_pages import Row
+from ledger.state.record_pages import KEY_BYTES, Row
 from ledger.storage.store import MemoryStore, Store, WriteBatch
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.audit.frames import HEADER_BYTES, FrameHeader, make_frame
@@ -65,9 +65,9 @@ class SeenRecords:
         transaction expires, by its id. time_ms: time of the block.
         """
         self._unwritten_pages += self._keys.add(overlay.minutes)
-        for minute, keys in overlay.minutes.items():
-            self._unwritten_keys.setdefault(minute, []).append(b"".join(keys))
-            self._unwritten_count += len(keys)
+        for minute, row in overlay.rows().items():
+            self._unwritten_keys.setdefault(minute, []).append(row)
+            self._unwritten_count += len(row) // KEY_BYTES
         for tx_id, expires_ms in expiries_ms.items():
             self._add_transaction(tx_id, expires_ms, height)
             if self._unwritten_ids is not None:
