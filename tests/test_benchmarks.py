@@ -10,7 +10,7 @@ import sys
 import tomllib
 from importlib import import_module
 from io import StringIO
-from itertools import pairwise
+from itertools import islice, pairwise
 from pathlib import Path
 
 import msgspec
@@ -27,6 +27,7 @@ KEYS = {
     *("carrier_bytes_per_call", "carrier_trickle_cpu_ratio", "carrier_trickle_kb_per_call"),
     *("table_records_per_s", "table_us_per_record", "table_bytes_per_record", "month_figures_ms"),
     *("dense_records_per_s", "dense_rss_mb", "late_file_ms", "dense_audit_records_per_s"),
+    "dense_bytes_per_record",
     *("agent_aged_rss_mb", "agent_aged_start_s"),
     *("settle_million_s", "settle_rss_mb", "settle_plain_join_s", "settle_ten_million_s", "settle_ten_million_rss_mb"),
     *("settle_20_partners_records_per_s", "settle_small_step_ms", "statement_month_s", "statement_month_rss_mb"),
@@ -52,6 +53,7 @@ KEYS = {
     "vote_cpu_percent_21",
     "audit_records_per_s",
     "audit_speedup_2_jobs",
+    "audit_two_jobs_records_per_s",
     "audit_rss_growth_mb",
     "reference_records_per_s",
     "receipt_ms",
@@ -97,17 +99,18 @@ KEYS = {
 
 sys.path.insert(0, str(ROOT / "scripts"))
 
+from benchmarks import aged_chain, finality, frames, rules, traffic, turns, way_documents  # noqa: E402
 from benchmarks import calls as call_rates  # noqa: E402
-from benchmarks import finality, frames, rules, traffic, turns, way_documents  # noqa: E402
 from benchmarks.__main__ import PARTS  # noqa: E402
 from benchmarks.load import percentile  # noqa: E402
 from benchmarks.processes import run_python  # noqa: E402
 from benchmarks.report import Figure, print_comparison, print_table, write_json  # noqa: E402
+from benchmarks.scale import SIZE_VARIABLE  # noqa: E402
 from benchmarks.side_by_side import Group, Measured, figures_of, print_groups  # noqa: E402
 from harness.synthetic_records import Traffic, generate_records  # noqa: E402
 
 from ledger.cdr import CallRecord, QualityMethod, record_key_of  # noqa: E402
-from ledger.codec import decode  # noqa: E402
+from ledger.codec import decode, encode  # noqa: E402
 from ledger.crypto import PrivateKey, is_valid_signature  # noqa: E402
 from ledger.transaction import Transaction, tx_id_of  # noqa: E402
 from ledgerd.cdr.platforms.parsed_calls import SourceCall  # noqa: E402
@@ -187,7 +190,9 @@ def test_runs_in_turns_give_ratios_within_each_round(tmp_path: Path) -> None:
     }
 
 
-def test_release_runs_its_own_benchmark_only_if_the_current_one_fails_on_it(tmp_path: Path) -> None:
+def test_release_runs_its_own_benchmark_only_if_the_current_one_fails_on_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def run(checkout: turns.Checkout) -> list[Figure] | None:
         return [Figure("a", "a", 1, "")] if checkout.scripts.parent == checkout.programs else None
 
@@ -196,6 +201,9 @@ def test_release_runs_its_own_benchmark_only_if_the_current_one_fails_on_it(tmp_
     (tmp_path / "scripts" / "benchmarks").mkdir(parents=True)
     (tmp_path / "scripts" / "benchmarks" / "way.py").touch()
     assert [figure.note for figure in turns.run_in_turns("way", earlier, 2, run)] == ["1.0.0 ran its own benchmark"]
+    # It would ignore the size, and the ratios would compare different loads.
+    monkeypatch.setenv(SIZE_VARIABLE, "0.1")
+    assert turns.run_in_turns("way", earlier, 2, run) is None
 
 
 @pytest.mark.parametrize("limit", [0, 130, 999, 1_000, 2_700])
@@ -273,6 +281,19 @@ def test_records_are_distinct_ordered_by_their_ends_and_signed(tmp_path: Path, m
     transactions = [decode(raw, Transaction) for raw in raws]
     assert [transaction.items for transaction in transactions] == batches
     assert all(is_valid_signature(key.public_key, tx_id_of(t.envelope), t.signature) for t in transactions)
+
+
+def test_aged_chain_repeats_calls_on_earlier_days() -> None:
+    records = [*islice(generate_records(Traffic(seed=1, start_ms=10**12)), 40)]
+    assert 0 < sum(not record.answer_ms for record in records) < 40
+    for record in records:
+        assert decode(aged_chain._as_another_call(encode(record), b"ab", 500), CallRecord) == msgspec.structs.replace(
+            record,
+            call_commitment=b"ab" + record.call_commitment[2:],
+            setup_ms=record.setup_ms - 500,
+            answer_ms=record.answer_ms and record.answer_ms - 500,
+            end_ms=record.end_ms - 500,
+        )
 
 
 @pytest.mark.parametrize("platform", way_documents.PLATFORMS, ids=lambda platform: platform.name)

@@ -40,7 +40,7 @@ PARTS = {
     "scale": {"dense": 3_600, "table": 900, "agent_aged": 1_800, "settle_scale": 1_200},
     "catch_up": {"catch_up": 900},
     "ingest": {"ingest": 600},
-    "way": {"way": 900},
+    "way": {"way": 900, "way_capture": 300},
     "posts": {"single_posts": 180},
     "calls": {"calls": 600, "call_everyday": 180, "wire": 300, "call_setup": 300, "browser_calls": 300},
     "records": {"records": 900},
@@ -65,7 +65,7 @@ def main() -> int:
     parser.add_argument("parts", nargs="*", metavar="PART", help=", ".join(PARTS) + "; all without a name")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures as one flat JSON object")
     parser.add_argument("--smoke", action="store_true", help="use tiny sizes, only to check that the parts run")
-    parser.add_argument("--size", type=float, metavar="FACTOR", help="multiply the number of calls in the carrier part")
+    parser.add_argument("--size", type=float, metavar="FACTOR", help="multiply the length of the loads, e.g. by 0.1")
     parser.add_argument("--against", metavar="RELEASE", help="run in turns with a version or commit, and report ratios")
     parser.add_argument("--rounds", type=int, metavar="N", help=f"rounds with --against (default: {DEFAULT_ROUNDS})")
     parser.add_argument("--child", metavar="MODULE", help=argparse.SUPPRESS)

@@ -7,6 +7,7 @@ each run works on a copy.
 from __future__ import annotations
 
 import shutil
+import struct
 import sys
 import tempfile
 import time
@@ -36,7 +37,7 @@ from ledger.state.state import State
 from ledger.state.validation import CheckedTransaction, KeyOf, check_transaction
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import WriteBatch
-from ledger.util.time_units import HOUR_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.api.records.table.record_table import RecordTable
 from ledgerd.api.records.table.upkeep import Upkeep
 from ledgerd.runtime.clock import now_ms
@@ -46,7 +47,8 @@ from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
 RECORDS: Final = scaled(10_000_000, 24_000)
 DISTINCT_RECORDS: Final = scaled(1_000_000, 8_000)
-"""Each comes several times, as another call."""
+"""Each comes several times, as another call on another day."""
+ROUNDS: Final = RECORDS // DISTINCT_RECORDS
 BLOCK_RECORDS: Final = scaled(4, 1) * BATCH_RECORDS
 MEMBERS: Final = ("aged", "late")
 """The second has no seat, and its node nothing yet."""
@@ -56,6 +58,11 @@ OWN_FILES: Final = ("node.pem", "submit.pem", "govern.pem", "secret")
 """Copied with the chain. With a different member secret, the node would rebuild its records table."""
 SOURCES: Final = ("ledger", "consensus", "ledgerd/api/records")
 """Folders whose change may make another chain, or table."""
+_COMMITMENT_AT: Final = 42
+_TIMES_AT: Final = _COMMITMENT_AT + 16
+"""Offsets in an encoded record: the commitment of its call, and behind it the times of setup, answer and end."""
+_TIME: Final = struct.Struct(">BQ")
+"""A time behind MessagePack's marker. An unanswered call has a zero byte instead."""
 
 
 class Aged(NamedTuple):
@@ -90,14 +97,25 @@ def aged_cluster(directory: Path) -> Aged:
 def endless_batches(*, is_new: bool = True) -> Iterator[list[bytes]]:
     """Yield batches of encoded records for ever: those of one day again and again, each time as other calls.
 
-    is_new: none of them is in the chain.
+    The chain gets its days in order, the last being yesterday. is_new: further calls of yesterday, none in the chain.
     """
     paths = prepare_records(DISTINCT_RECORDS, per_s=24)  # a million in half a day, repeated: this part is about age
-    for number in count(RECORDS // DISTINCT_RECORDS if is_new else 0):
-        mark = number.to_bytes(2)
+    for number in count(ROUNDS if is_new else 0):
+        mark, earlier_ms = number.to_bytes(2), max(0, ROUNDS - 1 - number) * DAY_MS
         for items in read_batches(paths, DISTINCT_RECORDS):
-            # The commitment of the call stands behind that of its parties: 16 random bytes.
-            yield [item[:42] + mark + item[44:] for item in items]
+            yield [_as_another_call(item, mark, earlier_ms) for item in items]
+
+
+def _as_another_call(item: bytes, mark: bytes, earlier_ms: int) -> bytes:
+    """Return an encoded record with a call commitment that begins with ``mark``, and with earlier times."""
+    record, offset = bytearray(item), _TIMES_AT
+    record[_COMMITMENT_AT : _COMMITMENT_AT + len(mark)] = mark
+    for _ in ("setup", "answer", "end"):
+        if record[offset]:
+            marker, time_ms = _TIME.unpack_from(record, offset)
+            _TIME.pack_into(record, offset, marker, time_ms - earlier_ms)
+        offset += _TIME.size if record[offset] else 1
+    return bytes(record)
 
 
 def sign_as_member(cluster: Cluster, batches: Iterator[list[bytes]], at_ms: int) -> list[bytes]:
@@ -193,6 +211,6 @@ def _version() -> str:
     """Return what tells a chain of this version of the program from those of others."""
     digest = sha256(f"{fingerprint()} {RECORDS} {BLOCK_RECORDS}".encode())
     root = Path(__file__).parents[2]
-    for path in sorted(path for folder in SOURCES for path in (root / folder).rglob("*.py")):
+    for path in [Path(__file__), *sorted(path for folder in SOURCES for path in (root / folder).rglob("*.py"))]:
         digest.update(path.read_bytes())
     return digest.hexdigest()[:16]

@@ -31,6 +31,9 @@ ROUNDS = scaled(7, 1)
 One job has another core each round: others may be busy on one of them. A speedup compares audits of
 one round, for a machine's speed changes in minutes, and is the median."""
 MIB = 1 << 20
+ONE_JOB_TARGET = 200_000
+TWO_JOBS_TARGET = 1.8 * ONE_JOB_TARGET
+"""A rate, because a bound on the speedup would be missed whenever the parallel steps become faster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +79,7 @@ def run() -> list[Figure]:
             "ledger-verify, one job, of CPU time",
             one.records / cpu_s,
             "/s",
-            target=200_000,
+            target=ONE_JOB_TARGET,
             note=f"{one.records:,} records, {one.blocks} blocks, {cpu_s:.1f} s; {_rate(one):,.0f}/s in the best whole "
             f"audit, {median(map(_rate, ones)):,.0f}/s in half of {ROUNDS}",
         ),
@@ -112,6 +115,13 @@ def _speedups(ones: list[Audited], twos: list[Audited], pairs_s: list[float]) ->
     ceiling = median(ceilings)
     return [
         Figure(
+            "audit_two_jobs_records_per_s",
+            "ledger-verify, two jobs, by the clock",
+            median(two.records / two.took_s for two in twos),
+            "/s",
+            target=TWO_JOBS_TARGET,
+        ),
+        Figure(
             "ceiling_speedup_2_jobs",
             "two audits at once, each on its own",
             ceiling,
@@ -123,7 +133,6 @@ def _speedups(ones: list[Audited], twos: list[Audited], pairs_s: list[float]) ->
             "ledger-verify, two jobs on two cores",
             speedup,
             "times",
-            target=1.8,
             note=f"{speedup / ceiling:.2f} of that ceiling; {min(speedups):.2f} to {max(speedups):.2f} in {ROUNDS} "
             f"rounds; CPU time {one_cpu_s:.1f} s and {two_cpu_s:.1f} s",
         ),

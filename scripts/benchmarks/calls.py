@@ -21,7 +21,7 @@ from benchmarks.four_nodes import UNFINAL_RECORDS_MAX, sign_for
 from benchmarks.load import Load, percentile
 from benchmarks.processes import own_bytes, pid_of, running_cluster, tree_cpu_s
 from benchmarks.report import Figure
-from benchmarks.scale import scaled
+from benchmarks.scale import scaled, sized, sized_s
 from benchmarks.traffic import prepare_records
 from ledger.codec import Wire, encode
 from ledger.crypto import PrivateKey
@@ -38,25 +38,25 @@ from ledgerd.setup.local_processes import LocalNode
 PREFIXES: Final = ("4420", "4930", "3314", "3906")
 """Numbers of each carrier."""
 RATE: Final = scaled(1_000, 50)
-CALLS_S: Final = scaled(20.0, 0.5)
-TRIAL_S: Final = scaled(10.0, 0.3)
+CALLS_S: Final = sized_s(20.0, 0.5)
+TRIAL_S: Final = sized_s(10.0, 0.3)
 TRIALS: Final = scaled(6, 1)
 """Rates that are tried in the search for the highest one."""
 REST_S: Final = scaled(5.0, 0.0)
 """Before each trial, so that the nodes have forgotten the load of the last one."""
 VERDICT_MS_MAX: Final = 5
 ANNOUNCED_MS_MAX: Final = 100
-BUSY_RECORDS: Final = scaled(800_000, 4_000)
+BUSY_RECORDS: Final = sized(800_000, 4_000)
 """Enough for the time that calls are made meanwhile."""
-BUSY_S: Final = scaled(15.0, 0.5)
+BUSY_S: Final = sized_s(15.0, 0.5)
 DOWN_RATE: Final = scaled(200, 20)
-DOWN_S: Final = scaled(10.0, 0.5)
+DOWN_S: Final = sized_s(10.0, 0.5)
 SETTLE_S: Final = scaled(7.0, 0.5)
 """Until the silence of every carrier means something to the others."""
 WARM_S: Final = scaled(2.0, 0.2)
 """Until the nodes are as busy as they get."""
 FINAL_S: Final = 20.0
-ANNOUNCEMENTS: Final = scaled(TOTAL_MAX, 2_000)
+ANNOUNCEMENTS: Final = sized(TOTAL_MAX, 2_000)
 MEMBER_SHARE: Final = 4
 NICENESS: Final = -10
 MIB: Final = 1 << 20
@@ -145,8 +145,9 @@ def _figures(calm: Seen, busy: Seen, cpu: float, memory_bytes: int) -> list[Figu
             "ms",
             target=VERDICT_MS_MAX,
             at_most=True,
-            note=f"half of {len(waits):,} {percentile(waits, 50):.2f} ms; {_told(calm)}; nodes: {cpu:.2f} cores",
+            note=f"half of {len(waits):,} {percentile(waits, 50):.2f} ms; {_told(calm)}",
         ),
+        Figure("", "CPU time of a call on all nodes", 1e6 * cpu / RATE, "us"),
         Figure(
             "",
             "the same while records come in as fast as they can",

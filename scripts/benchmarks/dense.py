@@ -22,7 +22,7 @@ from typing import Final
 
 from benchmarks.processes import pin_to_one_core
 from benchmarks.report import Figure
-from benchmarks.scale import scaled
+from benchmarks.scale import scaled, sized
 from benchmarks.traffic import prepare_records, read_batches
 from consensus.engine import Engine
 from consensus.pending_transactions import PENDING
@@ -47,8 +47,8 @@ from ledgerd.setup.founding import DEFAULT_PARAMETERS
 MEMBERS: Final = 21
 RECORDS_PER_MEMBER_S: Final = scaled(550, 5)
 """47.5 million a day for each member, a billion together."""
-SECONDS: Final = scaled(3_600, 12)
-MEASURED_SECONDS: Final = scaled(300, 6)
+SECONDS: Final = sized(3_600, 12)
+MEASURED_SECONDS: Final = sized(300, 6)
 """Traffic that the node takes afterwards."""
 UNFINAL_RECORDS_MAX: Final = 100_000
 SAMPLE_RECORDS: Final = scaled(50_000, 1_000)
@@ -57,6 +57,8 @@ LATE_SHARE: Final = 0.01
 LATE_MS_MAX: Final = 34 * DAY_MS
 DUPLICATE_SHARE: Final = 0.001
 LATE_FILE_RECORDS: Final = 1_000
+BYTES_MAX: Final = 120 + 16
+"""The bound for a quiet chain, plus the record's key in the pages of its busy minute."""
 _TIME: Final = struct.Struct(">BQ")
 """A time in an encoded record, behind MessagePack's marker."""
 
@@ -174,8 +176,12 @@ def run() -> list[Figure]:
             raise RuntimeError(f"the audit failed: {report.first_difference}")
         per_s = report.records / (time.process_time() - began_s)
         disk_bytes = sum(path.stat().st_blocks * 512 for path in data.rglob("*")) // report.records
-    note = f"{report.records:,} records and {report.void:,} duplicates, {disk_bytes} bytes on disk for each"
-    return [*figures, Figure("dense_audit_records_per_s", "audit of dense traffic", per_s, "/s", 200_000, note=note)]
+    note = f"{report.records:,} records and {report.void:,} duplicates"
+    return [
+        *figures,
+        Figure("dense_bytes_per_record", "a record of dense traffic on disk", disk_bytes, "B", BYTES_MAX, at_most=True),
+        Figure("dense_audit_records_per_s", "audit of dense traffic", per_s, "/s", 200_000, note=note),
+    ]
 
 
 async def _measure_node(node: Node, chain: Chain, calls: Calls) -> list[Figure]:

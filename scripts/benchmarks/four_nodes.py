@@ -11,7 +11,7 @@ from pathlib import Path
 from benchmarks.load import Load, percentile
 from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.report import Figure
-from benchmarks.scale import scaled
+from benchmarks.scale import sized_s
 from benchmarks.traffic import TRAFFIC_RECORDS, prepare_records, read_batches, sign_batches
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
@@ -20,7 +20,7 @@ from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.local_processes import LocalNode
 
 NODES = 4
-LOAD_S = scaled(60.0, 0.5)
+LOAD_S = sized_s(60.0, 0.5)
 UNFINAL_RECORDS_MAX = 60_000
 """Submitters beside other measurements pause above this, as an agent would."""
 WINDOW_RECORDS = 150_000
@@ -60,7 +60,7 @@ async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path]) 
     load = Load(cluster, unfinal_records_max=WINDOW_RECORDS)
     before = [cpu_s(pid_of(node)) for node in nodes]
     took_s = await load.run(raws, seconds=LOAD_S)
-    cpu = ", ".join(f"{cpu_s(pid_of(node)) - was_s:.0f}" for node, was_s in zip(nodes, before, strict=True))
+    used_s = sum(cpu_s(pid_of(node)) for node in nodes) - sum(before)
     finality = load.finality_slots()
     if any(view.void for view in load.views):
         raise RuntimeError("records were void that should have counted")
@@ -71,8 +71,9 @@ async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path]) 
             load.final_records / took_s,
             "/s",
             target=60_000,
-            note=f"{load.final_records:,} records in {took_s:.1f} s; CPU of the nodes {cpu} s",
+            note=f"{load.final_records:,} records in {took_s:.1f} s",
         ),
+        Figure("", "CPU time of a record on each node", 1e6 * used_s / NODES / load.final_records, "us"),
         Figure("", "finality, half of the blocks", percentile(finality, 50), "slots"),
         Figure(
             "finality_slots_p99",

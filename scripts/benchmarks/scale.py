@@ -17,6 +17,16 @@ def scaled(full: T, smoke: T) -> T:
     return smoke if os.environ.get(SMOKE_VARIABLE) else full
 
 
-def sized(full: int, smoke: int) -> int:
-    """Return a count for this run, which ``--size`` multiplies."""
-    return scaled(max(round(full * float(os.environ.get(SIZE_VARIABLE) or 1)), smoke), smoke)
+def sized(full: int, smoke: int, *, step: int = 1) -> int:
+    """Return a count for this run, which ``--size`` multiplies, rounded to a multiple of ``step``."""
+    return step * round(sized_s(full, smoke) / step)
+
+
+def sized_s(full: float, smoke: float) -> float:
+    """Return a duration for this run, which ``--size`` multiplies."""
+    return scaled(max(full * float(os.environ.get(SIZE_VARIABLE) or 1), smoke), smoke)
+
+
+def is_full_size() -> bool:
+    """Return whether neither ``--smoke`` nor ``--size`` changes the sizes."""
+    return sized_s(1, 0) == 1

@@ -11,12 +11,12 @@ from benchmarks import ingest_load
 from benchmarks.ingest import metric
 from benchmarks.processes import tree_cpu_s
 from benchmarks.report import Figure
-from benchmarks.scale import scaled
+from benchmarks.scale import sized_s
 from benchmarks.way import FINAL, PLATFORMS, STUCK_S, Served, Way, beside_a_node
 from benchmarks.way_documents import make_documents
 
 PROXIES: Final = 16
-LOAD_S: Final = scaled(10.0, 0.3)
+LOAD_S: Final = sized_s(10.0, 0.3)
 POLL_S: Final = 0.02
 POSTS_TARGET: Final = 10_000
 
@@ -37,9 +37,11 @@ def run() -> list[Figure]:
             way.records_per_s,
             "/s",
             target=POSTS_TARGET,
-            note=f"CPU time: agent {way.agent_us:.0f} us, node {way.node_us:.0f}, proxies {way.load_us:.0f}; "
-            f"{way.records_per_s / way.ceiling:.2f} of what it allows",
-        )
+            note=f"{way.records_per_s / way.ceiling:.2f} of what the CPU time allows",
+        ),
+        Figure("", "CPU time of a post: agent", way.agent_us, "us"),
+        Figure("", "CPU time of a post: node", way.node_us, "us"),
+        Figure("", "CPU time of a post: proxies", way.load_us, "us"),
     ]
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from benchmarks.load import Load, percentile
 from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.report import Figure
-from benchmarks.scale import scaled
+from benchmarks.scale import scaled, sized, sized_s
 from benchmarks.traffic import prepare_records, read_batches, sign_batches
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
@@ -20,8 +20,8 @@ from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.local_processes import LocalNode
 
 NODES = 4
-LOAD_S = scaled(20.0, 0.5)
-RECORDS = scaled(150_000, 1_000)
+LOAD_S = sized_s(20.0, 0.5)
+RECORDS = sized(150_000, 1_000, step=NODES)
 """More than are taken in that time."""
 WARM_UP = scaled(6_000, 256)
 """Records before the time runs: until then no key has signed often."""
@@ -71,9 +71,7 @@ async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path], 
     load = Load(cluster, unfinal_records_max=UNFINAL_RECORDS_MAX, group_max=GROUP, is_spread=True)
     before = [cpu_s(pid_of(node)) for node in nodes]
     took_s = await load.run(raws, seconds=seconds)
-    used_us = [
-        1e6 * (cpu_s(pid_of(node)) - was_s) / load.final_records for node, was_s in zip(nodes, before, strict=True)
-    ]
+    used_s = sum(cpu_s(pid_of(node)) for node in nodes) - sum(before)
     if any(view.void for view in load.views):
         raise RuntimeError("records were void that should have counted")
     return [
@@ -83,7 +81,8 @@ async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path], 
             load.final_records / took_s,
             "/s",
             target=5_000,
-            note=f"{load.final_records:,} in {took_s:.1f} s; each took {', '.join(f'{us:.0f}' for us in used_us)} us "
-            f"of CPU on the nodes; half of the blocks final after {percentile(load.finality_slots(), 50):.2f} slots",
-        )
+            note=f"{load.final_records:,} in {took_s:.1f} s; "
+            f"half of the blocks final after {percentile(load.finality_slots(), 50):.2f} slots",
+        ),
+        Figure("", "CPU time of such a transaction on each node", 1e6 * used_s / NODES / load.final_records, "us"),
     ]

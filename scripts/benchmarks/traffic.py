@@ -21,13 +21,13 @@ from pathlib import Path
 import msgspec
 from harness.synthetic_records import Traffic, generate_records
 
-from benchmarks.scale import scaled
+from benchmarks.scale import scaled, sized
 from ledger.codec import encode
 from ledger.crypto import PrivateKey
 from ledger.transaction import ITEMS_MAX, make_transaction
 from ledger.util.time_units import DAY_MS, HOUR_MS
 
-TRAFFIC_RECORDS = scaled(2_000_000, 20_000)
+TRAFFIC_RECORDS = sized(2_000_000, 20_000, step=ITEMS_MAX)
 WARM_RECORDS = scaled(3_000_000, 10_000)
 """After so many, the duplicate index is full and has begun to write its oldest minutes to disk."""
 STEADY_RECORDS = scaled(5_000_000, 20_000)
@@ -123,7 +123,7 @@ def cache_directory(name: str = "") -> Path:
 
 def fingerprint() -> str:
     """Return what tells records of one version of the generator from those of another."""
-    digest = sha256(f"{TRAFFIC_RECORDS} {CHUNK_RECORDS}".encode())
+    digest = sha256(str(CHUNK_RECORDS).encode())
     for name in SOURCES:
         digest.update(Path(import_module(name).__file__ or "").read_bytes())
     return digest.hexdigest()[:16]

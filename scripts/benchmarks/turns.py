@@ -12,6 +12,7 @@ import msgspec
 from harness.earlier_releases import ROOT
 
 from benchmarks.report import Comparison, Figure
+from benchmarks.scale import is_full_size
 
 Round = list[Figure]
 
@@ -34,10 +35,14 @@ def run_in_turns(module: str, earlier: Checkout, rounds: int, run: Callable[[Che
     """Return a module's median figures, each with its ratio to the earlier release; None if a run failed.
 
     The current benchmark measures both, unless it cannot run on the earlier release and that has its own version.
+    That version may ignore ``--size`` and ``--smoke``, so it is used only at full size.
     """
     earlier_round = run(earlier)
     own_scripts = earlier.programs / "scripts"
     if earlier_round is None and (own_scripts / "benchmarks" / f"{module}.py").exists():
+        if not is_full_size():
+            print(f"{module}: does not run on {earlier.name}; compare it without --size and --smoke", file=sys.stderr)
+            return None
         print(f"{module}: does not run on {earlier.name}; using that release's own benchmark", file=sys.stderr)
         earlier = earlier._replace(scripts=own_scripts)
         earlier_round = run(earlier)

@@ -23,8 +23,7 @@ from urllib.parse import urlsplit
 from benchmarks.ingest import metric
 from benchmarks.processes import end, tree_cpu_s
 from benchmarks.report import Figure
-from benchmarks.scale import scaled
-from benchmarks.way_capture import measure_captures
+from benchmarks.scale import scaled, sized
 from benchmarks.way_documents import (
     MESSAGES_PER_CALL,
     PLATFORMS,
@@ -36,15 +35,15 @@ from benchmarks.way_documents import (
 from ledgerd.setup.free_ports import free_ports
 
 CORES: Final = 2
-RECORDS: Final = scaled(600_000, 1_000)
+RECORDS: Final = sized(600_000, 1_000, step=1_000)
 """Kamailio's; half a minute, of which the last block takes a second or two."""
-OTHER_RECORDS: Final = scaled(30_000, 1_000)
+OTHER_RECORDS: Final = sized(30_000, 1_000, step=1_000)
 """Of each other platform."""
 WARM_RECORDS: Final = 1_000
 """Final before the clock starts: by then everything is loaded and the node has told the time."""
 PER_POST: Final = 1_000
 CONNECTIONS: Final = 4
-MIRRORED_CALLS: Final = scaled(10_000, 100)
+MIRRORED_CALLS: Final = sized(10_000, 100)
 MESSAGE_US_TARGET: Final = 100
 """So that one core does 10,000 messages a second."""
 STUCK_S: Final = 240.0
@@ -104,8 +103,9 @@ def run() -> list[Figure]:
             inside.records_per_s,
             "/s",
             target=RECORDS_TARGET,
-            note=f"{inside.records_per_s / inside.ceiling:.2f} of what it allows; {inside.agent_us:.0f} us in all",
+            note=f"{inside.records_per_s / inside.ceiling:.2f} of what it allows",
         ),
+        Figure("", "the CPU time of both, in that one process", inside.agent_us, "us"),
         Figure("way_agent_us", "the agent's CPU time", way.agent_us, "us", target=AGENT_US_TARGET, at_most=True),
         Figure("way_node_us", "the node's", way.node_us, "us", note=f"{way.load_us:.0f} us to post it"),
     ]
@@ -123,7 +123,7 @@ def run() -> list[Figure]:
                 note=f"{way.records_per_s:,.0f} records/s",
             )
         )
-    return [*figures, _measure_mirror(), *measure_captures()]
+    return [*figures, _measure_mirror()]
 
 
 def _measure_mirror() -> Figure:

@@ -16,16 +16,16 @@ from typing import Final
 import dpkt
 
 from benchmarks.report import Figure
-from benchmarks.scale import scaled
+from benchmarks.scale import sized
 from benchmarks.way_documents import sip_messages
 
-AUDIO_CALLS: Final = scaled(500, 100)
+AUDIO_CALLS: Final = sized(500, 100, step=100)
 TALK_S: Final = 10
-SIGNALLING_CALLS: Final = scaled(10_000, 100)
+SIGNALLING_CALLS: Final = sized(10_000, 100, step=100)
 CALLER, PROXY, CALLEE = (bytes([192, 0, 2, last]) for last in (7, 8, 9))
 
 
-def measure_captures() -> list[Figure]:
+def run() -> list[Figure]:
     """Return the MB per second of CPU time, for a capture with audio and for one of SIP alone."""
     figures = []
     kinds = (("audio", "with audio", AUDIO_CALLS, TALK_S), ("sip", "of SIP alone", SIGNALLING_CALLS, 0))

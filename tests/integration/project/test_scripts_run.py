@@ -14,7 +14,10 @@ import pytest
 from benchmarks.__main__ import PARTS
 from benchmarks.report import Figure
 from benchmarks.scale import SMOKE_VARIABLE
+from harness.earlier_releases import RELEASES, python_of
 from harness.warm_start import run_program
+
+from tests.unpacking import install_release
 
 ROOT = Path(__file__).parents[3]
 SCRIPTS = ROOT / "scripts"
@@ -63,6 +66,15 @@ def test_the_command_prints_and_saves_its_figures(environment, tmp_path):
 def test_a_benchmark_runs(environment, module):
     output = run_warm(environment, "-m", "benchmarks", "--child", module)
     assert msgspec.json.decode(output, type=list[Figure])
+
+
+def test_benchmarks_of_node_and_agent_can_be_imported_on_the_first_release(environment, tmp_path):
+    """If one cannot, add the module that has moved to benchmarks/moved_modules.py."""
+    release = install_release(RELEASES["1.0.0"], tmp_path)
+    modules = "__main__, audit_chain, calls, dense, four_nodes, memory, overload, single_posts, single_records, way"
+    code = f"from benchmarks import {modules}; import ledgerd; print(ledgerd.__file__)"
+    output = run(environment | {"PYTHONPATH": str(SCRIPTS)}, python_of(release), "-P", "-c", code)
+    assert Path(output.strip()).is_relative_to(release)
 
 
 def test_ledger_measurements_of_the_comparison_benchmark_run(environment):
