@@ -184,6 +184,8 @@ def _run_here(module: str) -> int:
     output = os.dup(1)
     os.dup2(2, 1)
     set_up_logs("error", "text")
+    # The log omits the messages of exceptions, but here they say why a part failed.
+    sys.excepthook = sys.__excepthook__
     figures = import_module(f"benchmarks.{module}").run()
     with os.fdopen(output, "wb") as file:
         file.write(msgspec.json.encode(figures))

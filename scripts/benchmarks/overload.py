@@ -26,22 +26,25 @@ SECONDS = scaled(8.0, 0.5)
 """Each of the two loads lasts so long."""
 WINDOW_RECORDS = scaled(450_000, 5_000)
 """A sender that waits for finality has no more under way: enough to fill blocks, and less than the node refuses."""
-REFUSED_SHARE_MIN = scaled(0.5, 0.0)
-"""If fewer posts are refused, the node was not saturated, and the run shows nothing."""
+HELD_BACK_SHARE_MIN = scaled(0.5, 0.0)
+"""If fewer posts are refused or delayed, the node was not saturated, and the run shows nothing."""
+DELAYED_S = 1.0
+"""A busy node waits this long before it reads a post, and takes the post if it has room by then."""
 SENDERS = 48
+PROGRAM = ("-m", "benchmarks.node_without_table")
 
 
 class Flood:
     """Senders that post at a rate, whatever the answers are.
 
     Attributes:
-        answers: by status. offered: records of all posts, those refused too; taken: of those that were not.
-        waits_s: until each answer.
+        answers: by status. offered: records of all posts, those refused too; taken: those that were stored.
+        held_back: posts that were refused or delayed. waits_s: until each answer.
     """
 
     def __init__(self, node: ClusterNode, raws: deque[tuple[bytes, int]], records_per_s: float) -> None:
         self.answers: Counter[int] = Counter()
-        self.offered = self.taken = 0
+        self.offered = self.taken = self.held_back = 0
         self.waits_s: list[float] = []
         self._node = node
         self._raws = raws
@@ -60,18 +63,19 @@ class Flood:
                 await asyncio.sleep(PAUSE_S)
                 continue
             group = [self._raws.popleft() for _ in range(min(GROUP_BATCHES, len(self._raws)))]
-            records = sum(count for _, count in group)
-            self.offered += records
+            self.offered += sum(count for _, count in group)
             body = msgspec.msgpack.encode([raw for raw, _ in group])
             async with session.post(f"{self._node.url}/v1/transactions", data=body, headers=headers) as response:
-                await response.read()
+                results = msgspec.json.decode(await response.read()).get("results", [])
             self.answers[response.status] += 1
             self.waits_s.append(time.monotonic() - now_s)
-            if response.status == 201:
-                self.taken += records
-            elif response.status == 503 and "Retry-After" in response.headers:
+            self.held_back += response.status == 503 or self.waits_s[-1] >= DELAYED_S
+            # A refused post may have been stored in part.
+            for (_, count), result in zip(group, results, strict=False):
+                self.taken += count * (result["outcome"] == "stored")
+            if response.status == 503 and "Retry-After" in response.headers:
                 self._raws.extendleft(reversed(group))
-            else:
+            elif response.status != 201:
                 raise RuntimeError(f"status {response.status} tells nobody to wait")
 
 
@@ -80,7 +84,7 @@ def run() -> list[Figure]:
     paths = prepare_records(RECORDS)
     with (
         tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory,
-        running_cluster(Path(directory), 1) as (cluster, nodes),
+        running_cluster(Path(directory), 1, program=PROGRAM) as (cluster, nodes),
     ):
         return asyncio.run(_measure(cluster, nodes[0], paths))
 
@@ -105,8 +109,9 @@ async def _measure(cluster: Cluster, node: LocalNode, paths: list[Path]) -> list
     await asyncio.to_thread(_wait_final, node)
     flooded = flood.taken / (cpu_s(pid) - before_s)
     flooded_per_s = flood.taken / (time.monotonic() - began_s)
-    if flood.answers[503] < REFUSED_SHARE_MIN * flood.answers.total():
-        raise RuntimeError(f"the node was not saturated; its answers were {dict(flood.answers)}")
+    answers = f"{flood.held_back} posts held back, answers {dict(flood.answers)}"
+    if flood.held_back < HELD_BACK_SHARE_MIN * flood.answers.total():
+        raise RuntimeError(f"the node was not saturated: {answers}")
     waits_s = sorted(flood.waits_s)
     return [
         Figure(
@@ -115,7 +120,7 @@ async def _measure(cluster: Cluster, node: LocalNode, paths: list[Path]) -> list
             100 * flooded / best,
             "%",
             target=90,
-            note=f"{flood.offered:,} records offered, {flood.taken:,} taken; answers {dict(flood.answers)}",
+            note=f"{flood.offered:,} records offered, {flood.taken:,} taken; {answers}",
         ),
         Figure("", "records that become final meanwhile", flooded_per_s, "/s", note=f"before: {best_per_s:,.0f}/s"),
         Figure("", "answers to these senders, 99 of 100 within", percentile(waits_s, 99), "s"),
