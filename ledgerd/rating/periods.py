@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from calendar import monthrange
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from datetime import date, datetime, time, timedelta
 from typing import Final, Literal, NamedTuple
 from zoneinfo import ZoneInfo
@@ -96,6 +96,13 @@ def period_of(day: int, cycle: Cycle) -> Days:
     if cycle == "month":
         return first, last
     return (first, first + FIRST_HALF_DAYS - 1) if moment.day <= FIRST_HALF_DAYS else (first + FIRST_HALF_DAYS, last)
+
+
+def runs_of(days: Collection[int]) -> list[Days]:
+    """Return the first and the last day of each run of consecutive days, in order."""
+    known = set(days)
+    firsts, lasts = (sorted(day for day in known if day + step not in known) for step in (-1, 1))
+    return list(zip(firsts, lasts, strict=True))
 
 
 def overlaps(one: Days, other: Days) -> bool:

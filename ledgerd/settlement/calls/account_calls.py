@@ -51,6 +51,8 @@ TOLERATED_SQL: Final = f"""count(*) FILTER ({IS_TOLERATED} AND worth > 0),
     count(*) FILTER ({IS_PRICED_APART} AND {HAS_CLOCK_OFFSET}),
     CAST(coalesce(sum(abs(worth)) FILTER ({IS_PRICED_APART} AND {HAS_CLOCK_OFFSET}), 0) * 10000 AS BIGINT)"""
 """SQL of the fields of ``Tolerated``."""
+FINGERPRINTS: Final = 2**63
+"""Fingerprints of calls are added up modulo this."""
 _IS_BILLABLE: Final = f"partner = $partner AND outcome <> 'duplicate' AND {IS_ANSWERED}"
 
 
@@ -113,16 +115,25 @@ class ChargedCalls:
 
     def __init__(self, tables: DatabaseReader, partner: str, days: Days, own: Side, basis: Basis) -> None:
         record, seconds, price = (_counted_sql(column, own, basis) for column in ("record", "seconds", "price"))
-        self._tables, self._values = tables, {"partner": partner}
-        self._calls = f"""(SELECT {day_sql(read_calendar(tables, partner), days[1])} - {days[0]} AS day,
+        self._tables, self._values, self._first_day = tables, {"partner": partner}, days[0]
+        self._calls = f"""(SELECT {day_sql(read_calendar(tables, partner), days[1])} AS day, start_ms,
                 CASE WHEN {IS_INCOMING} THEN {own} ELSE {1 - own} END AS side, {record} AS record, {_NAME} AS name,
                 {seconds} AS seconds, {units_sql(price)} AS amount
             FROM book.call_row WHERE {billable_sql(tables, partner, days)} AND ({seconds} > 0 OR {price} > 0))"""
 
-    def batches(self) -> Iterator[list[CallRow]]:
-        """Yield the calls in batches, in any order."""
-        query = f"SELECT 2 * day + side, record, name, seconds, amount FROM {self._calls}"
+    def batches(self, first_day: int | None = None) -> Iterator[list[CallRow]]:
+        """Yield the calls in batches, in any order. first_day: of the statement, if it begins before these calls."""
+        first_day = self._first_day if first_day is None else first_day
+        query = f"SELECT 2 * (day - {first_day}) + side, record, name, seconds, amount FROM {self._calls}"
         return self._tables.fetch_batches(query, self._values)
+
+    def fingerprints(self, utc_days: Days) -> dict[int, int]:
+        """Return by billing day a sum of hashes of the calls that began on some days in UTC."""
+        # DuckDB combines the hashes of columns too simply to add them up.
+        query = f"""SELECT day, CAST(sum(hash(hash(side, record, name, seconds, amount))) % {FINGERPRINTS} AS BIGINT)
+            FROM {self._calls} WHERE start_ms >= {utc_days[0] * DAY_MS} AND start_ms < {(utc_days[1] + 1) * DAY_MS}
+            GROUP BY day"""
+        return dict(self._tables.fetch_rows(query, self._values))
 
     def lines(self) -> list[list[StatementLine]]:
         """Return the totals by destination that each carrier charges."""

@@ -368,11 +368,11 @@ class CallDatabase(LocalReader):
         """A number that grows after each commit that changes calls."""
         return sum(list(self._versions.values()))
 
-    def store_day_sums(self, partner: str, day: int, sums: bytes) -> None:
+    def store_day_sums(self, partner: str, day: int, sums: bytes, fingerprints: bytes) -> None:
         """Close a day with a partner. Raises StoreError."""
         with self.transaction():
             self._read_closed().add((partner, day))
-            self.db.execute("INSERT INTO book.closed_day VALUES (?, ?, ?)", [partner, day, sums])
+            self.db.execute("INSERT INTO book.closed_day VALUES (?, ?, ?, ?)", [partner, day, sums, fingerprints])
         self._changed_ms.pop((partner, day), None)
 
     def reopen_days(self, days: set[tuple[str, int]]) -> None:
@@ -397,17 +397,28 @@ class CallDatabase(LocalReader):
         """
         changed = 0
         query = "SELECT partner FROM book.settled UNION SELECT partner FROM book.record"
+        chosen = "partner = ? AND start_ms < ? AND prefix IS NOT NULL"
         for (partner,) in self.db.execute(query).fetchall():
-            before_ms = first_days.get(partner, FOREVER_MS // DAY_MS) * DAY_MS
-            for table in ("record", "settled", "known_number"):
-                # Tokens of numbers can stay: without the deleted keys nobody can test which number they are of.
-                update = (
-                    f"UPDATE book.{table} SET prefix = NULL WHERE partner = ? AND start_ms < ? AND prefix IS NOT NULL"
-                )
-                changed += self.db.execute(update, [partner, before_ms]).fetchall()[0][0]
+            values = [partner, first_days.get(partner, FOREVER_MS // DAY_MS) * DAY_MS]
+            with self.transaction():
+                self._forget_prefixes_as_names(chosen, values)
+                for table in ("record", "settled", "known_number"):
+                    # Tokens of numbers can stay: without the deleted keys nobody can test which number they are of.
+                    update = f"UPDATE book.{table} SET prefix = NULL WHERE {chosen}"
+                    changed += self.db.execute(update, values).fetchall()[0][0]
         if changed and self._deleted is not None:
             self._deleted.touch(mode=0o600)
             self._deleted.with_suffix(DAMAGED_SUFFIX).unlink(missing_ok=True)
+
+    def _forget_prefixes_as_names(self, chosen: str, values: Sequence[Any]) -> None:
+        """Delete what is stored about the days on which statements show prefixes, for destinations without a name."""
+        query = f"""SELECT DISTINCT partner, start_ms // {DAY_MS}, billed_ms // {DAY_MS} FROM book.call_row
+            WHERE {chosen} AND coalesce(destination, '') = ''"""
+        rows = self.db.execute(query, values).fetchall()
+        self.reopen_days({(partner, day) for partner, day, _ in rows})
+        # The billing day is at most one day from that in UTC.
+        if names := [f"{day + step} {partner}" for partner, _, day in rows for step in (-1, 0, 1)]:
+            self.db.execute("DELETE FROM book.day_tree WHERE day || ' ' || partner IN (SELECT unnest(?))", [names])
 
     def mark_synced(self, height: int) -> None:
         """Record that the calls reflect all records and messages up to a block."""

@@ -10,6 +10,7 @@ Source: docs/settle/balances.md, "How calls are billed".
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from operator import add
 from typing import Any, Final, Literal, NamedTuple
@@ -17,28 +18,31 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.rating.periods import Days
-from ledgerd.settlement.accounts.books import NOTHING, CallGroup, Sums
+from ledgerd.rating.periods import Days, runs_of
+from ledgerd.settlement.accounts.books import NOTHING, Basis, CallGroup, Sums
 from ledgerd.settlement.accounts.entries import Side, other_side
 from ledgerd.settlement.accounts.lines import make_gap
 from ledgerd.settlement.accounts.tolerated import Tolerated
 from ledgerd.settlement.accounts.views import Gap
 from ledgerd.settlement.calls.account_calls import (
+    FINGERPRINTS,
     IS_ANSWERED,
     IS_INCOMING,
     LACKS_PRICE,
     TOLERATED_SQL,
+    ChargedCalls,
     day_sql,
     is_answered_sql,
     read_calendar,
     units_sql,
 )
 from ledgerd.settlement.calls.call_database import FOREVER_MS, CallDatabase, DatabaseReader
+from ledgerd.settlement.calls.open_records import SHIFT_MS_MAX
 
 QUIET_MS: Final = HOUR_MS
 """A day is closed once it has ended and none of its calls has changed for this long."""
-TOTALS: Final = 14 + len(Tolerated._fields)
-"""Length of ``CallSums.totals``. Sums that an earlier release stored are shorter, and are not used."""
+REACH_DAYS: Final = SHIFT_MS_MAX // DAY_MS + 1
+"""How far the billing day of a call can be from the day in UTC on which it began."""
 _NAMED_SQL: Final = "named AS (SELECT unnest(string_split($named, ' ')))"
 _IS_NAMED: Final = "(record_ours IN (FROM named) OR record_theirs IN (FROM named))"
 
@@ -194,8 +198,23 @@ def close_day(tables: CallDatabase, breakdown: Breakdown, day: int) -> int:
     named = [*breakdown.named, *_known_records(tables, breakdown.partner).difference(breakdown.named)]
     sums = _sum_calls(tables, breakdown._replace(named=named), (day, day))
     if all(each.outcome != "waiting" for each in sums):
-        tables.store_day_sums(breakdown.partner, day, msgspec.msgpack.encode(sums))
+        partner, own, reach = breakdown.partner, breakdown.own, (day - REACH_DAYS, day + REACH_DAYS)
+        fingerprints = ChargedCalls(tables, partner, reach, own, Basis(own)).fingerprints((day, day))
+        tables.store_day_sums(partner, day, msgspec.msgpack.encode(sums), msgspec.msgpack.encode(fingerprints))
     return sum(each.totals[0] for each in sums)
+
+
+def read_fingerprints(tables: DatabaseReader, partner: str, own: Side, days: Days) -> dict[int, int]:
+    """Return a number for each billing day with calls, which changes with anything that our statement has of them."""
+    near = range(days[0] - REACH_DAYS, days[1] + REACH_DAYS + 1)
+    query = "SELECT day, fingerprints FROM book.closed_day WHERE partner = ? AND day BETWEEN ? AND ?"
+    closed = dict(tables.fetch_rows(query, [partner, near[0], near[-1]]))
+    calls, sums = ChargedCalls(tables, partner, days, own, Basis(own)), Counter[int]()
+    for data in closed.values():
+        sums.update(msgspec.msgpack.decode(data, type=dict[int, int]))
+    for utc_days in runs_of(set(near) - closed.keys()):
+        sums.update(calls.fingerprints(utc_days))
+    return {day: total % FINGERPRINTS for day, total in sums.items() if days[0] <= day <= days[1]}
 
 
 def _known_records(tables: DatabaseReader, partner: str) -> set[str]:
@@ -215,8 +234,7 @@ def _read_closed_days(tables: DatabaseReader, breakdown: Breakdown) -> dict[int,
     for day, data in tables.fetch_rows(query, [breakdown.partner]):
         sums = msgspec.msgpack.decode(data, type=list[CallSums])
         spans = (span for each in sums for span in zip(each.first_heights, each.last_heights, strict=True))
-        is_current = all(len(each.totals) == TOTALS for each in sums)
-        if is_current and all(bisect_left(cut_offs, first) == bisect_left(cut_offs, last) for first, last in spans):
+        if all(bisect_left(cut_offs, first) == bisect_left(cut_offs, last) for first, last in spans):
             closed[day] = sums
     return closed
 

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.rating.clock_offset import OFFSET_MS_MAX
-from ledgerd.rating.periods import Calendar, Days, format_day, format_time_offset
+from ledgerd.rating.periods import Calendar, Days, format_day, format_time_offset, runs_of
 from ledgerd.settlement.accounts.lines import describe_size
 from ledgerd.settlement.accounts.tolerated import CLOCK_OFFSET_MS_MIN
 from ledgerd.settlement.accounts.views import Gap
@@ -63,7 +63,7 @@ def measure_offsets(
     """Return the offsets of the answered calls on some billing days, the one with the most calls first."""
     if not days or not tables.is_current_format:
         return []
-    spans = (f"start_ms BETWEEN {calendar.start_ms(a)} AND {calendar.start_ms(b + 1) - 1}" for a, b in _runs(days))
+    spans = (f"start_ms BETWEEN {calendar.start_ms(a)} AND {calendar.start_ms(b + 1) - 1}" for a, b in runs_of(days))
     chosen = f"partner = $partner AND start_ms >= {calendar.start_ms(min(days))} AND ({' OR '.join(spans)})"
     offsets = [*_of_paired(tables, partner, calendar, chosen), *_of_unpaired(tables, partner, calendar, chosen)]
     return sorted(offsets, key=lambda offset: -offset.calls)[:OFFSETS_MAX]
@@ -81,12 +81,6 @@ def describe_offset(partner: str, offset: MeasuredOffset) -> Gap:
         "should shift them with a correction"
     )
     return Gap("clock", offset.calls, offset.seconds, text)
-
-
-def _runs(days: Collection[int]) -> Iterator[Days]:
-    known = set(days)
-    firsts, lasts = (sorted(day for day in known if day + step not in known) for step in (-1, 1))
-    return zip(firsts, lasts, strict=True)
 
 
 def _periods(calendar: Calendar, first_ms: int, last_ms: int, ahead_ms: int) -> tuple[Days, Days]:

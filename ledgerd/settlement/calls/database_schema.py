@@ -15,6 +15,7 @@ other tables are internal:
     unmatched  number of our own records that name no partner, by day and reason
     quality    sums of the MOS of our own records, by day, partner, trunk and destination
     closed_day the sums of days that no longer change, and ``closed_record`` the calls that they have singly
+    day_tree   the Merkle roots and totals by destination of billing days that await a statement, with its secret
     call_row   all calls, with the stored times by which DuckDB skips the rest: ``start_ms`` and ``arrived_ms``
 
 A record that waits longer than ``about.wait_ms`` is a difference, until the partner's record arrives.
@@ -83,6 +84,9 @@ ALTER TABLE record ADD COLUMN record_key VARCHAR;
 ALTER TABLE record ADD COLUMN link_number BIGINT;
 ALTER TABLE record ADD COLUMN standing VARCHAR;
 ALTER TABLE seen ADD COLUMN shift_ms BIGINT;
+DROP TABLE closed_day;
+CREATE TABLE closed_day (partner VARCHAR, day BIGINT, sums BLOB, fingerprints BLOB);
+CREATE TABLE day_tree (partner VARCHAR, day BIGINT, secret BLOB, fingerprint BIGINT, tree BLOB);
 """
 PUBLIC_COLUMNS: Final = """partner, outcome, why, direction, start, prefix, destination, seconds_ours, seconds_theirs,
     price_ours, price_theirs, worth, currency, record_ours, record_theirs, agreement, found, trunk"""

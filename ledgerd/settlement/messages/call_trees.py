@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import tempfile
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import IO, Final, NamedTuple
@@ -53,11 +53,17 @@ class CallTrees(NamedTuple):
 
 
 def build_call_trees(
-    batches: Iterable[list[CallRow]], secrets: Sequence[bytes], directory: Path | None, wanted: Collection[str] = ()
+    batches: Iterable[list[CallRow]],
+    secrets: Sequence[bytes],
+    directory: Path | None,
+    wanted: Collection[str] = (),
+    *,
+    known_roots: Mapping[int, SumNode] | None = None,
 ) -> CallTrees:
     """Return the trees of some calls, which may come in any order. Raises StoreError.
 
     secrets: of each day. directory: for the temporary file. wanted: the records of calls to prove.
+    known_roots: of the trees whose calls are not in the batches.
     """
     keys, rows = [secret for secret in secrets for _ in range(2)], list[CallRow]()
     try:
@@ -74,6 +80,8 @@ def build_call_trees(
     except OSError as error:
         where, hint = str(directory or tempfile.gettempdir()), "A statement needs 112 bytes of free space per call"
         raise StoreError(f"cannot write a temporary file: {error.strerror}", where=where, hint=hint) from None
+    for tree, root in (known_roots or {}).items():
+        roots[tree] = pack_node(root)
     totals = []
     for side in (0, 1):
         trees = [tree for tree in range(side, len(keys), 2) if roots[tree] != pack_node(EMPTY)]

@@ -10,7 +10,7 @@ Source: docs/spec/protocol.md, "Statements".
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from hashlib import sha256
 from pathlib import Path
 from typing import Annotated, Final, Literal
@@ -126,7 +126,16 @@ def statement_digest(statement: Statement) -> bytes:
 def _day_secrets(period: StatementPeriod, secret: bytes) -> list[bytes]:
     """Return the secret of each day of a statement."""
     days = range(period.first_day, period.last_day + 1)
-    return [secret] if len(days) == 1 else [hmac_sha256(secret, b"day" + day.to_bytes(4)) for day in days]
+    return [secret] if len(days) == 1 else [_day_secret(secret, day) for day in days]
+
+
+def _day_secret(secret: bytes, day: int) -> bytes:
+    return hmac_sha256(secret, b"day" + day.to_bytes(4))
+
+
+def make_day_roots(day: int, calls: Iterable[list[CallRow]], secret: bytes, directory: Path) -> list[SumNode]:
+    """Return each carrier's root of one day, for any statement of several days with this secret. Raises StoreError."""
+    return build_call_trees(calls, [_day_secret(secret, day)], directory).totals
 
 
 def make_statement(
@@ -135,13 +144,21 @@ def make_statement(
     lines: Sequence[Sequence[StatementLine]],
     secret: bytes,
     directory: Path | None = None,
+    *,
+    day_roots: Mapping[int, Sequence[SumNode]] | None = None,
 ) -> Statement:
     """Return the statement of some calls, without credits. Raises StoreError.
 
     calls: in batches. lines: the totals by destination that each carrier charges. secret: 32 random bytes, from which
     all salts are derived; the partner gets them with the statement. directory: for a temporary file.
+    day_roots: from ``make_day_roots``, for the days that ``calls`` leaves out.
     """
-    totals = build_call_trees(calls, _day_secrets(period, secret), directory).totals
+    known_roots = {
+        2 * (day - period.first_day) + side: root
+        for day, roots in (day_roots or {}).items()
+        for side, root in enumerate(roots)
+    }
+    totals = build_call_trees(calls, _day_secrets(period, secret), directory, known_roots=known_roots).totals
     charges = [Charge(totals[side], _lines_digest(secret, side, lines[side])) for side in (0, 1)]
     return Statement(1, hmac_sha256(secret, b"statement"), period, charges, [])
 

@@ -1,4 +1,4 @@
-"""Decides when the settlement service stores the sums of past days (see ``calls.call_sums``)."""
+"""Decides when the settlement service sums and hashes past days (see ``call_sums`` and ``day_trees``)."""
 
 from __future__ import annotations
 
@@ -7,10 +7,12 @@ from typing import Final
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import HOUR_MS
+from ledgerd.rating.periods import period_of
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.calls.call_database import CallDatabase
 from ledgerd.settlement.calls.call_sums import close_day, find_days_to_close, reopen_coarse_days
+from ledgerd.settlement.calls.day_trees import delete_trees, find_days_to_hash, hash_day
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.account_state import AccountState
 
@@ -19,6 +21,8 @@ STEP_CALLS: Final = 1_000_000
 """A step ends with the day in which it has added up this many calls, so that new blocks do not wait long."""
 QUERY_CALLS: Final = 25_000
 """Closing a day costs as much as this many calls besides its own."""
+HASH_FACTOR: Final = 10
+"""Hashing a call costs as much as adding up this many."""
 
 
 class DayCloser:
@@ -66,3 +70,9 @@ class DayCloser:
         self._checked.add(partner)
         for day in find_days_to_close(tables, partner, now_ms()):
             yield close_day(tables, breakdown, day)
+        billed = account.closed.closed_by
+        delete_trees(tables, partner, billed)
+        for day in find_days_to_hash(tables, partner, account.own):
+            period = period_of(day, account.billing_on(day).cycle)
+            if day not in billed and period[0] < period[1]:
+                yield HASH_FACTOR * hash_day(tables, partner, account.own, day, period, self._settlement.folder)

@@ -7,11 +7,9 @@ Source: docs/settle/balances.md, "Agree on a balance".
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Callable, Iterable, Sequence
 from hashlib import sha256
 from itertools import chain, islice
-from pathlib import Path
 from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
@@ -28,8 +26,8 @@ from ledgerd.settlement.accounts.obstacles import find_overlap, find_unconfirmed
 from ledgerd.settlement.accounts.posting import Draft
 from ledgerd.settlement.accounts.views import MISSING_CALLS, Approval, Gap, Obstacle, ToleratedDifference
 from ledgerd.settlement.agreements.agreed_terms import find_reported_prices
-from ledgerd.settlement.calls.account_calls import ChargedCalls
 from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.calls.day_trees import sum_calls
 from ledgerd.settlement.calls.disputed_calls import iter_calls_unknown_to_partner
 from ledgerd.settlement.calls.live_matching import INCOMING
 from ledgerd.settlement.history.dispute_history import member_index
@@ -48,8 +46,6 @@ from ledgerd.settlement.messages.encrypted_messages import MessageContents, Stat
 from ledgerd.settlement.messages.settlement_client import Correspondence, SettlementClient
 from ledgerd.settlement.messages.statement import (
     Statement,
-    StatementPeriod,
-    make_statement,
     new_period,
     statement_digest,
 )
@@ -153,12 +149,13 @@ def send_draft(
         unpriced=draft.unpriced.calls,
         unpriced_seconds=draft.unpriced.seconds,
     )
-    own, number, secret = settlement.member_id, account.terms_on(days[1]).agreement, secrets.token_bytes(32)
+    own, number = settlement.member_id, account.terms_on(days[1]).agreement
     period = new_period(
         settlement.signer.chain_id, own, partner, agreement=number, days=days, currency=details.currencies[0]
     )
-    statement = with_credits(sum_calls(account.tables, partner, period, secret, settlement.folder), draft.entries)
-    statement = replace(statement, salt=statement_salt(secret, details))
+    summed = sum_calls(account.tables, partner, period, settlement.folder)
+    secret = summed.secret
+    statement = replace(with_credits(summed.statement, draft.entries), salt=statement_salt(secret, details))
     if not is_consistent(statement, details):
         raise StatementMismatch(
             "the calls in the statement do not add up to its line totals", hint="Report this as a bug"
@@ -184,14 +181,6 @@ def _check_age(days: Days) -> None:
     if days[1] < now_ms() // DAY_MS - limit:
         hint = "Settle the whole month or a period that ends later, or propose a credit or debit note"
         raise ConfigError(f"this period ended more than {limit} days ago", where=format_period(days), hint=hint)
-
-
-def sum_calls(
-    tables: DatabaseReader, partner: str, period: StatementPeriod, secret: bytes, directory: Path
-) -> Statement:
-    """Return our statement with the Merkle trees of the calls of its period. directory: for a temporary file."""
-    calls = ChargedCalls(tables, partner, (period.first_day, period.last_day), period.made_by, Basis(period.made_by))
-    return make_statement(period, calls.batches(), calls.lines(), secret, directory)
 
 
 def list_unreported_prices(

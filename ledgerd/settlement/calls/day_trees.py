@@ -1,0 +1,127 @@
+"""Hashes the calls of each billing day once it has closed, so that a statement only has to combine the days.
+
+The salts of a statement derive from its secret, so the secret of a billing period is drawn when its first day is
+hashed. A stored day is used only while the fingerprint of its calls is unchanged: nothing has to invalidate it, and a
+change that leaves its calls as they were costs no hashing.
+
+Source: docs/spec/protocol.md, "Statements".
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from itertools import chain
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.rating.periods import Days, runs_of
+from ledgerd.settlement.accounts.books import Basis
+from ledgerd.settlement.accounts.entries import SIDES, Side
+from ledgerd.settlement.calls.account_calls import ChargedCalls, read_calendar
+from ledgerd.settlement.calls.call_database import CallDatabase, DatabaseReader
+from ledgerd.settlement.calls.call_sums import read_fingerprints
+from ledgerd.settlement.messages.encrypted_messages import StatementWithSecret
+from ledgerd.settlement.messages.statement import StatementLine, StatementPeriod, make_day_roots, make_statement
+from ledgerd.settlement.messages.sum_tree import SumNode
+
+SECRET_BYTES: Final = 32
+
+
+class DayTree(NamedTuple):
+    """What each carrier charges for a billing day, in the order of their names."""
+
+    roots: list[SumNode]
+    lines: list[list[StatementLine]]
+
+
+def sum_calls(tables: DatabaseReader, partner: str, period: StatementPeriod, directory: Path) -> StatementWithSecret:
+    """Return our statement with the Merkle trees of the calls of its period. Raises StoreError.
+
+    tables: a snapshot. directory: for a temporary file.
+    """
+    first, last, own = period.first_day, period.last_day, period.made_by
+    secret, trees = _read_current_trees(tables, partner, own, (first, last))
+    unhashed = [
+        ChargedCalls(tables, partner, days, own, Basis(own))
+        for days in runs_of(set(range(first, last + 1)) - trees.keys())
+    ]
+    lines = _add_lines([*(tree.lines for tree in trees.values()), *(calls.lines() for calls in unhashed)])
+    batches = chain.from_iterable(calls.batches(first) for calls in unhashed)
+    roots = {day: tree.roots for day, tree in trees.items()}
+    return StatementWithSecret(make_statement(period, batches, lines, secret, directory, day_roots=roots), secret)
+
+
+def _read_current_trees(
+    tables: DatabaseReader, partner: str, own: Side, days: Days
+) -> tuple[bytes, dict[int, DayTree]]:
+    """Return the secret for a statement, and the days that were hashed with it and have not changed since."""
+    query = "SELECT day, secret, fingerprint, tree FROM book.day_tree WHERE partner = ? AND day BETWEEN ? AND ?"
+    # The statement of a single day derives its salts differently.
+    rows = tables.fetch_rows(query, [partner, *days]) if days[0] < days[1] and tables.is_current_format else []
+    fingerprints = read_fingerprints(tables, partner, own, days) if rows else {}
+    current = [(day, secret, tree) for day, secret, fingerprint, tree in rows if fingerprints.get(day) == fingerprint]
+    if not current:
+        return secrets.token_bytes(SECRET_BYTES), {}
+    # A period that is not one of the billing cycle may have days with different secrets.
+    ((chosen, _),) = Counter(secret for _, secret, _ in current).most_common(1)
+    return chosen, {
+        day: msgspec.msgpack.decode(tree, type=DayTree) for day, secret, tree in current if secret == chosen
+    }
+
+
+def _add_lines(parts: Iterable[Sequence[Sequence[StatementLine]]]) -> list[list[StatementLine]]:
+    totals = [defaultdict[str, tuple[int, int, int]](lambda: (0, 0, 0)) for _ in SIDES]
+    for part in parts:
+        for sums, lines in zip(totals, part, strict=True):
+            for line in lines:
+                calls, seconds, amount = sums[line.destination]
+                sums[line.destination] = calls + line.calls, seconds + line.seconds, amount + line.amount
+    return [[StatementLine(destination, *each) for destination, each in sums.items()] for sums in totals]
+
+
+def find_days_to_hash(tables: CallDatabase, partner: str, own: Side) -> list[int]:
+    """Return the billing days with calls that have closed, and have changed since they were hashed, if ever."""
+    if not (closed := tables.closed_days(partner)):
+        return []
+    calendar = read_calendar(tables, partner)
+    hashed = dict(tables.fetch_rows("SELECT day, fingerprint FROM book.day_tree WHERE partner = ?", [partner]))
+    fingerprints = read_fingerprints(tables, partner, own, (min(closed) - 1, max(closed) + 1))
+
+    def has_closed(day: int) -> bool:
+        utc_days = range(calendar.start_ms(day) // DAY_MS, (calendar.start_ms(day + 1) - 1) // DAY_MS + 1)
+        # The days before the first call are never closed.
+        return utc_days[-1] in closed and all(each in closed or each < min(closed) for each in utc_days)
+
+    return sorted(
+        day for day, fingerprint in fingerprints.items() if fingerprint != hashed.get(day) and has_closed(day)
+    )
+
+
+def hash_day(tables: CallDatabase, partner: str, own: Side, day: int, period: Days, directory: Path) -> int:
+    """Store the tree of a billing day, and return how many calls it has. Only for the writer. Raises StoreError.
+
+    period: of the billing cycle, with this day. directory: for a temporary file.
+    """
+    query = "SELECT secret FROM book.day_tree WHERE partner = ? AND day BETWEEN ? AND ? ORDER BY day LIMIT 1"
+    ((secret,),) = tables.fetch_rows(query, [partner, *period]) or [(secrets.token_bytes(SECRET_BYTES),)]
+    calls = ChargedCalls(tables, partner, (day, day), own, Basis(own))
+    tree = DayTree(make_day_roots(day, calls.batches(), secret, directory), calls.lines())
+    row = [partner, day, secret, read_fingerprints(tables, partner, own, (day, day)).get(day)]
+    with tables.transaction():
+        tables.db.execute("DELETE FROM book.day_tree WHERE partner = ? AND day = ?", [partner, day])
+        tables.db.execute("INSERT INTO book.day_tree VALUES (?, ?, ?, ?, ?)", [*row, msgspec.msgpack.encode(tree)])
+    return sum(root.calls for root in tree.roots)
+
+
+def delete_trees(tables: CallDatabase, partner: str, days: Collection[int]) -> None:
+    """Delete the trees of some days, and with the last one of a period its secret. Raises StoreError."""
+    query = "SELECT day FROM book.day_tree WHERE partner = ?"
+    if stored := [day for (day,) in tables.fetch_rows(query, [partner]) if day in days]:
+        with tables.transaction():
+            query = "DELETE FROM book.day_tree WHERE partner = ? AND day IN (SELECT unnest(?))"
+            tables.db.execute(query, [partner, stored])
