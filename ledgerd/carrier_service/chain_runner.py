@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -44,6 +45,7 @@ from ledgerd.programs.settlement_service import SettlementControl, serve_settlem
 from ledgerd.runtime.keyfile import Token, make_private_directory, read_secret
 from ledgerd.runtime.logs import get_log
 from ledgerd.runtime.threads import run_in_thread
+from ledgerd.runtime.ticks import until_tick_s
 from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.vault.vault import Vault
@@ -249,21 +251,19 @@ class ChainRunner:
         node, driver = running.node, running.node.start()
         events = [asyncio.create_task(event.wait()) for event in (self.stop, agent.ended)]
         ends: set[asyncio.Future[Any]] = {driver, running.index_damage, *events}
+        links, seen = os.fspath(self.chain.links), None
         try:
-            while not (await asyncio.wait(ends, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED))[0]:
+            while not (await asyncio.wait(ends, timeout=until_tick_s(POLL_S), return_when=asyncio.FIRST_COMPLETED))[0]:
                 self.read_journal()
-                before = self.linking
-                linking = self._read_linking(node, agent.profile.record_key)
-                if linking != before or before is None or linking.everyone is not before.everyone:
-                    await agent.set_partner_references(linking)
-                    # Only now may the router send calls that need them.
-                    self.linking = linking
-                    self._host.routes_changed.set()
+                # Each block, at least the heartbeat, also has the files read again.
+                before, seen = seen, (node.engine.head.slot, _version_of(links), farewells.absence)
+                is_current = self.linking is not None and self.linking.everyone is self._host.trunks.references
+                if seen != before or not is_current or self.link_keys.held_partners:
+                    await self._update_linking(node, agent)
+                    remember_closing(self.chain, farewells)
                 if (starts := self.settlement.starts) and starts != self._starts:
                     self._starts = starts
                     self._host.routes_changed.set()
-                self._check_link_keys(node, linking, agent.profile.record_key)
-                remember_closing(self.chain, farewells)
         finally:
             for event in events:
                 event.cancel()
@@ -273,6 +273,15 @@ class ChainRunner:
             raise failure
         if self.chain.is_closed:
             await _finish_building(agent)
+
+    async def _update_linking(self, node: Node, agent: Agent) -> None:
+        before, linking = self.linking, self._read_linking(node, agent.profile.record_key)
+        if linking != before or before is None or linking.everyone is not before.everyone:
+            await agent.set_partner_references(linking)
+            # Only now may the router send calls that need them.
+            self.linking = linking
+            self._host.routes_changed.set()
+        self._check_link_keys(node, linking, agent.profile.record_key)
 
     def _check_link_keys(self, node: Node, linking: ChainReferences, secret: bytes) -> None:
         before, self.link_keys = self.link_keys, check_link_keys(self.chain, node, self.partners, linking.links, secret)
@@ -360,6 +369,15 @@ async def _finish_building(agent: Agent) -> None:
         async with asyncio.timeout(CLOSING_S):
             while agent.unrecorded_count:  # noqa: ASYNC110 - the builder's thread changes it
                 await asyncio.sleep(0.1)
+
+
+def _version_of(file: str) -> tuple[int, ...]:
+    """Return a value that changes when a file is written, replaced, removed or made unreadable."""
+    try:
+        status = os.stat(file)  # noqa: PTH116 - a Path costs more than the system call
+    except OSError:
+        return ()
+    return status.st_ino, status.st_size, status.st_ctime_ns
 
 
 def _partners_among(partners: Sequence[Partner], members: frozenset[str]) -> tuple[Partner, ...]:

@@ -35,6 +35,7 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.disk_usage import DiskMonitor
 from ledgerd.runtime.keyfile import Token, new_token, read_tokens
 from ledgerd.runtime.logs import get_log, run_in_background
+from ledgerd.runtime.ticks import until_tick_s
 from p2p.transport import Transport
 
 POLL_S: Final = 1.0
@@ -168,7 +169,7 @@ class CarrierService:
                 self._announce_closings()
                 self.update_routes()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(POLL_S):
+                async with asyncio.timeout(until_tick_s(POLL_S)):
                     await self.routes_changed.wait()
 
     async def close(self) -> None:

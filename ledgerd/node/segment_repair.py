@@ -18,6 +18,7 @@ from ledgerd.node.peer_fetcher import PeerFetcher
 from ledgerd.node.scrubber import describe_damage
 from ledgerd.runtime.logs import get_log
 from ledgerd.runtime.threads import RunBetweenWrites, RunInThread, run_in_thread
+from ledgerd.runtime.ticks import until_tick_s
 
 CHECK_S: Final = 1.0
 """Interval of checks for new damage."""
@@ -51,7 +52,7 @@ class SegmentRepair:
         log = get_log("store")
         reported: set[int] = set()
         while True:
-            wait_s = CHECK_S
+            wait_s = until_tick_s(CHECK_S)
             for number, damage in list(self._store.damaged_files.items()):
                 if number not in reported:
                     log.error("store damaged", error=describe_damage(damage))

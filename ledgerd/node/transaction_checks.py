@@ -7,7 +7,6 @@ Source: docs/develop/architecture.md, "Life of a record".
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import Sequence
 from functools import partial
@@ -28,6 +27,7 @@ from ledger.state.validation import (
     check_transaction,
 )
 from ledgerd.runtime.threads import run_in_thread
+from ledgerd.runtime.ticks import next_tick
 
 WORKERS_MAX: Final = 4
 """More workers are useless: the remaining work is done on one core, and takes longer."""
@@ -112,7 +112,7 @@ class TransactionChecks:
     async def prepare_key_tables(self) -> None:
         """Until cancelled, compute tables for frequent keys, with which their signatures are verified faster."""
         while True:
-            await asyncio.sleep(PREPARE_S)
+            await next_tick(PREPARE_S)
             public_key = self.signatures.key_for_next_table()
             if public_key is not None:
                 await run_in_thread(partial(self.signatures.make_table, public_key))

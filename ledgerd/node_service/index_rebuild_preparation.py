@@ -40,6 +40,7 @@ from ledger.transaction import Transaction
 from ledgerd.node_service.node import Node
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
+from ledgerd.runtime.ticks import next_tick
 
 CHECK_S: Final = 1.0
 """Interval of checks for damage."""
@@ -247,7 +248,7 @@ async def watch_index_damage(
         # Peers cannot restore its state, neither by blocks nor by a snapshot: the operator has to decide.
         return
     while True:
-        await asyncio.sleep(CHECK_S)
+        await next_tick(CHECK_S)
         # Segment files are repaired first, because the rebuild needs the transactions.
         damage = store.damage if not store.damaged_files else None
         if damage is None:

@@ -17,6 +17,7 @@ from ledger.state.governance_payloads import FAULTS
 from ledger.state.transition import block_time_ms
 from ledger.util.caches import drop_oldest
 from ledgerd.runtime.histogram import BLOCK_BYTES, BLOCK_RECORDS, FINALITY_S, INGEST_S, LAG_S, Histogram
+from ledgerd.runtime.ticks import until_tick_s
 
 VOTERS_MAX: Final = 4 * VOTING_SET_MAX
 """Maximum number of keys whose votes are counted. Beyond it, the key that was counted first is dropped."""
@@ -116,12 +117,15 @@ class NodeCounters:
 
 
 POLL_INTERVAL_S: Final = 1.0
+BETWEEN_TICKS_S: Final = 0.125
 
 
 async def measure_loop_lag(lag_s: Histogram) -> None:
     """Measure every second how late the asyncio event loop resumes a task, until cancelled."""
     clock = asyncio.get_running_loop().time
     while True:
-        due = clock() + POLL_INTERVAL_S
-        await asyncio.sleep(POLL_INTERVAL_S)
+        # Halfway between the ticks of the regular checks, which it would otherwise measure instead of the load.
+        delay_s = until_tick_s(POLL_INTERVAL_S) + BETWEEN_TICKS_S
+        due = clock() + delay_s
+        await asyncio.sleep(delay_s)
         lag_s.observe(clock() - due)

@@ -57,23 +57,18 @@ def run() -> list[Figure]:
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
         folder = Path(directory)
         hub, *partners = make_carriers(folder, PARTNERS)
-        deck = folder / "deck.csv"
-        deck.write_text("prefix,destination,rate,currency\n33,France,0.02,EUR\n")
         api = Client(hub.api_url, hub.read_admin_token(), timeout_s=WAIT_S)
-        with _serving_here(partners), _serving(hub) as pid:
-            _until_all_chains(api, lambda chain: chain["sync"] == "in-step")
-            with ThreadPoolExecutor(PARTNERS) as threads, _waiting_patiently():
-                list(threads.map(partial(agree, hub, deck), partners))
-            _until_all_chains(api, lambda chain: chain["agreements"])
+        with serving_here(partners), serving(hub) as pid:
+            agree_with_all(hub, partners, api)
             before_s = tree_cpu_s(pid)
-            _deliver_calls(hub, api)
+            deliver_calls(hub, api, range(CALLS))
             call_us = 1e6 * (tree_cpu_s(pid) - before_s) / CALLS
             time.sleep(REST_S)
             before_s, began_s = tree_cpu_s(pid), time.monotonic()
             time.sleep(MEASURE_S)
             percent = 100 * (tree_cpu_s(pid) - before_s) / (time.monotonic() - began_s)
             megabytes = rss_bytes(pid) / 1e6
-            _until_all_chains(api, lambda chain: chain["peers"] == 1 and not chain["settlement_error"])
+            until_all_chains(api, lambda chain: chain["peers"] == 1 and not chain["settlement_error"])
     label = f"ledgerd serve with {PARTNERS} partners"
     return [
         Figure("partners_idle_cpu_percent", f"{label}, idle", percent, "%", target=5, at_most=True),
@@ -105,7 +100,7 @@ def make_carriers(folder: Path, partners: int) -> list[Carrier]:
 
 
 @contextmanager
-def _serving(carrier: Carrier) -> Iterator[int]:
+def serving(carrier: Carrier) -> Iterator[int]:
     """Run a carrier's service as a process of its own, and yield its id."""
     command = [
         sys.executable,
@@ -127,7 +122,7 @@ def _serving(carrier: Carrier) -> Iterator[int]:
 
 
 @contextmanager
-def _serving_here(carriers: Sequence[Carrier]) -> Iterator[None]:
+def serving_here(carriers: Sequence[Carrier]) -> Iterator[None]:
     """Run the services of several carriers in a thread."""
     raise_file_limit()
     done = threading.Event()
@@ -155,7 +150,7 @@ def _serving_here(carriers: Sequence[Carrier]) -> Iterator[None]:
             serving.result()
 
 
-def _until_all_chains(api: Client, condition: Callable[[dict[str, Any]], object]) -> None:
+def until_all_chains(api: Client, condition: Callable[[dict[str, Any]], object]) -> None:
     _until(api, lambda status: sum(bool(condition(chain)) for chain in status["chains"]) == PARTNERS)
 
 
@@ -177,11 +172,21 @@ def _waiting_patiently() -> Iterator[None]:
         yield
 
 
-def agree(hub: Carrier, deck: Path, partner: Carrier) -> None:
+def agree_with_all(hub: Carrier, partners: Sequence[Carrier], api: Client, days_back: int = 1) -> None:
+    """Wait until the partners are connected, and make an agreement with each."""
+    deck = hub.path.parent / "deck.csv"
+    deck.write_text("prefix,destination,rate,currency\n33,France,0.02,EUR\n")
+    until_all_chains(api, lambda chain: chain["sync"] == "in-step")
+    with ThreadPoolExecutor(PARTNERS) as threads, _waiting_patiently():
+        list(threads.map(partial(agree, hub, deck, days_back=days_back), partners))
+    until_all_chains(api, lambda chain: chain["agreements"])
+
+
+def agree(hub: Carrier, deck: Path, partner: Carrier, days_back: int = 1) -> None:
     """Make an agreement between two running carriers, with the same rate deck for both."""
     ours, theirs = _governing(hub.chain(partner.name)), _governing(partner.chain())
     theirs.publish_mailbox_key()
-    terms = ProposedTerms(first_day=format_day(now_ms() // DAY_MS - 1))
+    terms = ProposedTerms(first_day=format_day(now_ms() // DAY_MS - days_back))
     wait_for_last_votes(ours.signer.clients[0], timeout_s=WAIT_S)
     offer = send_offer(ours, draft_offer(hub.name, partner.name, terms, prices=deck, their_prices=deck))
     wait_for_last_votes(theirs.signer.clients[0], timeout_s=WAIT_S)
@@ -195,8 +200,8 @@ def _governing(chain: Chain) -> SettlementClient:
     return client.with_signer(TransactionSubmitter(client.signer.clients, key, member_id=carrier.name))
 
 
-def _deliver_calls(hub: Carrier, api: Client) -> None:
-    """Post calls from customers to the partners in turn, and wait until all are final."""
+def deliver_calls(hub: Carrier, api: Client, numbers: range) -> None:
+    """Post calls from customers to the partners in turn, and wait until all are final. numbers: counted from 0."""
     end_s = now_ms() // 1000
     cdrs = [
         {
@@ -210,12 +215,12 @@ def _deliver_calls(hub: Carrier, api: Client) -> None:
             "src_ip": f"10.0.0.{number % 50}",
             "dst_ip": f"192.0.2.{number % PARTNERS}",
         }
-        for number in range(CALLS)
+        for number in numbers
     ]
     with closing(AgentConnection(hub.agent_url, "kamailio", hub.read_admin_token())) as post:
-        for first in range(0, CALLS, POST_CALLS):
+        for first in range(0, len(cdrs), POST_CALLS):
             answer = post(json.dumps(cdrs[first : first + POST_CALLS]).encode(), "application/json")
             if answer.status != HTTPStatus.ACCEPTED:
                 raise RuntimeError(f"the intake responded with {answer}")
-    _until(api, lambda status: status["calls"]["delivered"] == CALLS)
-    _until_all_chains(api, lambda chain: not chain["backlog"] and not chain["dead_letters"])
+    _until(api, lambda status: status["calls"]["delivered"] == numbers.stop)
+    until_all_chains(api, lambda chain: not chain["backlog"] and not chain["dead_letters"])

@@ -70,10 +70,10 @@ def set_up(app: web.Application) -> None:
 
 
 async def _run_statistics(app: web.Application) -> AsyncIterator[None]:
-    chain_statistics = app[CHAIN_STATISTICS]
+    chain_statistics, node = app[CHAIN_STATISTICS], app[CONTEXT].node
     tasks = [
-        run_in_background(update_statistics(chain_statistics)),
-        run_in_background(keep_slot_history_updated(app[SLOT_HISTORY], app[CONTEXT].node)),
+        run_in_background(update_statistics(chain_statistics, lambda: node.engine.final.height)),
+        run_in_background(keep_slot_history_updated(app[SLOT_HISTORY], node)),
     ]
     yield
     for task in tasks:

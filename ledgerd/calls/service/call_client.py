@@ -23,6 +23,7 @@ from ledgerd.calls.service.user_subscriptions import UserSubscriptions
 from ledgerd.http.errors import ServiceDown
 from ledgerd.node.driver import Driver
 from ledgerd.node.node_keys import NodeKeys
+from ledgerd.runtime.ticks import next_tick
 from p2p.call_messages import CallFrame
 from p2p.messages import encode_message
 from p2p.peer_scores import PeerId
@@ -72,7 +73,7 @@ class CallClient:
     async def run(self) -> None:
         """Send the call service the changes on the chain, several times a second, until cancelled."""
         while True:
-            await asyncio.sleep(UPDATE_S)
+            await next_tick(UPDATE_S)
             self.send_changes()
 
     def send_changes(self) -> None:

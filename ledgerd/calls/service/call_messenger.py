@@ -37,6 +37,7 @@ from ledgerd.calls.node_liveness import NodeLiveness
 from ledgerd.calls.question_batches import NO_OBJECTION, STALE_MS, OnAnswer, QuestionBatches
 from ledgerd.calls.service.node_view import NodeView
 from ledgerd.runtime.clock import now_ms, steady_ms
+from ledgerd.runtime.ticks import until_tick_s
 from p2p import limits
 from p2p.call_key_certificates import CallKeyCertificateStore, certificate_messages
 from p2p.call_messages import CallFrame, CallKeyCertificate, Cards, Notice, NoticeDigests, Notices, Reaches, Sealed
@@ -274,7 +275,7 @@ class CallMessenger:
         """
         while True:
             self.tick()
-            await self._send_questions_for(TICK_S)
+            await self._send_questions_for(until_tick_s(TICK_S))
 
     async def _send_questions_for(self, seconds: float) -> None:
         """Send collected questions when they are due, until ``seconds`` have passed."""

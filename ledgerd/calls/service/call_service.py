@@ -30,6 +30,7 @@ from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.config.reloading import watch_file
 from ledgerd.runtime.keyfile import ReloadableFile
 from ledgerd.runtime.logs import get_log, run_in_background
+from ledgerd.runtime.ticks import next_tick
 from p2p.messages import decode_message
 from p2p.peer_scores import PeerId
 
@@ -164,7 +165,7 @@ class CallService:
     async def _keep_sending_figures(self) -> None:
         while True:
             self._node.notify(NodeActions.set_figures, self.figures())
-            await asyncio.sleep(REPORT_S)
+            await next_tick(REPORT_S)
 
     def figures(self) -> CallFigures:
         """Return the counters and current numbers, for metrics and status."""

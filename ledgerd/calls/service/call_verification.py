@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable, Iterator, Sequence
+from math import ceil
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -54,6 +55,7 @@ from ledgerd.calls.ttl_cache import TTLCache
 from ledgerd.calls.verdicts import Assessment, assess
 from ledgerd.cdr.sensitive_calls import NO_LIST
 from ledgerd.runtime.clock import now_ms, steady_ms
+from ledgerd.runtime.ticks import until_tick_s
 
 if TYPE_CHECKING:
     from ledgerd.calls.service.stir_service import StirService
@@ -428,7 +430,8 @@ class CallVerification:
     async def run(self) -> None:
         """Call ``do_periodic_work`` regularly, and detect pauses of this process, until cancelled."""
         while True:
-            due_ms = steady_ms() + int(1000 * CHECK_S)
+            # After a pause, the messages that have arrived meanwhile get at least a whole interval.
+            due_ms = steady_ms() + ceil(1000 * (until_tick_s(CHECK_S) + CHECK_S * self._was_paused))
             while self.proxies.is_api_used() and steady_ms() < due_ms:
                 back_ms = steady_ms() + int(1000 * PAUSE_S)
                 await asyncio.sleep(PAUSE_S)

@@ -21,6 +21,7 @@ from ledger.storage.durable_files import replace_file
 from ledgerd.calls.registrations import NONCE_BYTES, KeptRegistration, Registrations
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
+from ledgerd.runtime.ticks import next_tick
 
 FILE: Final = "registrations"
 """Name of the file in the node's data directory."""
@@ -60,7 +61,7 @@ class RegistrationFile:
         saved = registrations.changes
         try:
             while True:
-                await asyncio.sleep(SAVE_S)
+                await next_tick(SAVE_S)
                 if registrations.changes != saved:
                     began_s, changes = perf_counter(), registrations.changes
                     await self._save(registrations)

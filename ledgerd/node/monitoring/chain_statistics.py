@@ -25,6 +25,7 @@ from ledger.transaction import Kind
 from ledgerd.node.monitoring.block_statistics import BlockStatistics, RecordFigures, block_figures_of
 from ledgerd.node.monitoring.lean_records import decode_transaction
 from ledgerd.runtime.logs import get_log
+from ledgerd.runtime.ticks import next_tick
 
 T = TypeVar("T")
 
@@ -180,16 +181,20 @@ def _read_transaction(raw: bytes, item: BodyItem, read: RecordFigures) -> None:
         raise StoreDamaged(f"cannot read the transaction: {error}", where=f"transaction {item.tx_id.hex()}") from None
 
 
-async def update_statistics(statistics: ChainStatistics) -> None:
-    """Update the statistics until cancelled; errors of the store are logged."""
+async def update_statistics(statistics: ChainStatistics, final_height: Callable[[], int]) -> None:
+    """Update the statistics after new final blocks, until cancelled; errors of the store are logged."""
     log = get_log("statistics")
     while True:
-        began = time.perf_counter()
+        began, height = time.perf_counter(), final_height()
         try:
             is_more = await asyncio.to_thread(statistics.count_next_blocks)
         except LedgerError as error:
             log.warning("statistics: update failed", error=error.sentence())
             await asyncio.sleep(FAULT_PAUSE_S)
             continue
-        took_s = time.perf_counter() - began
-        await asyncio.sleep(PAUSE_RATIO * took_s if is_more else POLL_S)
+        if is_more:
+            await asyncio.sleep(PAUSE_RATIO * (time.perf_counter() - began))
+            continue
+        await next_tick(POLL_S)
+        while final_height() == height:
+            await next_tick(POLL_S)

@@ -113,7 +113,7 @@ async def test_statistics_resume_when_the_store_does(monkeypatch):
             await asyncio.Future()
 
     monkeypatch.setattr(module.asyncio, "sleep", pause)
-    task = asyncio.create_task(update_statistics(ChainStatistics(FailingStore(), make_genesis(), 0)))
+    task = asyncio.create_task(update_statistics(ChainStatistics(FailingStore(), make_genesis(), 0), lambda: 1))
     await rested.wait()
     task.cancel()
     assert pauses == [module.FAULT_PAUSE_S, module.FAULT_PAUSE_S, module.POLL_S]
