@@ -1,7 +1,8 @@
 """Settlement at volume: following 20 partners behind a month of history, and the statement of such a month.
 
 The history is written straight into the database, in the order in which it would have arrived, 1 % of it up to 30 days
-late. The new records are read from blocks. Called numbers come from a table, as an agent on another machine would
+late. Its days are closed as the service would have done, except the last, and one more is reopened by late calls.
+The new records are read from blocks. Called numbers come from a table, as an agent on another machine would
 return them. Each figure is measured in a process of its own, so that its memory is known.
 """
 # ruff: noqa: S608 - the SQL is made of constants
@@ -11,7 +12,6 @@ from __future__ import annotations
 import gc
 import random
 import resource
-import secrets
 import tempfile
 import time
 from collections import Counter, defaultdict
@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
 from benchmarks.report import Figure
-from benchmarks.scale import scaled
+from benchmarks.scale import scaled, sized
 from benchmarks.settle_follow import PRICES, make_block, make_linked_transaction
 from ledger.cdr import CallRecord, Leg, ReleasedBy, Service
 from ledger.codec import ZERO32
@@ -37,13 +37,13 @@ from ledgerd.commands import GC_OBJECTS
 from ledgerd.settlement.accounts.books import Basis, Books
 from ledgerd.settlement.accounts.posting import draft_statement
 from ledgerd.settlement.calls.call_database import FILE_NAME, KEYS_SUFFIX, CallDatabase
-from ledgerd.settlement.calls.call_sums import Breakdown, make_call_groups, read_call_sums
+from ledgerd.settlement.calls.call_sums import Breakdown, close_day, make_call_groups, read_call_sums
+from ledgerd.settlement.calls.day_trees import find_days_to_hash, hash_day, sum_calls
 from ledgerd.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
 from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch, key_of_day, short_token
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.messages.statement import new_period
 from ledgerd.settlement.service.database_socket import open_database, serve_socket
-from ledgerd.settlement.statements.statements import sum_calls
 from ledgerd.setup.cluster import make_cluster
 
 T = TypeVar("T")
@@ -53,9 +53,9 @@ PARTNERS: Final = [f"partner-{number:02}" for number in range(20)]
 FIRST_DAY: Final = 20_819
 DAYS: Final = 30
 NOW_MS: Final = (FIRST_DAY + DAYS) * DAY_MS
-MONTH_CALLS: Final = scaled(30_000_000, 3_000)
+MONTH_CALLS: Final = sized(30_000_000, 3_000)
 """Answered calls with the first partner."""
-SEEN_RECORDS: Final = scaled(4_000_000, 2_000)
+SEEN_RECORDS: Final = sized(4_000_000, 2_000)
 """Earlier records among which duplicates are looked for."""
 BLOCKS: Final = scaled(12, 2)
 BLOCK_CALLS: Final = scaled(10_000, 200)
@@ -66,6 +66,9 @@ MISSING_SHARE: Final = 0.01
 """Calls that only we record."""
 DELAYED_SHARE: Final = 0.25
 """Calls whose second record is in the next block."""
+REOPENED_DAY: Final = FIRST_DAY + DAYS // 2
+LATE_CALLS: Final = 10
+"""They arrive for that day just before the statement is made."""
 WAIT_MS: Final = 300_000
 RSS_MB_MAX: Final = 1_024
 
@@ -178,6 +181,23 @@ def _write_history(directory: Path, genesis: Genesis) -> None:
         tables.duplicates.close()
 
 
+def _close_days(directory: Path, genesis: Genesis) -> float:
+    """Sum and hash all days but the last, and add late calls to one of them; return the CPU time for a day."""
+    days, began_s = (FIRST_DAY, FIRST_DAY + DAYS - 1), time.process_time()
+    with _open(directory, genesis) as tables:
+        for day in range(*days):
+            close_day(tables, Breakdown(PARTNERS[0], 0, (), (), days[1] + 1), day)
+        for day in find_days_to_hash(tables, PARTNERS[0], 0):
+            hash_day(tables, PARTNERS[0], 0, day, days, directory)
+        day_s = (time.process_time() - began_s) / (DAYS - 1)
+        with tables.transaction():
+            tables.db.execute(f"""INSERT INTO book.settled
+                SELECT * REPLACE ('d' || record_ours[2:] AS record_ours, 'd' || record_theirs[2:] AS record_theirs)
+                FROM book.settled WHERE start_ms // {DAY_MS} = {REOPENED_DAY} LIMIT {LATE_CALLS}""")
+            tables.reopen_days({(PARTNERS[0], REOPENED_DAY)})
+    return day_s
+
+
 def _serve_statement(directory: Path, genesis: Genesis) -> Cost:
     """Be the service while a command makes the statement; return what both need together."""
     with _open(directory, genesis) as tables, serve_socket(directory, tables):
@@ -194,9 +214,10 @@ def _make_statement(directory: Path, genesis: Genesis) -> Cost:
         books = Books(0, make_call_groups(read_call_sums(tables, breakdown), breakdown))
         entries = draft_statement(books, days, Basis(0)).entries
         period = new_period(chain_id_of(genesis), OURS, PARTNERS[0], agreement=1, days=days, currency="EUR")
-        statement = sum_calls(tables, PARTNERS[0], period, secrets.token_bytes(32), directory)
+        statement = sum_calls(tables, PARTNERS[0], period, directory).statement
     totals = [(charge.total.calls, charge.total.amount) for charge in statement.charges]
-    if totals != [(entry.calls, entry.amount) for entry in entries] or totals[0][0] + totals[1][0] != MONTH_CALLS:
+    calls = sum(count for count, _ in totals)
+    if totals != [(entry.calls, entry.amount) for entry in entries] or calls != MONTH_CALLS + LATE_CALLS:
         raise RuntimeError(f"the statement has {totals}, and its lines are {entries}")
     return Cost(time.perf_counter() - began_s, time.process_time() - began_cpu_s, _peak_mb())
 
@@ -245,13 +266,14 @@ def run() -> list[Figure]:
         directory, empty = Path(name), Path(name) / "cluster"
         genesis = make_cluster(empty, [OURS], genesis_time_ms=1, name="bench").genesis
         _in_new_process(_write_history, directory, genesis)
+        day_s = _in_new_process(_close_days, directory, genesis)
         statement_s, statement_cpu_s, statement_mb = _in_new_process(_serve_statement, directory, genesis)
         aged, young = (_in_new_process(_follow, each, genesis) for each in (directory, empty))
         calls = BLOCKS * BLOCK_CALLS + SMALL_BLOCKS * SMALL_BLOCK_CALLS
         call_bytes = sum((empty / (FILE_NAME + suffix)).stat().st_size for suffix in ("", KEYS_SUFFIX)) / calls
     following = f"{young.records_per_s:,.0f} without history; {aged.rss_mb:.0f} MB, {call_bytes:.0f} bytes a call"
     small = f"{young.small_step_ms:.0f} ms without history"
-    month = f"{MONTH_CALLS:,} calls, {statement_cpu_s:.0f} s of CPU time"
+    month = f"{MONTH_CALLS:,} calls, {statement_cpu_s:.0f} s of CPU time; {day_s:.1f} s to close a day"
     return [
         Figure(
             "settle_20_partners_records_per_s",
@@ -262,7 +284,7 @@ def run() -> list[Figure]:
             note=following,
         ),
         Figure("settle_small_step_ms", "a step of 240 records", aged.small_step_ms, "ms", note=small),
-        Figure("statement_month_s", "a month's statement", statement_s, "s", 60, at_most=True, note=month),
+        Figure("statement_month_s", "a month's statement", statement_s, "s", 20, at_most=True, note=month),
         Figure(
             "statement_month_rss_mb", "peak memory of service and command", statement_mb, "MB", RSS_MB_MAX, at_most=True
         ),
