@@ -60,7 +60,7 @@ KEYS = {
     "explorer_first_paint_ms",
     "explorer_idle_cpu_percent",
     "idle_cpu_percent",
-    *("partners_idle_cpu_percent", "partners_rss_mb", "partners_call_us"),
+    *("partners_idle_cpu_percent", "partners_rss_mb", "partners_call_us", "start_page_ms", "start_page_current_ms"),
     *("outage_rss_mb", "outage_start_s"),
     "rss_growth_mb",
     "catch_up_records_per_s",

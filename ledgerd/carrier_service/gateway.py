@@ -34,7 +34,8 @@ from ledgerd.carrier_service.erasure_requests import ERASURE_ROUTES, add_erasure
 from ledgerd.carrier_service.extensions import api_routes
 from ledgerd.carrier_service.invitation_routes import INVITATION_ROUTES
 from ledgerd.carrier_service.invoices.routes import INVOICE_ROUTES, add_invoice_checks
-from ledgerd.carrier_service.money_routes import MONEY_ROUTES, add_money
+from ledgerd.carrier_service.money_routes import MONEY, MONEY_ROUTES, add_money
+from ledgerd.carrier_service.overview import OVERVIEW, OVERVIEW_ROUTE, OverviewKeeper
 from ledgerd.carrier_service.partner_routes import PARTNER_ROUTES, post_handover
 from ledgerd.carrier_service.passing_on import pass_on
 from ledgerd.carrier_service.reconcile import Scope, reconcile
@@ -82,6 +83,7 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
     add_erasure_requests(app)
     add_invoice_checks(app)
     add_money(app)
+    app[OVERVIEW] = OverviewKeeper(service, app[MONEY])
     add_routes(app, ROUTES)
     app.router.add_routes(
         [
@@ -291,6 +293,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         roles=["settle"],
         errors=[404, 503],
     ),
+    OVERVIEW_ROUTE,
     *MONEY_ROUTES,
     *INVITATION_ROUTES,
     *INVOICE_ROUTES,

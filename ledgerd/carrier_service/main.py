@@ -23,6 +23,7 @@ from ledgerd.carrier_service.extensions import peer_routes
 from ledgerd.carrier_service.gateway import make_gateway
 from ledgerd.carrier_service.money_routes import MONEY
 from ledgerd.carrier_service.notifications import sending_notifications
+from ledgerd.carrier_service.overview import OVERVIEW
 from ledgerd.carrier_service.peer_port import PeerPort
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.config.options import load_config, parse_address
@@ -99,4 +100,5 @@ async def running_service(carrier: Carrier) -> AsyncIterator[CarrierService]:
         service.api = await serve_app(ports, gateway, api, f"{file}: api")
         service.listen = await serve_app(ports, peers, listen, f"{file}: listen", tls, FOR_PEERS)
         await stack.enter_async_context(sending_notifications(service, gateway[MONEY]))
+        await stack.enter_async_context(gateway[OVERVIEW].refreshing())
         yield service

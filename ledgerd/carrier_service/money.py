@@ -6,7 +6,8 @@ Source: docs/settle/payments.md.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Hashable
+from collections.abc import Collection, Hashable
+from collections.abc import Set as AbstractSet
 from decimal import Decimal
 from typing import Final, NamedTuple
 
@@ -54,7 +55,14 @@ class MoneyKeeper:
 
     async def overview(self, wait_s: float | None = PAGE_WAIT_S) -> MoneyOverview:
         """Return who owes whom. wait_s: None waits for all changes. Raises StoreError."""
-        problems = await self.refresh(wait_s)
+        return self._make_overview(await self.refresh(wait_s))
+
+    def previous_overview(self) -> MoneyOverview:
+        """Return who owed whom when each chain was last read, with the present payments. Raises StoreError."""
+        running, problems = self._find_running()
+        return self._make_overview(problems + self._keep_only(running), unread=running.keys() - self._readings.keys())
+
+    def _make_overview(self, problems: list[MoneyProblem], unread: AbstractSet[str] = frozenset()) -> MoneyOverview:
         books, today = self.books.read(), now_ms() // DAY_MS
         accounts = {name: self._with_disputes(name, each.accounts, problems) for name, each in self._readings.items()}
         debts = list_debts(books, today)
@@ -67,8 +75,8 @@ class MoneyKeeper:
             days=sum_days(accounts, today),
             tasks=find_tasks(debts, accounts, today),
             problems=problems,
-            updating=sorted(unsynced | self._tasks.keys()),
-            loading=sorted(self._tasks.keys() - accounts.keys()),
+            updating=sorted(unsynced | unread | self._tasks.keys()),
+            loading=sorted({*unread, *self._tasks} - accounts.keys()),
         )
 
     def _with_disputes(
@@ -97,32 +105,37 @@ class MoneyKeeper:
         if wait_s is None and self._tasks:
             # These may have begun before the latest change.
             await asyncio.wait(self._tasks.values())
-        service = self._service
+        running, problems = self._find_running()
+        for name, (follower, height) in running.items():
+            # Periods end and records become overdue without a new block.
+            version = id(follower), height, follower.change_count, now_ms() // MINUTE_MS
+            is_changed = name not in self._readings or self._readings[name].version != version
+            if is_changed and only in {"", name} and name not in self._tasks:
+                self._tasks[name] = asyncio.create_task(self._read(name, follower, height, version))
+        if self._tasks:
+            for task in (await asyncio.wait(self._tasks.values(), timeout=wait_s))[0]:
+                task.result()
+        return problems + self._keep_only(running)
+
+    def _find_running(self) -> tuple[dict[str, tuple[SettlementFollower, int]], list[MoneyProblem]]:
+        """Return the settlement and the final height of each chain that can be read, and why others cannot."""
+        service, running = self._service, {}
         problems = [problem for name in service.closed if (problem := self._book_closed_chain(name))]
-        running = set[str]()
         for name, runner in service.chains.items():
             follower = runner.settlement.follower
             if name in service.closed:
                 continue
             if runner.running is None or follower is None or not follower.caught_up.is_set():
                 problems.append(MoneyProblem(name, "the chain is stopped or still starting"))
-                continue
-            running.add(name)
-            if only not in {"", name}:
-                continue
-            height = runner.running.node.engine.final.height
-            # Periods end and records become overdue without a new block.
-            version = id(follower), height, follower.change_count, now_ms() // MINUTE_MS
-            if name not in self._tasks and (name not in self._readings or self._readings[name].version != version):
-                self._tasks[name] = asyncio.create_task(self._read(name, follower, height, version))
-        if self._tasks:
-            for task in (await asyncio.wait(self._tasks.values(), timeout=wait_s))[0]:
-                task.result()
+            else:
+                running[name] = follower, runner.running.node.engine.final.height
+        return running, problems
+
+    def _keep_only(self, running: Collection[str]) -> list[MoneyProblem]:
+        """Forget the amounts of chains that have stopped; return the accounts of the others that cannot be read."""
         self._readings = {name: reading for name, reading in self._readings.items() if name in running}
         accounts = [(name, account) for name, reading in self._readings.items() for account in reading.accounts]
-        return problems + [
-            MoneyProblem(name, f"{each.partner}: {each.problem}") for name, each in accounts if each.problem
-        ]
+        return [MoneyProblem(name, f"{each.partner}: {each.problem}") for name, each in accounts if each.problem]
 
     async def close(self, _app: object) -> None:
         """Stop reading."""

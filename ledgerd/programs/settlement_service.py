@@ -119,6 +119,7 @@ class SettlementFollower:
 
     Attributes:
         tables: the results; thread-safe.
+        accounts: reads the accounts; thread-safe.
         starts: when each agreement whose keys were read begins.
     """
 
@@ -147,7 +148,7 @@ class SettlementFollower:
         """Whether the terms of some agreements are missing."""
         self._closer = DayCloser(self._settlement, self.tables)
         self._counter = OwnCallCounter(self._settlement, self.tables)
-        self._money = AccountMoneyReader(self._settlement, self.tables)
+        self.accounts = AccountMoneyReader(self._settlement, self.tables)
         self._terms_reads = self._events_read = 0
         self._read_height: int | None = None
         """The node's final block when the last step ended; None if that step left something to do."""
@@ -209,7 +210,7 @@ class SettlementFollower:
         # If the database is closed or damaged, each account reports that.
         with suppress(duckdb.Error):
             self.wait_until_synced(height, timeout_s)
-        return [self._money.read(partner, height) for partner in sorted(self.billing_zones())]
+        return [self.accounts.read(partner, height) for partner in sorted(self.billing_zones())]
 
     def is_bound_to(self, partner: str) -> bool:
         """Return whether we have had an agreement with a partner, or it can accept our offer. Raises LedgerError."""
@@ -419,6 +420,7 @@ class SettlementControl:
         self.woken, self.stopped = threading.Event(), threading.Event()
         self.metrics: SettlementMetrics | None = None
         self.follower: SettlementFollower | None = None
+        self.pages: PageService | None = None
 
     @property
     def starts(self) -> AgreementStarts:
@@ -462,12 +464,18 @@ def _serve_database(settings: SettleSettings, control: SettlementControl) -> Non
     following, metrics_server = SettlementFollower(settings), None
     try:
         pages = PageService(
-            following.tables, settings.settlement, settings.folder, AgentQueries(settings.agents), settings.govern_key
+            following.tables,
+            settings.settlement,
+            settings.folder,
+            AgentQueries(settings.agents),
+            settings.govern_key,
+            accounts=following.accounts,
         )
         posts = AlertSender(settings.folder, settings.webhook, settings.delivery)
         following.progress.alerts = posts.counts
         start_tasks(_periodic_tasks(settings, following, posts), stopped)
         control.metrics, control.follower = SettlementMetrics(following.tables, following.progress), following
+        control.pages = pages
         if settings.metrics is not None:
             metrics_server = serve_metrics(control.metrics, settings.metrics)
         with serve_socket(settings.folder, following.tables, pages):
@@ -488,7 +496,7 @@ def _serve_database(settings: SettleSettings, control: SettlementControl) -> Non
         if metrics_server is not None:
             metrics_server.shutdown()
             metrics_server.server_close()
-        control.metrics = control.follower = None
+        control.metrics = control.follower = control.pages = None
         following.tables.close()
     log.info("stopped")
 

@@ -9,14 +9,11 @@ import { COLUMNS, dayCharts, missingBanners, moneyTask, partnerCells, totalTiles
 import { isDoubt, listing, offerPath, section, tag } from "./parts.js";
 import { reconciliationTasks } from "./reconciliation.js";
 import { errorText } from "./settlement_api.js";
-import { byStake, findOtherTasks, itemList, loadAccounts } from "./todo.js";
+import { byStake, findOtherTasks, itemList } from "./todo.js";
 
-const UPDATING_MS = 1_000;
-const UPDATING_ATTEMPTS = 5;
+const UPDATING_MS = 2_000;
 const REFRESH_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 30_000;
-/** Browsers open six connections to a server. Chains are read in turns, so that no request times out in that queue. */
-const CHAINS_AT_ONCE = 2;
 const WAITING_REASONS = {
   "no chain": "there is no chain with this partner", "not running": "the chain is not running", "no agreement": "no agreement covers them",
   "catching up": "the chain is catching up", "no link keys": "the agreement's keys are missing",
@@ -33,49 +30,40 @@ const chainUrl = (chain, path = "#/settlement") => `chains/${chain.name}/${path}
 export function mountPartners(page, firstStatus, signal) {
   let status = firstStatus;
   let problem = "";
-  /** By chain: the result of `loadAccounts`, or {error}. */
-  const books = new Map();
-  /** @type {any} the response to v1/reconciliation, or {error}; null at first */
+  /** By chain: its accounts, disputes and agreements, or {error}. */
+  let books = new Map();
+  /** @type {any} the reconciliation, or {error}; null at first */
   let reconciled = null;
-  /** @type {any} the response to v1/money, or {error}; null at first */
+  /** @type {any} the amounts, or {error}; null at first */
   let money = null;
+  let isCurrent = false;
   const content = h("div");
-  const draw = () => update(content, problem ? h("p", { class: "banner warn", role: "alert" }, `${problem} This page may be out of date.`) : null, overview(status, books, reconciled, money));
+  const draw = () => update(content, problem ? h("p", { class: "banner warn", role: "alert" }, `${problem} This page may be out of date.`) : null, overview(status, { books, reconciled, money, isCurrent }));
   // A response that is cut off, by leaving the page or by the timeout, is null.
   const request = async (path) => await fetchJson(path, { signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]) })
     ?? Promise.reject(new Error("The node is not responding."));
 
-  async function readChains(queue) {
-    for (let chain = queue.shift(); chain && !signal.aborted; chain = queue.shift()) {
-      const { name } = chain;
-      const book = await loadAccounts((path) => request(`chains/${name}/v1/settlement${path}`)).catch((error) => (
-        { error: isAboutToken(error) ? "Your token needs the settle-read or settle role." : errorText(error) }));
-      books.set(name, book);
-      draw();
+  async function readOverview(path) {
+    try {
+      const found = await request(path);
+      const errors = Object.entries(found.chain_errors).map(([name, error]) => /** @type {[string, any]} */ ([name, { error }]));
+      books = new Map([...Object.entries(found.chains), ...errors]);
+      money = found.money ?? { error: found.money_error };
+      reconciled = found.reconciliation_error ? { error: found.reconciliation_error } : found.reconciliation;
+      isCurrent = found.is_current;
+    } catch (error) {
+      money = { error: isAboutToken(error) ? "Your token needs the settle-read or settle role." : errorText(error) };
+      books = new Map(status.chains.map(({ name }) => [name, money]));
+      // The reconciliation needs no role.
+      reconciled = isAboutToken(error) ? await request("v1/reconciliation").catch((other) => ({ error: errorText(other) })) : money;
+      isCurrent = true;
     }
-  }
-
-  async function reconcile() {
-    reconciled = await request("v1/reconciliation").catch((error) => ({ error: errorText(error) }));
-    draw();
-  }
-
-  async function readMoney() {
-    money = await request("v1/money").catch((error) => ({ error: isAboutToken(error) ? "Your token needs the settle-read or settle role." : errorText(error) }));
     draw();
   }
 
   async function refresh() {
-    // The amounts come first, because the other requests keep the service busy.
-    await readMoney();
-    for (let attempt = 0; attempt < UPDATING_ATTEMPTS && money.loading?.length && !signal.aborted; attempt += 1) {
-      await new Promise((resolve) => setTimeout(resolve, UPDATING_MS));
-      await readMoney();
-    }
-    const queue = status.chains.filter((chain) => chain.state === "running" && chain.partners.length);
-    await Promise.all([reconcile(), ...Array.from({ length: CHAINS_AT_ONCE }, () => readChains(queue))]);
-    if (money.updating?.length) await readMoney();
-    do await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
+    await readOverview("v1/overview");
+    do await new Promise((resolve) => setTimeout(resolve, isCurrent ? REFRESH_MS : UPDATING_MS));
     while (document.hidden && !signal.aborted);
     if (signal.aborted) return;
     [status, problem] = await request("v1/chains").then((fresh) => [fresh, ""], (error) => [status, errorText(error)]);
@@ -85,10 +73,10 @@ export function mountPartners(page, firstStatus, signal) {
 
   setContent(page, h("div", { class: "panel-head" }, pageHeading("Partners"), h("a", { class: "button", href: "#/invite" }, "Invite or join")), content);
   draw();
-  refresh();
+  readOverview("v1/overview?previous=true").then(refresh);
 }
 
-function overview(status, books, reconciled, money) {
+function overview(status, { books, reconciled, money, isCurrent }) {
   const running = status.chains.filter((chain) => chain.state === "running" && chain.partners.length);
   const offers = new Map(running.flatMap((chain) => openOffers(chain, books.get(chain.name))));
   const amounts = money?.totals ? money : null;
@@ -104,8 +92,8 @@ function overview(status, books, reconciled, money) {
     money?.error ? h("p", { class: "banner warn", role: "alert" }, `The amounts could not be loaded. ${money.error}`) : null,
     !money || amounts?.loading.length ? h("p", { class: "banner", role: "status" }, "The amounts are still being added up.") : null,
     amounts ? [missingBanners(amounts.problems), totalTiles(amounts)] : null,
-    section("Needs action", muted(isLoading ? "Loading…" : tasks.length ? f.plural(tasks.length, "item") : ""),
-      tasks.length ? itemList(tasks) : !isLoading && h("p", { class: "empty-note" }, "No action is needed.")),
+    section("Needs action", muted(isLoading ? "Loading…" : !isCurrent ? "Updating…" : tasks.length ? f.plural(tasks.length, "item") : ""),
+      tasks.length ? itemList(tasks) : !isLoading && isCurrent && h("p", { class: "empty-note" }, "No action is needed.")),
     h("div", { class: "accounts" }, section("Accounts", h("a", { href: "#/add-partner" }, "Add partner"), listing("Accounts by partner", [["Partner", "long"], ...COLUMNS.map(({ title }) => [title, "long"])], rows, "You have no partners yet."),
       rows.length ? h("p", { class: "note" }, "Running: not on a statement yet, based on your records. In doubt: open claims, and what the partner's differing records would change.") : null)),
     amounts ? dayCharts(amounts) : null,

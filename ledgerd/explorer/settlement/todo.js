@@ -28,7 +28,7 @@ export const showToDo = settlementPage("To do", async (page, { session }, signal
 });
 
 /** Return all that this page shows of one chain. `request` returns the JSON at a path below v1/settlement. */
-export const loadAccounts = async (request) => Object.assign({}, ...await Promise.all(["/accounts", "/disputes", "/rates", "/agreements"].map(request)));
+const loadAccounts = async (request) => Object.assign({}, ...await Promise.all(["/accounts", "/disputes", "/rates", "/agreements"].map(request)));
 
 /** Return what needs action besides statements and claims, from the result of `loadAccounts`. */
 export function findOtherTasks({ accounts, disputes, partners }, own) {

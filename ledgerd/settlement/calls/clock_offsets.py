@@ -93,7 +93,9 @@ def _of_paired(tables: DatabaseReader, partner: str, calendar: Calendar, chosen:
     rows = tables.fetch_rows(
         f"""SELECT CAST(median(shift_ms) AS BIGINT), min(start_ms), max(start_ms), count(*),
                 CAST(sum((talk_ms_ours + 999) // 1000) AS BIGINT)
-            FROM book.settled WHERE {chosen} AND abs(shift_ms) > {CLOCK_OFFSET_MS_MIN} AND talk_ms_ours > 0
+            FROM book.settled WHERE {chosen} AND talk_ms_ours > 0
+                -- Unlike abs(), this lets DuckDB skip the calls without reading them.
+                AND (shift_ms > {CLOCK_OFFSET_MS_MIN} OR shift_ms < -{CLOCK_OFFSET_MS_MIN})
             GROUP BY round(shift_ms / {ZONE_STEP_MS}) HAVING count(*) >= {CALLS_MIN}""",
         {"partner": partner},
     )

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from decimal import Decimal
 from threading import Lock
 
@@ -20,14 +21,14 @@ from ledgerd.settlement.accounts.books import Basis, BilledStatement
 from ledgerd.settlement.accounts.entries import Entry, other_side
 from ledgerd.settlement.accounts.lines import make_payments
 from ledgerd.settlement.accounts.posting import draft_statement
-from ledgerd.settlement.accounts.views import Payment
+from ledgerd.settlement.accounts.views import Account, Payment
 from ledgerd.settlement.calls.call_database import CallDatabase
 from ledgerd.settlement.calls.call_sums import OpenDaySums
 from ledgerd.settlement.disputes.disputes import summarize_dispute
 from ledgerd.settlement.messages.balance import statement_payments
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.account_state import NO_CURRENCY, AccountState
-from ledgerd.settlement.statements.account_views import list_periods
+from ledgerd.settlement.statements.account_views import VIEW_WAIT_S, describe_account, list_periods
 
 
 class AccountMoneyReader:
@@ -43,17 +44,29 @@ class AccountMoneyReader:
         import duckdb
 
         try:
-            with self._lock:
-                versions = self._tables.versions_with(partner)
-                with self._tables.snapshot() as tables:
-                    account = AccountState(self._settlement, tables, partner, final_height)
-                    sums = self._sums.setdefault(partner, OpenDaySums())
-                    account.sums = sums.read(tables, account.breakdown, versions)
-                    journal = self._settlement.journal
-                    return account_facts(account, None if journal is None else journal.payment_days)
+            with self._open(partner, final_height) as account:
+                journal = self._settlement.journal
+                return account_facts(account, None if journal is None else journal.payment_days)
         except (LedgerError, duckdb.Error) as error:
             reason = error.what if isinstance(error, LedgerError) else "the settlement database cannot be read"
             return AccountFacts(partner, is_synced=False, problem=reason)
+
+    def read_account(self, partner: str) -> Account:
+        """Return the same as ``account_views.read_account``. Raises LedgerError."""
+        self._settlement.check_member(partner)
+        height = self._settlement.signer.get("/v1/head")["final"]["height"]
+        self._tables.wait_until_synced(height, VIEW_WAIT_S)
+        with self._open(partner, height) as account:
+            return describe_account(self._settlement, account)
+
+    @contextmanager
+    def _open(self, partner: str, final_height: int) -> Iterator[AccountState]:
+        with self._lock:
+            versions = self._tables.versions_with(partner)
+            with self._tables.snapshot() as tables:
+                account = AccountState(self._settlement, tables, partner, final_height)
+                account.sums = self._sums.setdefault(partner, OpenDaySums()).read(tables, account.breakdown, versions)
+                yield account
 
 
 def account_facts(account: AccountState, term_days: int | None) -> AccountFacts:

@@ -25,7 +25,8 @@ from ledgerd.agent.routing.seen_trunks import TrunkList
 from ledgerd.carrier.own_chains import read_own_partner
 from ledgerd.rating.periods import Days, format_period, parse_period_days
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.accounts.views import StatementReview
+from ledgerd.settlement.accounts.lines import UNREAD_GAP
+from ledgerd.settlement.accounts.views import Account, StatementReview
 from ledgerd.settlement.agreements.rates import (
     NoticeDetails,
     describe_notice,
@@ -34,6 +35,7 @@ from ledgerd.settlement.agreements.rates import (
     read_agreements,
     summarize_notice,
 )
+from ledgerd.settlement.agreements.views import PartnerAgreements, list_agreements
 from ledgerd.settlement.calls.billing_totals import CarrierTotals, line_amounts, read_destination_lines
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.call_quality import read_call_quality
@@ -58,6 +60,7 @@ from ledgerd.settlement.disputes.evidence import encode_evidence, make_evidence
 from ledgerd.settlement.history.dispute_history import disputed_records, find_dispute, read_disputes
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service import page_responses as responses
+from ledgerd.settlement.service.account_money import AccountMoneyReader
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.agent_trunks import assign_trunks, list_trunks
 from ledgerd.settlement.service.page_agreements import AgreementPages
@@ -84,6 +87,19 @@ _REASONS: Final = {reason_name(reason): text for reason, text in REASONS.items()
 CACHED_VIEWS: Final = ("overview", "accounts", "review", "balances", "disputes", "rates", "agreements")
 """The views that open pages request again every few seconds."""
 EXPORT_KEEP_S: Final = 3_600
+
+
+class ChainOverview(msgspec.Struct, frozen=True):
+    """The accounts, disputes and agreements of one chain."""
+
+    accounts: list[Account]
+    problems: list[responses.AccountProblem]
+    disputes: list[Dispute]
+    partners: list[PartnerAgreements]
+
+    def is_complete(self) -> bool:
+        """Return whether all accounts could be read, with all final records."""
+        return not self.problems and not any(UNREAD_GAP in account.gaps for account in self.accounts)
 
 
 class ResponseCache:
@@ -151,11 +167,15 @@ class PageService:
         folder: Path,
         agents: AgentQueries | None = None,
         govern_key: Path | None = None,
+        *,
+        accounts: AccountMoneyReader | None = None,
     ) -> None:
         """settlement: reads and signs messages. folder: for exports. agents: have the numbers of calls.
 
         govern_key: the file of the key that signs agreements; it may be offline.
+        accounts: has the sums of the days that have not changed since they were last read.
         """
+        self._read_account = partial(read_account, settlement, tables) if accounts is None else accounts.read_account
         self._tables, self._settlement, self._folder = tables, settlement, folder
         self._agents = agents or AgentQueries(())
         self._signing = SigningQueue()
@@ -208,6 +228,11 @@ class PageService:
             get_log("ledger-settle").error("explorer request failed", exc_info=error)
             return WebPageResponse(fault=RequestErrorDetails("the settlement service failed; see its log for details"))
 
+    def read_chain_overview(self) -> ChainOverview:
+        """Return what the start page of a carrier's service shows of this chain. Raises LedgerError."""
+        accounts, disputes = self._read_accounts(""), self._list_disputes().disputes
+        return ChainOverview(accounts.accounts, accounts.problems, disputes, list_agreements(self._settlement))
+
     def _sign_change(self, request: WebPageRequest) -> WebPageResponse:
         """Sign a change; return its result, or the id of the task if that takes longer."""
 
@@ -232,7 +257,7 @@ class PageService:
         accounts, problems = [], []
         for name in self._partners(partner):
             try:
-                accounts.append(read_account(self._settlement, self._tables, name))
+                accounts.append(self._read_account(name))
             except LedgerError as error:
                 # One unreadable account must not hide the others.
                 problems.append(responses.AccountProblem(partner=name, text=error.what))
@@ -270,7 +295,7 @@ class PageService:
         return responses.DisputeCalls(calls=listed, total=len(calls), doubtful=sum(bool(call.doubt) for call in calls))
 
     def _read_correction_calls(self, request: WebPageRequest) -> responses.CorrectedCalls:
-        corrections = read_account(self._settlement, self._tables, request.partner).corrections
+        corrections = self._read_account(request.partner).corrections
         correction = next((each for each in corrections if each.id == request.subject), None)
         if correction is None:
             raise NoSuchObject("correction not found")

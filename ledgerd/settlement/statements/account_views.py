@@ -54,27 +54,33 @@ PeriodState = Literal["running", "due", "sent", "received", "agreed", "supersede
 def read_account(settlement: SettlementClient, tables: DatabaseReader, partner: str) -> Account:
     """Return the account with a partner. Raises LedgerError."""
     with open_account(settlement, tables, partner, wait_s=VIEW_WAIT_S) as account:
-        today = account.calendar.day_of(now_ms())
-        # While calls are being read again, closed periods would seem to have lost them.
-        adjustments = draft_statement(account.books, None, Basis(account.own)).entries if account.is_synced else []
-        first_day = min((terms.first_day for terms in account.terms), default=today)
-        days = first_day - 1, today + 1
-        gaps = [*find_doubts(account), *make_gaps(account.sums, days), *read_left_out(account.tables, days)]
-        reports = [report for member in account.members for report in deletion_reports(account.mail, member)]
-        if (frozen := account.books.frozen_calls(reports)).calls:
-            gaps.append(make_gap("frozen", frozen.calls, frozen.seconds))
-        return Account(
-            partner=partner,
-            cycle=account.billing_on(today).cycle,
-            time_zone=account.calendar.zone_on(today),
-            periods=sorted(list_periods(account), key=lambda one: (one.last_day, one.first_day), reverse=True),
-            adjustments=make_lines(adjustments, account.members),
-            gaps=gaps if account.is_synced else [UNREAD_GAP, *gaps],
-            notes=[summarize_note(settlement.member_id, partner, case) for case in account.notes],
-            corrections=list_corrections(partner, account.mail),
-            is_own_records=account.mail.is_own_records,
-            payment_days=None if settlement.journal is None else settlement.journal.payment_days,
-        )
+        return describe_account(settlement, account)
+
+
+def describe_account(settlement: SettlementClient, account: AccountState) -> Account:
+    """Return an account as users see it. Raises LedgerError."""
+    partner = account.partner
+    today = account.calendar.day_of(now_ms())
+    # While calls are being read again, closed periods would seem to have lost them.
+    adjustments = draft_statement(account.books, None, Basis(account.own)).entries if account.is_synced else []
+    first_day = min((terms.first_day for terms in account.terms), default=today)
+    days = first_day - 1, today + 1
+    gaps = [*find_doubts(account), *make_gaps(account.sums, days), *read_left_out(account.tables, days)]
+    reports = [report for member in account.members for report in deletion_reports(account.mail, member)]
+    if (frozen := account.books.frozen_calls(reports)).calls:
+        gaps.append(make_gap("frozen", frozen.calls, frozen.seconds))
+    return Account(
+        partner=partner,
+        cycle=account.billing_on(today).cycle,
+        time_zone=account.calendar.zone_on(today),
+        periods=sorted(list_periods(account), key=lambda one: (one.last_day, one.first_day), reverse=True),
+        adjustments=make_lines(adjustments, account.members),
+        gaps=gaps if account.is_synced else [UNREAD_GAP, *gaps],
+        notes=[summarize_note(settlement.member_id, partner, case) for case in account.notes],
+        corrections=list_corrections(partner, account.mail),
+        is_own_records=account.mail.is_own_records,
+        payment_days=None if settlement.journal is None else settlement.journal.payment_days,
+    )
 
 
 def list_periods(account: AccountState) -> Iterator[AccountPeriod]:

@@ -143,7 +143,28 @@ def altered(file, name, old, new):
     return copy
 
 
-def test_accounts_without_a_partner_chain_bill_each_call_once(tmp_path):
+def check_overview(alpha):
+    """The overview has what the routes of the chains have, and soon has it without being asked to read it."""
+
+    def expected():
+        views = {}
+        for name in ("beta-own", "gamma-own"):
+            paths = (f"/chains/{name}/v1/settlement/{view}" for view in ("accounts", "disputes", "agreements"))
+            fields = {key: value for path in paths for key, value in alpha.request("GET", path).items()}
+            views[name] = {key: fields[key] for key in ("accounts", "problems", "disputes", "partners")}
+        return views
+
+    until(lambda: alpha.request("GET", "/v1/overview?previous=true")["chains"] == expected())
+    previous = alpha.request("GET", "/v1/overview?previous=true")
+    current = until(lambda: (found := alpha.request("GET", "/v1/overview"))["is_current"] and found)
+    assert (previous["is_current"], current["chains"], current["chain_errors"]) == (False, expected(), {})
+    assert current["money"]["totals"] == alpha.request("GET", "/v1/money")["totals"] != []
+    assert current["reconciliation"] == alpha.request("GET", "/v1/reconciliation")
+
+
+def test_accounts_without_a_partner_chain_bill_each_call_once(tmp_path, monkeypatch):
+    for name in ("FIRST_READING_S", "REFRESH_S"):
+        monkeypatch.setattr(f"ledgerd.carrier_service.overview.{name}", 1)
     alpha = Service(tmp_path, "alpha")
     beta, gamma = OwnAccount(alpha, "beta"), OwnAccount(alpha, "gamma")
     alpha.start()
@@ -200,6 +221,7 @@ def test_accounts_without_a_partner_chain_bill_each_call_once(tmp_path):
         until_equal(gamma.total, 100)
         until_equal(beta.total, total + 5 * 29)
 
+        check_overview(alpha)
         before = beta.read()
         alpha.rebuild()
         until_equal(beta.read, before)

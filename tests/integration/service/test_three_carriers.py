@@ -211,7 +211,7 @@ async def test_the_port_for_partners_shows_no_chain_and_no_api(carriers):
 
 def test_the_services_responses_fit_its_openapi_document(carriers):
     document = carriers.alpha.get("/openapi.json")
-    for path in ("/v1/chains", "/v1/trunks", "/v1/money", "/v1/payments", "/healthz"):
+    for path in ("/v1/chains", "/v1/trunks", "/v1/overview", "/v1/money", "/v1/payments", "/healthz"):
         schema = document["paths"][path]["get"]["responses"]["200"]["content"]["application/json"]["schema"]
         assert list(faults(carriers.alpha.get(path), schema, document=document)) == []
 
@@ -228,6 +228,8 @@ def test_reading_needs_a_token_and_tokens_apply_without_a_restart(carriers):
     token = CliRunner().invoke(ledgerctl.app, arguments).stdout.strip()
     alpha.until(lambda: alpha.request("GET", "/chains/beta/v1/settlement/accounts", token=token)[0] == 200)
     assert alpha.request("PUT", "/v1/trunks/beta", {"trunks": []}, token=token)[0] == 403
+    assert alpha.request("GET", "/v1/overview", token=alpha.carrier.platform_token.read_text().strip())[0] == 403
+    assert alpha.request("GET", "/v1/overview?previous=perhaps", token=token)[0] == 400
     assert alpha.request("POST", "/chains/beta/agent/v1/records/parties", {}, token=token)[0] == 403
 
 

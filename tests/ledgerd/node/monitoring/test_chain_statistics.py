@@ -102,18 +102,21 @@ class FailingStore(MemoryStore):
         return super().get(row_key)
 
 
-async def test_statistics_resume_when_the_store_does(monkeypatch):
-    pauses: list[float] = []
-    rested = asyncio.Event()
+async def test_statistics_resume_when_the_store_does_and_then_wait_for_a_block(monkeypatch):
+    steps: list[float | str] = []
+    rested, statistics = asyncio.Event(), ChainStatistics(FailingStore(), make_genesis(), 0)
+    count = statistics.count_next_blocks
 
     async def pause(seconds: float) -> None:
-        pauses.append(seconds)
-        if seconds == module.POLL_S:
+        steps.append(seconds)
+        if steps.count(module.POLL_S) == 4:
             rested.set()
             await asyncio.Future()
 
     monkeypatch.setattr(module.asyncio, "sleep", pause)
-    task = asyncio.create_task(update_statistics(ChainStatistics(FailingStore(), make_genesis(), 0), lambda: 1))
+    monkeypatch.setattr(module, "next_tick", pause)
+    monkeypatch.setattr(statistics, "count_next_blocks", lambda: steps.append("count") or count())
+    task = asyncio.create_task(update_statistics(statistics, lambda: int(steps.count(module.POLL_S) >= 2)))
     await rested.wait()
     task.cancel()
-    assert pauses == [module.FAULT_PAUSE_S, module.FAULT_PAUSE_S, module.POLL_S]
+    assert steps == ["count", module.FAULT_PAUSE_S] * 2 + ["count", module.POLL_S, module.POLL_S] * 2

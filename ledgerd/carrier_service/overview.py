@@ -1,0 +1,198 @@
+"""Keeps all that the start page shows of the accounts, so that the page appears without waiting for any database.
+
+Source: docs/settle/payments.md, "Who owes whom".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from typing import Final
+
+import msgspec
+from aiohttp import web
+
+from ledger.errors import FieldError, LedgerError
+from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.bookkeeping.views import MoneyOverview
+from ledgerd.carrier.reconciliation import Reconciliation
+from ledgerd.carrier_service.money import CHAINS_AT_ONCE, MoneyKeeper
+from ledgerd.carrier_service.reconcile import reconcile
+from ledgerd.carrier_service.service import SERVICE, CarrierService
+from ledgerd.http.routes import Parameter, Route
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.logs import get_log, run_in_background
+from ledgerd.settlement.service.page_service import ChainOverview, PageService
+
+WAIT_S: Final = 5.0
+"""How long a request waits for changed chains, before it answers with their previous state."""
+FIRST_READING_S: Final = 30.0
+REFRESH_S: Final = 300.0
+"""Interval at which changed chains are read without a request."""
+_RECONCILIATION: Final = ""
+"""The name of the task that is not for a chain."""
+
+
+class ServiceOverview(msgspec.Struct, frozen=True):
+    """What the start page shows of all accounts."""
+
+    money: MoneyOverview | None
+    chains: dict[str, ChainOverview]
+    """The running chains with partners, as far as they have been read."""
+    reconciliation: Reconciliation | None
+    """Null until it has been computed."""
+    money_error: str
+    chain_errors: dict[str, str]
+    reconciliation_error: str
+    is_current: bool
+    """False if any part is from an earlier reading, or is still missing."""
+
+
+class _Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    previous: bool = False
+
+
+class OverviewKeeper:
+    """Reads each chain again after it has changed: on request, and otherwise at long intervals."""
+
+    def __init__(self, service: CarrierService, money: MoneyKeeper) -> None:
+        self._service, self._money = service, money
+        self._chains: dict[str, ChainOverview] = {}
+        self._reconciliation: Reconciliation | None = None
+        self._errors: dict[str, str] = {}
+        self._versions: dict[str, Hashable] = {}
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._turn = asyncio.Semaphore(CHAINS_AT_ONCE)
+
+    async def read(self, *, is_previous: bool = False) -> ServiceOverview:
+        """Return the overview. is_previous: as it was last read, without reading anything."""
+        if not is_previous:
+            for name in self._running_chains():
+                self._start_reading(name)
+            self._start(_RECONCILIATION, self._reconcile)
+        money, money_error = None, ""
+        deadline_s = time.monotonic() + WAIT_S
+        try:
+            money = self._money.previous_overview() if is_previous else await self._money.overview(WAIT_S)
+        except LedgerError as error:
+            money_error = error.sentence()
+        if not is_previous:
+            await self._wait(deadline_s - time.monotonic())
+        names = self._running_chains()
+        return ServiceOverview(
+            money=money,
+            chains={name: self._chains[name] for name in names if name in self._chains},
+            reconciliation=self._reconciliation,
+            money_error=money_error,
+            chain_errors={name: self._errors[name] for name in names if name in self._errors},
+            reconciliation_error=self._errors.get(_RECONCILIATION, ""),
+            is_current=not (is_previous or self._tasks or (money is not None and money.updating)),
+        )
+
+    @asynccontextmanager
+    async def refreshing(self) -> AsyncIterator[None]:
+        """Keep the previous overview recent until the ``with`` block ends."""
+        task = run_in_background(self._keep_refreshing())
+        try:
+            yield
+        finally:
+            tasks = [task, *self._tasks.values()]
+            for each in tasks:
+                each.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _keep_refreshing(self) -> None:
+        seen: dict[str, Hashable] = {}
+        await asyncio.sleep(FIRST_READING_S)
+        while True:
+            before, seen = seen, {name: self._changes_of(name) for name in self._running_chains()}
+            changed = [name for name in seen if seen[name] != before.get(name)]
+            for name in changed:
+                self._start_reading(name)
+                # The next request reports what is wrong with the books.
+                with suppress(LedgerError):
+                    await self._money.refresh(only=name)
+                await self._wait(None)
+            if changed:
+                self._start(_RECONCILIATION, self._reconcile)
+            await asyncio.sleep(REFRESH_S)
+
+    def _running_chains(self) -> list[str]:
+        service = self._service
+        runners = service.chains.items()
+        return [name for name, each in runners if each.running and each.partners and name not in service.closed]
+
+    def _changes_of(self, name: str) -> Hashable:
+        """Return a value that changes with the calls, messages and statements of a chain, and every day."""
+        follower = self._service.chains[name].settlement.follower
+        return follower and (id(follower), follower.change_count, follower.message_version, now_ms() // DAY_MS)
+
+    def _start_reading(self, name: str) -> None:
+        runner = self._service.chains.get(name)
+        if runner is None or runner.running is None:
+            return
+        if (pages := runner.settlement.pages) is None:
+            self._errors[name] = "The settlement service is not running."
+            self._versions.pop(name, None)
+            return
+        # Periods end and records become overdue without a new block.
+        version = self._changes_of(name), runner.running.node.engine.final.height, now_ms() // MINUTE_MS
+        if version != self._versions.get(name):
+            self._start(name, partial(self._read_chain, name, pages, version))
+
+    def _start(self, name: str, read: Callable[[], Awaitable[object]]) -> None:
+        if name not in self._tasks:
+            self._tasks[name] = asyncio.create_task(self._run(name, read))
+            self._tasks[name].add_done_callback(lambda _: self._tasks.pop(name))
+
+    async def _run(self, name: str, read: Callable[[], Awaitable[object]]) -> None:
+        try:
+            await read()
+        except Exception as error:  # noqa: BLE001 - one chain must not hide the others
+            self._versions.pop(name, None)
+            if isinstance(error, LedgerError):
+                self._errors[name] = error.sentence()
+            else:
+                get_log("service").error("explorer request failed", exc_info=error)
+                self._errors[name] = "The service failed; see its log for details."
+
+    async def _wait(self, timeout_s: float | None) -> None:
+        if self._tasks:
+            await asyncio.wait(self._tasks.values(), timeout=timeout_s)
+
+    async def _read_chain(self, name: str, pages: PageService, version: Hashable) -> None:
+        async with self._turn:
+            self._chains[name] = overview = await asyncio.to_thread(pages.read_chain_overview)
+        self._versions[name] = version if overview.is_complete() else None
+        self._errors.pop(name, None)
+
+    async def _reconcile(self) -> None:
+        self._reconciliation = await reconcile(self._service)
+        self._errors.pop(_RECONCILIATION, None)
+
+
+OVERVIEW: Final = web.AppKey("overview", OverviewKeeper)
+
+
+async def get_overview(request: web.Request) -> ServiceOverview:
+    """Return the amounts, accounts, disputes and agreements of all chains, and the reconciliation."""
+    request.app[SERVICE].tokens.require(request, "settle-read")
+    try:
+        query = msgspec.convert(dict(request.query), _Query, strict=False)
+    except msgspec.ValidationError as error:
+        raise FieldError(f"invalid request: {error}", where="query") from None
+    return await request.app[OVERVIEW].read(is_previous=query.previous)
+
+
+OVERVIEW_ROUTE: Final = Route(
+    "GET",
+    "/v1/overview",
+    get_overview,
+    "getOverview",
+    "Get all that the start page shows of the accounts",
+    parameters=[Parameter("previous", bool, "Respond at once with the last reading, instead of waiting for changes.")],
+    roles=["settle-read"],
+)
