@@ -8,7 +8,7 @@ Source: docs/spec/consensus.md.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from consensus.block_checks import BlockValidator, check_sealed_header
 from consensus.engine_output import BlockFinal, EngineOutput, HeadChanged, StepOutput, Verdict
@@ -32,7 +32,7 @@ from consensus.rows import (
     voting_set_change_rows,
 )
 from consensus.rule_changes import AllRulesSupported, RuleChangeSupport, SupportedRules
-from consensus.sealing import certificate_to_carry, finality_with, is_empty_block_due, seal_block
+from consensus.sealing import certificate_to_carry, finality_with, is_empty_block_due, needs_votes, seal_block
 from consensus.signing_permissions import LATE_HEARTBEATS, SigningPermissions
 from consensus.transaction_pool import TransactionPool
 from consensus.tree import BlockNode, Orphans, choose_head
@@ -281,6 +281,19 @@ class Engine(KnownChain):
         """Return when to call ``handle_timer`` next: at the start of the next slot, or now if a block is due."""
         return block_time_ms(self.genesis, self._timer_slot if self._is_block_due else self._timer_slot + 1)
 
+    def idle_until_ms(self, is_delivered: Callable[[Vote], bool]) -> int | None:
+        """Return the time before which ``handle_timer`` has nothing to do unless there is input; None if it may have.
+
+        A caller that skips timers must call ``handle_timer`` before the next input.
+        is_delivered: returns whether all peers have a vote of this node.
+        """
+        root = self.tree.root
+        if self.pool or needs_votes(self.head, root) or not all(map(self.signing.may_vote, self._keys)):
+            return None
+        if any(vote.t_height > root.height and not is_delivered(vote) for vote in self._own_votes):
+            return None
+        return block_time_ms(self.genesis, self.head.slot + self.head.chain.state.parameters.heartbeat_slots)
+
     def take_ready(self) -> StepOutput:
         """Vote for the latest block if due; return everything to write, to send and to report, in this order."""
         self._vote()
@@ -452,16 +465,18 @@ class Engine(KnownChain):
     def _seal(self, key: PrivateKey, slot: int, now_ms: int) -> bool:
         """Seal the next block if there are transactions or an empty block is due; return whether a block was sealed."""
         parent = self.head
+        is_hearing = self.has_active_quorum(now_ms)
+        is_due = is_empty_block_due(parent, self.tree.root, slot, has_active_quorum=is_hearing)
+        if not is_due and not self.pool:
+            return False
         certificate = certificate_to_carry(parent, self.votes, self.best_certificate)
         begin = parent.state_before_child(slot, finality_with(parent, certificate))
         seen = RecordsOnBranch(self.index, self.tree.overlays(parent))
         time_ms = block_time_ms(self.genesis, slot)
         builder = BodyBuilder(begin, parent.height + 1, time_ms, seen, self.pending.read_items)
         self.pending.fill_body(builder, self.rule_changes.may_put_into_force)
-        if not builder.body:
-            is_hearing = self.has_active_quorum(now_ms)
-            if not is_empty_block_due(parent, self.tree.root, slot, has_active_quorum=is_hearing):
-                return False
+        if not builder.body and not is_due:
+            return False
         # A crash from here on leaves a slot that stays empty, never a second header for it (V3).
         self._set_guard(self.guard.after_seal(slot))
         node = seal_block(parent, slot, key, builder, certificate)

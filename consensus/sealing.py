@@ -15,6 +15,11 @@ UNCERTIFIED_BLOCKS_MAX = 2_000
 """After this many blocks without a certificate, each empty block waits one slot longer than the one before."""
 
 
+def needs_votes(head: BlockNode, final: BlockNode) -> bool:
+    """Return whether records or a change of the voting set wait for finality."""
+    return head.last_records_height > final.height or head.chain.state.voting.pending is not None
+
+
 def is_empty_block_due(head: BlockNode, final: BlockNode, slot: int, *, has_active_quorum: bool) -> bool:
     """Return whether to seal a block without transactions: to get votes for earlier blocks, or as a heartbeat.
 
@@ -23,9 +28,8 @@ def is_empty_block_due(head: BlockNode, final: BlockNode, slot: int, *, has_acti
     full disk, empty blocks become ever rarer, so that the head stays within ``TARGET_AHEAD_MAX`` for years.
     """
     parameters = head.chain.state.parameters
-    needs_votes = head.last_records_height > final.height or head.chain.state.voting.pending is not None
     is_heartbeat = slot - head.slot >= parameters.heartbeat_slots
-    if not needs_votes and not is_heartbeat:
+    if not needs_votes(head, final) and not is_heartbeat:
         return False
     if slot - head.slot < head.height - head.justified_height - UNCERTIFIED_BLOCKS_MAX:
         return False

@@ -10,10 +10,11 @@ Source: docs/spec/protocol.md, "Peering"; for clocks RFC 5905, section 8.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from consensus.engine_output import Verdict
+from ledger.block import Vote
 from p2p import limits
 from p2p.messages import Message, Seen
 from p2p.peer_scores import PeerId
@@ -25,10 +26,12 @@ class _PeerClock:
 
     samples_ms: by how much the peer's clock seemed ahead, the latest value last.
     reported_ms: by how much our clock seemed ahead, as the peer reported.
+    votes: our member's latest votes that the peer reported on this connection.
     """
 
     samples_ms: deque[int] = field(default_factory=lambda: deque(maxlen=limits.SKEW_SAMPLES))
     reported_ms: int | None = None
+    votes: Sequence[Vote] = ()
 
     @property
     def apparent_skew_ms(self) -> int | None:
@@ -69,6 +72,10 @@ class PeerReportExchange:
         """Return by how much the clocks of the peers are ahead of ours, ascending."""
         return sorted(ahead_ms for peer in self._peers.values() if (ahead_ms := peer.ahead_ms) is not None)
 
+    def is_delivered(self, vote: Vote) -> bool:
+        """Return whether every connected peer has reported that it has one of our votes."""
+        return all(vote in peer.votes for peer in self._peers.values())
+
     def peer_up(self, peer_id: PeerId, *, now_ms: int) -> None:
         """Add a peer that has connected, and send it the first message."""
         self._peers[peer_id] = _PeerClock()
@@ -95,7 +102,7 @@ class PeerReportExchange:
             return Verdict.IGNORE
         is_first = not peer.samples_ms
         peer.samples_ms.append(message.now_ms - wall_ms)
-        peer.reported_ms = message.skew_ms
+        peer.reported_ms, peer.votes = message.skew_ms, message.votes
         if is_first and message.skew_ms is None:
             # Its clock can be reported now.
             self._send(sender)

@@ -279,7 +279,7 @@ def due_enactments(engine: Engine, decisions: DecisionStore, keys: Sequence[Priv
     keys: node keys of this node's member; the first active one signs.
     """
     state = engine.head.chain.state
-    signer = find_signer(state, keys) if decisions.known else None
+    signer = find_signer(state, keys)
     if signer is None or not is_turn_to_submit(state, signer.member_id, "", engine.slot_at(now_ms)):
         return []
     epoch = engine.slot_at(now_ms) // state.parameters.epoch_slots

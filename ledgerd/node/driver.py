@@ -46,6 +46,8 @@ REMEMBERED_MAX = 50_000
 DISK_FULL_RETRY_S = 1.0
 CLOCK_SET_MS = 100
 """If the wall clock moves this much relative to the monotonic clock, it was set by hand or by NTP."""
+REST_MS_MAX = 5_000
+"""An idle node skips slots for at most this long, so that it notices if the wall clock is set."""
 FATAL_ERRORS = (StoreError, ProgramTooOld)
 """Errors after which a node stops."""
 
@@ -126,6 +128,11 @@ class Driver:
         self._writing: list[ValidTransaction] = []
         self._clock_offset_ms = self._clock() - steady_ms()
         self._wake = asyncio.Event()
+        self._idle_until_ms: int | None = None
+        """While slots are skipped, when the engine next has something to do without input."""
+        self._timer_head: object = None
+        """The head when the engine's timer last ran."""
+        self._sent_votes: dict[bytes, Vote] = {}
         self._writer = ThreadPoolExecutor(1, thread_name_prefix="store")
         self._is_over = False
         self._log = get_log("driver")
@@ -232,17 +239,22 @@ class Driver:
         if self._admission_queue:
             return 0
         timers = [core.next_timer_ms() for core in (self.gossip, self.sync, self.seen, self.decisions)]
-        return min([self._engine_wait_ms(), *(due_ms - steady_ms() for due_ms in timers if due_ms is not None)])
+        engine_ms, self._idle_until_ms = self._engine_wait_ms(), None
+        if engine_ms > 0 and self.engine.head is self._timer_head and self.signing_monitor.is_quiet:
+            self._idle_until_ms = self.engine.idle_until_ms(self.seen.is_delivered)
+        if self._idle_until_ms is not None:
+            engine_ms = max(engine_ms, min(self._idle_until_ms - self._clock(), REST_MS_MAX))
+        return min([engine_ms, *(due_ms - steady_ms() for due_ms in timers if due_ms is not None)])
 
     async def _wait(self) -> None:
         """Sleep until something arrives or a timer is due."""
         delay_s = self._wait_ms() / 1000
         if delay_s > 0 and not self._wake.is_set():
+            timer = asyncio.get_running_loop().call_later(delay_s, self._wake.set)
             try:
-                async with asyncio.timeout(delay_s):
-                    await self._wake.wait()
-            except TimeoutError:
-                pass
+                await self._wake.wait()
+            finally:
+                timer.cancel()
         else:
             await asyncio.sleep(0)
         self._wake.clear()
@@ -254,6 +266,9 @@ class Driver:
 
     async def _run_turn(self) -> None:
         """Run one turn: process input, write to disk once, then send."""
+        if self._idle_until_ms is not None and (time_ms := self._clock()) < self._idle_until_ms:
+            # Input meets the engine in the same state as if it had not skipped the start of this slot.
+            self._handle_engine_timer(time_ms)
         self._process_messages()
         self._handle_timers()
         self._run_gossip()
@@ -307,7 +322,11 @@ class Driver:
             due_ms = core.next_timer_ms()
             if due_ms is not None and due_ms <= steady_ms():
                 core.handle_timer(now_ms=steady_ms())
+        self._handle_engine_timer(time_ms)
+
+    def _handle_engine_timer(self, time_ms: int) -> None:
         if self._engine_wait_ms() <= 0:
+            self._timer_head = self.engine.head
             self.engine.handle_timer(now_ms=time_ms)
             if self.transport is not None:
                 self.transport.close_connections_with_old_keys()
@@ -441,7 +460,8 @@ class Driver:
                 self.counters.blocks_sealed += 1
                 log_block("block sealed", message)
                 self.gossip.send_own_block(message)
-            else:
+            elif self._sent_votes.get(message.key_id) != message or not self.seen.is_delivered(message):
+                self._sent_votes[message.key_id] = message
                 self.counters.votes_cast += 1
                 self.counters.count_vote(message)
                 self.gossip.send_own_vote(message)

@@ -32,7 +32,8 @@ def due_accusations(engine: Engine, keys: Sequence[PrivateKey], *, now_ms: int) 
     keys: node keys of this node's member; the first active one signs. No member accuses itself.
     """
     state = engine.head.chain.state
-    if not engine.faults.kept or (signer := find_signer(state, keys)) is None:
+    signer = find_signer(state, keys)
+    if signer is None or not engine.faults.kept:
         return []
     due: dict[str, Evidence] = {}
     for evidence in engine.faults.kept.values():

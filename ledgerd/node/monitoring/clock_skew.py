@@ -47,6 +47,11 @@ class ClockMonitor:
         """Return whether the next comparison is due, also after the clock was set back."""
         return not self._check_ms - CHECK_MS <= now_ms < self._check_ms
 
+    def is_in_sync(self, skews_ms: Sequence[int]) -> bool:
+        """Return whether all clocks agree, and did at the last comparison."""
+        was_in_sync = not self.is_off and self._since_ms is None and self._far_since_ms is None
+        return was_in_sync and all(abs(skew_ms) <= self._allowed_ms for skew_ms in skews_ms)
+
     def check(self, skews_ms: Sequence[int], *, now_ms: int) -> None:
         """Compare this machine's clock with the peers': update ``is_off``, and log a warning if it stays wrong.
 

@@ -97,6 +97,11 @@ class SigningMonitor:
         wait = self._engine.signing.longest_wait(self._engine.slot_at(now_ms))
         return describe_signing(self._engine, wait, is_clock_off=self._clock.is_off)
 
+    @property
+    def is_quiet(self) -> bool:
+        """Whether ``check`` has nothing to report or to time until a peer sends its clock."""
+        return self._clock.is_in_sync(self._skews_ms())
+
     def check(self, *, now_ms: int) -> None:
         """If the next check is due, compare this machine's clock with the peers', and log whether the node may sign."""
         if self._clock.is_due(now_ms=now_ms):
