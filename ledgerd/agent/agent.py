@@ -45,7 +45,7 @@ from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
 from ledgerd.runtime.clock import LedgerClock, now_ms, steady_ms
-from ledgerd.runtime.ticks import next_tick
+from ledgerd.runtime.ticks import poll_until
 from ledgerd.vault.vault import Vault
 
 
@@ -371,7 +371,7 @@ class Agent(SpoolService):
     async def _retry_ended_calls(self) -> None:
         """Retry dead letters whose calls ended in the future once that time has come, until cancelled."""
         while True:
-            await next_tick(IDLE_S)
+            await poll_until(lambda: self.dead_letter_count, IDLE_S)
             if self._clock.is_confirmed:
                 await self._letter_handler.retry_ended_calls(self._clock.now_ms())
 

@@ -30,7 +30,7 @@ from ledgerd.agent.spool.writer import SpoolWriter
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.record_checks import future_end_ms
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector, is_reduced
-from ledgerd.runtime.ticks import next_tick
+from ledgerd.runtime.ticks import poll_until
 
 STAGES: Final = ("intake", "building", "delivery", "spool")
 """The stages at which a document may become a dead letter."""
@@ -130,9 +130,7 @@ class DeadLetterHandler:
     async def retry_marked(self) -> None:
         """Retry the dead letters that are marked for it, at intervals until cancelled."""
         while True:
-            await next_tick(RETRY_POLL_INTERVAL_S)
-            if not len(self._letters):
-                continue
+            await poll_until(lambda: len(self._letters), RETRY_POLL_INTERVAL_S)
             try:
                 await self._in_thread(self._letters.refresh)
                 retries = await self._in_thread(self._letters.retries)

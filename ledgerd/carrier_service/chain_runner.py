@@ -45,7 +45,7 @@ from ledgerd.programs.settlement_service import SettlementControl, serve_settlem
 from ledgerd.runtime.keyfile import Token, make_private_directory, read_secret
 from ledgerd.runtime.logs import get_log
 from ledgerd.runtime.threads import run_in_thread
-from ledgerd.runtime.ticks import until_tick_s
+from ledgerd.runtime.ticks import poll_until
 from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.vault.vault import Vault
@@ -251,19 +251,23 @@ class ChainRunner:
         node, driver = running.node, running.node.start()
         events = [asyncio.create_task(event.wait()) for event in (self.stop, agent.ended)]
         ends: set[asyncio.Future[Any]] = {driver, running.index_damage, *events}
-        links, seen = os.fspath(self.chain.links), None
+        links, seen = os.fspath(self.chain.links), tuple[object, ...]()
+
+        def has_news() -> bool:
+            nonlocal seen
+            self.read_journal()
+            # Each block, at least the heartbeat, also has the files read again.
+            before, seen = seen, (node.engine.head.slot, _version_of(links), farewells.absence, self.settlement.starts)
+            is_current = self.linking is not None and self.linking.everyone is self._host.trunks.references
+            return seen != before or not is_current or bool(self.link_keys.held_partners)
+
         try:
-            while not (await asyncio.wait(ends, timeout=until_tick_s(POLL_S), return_when=asyncio.FIRST_COMPLETED))[0]:
-                self.read_journal()
-                # Each block, at least the heartbeat, also has the files read again.
-                before, seen = seen, (node.engine.head.slot, _version_of(links), farewells.absence)
-                is_current = self.linking is not None and self.linking.everyone is self._host.trunks.references
-                if seen != before or not is_current or self.link_keys.held_partners:
-                    await self._update_linking(node, agent)
-                    remember_closing(self.chain, farewells)
+            while await _wait_for_news(has_news, ends):
+                await self._update_linking(node, agent)
                 if (starts := self.settlement.starts) and starts != self._starts:
                     self._starts = starts
                     self._host.routes_changed.set()
+                remember_closing(self.chain, farewells)
         finally:
             for event in events:
                 event.cancel()
@@ -369,6 +373,18 @@ async def _finish_building(agent: Agent) -> None:
         async with asyncio.timeout(CLOSING_S):
             while agent.unrecorded_count:  # noqa: ASYNC110 - the builder's thread changes it
                 await asyncio.sleep(0.1)
+
+
+async def _wait_for_news(has_news: Callable[[], bool], ends: set[asyncio.Future[Any]]) -> bool:
+    """Return True once there is news, or False once one of ``ends`` is done. Raises what ``has_news`` raises."""
+    news = asyncio.create_task(poll_until(has_news, POLL_S))
+    try:
+        await asyncio.wait({news, *ends}, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        news.cancel()
+    if news.done():
+        news.result()
+    return not any(end.done() for end in ends)
 
 
 def _version_of(file: str) -> tuple[int, ...]:

@@ -78,6 +78,7 @@ class Driver:
 
     Attributes:
         interceptors: functions that get each message first; one that returns True has processed it.
+        changes: a number that grows whenever the chain or the state of sync may have changed.
     """
 
     def __init__(
@@ -103,6 +104,7 @@ class Driver:
         self.seen = seen
         self.decisions = decisions
         self._rows = rows
+        self.changes = 0
         self.counters = NodeCounters()
         self.accepted: OrderedDict[bytes, None] = OrderedDict()
         self.dropped: OrderedDict[bytes, str] = OrderedDict()
@@ -274,6 +276,7 @@ class Driver:
         self._run_gossip()
         self._run_sync()
         ready = self.engine.take_ready()
+        self.changes += 1
         ready.puts.extend(self._rows())
         if not ready:
             await self._admission_queue.fill_next_write()
@@ -283,6 +286,7 @@ class Driver:
         self._writing = []
         self._run_gossip()
         self._run_sync()
+        self.changes += 1
 
     def _process_messages(self) -> None:
         """Pass received messages to gossip, sync and others; penalise senders of invalid ones."""

@@ -22,7 +22,7 @@ from ledger.state.governance_payloads import Evidence
 from ledger.state.state import State
 from ledger.transaction import Kind, make_transaction
 from ledgerd.runtime.logs import get_log
-from ledgerd.runtime.ticks import next_tick
+from ledgerd.runtime.ticks import poll_until
 
 TURN_SLOTS: Final = 3
 """Length of a turn: enough for a transaction to get into a block."""
@@ -72,7 +72,7 @@ async def submit_due_transactions(
     submit: Callable[[bytes], asyncio.Future[bool]],
     due: Callable[[], Iterable[bytes]],
     *,
-    is_idle: Callable[[], bool] = lambda: False,
+    has_candidates: Callable[[], bool] = lambda: True,
     clock: Callable[[], int],
     part: str,
     done: str,
@@ -84,15 +84,15 @@ async def submit_due_transactions(
 
     submit: submits an encoded transaction; the future is done when the transaction is on disk.
     due: returns the transactions to submit now.
-    is_idle: returns True while nothing is known that could become due.
+    has_candidates: returns whether anything is known that could become due.
     clock: returns the wall clock in UTC milliseconds.
     part: name of the component in the log. done, failed: the events to log after success and failure.
     """
     log = get_log(part)
     slot_ms = engine.genesis.parameters.slot_ms
     while True:
-        while is_idle():
-            await next_tick(slot_ms / 1000)
+        if not has_candidates():
+            await poll_until(has_candidates, slot_ms / 1000)
         elapsed_ms = (clock() - engine.genesis.genesis_time_ms) % slot_ms
         await asyncio.sleep((slot_ms - elapsed_ms) / 1000)
         for raw in due():

@@ -18,7 +18,7 @@ from ledgerd.node.peer_fetcher import PeerFetcher
 from ledgerd.node.scrubber import describe_damage
 from ledgerd.runtime.logs import get_log
 from ledgerd.runtime.threads import RunBetweenWrites, RunInThread, run_in_thread
-from ledgerd.runtime.ticks import until_tick_s
+from ledgerd.runtime.ticks import poll_until
 
 CHECK_S: Final = 1.0
 """Interval of checks for new damage."""
@@ -52,7 +52,7 @@ class SegmentRepair:
         log = get_log("store")
         reported: set[int] = set()
         while True:
-            wait_s = until_tick_s(CHECK_S)
+            has_failed = False
             for number, damage in list(self._store.damaged_files.items()):
                 if number not in reported:
                     log.error("store damaged", error=describe_damage(damage))
@@ -62,8 +62,8 @@ class SegmentRepair:
                     log.info("damaged file repaired", number=number, fetched_transactions=fetched)
                 except StoreError as error:
                     log.warning("repair of a damaged file failed, trying again", number=number, error=error.sentence())
-                    wait_s = RETRY_S
-            await asyncio.sleep(wait_s)
+                    has_failed = True
+            await (asyncio.sleep(RETRY_S) if has_failed else poll_until(lambda: self._store.damaged_files, CHECK_S))
 
     async def repair(self, number: int) -> int:
         """Repair a file; return how many transactions came from peers.

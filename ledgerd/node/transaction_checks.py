@@ -27,7 +27,7 @@ from ledger.state.validation import (
     check_transaction,
 )
 from ledgerd.runtime.threads import run_in_thread
-from ledgerd.runtime.ticks import next_tick
+from ledgerd.runtime.ticks import poll_until
 
 WORKERS_MAX: Final = 4
 """More workers are useless: the remaining work is done on one core, and takes longer."""
@@ -112,7 +112,7 @@ class TransactionChecks:
     async def prepare_key_tables(self) -> None:
         """Until cancelled, compute tables for frequent keys, with which their signatures are verified faster."""
         while True:
-            await next_tick(PREPARE_S)
+            await poll_until(self.signatures.key_for_next_table, PREPARE_S)
             public_key = self.signatures.key_for_next_table()
             if public_key is not None:
                 await run_in_thread(partial(self.signatures.make_table, public_key))

@@ -40,7 +40,7 @@ from ledger.transaction import Transaction
 from ledgerd.node_service.node import Node
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
-from ledgerd.runtime.ticks import next_tick
+from ledgerd.runtime.ticks import poll_until
 
 CHECK_S: Final = 1.0
 """Interval of checks for damage."""
@@ -248,7 +248,7 @@ async def watch_index_damage(
         # Peers cannot restore its state, neither by blocks nor by a snapshot: the operator has to decide.
         return
     while True:
-        await next_tick(CHECK_S)
+        await poll_until(lambda: store.damage, CHECK_S)
         # Segment files are repaired first, because the rebuild needs the transactions.
         damage = store.damage if not store.damaged_files else None
         if damage is None:

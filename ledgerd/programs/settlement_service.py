@@ -192,6 +192,10 @@ class SettlementFollower:
         """A number that grows whenever agreements, statements or messages may have changed, but not with calls."""
         return self._terms_reads + self._events_read
 
+    def read_call_version(self) -> tuple[int, int | None]:
+        """Return a value that changes with ``change_count``, and when a record stops waiting for the partner's."""
+        return self.change_count, self._overdue_ms
+
     def read_open_offers(self) -> list[OpenOffer]:
         """Return the partners' offers that await our response. Raises LedgerError."""
         offers = []
@@ -524,7 +528,8 @@ def _periodic_tasks(
     following.progress.disk = disk = DiskMonitor(settings.folder)
     yield PeriodicTask(lambda: disk.measure(now_ms=steady_ms()), 60.0, "settlement: reading calls failed")
     yield PeriodicTask(disputes, DISPUTE_INTERVAL_S, "disputes: reading failed")
-    yield PeriodicTask(CallPriceSender(settlement, tables).send_new_call_prices, 60.0, "price notices: sending failed")
+    prices = partial(CallPriceSender(settlement, tables).send_after_changes, following.read_call_version)
+    yield PeriodicTask(prices, 60.0, "price notices: sending failed")
     yield PeriodicTask(following.confirm_shifts, 5.0, "settlement: reading calls failed")
     yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
     if limit is not None:

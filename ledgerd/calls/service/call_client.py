@@ -23,7 +23,7 @@ from ledgerd.calls.service.user_subscriptions import UserSubscriptions
 from ledgerd.http.errors import ServiceDown
 from ledgerd.node.driver import Driver
 from ledgerd.node.node_keys import NodeKeys
-from ledgerd.runtime.ticks import next_tick
+from ledgerd.runtime.ticks import repeat
 from p2p.call_messages import CallFrame
 from p2p.messages import encode_message
 from p2p.peer_scores import PeerId
@@ -59,6 +59,8 @@ class CallClient:
         self._driver = driver
         self._peers: dict[PeerId, tuple[int, str]] = {}
         self._state, self._key_id = EMPTY_STATE, b""
+        self._member_id: str | None = None
+        self._changes = self._behind_blocks = 0
         self._subscriptions = count(1)
 
     def connect(self, service: RpcObjects) -> None:
@@ -72,9 +74,14 @@ class CallClient:
 
     async def run(self) -> None:
         """Send the call service the changes on the chain, several times a second, until cancelled."""
-        while True:
-            await next_tick(UPDATE_S)
+        await repeat(self._send_update, UPDATE_S)
+
+    def _send_update(self) -> None:
+        if self._driver.changes != self._changes:
             self.send_changes()
+        else:
+            self.service.notify(NodeView.update, [], self._member_id, self._behind_blocks, b"")
+            self.actions.silent_updates += 1
 
     def send_changes(self) -> None:
         """Send the call service the changes on the chain; an empty update shows it that the node is running."""
@@ -83,10 +90,11 @@ class CallClient:
             rows = changed_entry_rows(state_changes(self._state, state, UPDATED_KINDS))
         pem = b"" if key.key_id == self._key_id else key.to_pem()
         self._state, self._key_id = state, key.key_id
-        behind_blocks = self._driver.sync.status().behind_blocks
+        self._changes, self._member_id = self._driver.changes, self._identity.member_id
+        self._behind_blocks = self._driver.sync.status().behind_blocks
         for start in range(0, len(rows) or 1, ROWS_MAX):
             some = rows[start : start + ROWS_MAX]
-            self.service.notify(NodeView.update, some, self._identity.member_id, behind_blocks, pem)
+            self.service.notify(NodeView.update, some, self._member_id, self._behind_blocks, pem)
         self.actions.silent_updates += 1
 
     @property

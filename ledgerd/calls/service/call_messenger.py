@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from hashlib import sha256
 from random import shuffle
@@ -37,7 +36,7 @@ from ledgerd.calls.node_liveness import NodeLiveness
 from ledgerd.calls.question_batches import NO_OBJECTION, STALE_MS, OnAnswer, QuestionBatches
 from ledgerd.calls.service.node_view import NodeView
 from ledgerd.runtime.clock import now_ms, steady_ms
-from ledgerd.runtime.ticks import until_tick_s
+from ledgerd.runtime.ticks import repeat
 from p2p import limits
 from p2p.call_key_certificates import CallKeyCertificateStore, certificate_messages
 from p2p.call_messages import CallFrame, CallKeyCertificate, Cards, Notice, NoticeDigests, Notices, Reaches, Sealed
@@ -273,20 +272,19 @@ class CallMessenger:
         This node does not tell other nodes when it stops. Its proxies then send calls that nobody announces. Other
         carriers do not treat these calls as forged, because they notice that a node of this member does not answer.
         """
-        while True:
-            self.tick()
-            await self._send_questions_for(until_tick_s(TICK_S))
+        self.tick()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(repeat(self.tick, TICK_S))
+            tasks.create_task(self._keep_sending_questions())
 
-    async def _send_questions_for(self, seconds: float) -> None:
-        """Send collected questions when they are due, until ``seconds`` have passed."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                while True:
-                    await self._has_questions.wait()
-                    await asyncio.sleep(STALE_MS / 1000)
-                    self._has_questions.clear()
-                    for member_id in self._questions.members_with_questions():
-                        self._send_questions(member_id)
+    async def _keep_sending_questions(self) -> None:
+        """Send collected questions when they are due."""
+        while True:
+            await self._has_questions.wait()
+            await asyncio.sleep(STALE_MS / 1000)
+            self._has_questions.clear()
+            for member_id in self._questions.members_with_questions():
+                self._send_questions(member_id)
 
     def tick(self) -> None:
         """Do what is due: renew the call key; send call-key certificates, keep-alives, routes, notices, questions."""

@@ -30,7 +30,7 @@ from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.config.reloading import watch_file
 from ledgerd.runtime.keyfile import ReloadableFile
 from ledgerd.runtime.logs import get_log, run_in_background
-from ledgerd.runtime.ticks import next_tick
+from ledgerd.runtime.ticks import repeat
 from p2p.messages import decode_message
 from p2p.peer_scores import PeerId
 
@@ -163,9 +163,11 @@ class CallService:
             tasks.create_task(self._keep_sending_figures())
 
     async def _keep_sending_figures(self) -> None:
-        while True:
+        def send() -> None:
             self._node.notify(NodeActions.set_figures, self.figures())
-            await next_tick(REPORT_S)
+
+        send()
+        await repeat(send, REPORT_S)
 
     def figures(self) -> CallFigures:
         """Return the counters and current numbers, for metrics and status."""

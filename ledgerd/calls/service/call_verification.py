@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable, Iterator, Sequence
-from math import ceil
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -55,7 +54,7 @@ from ledgerd.calls.ttl_cache import TTLCache
 from ledgerd.calls.verdicts import Assessment, assess
 from ledgerd.cdr.sensitive_calls import NO_LIST
 from ledgerd.runtime.clock import now_ms, steady_ms
-from ledgerd.runtime.ticks import until_tick_s
+from ledgerd.runtime.ticks import poll_until
 
 if TYPE_CHECKING:
     from ledgerd.calls.service.stir_service import StirService
@@ -430,14 +429,29 @@ class CallVerification:
     async def run(self) -> None:
         """Call ``do_periodic_work`` regularly, and detect pauses of this process, until cancelled."""
         while True:
-            # After a pause, the messages that have arrived meanwhile get at least a whole interval.
-            due_ms = steady_ms() + ceil(1000 * (until_tick_s(CHECK_S) + CHECK_S * self._was_paused))
+            if not self.proxies.is_api_used():
+                await self._work_until_api_is_used()
+            due_ms = steady_ms() + int(1000 * CHECK_S)
             while self.proxies.is_api_used() and steady_ms() < due_ms:
                 back_ms = steady_ms() + int(1000 * PAUSE_S)
                 await asyncio.sleep(PAUSE_S)
                 self.proxies.add_process_pause(steady_ms() - back_ms)
             await asyncio.sleep((due_ms - steady_ms()) / 1000)
             self.do_periodic_work(steady_ms() - due_ms)
+
+    async def _work_until_api_is_used(self) -> None:
+        due_ms = steady_ms() + int(1000 * CHECK_S)
+
+        def work() -> bool:
+            nonlocal due_ms
+            time_ms = steady_ms()
+            # After a pause, the messages that have arrived meanwhile get a whole interval.
+            if not self._was_paused or time_ms >= due_ms:
+                self.do_periodic_work(time_ms - due_ms)
+                due_ms = time_ms + int(1000 * CHECK_S)
+            return self.proxies.is_api_used()
+
+        await poll_until(work, CHECK_S)
 
     def do_periodic_work(self, late_ms: int = 0) -> None:
         """Raise alarms, repeat announcements, send reports and remove expired calls.

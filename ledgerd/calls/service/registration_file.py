@@ -21,7 +21,7 @@ from ledger.storage.durable_files import replace_file
 from ledgerd.calls.registrations import NONCE_BYTES, KeptRegistration, Registrations
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
-from ledgerd.runtime.ticks import next_tick
+from ledgerd.runtime.ticks import poll_until
 
 FILE: Final = "registrations"
 """Name of the file in the node's data directory."""
@@ -59,16 +59,19 @@ class RegistrationFile:
     async def keep_saving(self, registrations: Registrations) -> None:
         """Save registrations soon after they change, and once more when cancelled."""
         saved = registrations.changes
+
+        def has_changed() -> bool:
+            return registrations.changes != saved
+
         try:
             while True:
-                await next_tick(SAVE_S)
-                if registrations.changes != saved:
-                    began_s, changes = perf_counter(), registrations.changes
-                    await self._save(registrations)
-                    saved = changes
-                    await asyncio.sleep(REST_FACTOR * (perf_counter() - began_s))
+                await poll_until(has_changed, SAVE_S)
+                began_s, changes = perf_counter(), registrations.changes
+                await self._save(registrations)
+                saved = changes
+                await asyncio.sleep(REST_FACTOR * (perf_counter() - began_s))
         finally:
-            if registrations.changes != saved:
+            if has_changed():
                 await self._save(registrations)
 
     async def _save(self, registrations: Registrations) -> None:

@@ -42,7 +42,7 @@ from ledgerd.calls.ttl_cache import TTLCache
 from ledgerd.http.errors import ServiceDown
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.logs import get_log
-from ledgerd.runtime.ticks import next_tick
+from ledgerd.runtime.ticks import poll_until
 
 LOOKUP_S: Final = 0.040
 """How long a proxy waits for another carrier's answer. A later answer is used for the next request."""
@@ -287,7 +287,7 @@ class UserRegistrations:
     async def run(self) -> None:
         """Update this member's other nodes every second until cancelled."""
         while True:
-            await next_tick(SHARE_INTERVAL_S)
+            await poll_until(lambda: self._to_share or self._called, SHARE_INTERVAL_S)
             self.share_registrations()
             self.share_called_numbers()
 

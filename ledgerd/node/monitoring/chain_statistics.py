@@ -25,7 +25,7 @@ from ledger.transaction import Kind
 from ledgerd.node.monitoring.block_statistics import BlockStatistics, RecordFigures, block_figures_of
 from ledgerd.node.monitoring.lean_records import decode_transaction
 from ledgerd.runtime.logs import get_log
-from ledgerd.runtime.ticks import next_tick
+from ledgerd.runtime.ticks import poll_until
 
 T = TypeVar("T")
 
@@ -183,7 +183,11 @@ def _read_transaction(raw: bytes, item: BodyItem, read: RecordFigures) -> None:
 
 async def update_statistics(statistics: ChainStatistics, final_height: Callable[[], int]) -> None:
     """Update the statistics after new final blocks, until cancelled; errors of the store are logged."""
-    log = get_log("statistics")
+    log, height = get_log("statistics"), 0
+
+    def has_new_block() -> bool:
+        return final_height() != height
+
     while True:
         began, height = time.perf_counter(), final_height()
         try:
@@ -195,6 +199,4 @@ async def update_statistics(statistics: ChainStatistics, final_height: Callable[
         if is_more:
             await asyncio.sleep(PAUSE_RATIO * (time.perf_counter() - began))
             continue
-        await next_tick(POLL_S)
-        while final_height() == height:
-            await next_tick(POLL_S)
+        await poll_until(has_new_block, POLL_S)

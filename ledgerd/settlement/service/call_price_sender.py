@@ -44,20 +44,25 @@ class CallPriceSender:
         """The database's time when it was last searched for new calls."""
         self._new_since: dict[str, int] = {}
         """For each partner with new calls whose prices it may lack, the first day of these calls."""
+        self._finished_version: object = None
 
-    def send_new_call_prices(self) -> None:
-        """Send the prices of new calls to each partner, at most once in PAUSE_MS.
+    def send_new_call_prices(self) -> bool:
+        """Send the prices of new calls to each partner, at most once in PAUSE_MS; return whether all have been sent.
 
         Raises LedgerError if no node answers.
         """
         now_ms = self._now_ms()
         if not self._tables.wait_until_synced(0, 0):
-            return
+            return False
         self._find_new_calls()
         applied = dict(self._tables.fetch_rows("SELECT partner, count(*) FROM book.applied GROUP BY partner"))
-        for partner in sorted(self._settlement.partners()):
-            has_news = partner in self._new_since or self._applied.get(partner) != applied.get(partner, 0)
-            if has_news and now_ms >= self._due_ms.get(partner, 0):
+
+        def has_news(partner: str) -> bool:
+            return partner in self._new_since or self._applied.get(partner) != applied.get(partner, 0)
+
+        partners = sorted(self._settlement.partners())
+        for partner in partners:
+            if has_news(partner) and now_ms >= self._due_ms.get(partner, 0):
                 try:
                     self._send_new_calls(partner, now_ms, applied.get(partner, 0))
                 except LedgerError as error:
@@ -65,6 +70,12 @@ class CallPriceSender:
                     self._due_ms[partner] = now_ms + PAUSE_MS
                     log = get_log("ledger-settle")
                     log.warning("price notices: sending failed", partner=partner, error=error.sentence())
+        return not any(map(has_news, partners))
+
+    def send_after_changes(self, read_version: Callable[[], object]) -> None:
+        """Call ``send_new_call_prices``, unless it has left nothing to do since the version of the calls changed."""
+        if (version := read_version()) != self._finished_version:
+            self._finished_version = version if self.send_new_call_prices() else None
 
     def _find_new_calls(self) -> None:
         time_ms = self._tables.read_position().time_ms

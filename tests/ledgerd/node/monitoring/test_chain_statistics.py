@@ -109,14 +109,17 @@ async def test_statistics_resume_when_the_store_does_and_then_wait_for_a_block(m
 
     async def pause(seconds: float) -> None:
         steps.append(seconds)
-        if steps.count(module.POLL_S) == 4:
+
+    def final_height() -> int:
+        steps.append("look")
+        if steps.count("look") == 9:
             rested.set()
-            await asyncio.Future()
+        return int(steps.count("look") >= 5)
 
     monkeypatch.setattr(module.asyncio, "sleep", pause)
-    monkeypatch.setattr(module, "next_tick", pause)
+    monkeypatch.setattr(module, "POLL_S", 0.001)
     monkeypatch.setattr(statistics, "count_next_blocks", lambda: steps.append("count") or count())
-    task = asyncio.create_task(update_statistics(statistics, lambda: int(steps.count(module.POLL_S) >= 2)))
+    task = asyncio.create_task(update_statistics(statistics, final_height))
     await rested.wait()
     task.cancel()
-    assert steps == ["count", module.FAULT_PAUSE_S] * 2 + ["count", module.POLL_S, module.POLL_S] * 2
+    assert steps[:15] == ["look", "count", module.FAULT_PAUSE_S] * 2 + ["look", "count", "look", "look"] * 2 + ["look"]
