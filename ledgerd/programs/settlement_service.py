@@ -72,6 +72,8 @@ STEP_RECORDS: Final = 20_000
 STEP_BLOCKS: Final = 2_000
 POLL_INTERVAL_S: Final = 1.0
 """Interval of requests to the node for new blocks, if no events arrive."""
+IDLE_POLLS: Final = 6
+"""While only a new block can bring work, a paced service makes one in this many requests."""
 RETRY_DELAY_S: Final = 2.0
 DISPUTE_INTERVAL_S: Final = 30.0
 TERMS_RETRY_S: Final = 30.0
@@ -221,6 +223,16 @@ class SettlementFollower:
         entry, mail = self._settlement.agreement_with(partner), self._settlement.correspondence(partner)
         offers = (each for each in mail.offers if each.sender != partner)
         return entry is not None or any(offer_state(each, entry, mail) == "open" for each in offers)
+
+    def is_idle(self) -> bool:
+        """Return whether ``catch_up`` has nothing to do unless there is a new block."""
+        is_waiting = self._overdue_ms is not None or self.is_incomplete or self._is_stale or self._read_height is None
+        has_work = self._closer.is_due or self._restored.is_watching
+        if is_waiting or has_work or self.tables.awaited.is_set() or self.tables.damage is not None:
+            return False
+        with suppress(LedgerError):
+            return self._settlement.key_store.read_reference_keys() == self._links
+        return False
 
     def reload_terms(self) -> None:
         """Read the terms of all agreements again in the next step."""
@@ -560,8 +572,9 @@ def _follow_chain(
         waited_s = 0.0 if waited_s >= TERMS_RETRY_S else waited_s + look_s
         if following.is_incomplete and not waited_s:
             following.reload_terms()
-        if not stopped.is_set():
-            woken.wait(look_s)
+        for _ in range(IDLE_POLLS if settings.is_paced else 1):
+            if stopped.is_set() or woken.wait(look_s) or not following.is_idle():
+                break
         if settings.is_paced and not stopped.is_set():
             following.tables.awaited.wait(following.pace.delay_s(time.monotonic()))
 

@@ -40,6 +40,8 @@ class RestoredCalls:
         self._tables, self._look_up_numbers = tables, look_up_numbers
         self._backup_ms, self._restored_ms = read_restore_time(folder)
         self._due_s = 0.0
+        self.is_watching = True
+        """False if the agents cannot learn numbers that the database lacks."""
         self._found = set[str]()
         self._changes = dict[str, TermsChange]()
 
@@ -60,9 +62,9 @@ class RestoredCalls:
         elif now_ms() <= self._restored_ms + WATCH_MS:
             since_ms = self._backup_ms - HOUR_MS
         else:
-            self._due_s = time.monotonic() + IDLE_INTERVAL_S
+            self._due_s, self.is_watching = time.monotonic() + IDLE_INTERVAL_S, False
             return False
-        self._due_s = time.monotonic() + INTERVAL_S
+        self._due_s, self.is_watching = time.monotonic() + INTERVAL_S, True
         rows = self._tables.fetch_rows(
             f"""SELECT partner, agreement, record_ours, min(epoch_ms(start)) OVER (PARTITION BY partner),
                 epoch_ms(start)
