@@ -27,7 +27,7 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.settlement.service.page_service import ChainOverview, PageService
 
-WAIT_S: Final = 5.0
+WAIT_S: Final = 20.0
 """How long a request waits for changed chains, before it answers with their previous state."""
 FIRST_READING_S: Final = 30.0
 REFRESH_S: Final = 300.0

@@ -127,8 +127,8 @@ def write_month(chain: Chain) -> None:
 
 def wait_until_days_close(hub: Carrier) -> None:
     """Wait until the service has summed and hashed the past days, as it would have done during the month."""
-    deadline_s = time.monotonic() + WAIT_S
     for chain in hub.chains():
+        deadline_s = time.monotonic() + WAIT_S
         while True:
             with open_database(chain.settlement) as tables:
                 if tables.fetch_rows("SELECT count(*) FROM book.day_tree")[0][0] >= DAYS - 1:

@@ -11,7 +11,7 @@ import { reconciliationTasks } from "./reconciliation.js";
 import { errorText } from "./settlement_api.js";
 import { byStake, findOtherTasks, itemList } from "./todo.js";
 
-const UPDATING_MS = 2_000;
+const UPDATING_MS = 1_000;
 const REFRESH_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 30_000;
 const WAITING_REASONS = {
@@ -37,33 +37,48 @@ export function mountPartners(page, firstStatus, signal) {
   /** @type {any} the amounts, or {error}; null at first */
   let money = null;
   let isCurrent = false;
+  let hasRefreshed = false;
   const content = h("div");
   const draw = () => update(content, problem ? h("p", { class: "banner warn", role: "alert" }, `${problem} This page may be out of date.`) : null, overview(status, { books, reconciled, money, isCurrent }));
   // A response that is cut off, by leaving the page or by the timeout, is null.
   const request = async (path) => await fetchJson(path, { signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]) })
     ?? Promise.reject(new Error("The node is not responding."));
 
-  async function readOverview(path) {
+  async function readOverview({ isPrevious }) {
     try {
-      const found = await request(path);
+      const found = await request(isPrevious ? "v1/overview?previous=true" : "v1/overview");
+      if (isPrevious && hasRefreshed) return;
       const errors = Object.entries(found.chain_errors).map(([name, error]) => /** @type {[string, any]} */ ([name, { error }]));
       books = new Map([...Object.entries(found.chains), ...errors]);
       money = found.money ?? { error: found.money_error };
       reconciled = found.reconciliation_error ? { error: found.reconciliation_error } : found.reconciliation;
       isCurrent = found.is_current;
     } catch (error) {
+      if (isPrevious) return;
       money = { error: isAboutToken(error) ? "Your token needs the settle-read or settle role." : errorText(error) };
       books = new Map(status.chains.map(({ name }) => [name, money]));
       // The reconciliation needs no role.
       reconciled = isAboutToken(error) ? await request("v1/reconciliation").catch((other) => ({ error: errorText(other) })) : money;
       isCurrent = true;
     }
+    hasRefreshed ||= !isPrevious;
     draw();
   }
 
+  /** Show the last reading at once, and then each chain as soon as the service has read it again. */
+  async function open() {
+    await readOverview({ isPrevious: true });
+    refresh();
+    for (;;) {
+      await new Promise((resolve) => setTimeout(resolve, UPDATING_MS));
+      if (hasRefreshed || signal.aborted) return;
+      await readOverview({ isPrevious: true });
+    }
+  }
+
   async function refresh() {
-    await readOverview("v1/overview");
-    do await new Promise((resolve) => setTimeout(resolve, isCurrent ? REFRESH_MS : UPDATING_MS));
+    await readOverview({ isPrevious: false });
+    do await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
     while (document.hidden && !signal.aborted);
     if (signal.aborted) return;
     [status, problem] = await request("v1/chains").then((fresh) => [fresh, ""], (error) => [status, errorText(error)]);
@@ -73,7 +88,7 @@ export function mountPartners(page, firstStatus, signal) {
 
   setContent(page, h("div", { class: "panel-head" }, pageHeading("Partners"), h("a", { class: "button", href: "#/invite" }, "Invite or join")), content);
   draw();
-  readOverview("v1/overview?previous=true").then(refresh);
+  open();
 }
 
 function overview(status, { books, reconciled, money, isCurrent }) {
