@@ -5,11 +5,11 @@ Source: docs/settle/balances.md, "How calls are billed".
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.rating.periods import Calendar, Days
+from ledgerd.rating.periods import Calendar, Days, runs_of
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.directions import AssumedCalls, find_assumed
 from ledgerd.settlement.accounts.entries import SIDES, Side
@@ -113,18 +113,33 @@ def _counted_sql(column: str, own: Side, basis: Basis) -> str:
 class ChargedCalls:
     """The calls of a period that a statement charges for, by the records that count."""
 
-    def __init__(self, tables: DatabaseReader, partner: str, days: Days, own: Side, basis: Basis) -> None:
+    def __init__(
+        self,
+        tables: DatabaseReader,
+        partner: str,
+        days: Days,
+        own: Side,
+        basis: Basis,
+        *,
+        without: Collection[int] = (),
+    ) -> None:
+        """without: billing days to leave out."""
+        calendar, chosen = read_calendar(tables, partner), "TRUE"
+        if without:
+            runs = runs_of(set(range(days[0], days[1] + 1)).difference(without))
+            near = (_near_sql(calendar.start_ms(first), calendar.start_ms(last + 1)) for first, last in runs)
+            chosen = f"({' OR '.join(near) or 'FALSE'}) AND day NOT IN ({', '.join(map(str, without))})"
         record, seconds, price = (_counted_sql(column, own, basis) for column in ("record", "seconds", "price"))
         self._tables, self._values, self._first_day = tables, {"partner": partner}, days[0]
-        self._calls = f"""(SELECT {day_sql(read_calendar(tables, partner), days[1])} AS day, start_ms,
+        self._calls = f"""(SELECT {day_sql(calendar, days[1])} AS day, start_ms,
                 CASE WHEN {IS_INCOMING} THEN {own} ELSE {1 - own} END AS side, {record} AS record, {_NAME} AS name,
                 {seconds} AS seconds, {units_sql(price)} AS amount
-            FROM book.call_row WHERE {billable_sql(tables, partner, days)} AND ({seconds} > 0 OR {price} > 0))"""
+            FROM book.call_row WHERE {billable_sql(tables, partner, days)} AND ({seconds} > 0 OR {price} > 0)
+                AND {chosen})"""
 
-    def batches(self, first_day: int | None = None) -> Iterator[list[CallRow]]:
-        """Yield the calls in batches, in any order. first_day: of the statement, if it begins before these calls."""
-        first_day = self._first_day if first_day is None else first_day
-        query = f"SELECT 2 * (day - {first_day}) + side, record, name, seconds, amount FROM {self._calls}"
+    def batches(self) -> Iterator[list[CallRow]]:
+        """Yield the calls in batches, in any order."""
+        query = f"SELECT 2 * (day - {self._first_day}) + side, record, name, seconds, amount FROM {self._calls}"
         return self._tables.fetch_batches(query, self._values)
 
     def fingerprints(self, utc_days: Days) -> dict[int, int]:

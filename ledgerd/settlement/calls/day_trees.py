@@ -12,14 +12,13 @@ from __future__ import annotations
 import secrets
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
-from itertools import chain
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.rating.periods import Days, runs_of
+from ledgerd.rating.periods import Days
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.entries import SIDES, Side
 from ledgerd.settlement.calls.account_calls import ChargedCalls, read_calendar
@@ -46,14 +45,12 @@ def sum_calls(tables: DatabaseReader, partner: str, period: StatementPeriod, dir
     """
     first, last, own = period.first_day, period.last_day, period.made_by
     secret, trees = _read_current_trees(tables, partner, own, (first, last))
-    unhashed = [
-        ChargedCalls(tables, partner, days, own, Basis(own))
-        for days in runs_of(set(range(first, last + 1)) - trees.keys())
-    ]
-    lines = _add_lines([*(tree.lines for tree in trees.values()), *(calls.lines() for calls in unhashed)])
-    batches = chain.from_iterable(calls.batches(first) for calls in unhashed)
+    calls = ChargedCalls(tables, partner, (first, last), own, Basis(own), without=trees)
+    lines = _add_lines([*(tree.lines for tree in trees.values()), calls.lines()])
     roots = {day: tree.roots for day, tree in trees.items()}
-    return StatementWithSecret(make_statement(period, batches, lines, secret, directory, day_roots=roots), secret)
+    return StatementWithSecret(
+        make_statement(period, calls.batches(), lines, secret, directory, day_roots=roots), secret
+    )
 
 
 def _read_current_trees(
@@ -63,7 +60,8 @@ def _read_current_trees(
     query = "SELECT day, secret, fingerprint, tree FROM book.day_tree WHERE partner = ? AND day BETWEEN ? AND ?"
     # The statement of a single day derives its salts differently.
     rows = tables.fetch_rows(query, [partner, *days]) if days[0] < days[1] and tables.is_current_format else []
-    fingerprints = read_fingerprints(tables, partner, own, days) if rows else {}
+    stored = [day for day, *_ in rows]
+    fingerprints = read_fingerprints(tables, partner, own, (min(stored), max(stored))) if rows else {}
     current = [(day, secret, tree) for day, secret, fingerprint, tree in rows if fingerprints.get(day) == fingerprint]
     if not current:
         return secrets.token_bytes(SECRET_BYTES), {}
