@@ -37,7 +37,7 @@ PARTS = {
     "outage": {"outage": 2_400},
     "memory": {"memory": 600},
     "age": {"aged": 3_000},
-    "scale": {"dense": 3_600, "table": 900, "agent_aged": 1_800, "settle_scale": 1_200},
+    "scale": {"dense": 3_600, "table": 900, "agent_aged": 1_800, "settle_scale": 2_400},
     "catch_up": {"catch_up": 900},
     "ingest": {"ingest": 600},
     "way": {"way": 900, "way_capture": 300},
