@@ -87,6 +87,7 @@ def test_each_event_is_sent_once_despite_an_outage_and_restarts(tmp_path, monkey
     monkeypatch.setattr("ledgerd.carrier_service.notifications.POLL_S", 0.2)
     monkeypatch.setattr("ledgerd.carrier_service.notifications.EXPIRY_INTERVAL_MS", 500)
     monkeypatch.setattr("ledgerd.programs.settlement_service.DISPUTE_INTERVAL_S", 0.5)
+    monkeypatch.setattr("ledgerd.carrier_service.overview.FIRST_READING_S", 3_600)
     rounds = count_calls(monkeypatch, Notifier, "_check_summary")
     reads = count_calls(monkeypatch, SettlementFollower, "read_money")
     pair, smtp, day = TwoServices(tmp_path, monkeypatch), SmtpServer(tmp_path), str(TODAY - timedelta(5))
