@@ -37,7 +37,7 @@ def refused(*arguments: str) -> ConfigError:
 
 def test_command_output_matches_the_guide() -> None:
     examples = re.findall(r"^    \$ ledgerctl mos (.+)\n((?:    .*\n|\n)+)", GUIDE, flags=re.MULTILINE)
-    assert len(examples) == 2
+    assert len(examples) == 1
     for arguments, expected in examples:
         wanted = [line.split() for line in expected.splitlines() if line.strip()]
         assert [line.split() for line in run(*shlex.split(arguments)).splitlines() if line.strip()] == wanted
