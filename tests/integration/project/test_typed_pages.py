@@ -90,16 +90,12 @@ NOT_TYPED = {
     r"duckdb ": "needs DuckDB's own program",
     r"psql ": "needs PostgreSQL",
     r"ledger-settle ": "tests/integration/settlement/test_settlement_docs.py types them, as two carriers",
-    r".*https://ledger\.alpha\.example": "needs an expired certificate; test_trust.py makes one",
 }
 """Commands that are not typed here, and why."""
 OTHER_ANSWERS = {
     ("docs/audit/light-client.md", "Following a chain"): "of a chain whose voters change",
     ("docs/audit/large-audits.md", "Interrupt and resume"): "after Ctrl-C",
-    ("docs/settle/disputes.md", "1. Verify their receipt"): "of a partner's call",
-    ("docs/operate/troubleshooting.md", "The node does not sign"): "of a node that lost its disk",
     ("docs/operate/privacy.md", "Verify an erasure"): "where something was deleted",
-    ("docs/operate/privacy.md", "Erasure receipts"): "where something was deleted",
 }
 """Sections that show what is printed in another situation."""
 NEED_JQ = {("docs/connect/calls.md", "Where to send a call")}

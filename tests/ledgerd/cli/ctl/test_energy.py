@@ -28,7 +28,7 @@ def run(*arguments: str) -> str:
 
 def test_command_output_matches_the_guide() -> None:
     blocks = [block.split("\n\n")[0] for block in GUIDE.split("    $ ledgerctl ")[1:]]
-    assert len(blocks) == 4
+    assert len(blocks) == 3
     for block in blocks:
         command, *expected = block.splitlines()
         printed = run(*shlex.split(command))
