@@ -281,6 +281,9 @@ PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
     ("docs/connect/calls.md", "2. The node (10 minutes)"): without_numbers,
     ("docs/connect/calls.md", "5. Let others refuse forged calls"): with_numbers,
     ("docs/connect/calls.md", "Where to send a call"): with_folder("etc/kamailio"),
+    ("docs/connect/cucm.md", "Configure the agent"): files(
+        "cucm/cdr_StandAloneCluster_01_202611211506_17 as cdr_Cluster1_01_202611211506_17"
+    ),
     ("docs/settle/disputes.md", "1. Verify their receipt"): with_receipt,
     ("docs/start/explorer.md", "A record of my own call"): with_receipt,
     ("docs/start/explorer.md", "Verify in the browser"): with_receipt,

@@ -93,8 +93,6 @@ NOT_TYPED = {
 }
 """Commands that are not typed here, and why."""
 OTHER_ANSWERS = {
-    ("docs/audit/light-client.md", "Following a chain"): "of a chain whose voters change",
-    ("docs/audit/large-audits.md", "Interrupt and resume"): "after Ctrl-C",
     ("docs/operate/privacy.md", "Verify an erasure"): "where something was deleted",
 }
 """Sections that show what is printed in another situation."""
