@@ -27,6 +27,7 @@ TRICKLE_PER_S: Final = 5
 TRICKLE_CALLS: Final = sized(450, 2)
 WARM_UP_CALLS: Final = sized(100, 1)
 """At the same rate, before the measurement."""
+STORED_BYTES_MAX: Final = 1_200
 
 
 class Cost(NamedTuple):
@@ -61,7 +62,7 @@ def _measure_burst(folder: Path) -> list[Figure]:
         Figure("carrier_call_us", "its CPU time for a call", burst.cpu_us, "us"),
         _bounded("carrier_cpu_ratio", "over that of an agent and a node", burst.cpu_us / alone_us, "x", 2, note),
         _bounded("carrier_aged_cpu_ratio", "with ten times the history", aged.cpu_us / young.cpu_us, "x", 1.2),
-        _bounded("carrier_bytes_per_call", "growth of the directory for a call", grown, "B", 1_200),
+        _bounded("carrier_bytes_per_call", "growth of the directory for a call", grown, "B", STORED_BYTES_MAX),
     ]
 
 
@@ -89,18 +90,25 @@ def _measure_trickle(folder: Path) -> list[Figure]:
     """Run both releases at the same time, so that they meet the same conditions."""
     python = python_of(build_release(commit_of(EARLIER_RELEASE))) if scaled(full=True, smoke=False) else sys.executable
     pairs, calls = (Pair(folder / "current"), Pair(folder / "earlier", python)), Calls()
+    # The first calls create files and tables, which is not growth.
+    for pair in pairs:
+        with pair.running():
+            _burst(pair, calls, WARM_UP_CALLS, hours_ago=1)
+    before = pairs[0].stored_bytes()
     with pairs[0].running(), pairs[1].running():
         _trickle(pairs, calls, WARM_UP_CALLS)
         current, earlier = _trickle(pairs, calls, TRICKLE_CALLS)
         for pair in pairs:
             pair.wait_until_settled()
             pair.check_accounts()
+    grown = (pairs[0].stored_bytes() - before) / (WARM_UP_CALLS + TRICKLE_CALLS)
     label, ratio = f"at {TRICKLE_PER_S} calls a second", current.cpu_us / max(earlier.cpu_us, 1.0)
     cpu = f"{current.cpu_us / 1e3:.1f} ms and {earlier.cpu_us / 1e3:.1f} ms a call"
     written_kb, written = current.written_bytes / 1e3, f"{EARLIER_RELEASE}: {earlier.written_bytes / 1e3:.0f} kB"
     return [
         _bounded("carrier_trickle_cpu_ratio", f"{label}, CPU time over {EARLIER_RELEASE}'s", ratio, "x", 0.25, cpu),
         _bounded("carrier_trickle_kb_per_call", f"{label}, written for a call", written_kb, "kB", 30, written),
+        _bounded("carrier_trickle_bytes_per_call", f"{label}, growth for a call", grown, "B", STORED_BYTES_MAX),
     ]
 
 
