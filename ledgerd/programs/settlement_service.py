@@ -392,7 +392,7 @@ class SettlementFollower:
         self._events_read += len(events)
         if records:
             self._release_ms = now_ms() + IDLE_MS
-            self.pace.note_commit(time.monotonic())
+            self.pace.note_commit(time.monotonic(), len(records))
         for one in differences[:LOGGED_DIFFERENCES_MAX]:
             self._log.info("billing difference found", **_log_fields_of(one))
         if len(differences) > LOGGED_DIFFERENCES_MAX:

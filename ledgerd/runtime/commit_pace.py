@@ -8,21 +8,31 @@ from __future__ import annotations
 from typing import Final
 
 INTERVAL_S: Final = 5.0
-"""The time between two commits under steady traffic, and the longest that one is delayed."""
+"""The time between two commits under steady traffic."""
 UNDELAYED_COMMITS: Final = 4
 """After a quiet period, so many commits are not delayed: a person who tries a few calls sees each at once."""
+FEW_CALLS: Final = 1_000
+"""A commit of fewer calls costs more than the calls themselves."""
+TRICKLE_COMMITS: Final = 2
+"""After so many such commits in a row, each about an interval after the last, the interval is doubled."""
 
 
 class CommitPace:
     """A token bucket. Times are in seconds, by a monotonic clock."""
 
     def __init__(self) -> None:
-        self._full_at_s = 0.0
+        self._full_at_s = self._last_s = 0.0
+        self._trickling = 0
 
-    def note_commit(self, now_s: float) -> None:
+    def note_commit(self, now_s: float, calls: int) -> None:
         """Count a commit. One that was not delayed as advised does not lengthen later delays."""
+        is_steady = INTERVAL_S / 2 < now_s - self._last_s < 3 * INTERVAL_S
+        self._trickling = self._trickling + 1 if is_steady and calls < FEW_CALLS else 0
+        self._last_s = now_s
         self._full_at_s = min(max(self._full_at_s, now_s) + INTERVAL_S, now_s + UNDELAYED_COMMITS * INTERVAL_S)
 
     def delay_s(self, now_s: float) -> float:
         """Return how long the next commit should wait."""
+        if self._trickling >= TRICKLE_COMMITS:
+            return max(self._last_s + 2 * INTERVAL_S - now_s, 0.0)
         return max(self._full_at_s - (UNDELAYED_COMMITS - 1) * INTERVAL_S - now_s, 0.0)

@@ -199,6 +199,7 @@ class Router(SpoolService):
         while True:
             grown.clear()
             self._hurried.clear()
+            first = self._position.sequence
             try:
                 async with self.stepping:
                     is_busy = await self.step()
@@ -213,7 +214,7 @@ class Router(SpoolService):
                 examine_s = (self._examine_due_ms - steady_ms()) / 1000
                 await _wait(grown, IDLE_S if self._waiting.count else max(examine_s, IDLE_S))
             else:
-                self._pace.note_commit(clock())
+                self._pace.note_commit(clock(), self._position.sequence - first)
                 await self._wait_for_group(self._pace.delay_s(clock()))
 
     async def _wait_for_group(self, delay_s: float) -> None:

@@ -94,9 +94,11 @@ class RecordTable:
         with self._appending:
             if self.is_closed or self.is_empty:
                 return False
-            self._opened().connections.close_idle(connections.IDLE_S)
+            pool = self._opened().connections
             if self.has_new_blocks():
                 self._append()
+            # Only now: opening a connection costs more than adding a few records.
+            pool.close_idle(connections.IDLE_S)
             self._is_behind = self.has_new_blocks()
             if not self._is_behind:
                 self._delete_legacy_database()
