@@ -37,7 +37,6 @@ SMALL_SEGMENTS_MAX: Final = 8
 ROW_GROUP_ROWS: Final = 30_720
 """Queries skip whole row groups by their statistics, and a writer holds one in memory."""
 
-_SEGMENT_OPTIONS: Final = f"FORMAT parquet, COMPRESSION snappy, ROW_GROUP_SIZE {ROW_GROUP_ROWS}"
 PARTITION_OPTIONS: Final = (
     f"FORMAT parquet, PARQUET_VERSION v2, COMPRESSION zstd, COMPRESSION_LEVEL 1, ROW_GROUP_SIZE {ROW_GROUP_ROWS}"
 )
@@ -117,7 +116,7 @@ def write_segment(session: Session, batch: Batch, partition_height: int) -> Reco
 
 def _convert(session: Session, batch: Batch) -> tuple[Path, int, int]:
     """Convert a batch to a temporary Parquet file; return it with the earliest and the latest setup time."""
-    draft = session.copy(f"FROM {read_rows_sql(batch.csv)}", _SEGMENT_OPTIONS)
+    draft = session.copy(f"FROM {read_rows_sql(batch.csv)}", PARTITION_OPTIONS)
     batch.csv.unlink()
     ((rows, void, first_ms, last_ms),) = session.rows(
         f"SELECT count(*), count(*) FILTER (NOT counts), min(setup_ms), max(setup_ms) FROM {read_files_sql([draft])}"
@@ -143,7 +142,7 @@ def merge_small_segments(session: Session) -> bool:
         del small[0]
     if len(small) < SMALL_SEGMENTS_MAX:
         return False
-    draft = session.copy(f"FROM {session.verified_source(small)}", _SEGMENT_OPTIONS)
+    draft = session.copy(f"FROM {session.verified_source(small)}", PARTITION_OPTIONS)
     _replace_segments(session, small, draft, _segment_name(small[0].first_height))
     return True
 
