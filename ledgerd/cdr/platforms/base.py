@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from enum import IntEnum
+from functools import cache
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 import msgspec
@@ -264,9 +265,13 @@ def check_document_size(document: bytes) -> None:
 def decode_or_none(text: bytes | str, kind: type[T]) -> T | None:
     """Decode JSON as a type, None if ``text`` is not JSON, or JSON of another type."""
     try:
-        return msgspec.json.decode(text, type=kind)
+        value: T = _decoder_of(kind).decode(text)
     except (msgspec.MsgspecError, UnicodeError, RecursionError, ValueError):
         return None
+    return value
+
+
+_decoder_of: Final[Callable[[Any], msgspec.json.Decoder[Any]]] = cache(msgspec.json.Decoder)
 
 
 def decode_json(document: bytes, decoder: msgspec.json.Decoder[Any] = _PLAIN) -> object:
