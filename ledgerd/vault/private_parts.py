@@ -175,9 +175,14 @@ def decrypt_fields(bodies: EncryptedBodies, record_key: bytes, keys: PartyKeys) 
 def decrypt_callee(body: bytes, record_key: bytes, key: bytes) -> bytes:
     """Return the callee of a record. Raises UnreadableBody like ``decrypt_fields``."""
     try:
-        return decode_noncanonical(decompress(_decrypt(key, body, b"callee" + record_key)), _Fields)[0].value
+        return decode_callee(decompress(_decrypt(key, body, b"callee" + record_key)))
     except (InvalidTag, ValueError, EncodingError):
         raise _unreadable_error(record_key) from None
+
+
+def decode_callee(field: bytes) -> bytes:
+    """Return the callee in ``EncodedEntry.callee``. Raises EncodingError."""
+    return decode_noncanonical(field, _Fields)[0].value
 
 
 def decrypt_fields_under_both_keys(bodies: EncryptedBodies, record_key: bytes, keys: PartyKeys) -> tuple[bytes, bytes]:

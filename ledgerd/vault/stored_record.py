@@ -6,7 +6,7 @@ Source: docs/operate/privacy.md, "The vault".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from ledgerd.vault.key_files import HELD_FILE
@@ -15,10 +15,12 @@ from ledgerd.vault.private_parts import (
     EncryptedBodies,
     PartyKeys,
     UnreadableBody,
+    decode_callee,
     decrypt_callee,
     decrypt_fields,
     decrypt_fields_under_both_keys,
 )
+from ledgerd.vault.record_rows import EncodedEntry
 from ledgerd.vault.vault_files import VaultFiles
 
 COLUMNS_SQL: Final = (
@@ -26,6 +28,8 @@ COLUMNS_SQL: Final = (
     "r.caller_body, r.callee_body, r.rest_body, r.content"
 )
 """The columns of a StoredRecord, from the table ``record``, which must be called ``r``."""
+RECENT_RECORDS_MAX: Final = 50_000
+"""The most records in ``RecentCallees``. Each takes about 300 bytes."""
 
 
 class StoredRecord(NamedTuple):
@@ -72,6 +76,45 @@ def decrypt_callees(files: VaultFiles, records: Sequence[StoredRecord]) -> Itera
     for record, key in keys:
         if key is not None and record.callee_body is not None:
             yield record.record_key, decrypt_callee(record.callee_body, record.record_key, key)
+
+
+class RecentCallees:
+    """Keeps the routes and callees of new records until settlement asks for them, which saves decrypting them.
+
+    Its methods need the vault's lock.
+    """
+
+    def __init__(self, files: VaultFiles) -> None:
+        self._records = files.recent
+        self._is_wanted = False
+        self._skipped = 0
+
+    def update(self, stored: Sequence[EncodedEntry], discarded: Iterable[bytes]) -> None:
+        """Note a commit. Nothing is kept before the first request, because a vault may have no settlement."""
+        if not self._is_wanted:
+            return
+        for key in (*discarded, *(entry.record_key for entry in stored)) if self._records else ():
+            self._records.pop(key, None)
+        if len(self._records) + len(stored) <= RECENT_RECORDS_MAX:
+            self._records |= {one.record_key: (one.routes, one.callee) for one in stored if one.routes and one.rest}
+            self._skipped = 0
+            return
+        # The oldest records are requested first, so they stay, unless nobody seems to want them.
+        self._skipped += len(stored)
+        if self._skipped > RECENT_RECORDS_MAX:
+            self._records.clear()
+
+    def take(self, record_keys: Iterable[bytes]) -> tuple[dict[bytes, str], dict[bytes, bytes]]:
+        """Return the routes and the callees of those records that are kept, and forget them."""
+        self._is_wanted = True
+        routes, callees = dict[bytes, str](), dict[bytes, bytes]()
+        for key in record_keys:
+            if (found := self._records.pop(key, None)) is not None:
+                routes[key], callees[key] = found[0], decode_callee(found[1])
+        if not self._records:
+            # A dictionary does not shrink otherwise.
+            self._records.clear()
+        return routes, callees
 
 
 def document_hash_of(files: VaultFiles, record: StoredRecord) -> bytes:

@@ -45,7 +45,14 @@ from ledgerd.vault.record_rows import (
     encode_entry,
     seal_rows,
 )
-from ledgerd.vault.stored_record import COLUMNS_SQL, StoredRecord, decrypt_callees, decrypt_record, document_hash_of
+from ledgerd.vault.stored_record import (
+    COLUMNS_SQL,
+    RecentCallees,
+    StoredRecord,
+    decrypt_callees,
+    decrypt_record,
+    document_hash_of,
+)
 from ledgerd.vault.vault_files import ALL_MONTHS, MonthRange, VaultFiles, freeze
 
 __all__ = ["AnyEntry", "RecordPosition", "Vault", "VaultEntry", "VaultRow"]
@@ -55,13 +62,15 @@ NUMBER_MAX: Final = (1 << 63) - 1
 
 _INSERT: Final = """
 INSERT INTO record
-    (record_key, content, period, caller, callee, caller_body, callee_body, rest_body, tx_id, tx_index, routes)
+    (record_key, content, period, caller, callee, caller_body, callee_body, rest_body, tx_id, tx_index, route_list)
 VALUES """
 _INSERT_VALUES: Final = "(?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
 INSERT_ROWS: Final = 50
 """Number of rows in one INSERT. Each statement updates ``sqlite_sequence`` and releases the interpreter lock."""
 _BY_NUMBER_AND_KEY: Final = "number = ? AND record_key = ?"
 """Selects a record by number and key. ``RecordKeyIndex.find`` may return pairs without a record."""
+
+_ROUTES_SQL: Final = "coalesce((SELECT routes FROM route_list WHERE number = record.route_list), '')"
 
 _NO_POSITION: Final[RowPosition] = (None, None)
 
@@ -118,6 +127,7 @@ class Vault:
         self._db, self._lock, self._translated = self._files.db, self._files.lock, self._files.converted_errors
         self.content_hash = self._files.names.content_hash
         self._sealing = AESGCM(derive_key(secret, "sealed"))
+        self._recent = RecentCallees(self._files)
         self.erasure = VaultEraser(self._files)
         self.erasure_check = ErasureCheck(self._files)
         self.erasure_reports = ErasureReports(self._files)
@@ -170,15 +180,17 @@ class Vault:
             if entries:
                 numbers.prepare_to_add()
                 self._files.choose_journal_mode(len(entries))
-            with self._files.transaction() as db:
+            with self._files.transaction(keeps_recent=True) as db:
                 # Replaced, not changed: it gets a new number, so that no earlier erasure affects it.
                 db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", replaced)  # noqa: S608 - names only
-                _insert_rows(db, [(*row, entry.routes) for row, entry in zip(rows, new, strict=True)])
+                lists = _store_route_lists(db, {entry.routes for entry in new})
+                _insert_rows(db, [(*row, lists.get(entry.routes)) for row, entry in zip(rows, new, strict=True)])
                 update = f"UPDATE record SET tx_id = ?, tx_index = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
                 db.executemany(update, [(*at[key], number, key) for number, key in placed])
                 if rows:
                     last = self._files.index_records([row[2:5] for row in rows], [entry.call for entry in new])
                 yield db
+            self._recent.update(new, discarded)
             if rows:
                 numbers.add(list(latest), last)
 
@@ -231,32 +243,34 @@ class Vault:
 
     def routes_of(self, record_keys: Sequence[bytes]) -> dict[bytes, str]:
         """Return the routes of each record that the vault has, as in ``VaultEntry``."""
-        query = f"SELECT routes FROM record WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
+        query = f"SELECT {_ROUTES_SQL} FROM record WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
         with self._lock, self._translated():
             numbered = self._files.numbers.find(record_keys)
             return {key: routes for number, key in numbered for (routes,) in self._db.execute(query, (number, key))}
 
     def routes_and_callees(self, record_keys: Sequence[bytes]) -> tuple[dict[bytes, str], dict[bytes, bytes]]:
         """Return the result of ``routes_of``, and each callee that was not erased. No other field is decrypted."""
-        query = """SELECT number, record_key, period, x'', callee, has_own_keys, NULL, callee_body, NULL, x'', routes
-            FROM record WHERE number IN (SELECT value FROM json_each(?))"""
+        query = f"""SELECT number, record_key, period, x'', callee, has_own_keys, NULL, callee_body, NULL, x'',
+            {_ROUTES_SQL} FROM record WHERE number IN (SELECT value FROM json_each(?))"""  # noqa: S608 - names only
         with self._lock, self._translated():
-            numbered = set(self._files.numbers.find(record_keys))
+            routes, callees = self._recent.take(record_keys)
+            numbered = set(self._files.numbers.find([key for key in record_keys if key not in routes]))
             rows = self._db.execute(query, (str([number for number, _ in numbered]),)).fetchall()
             rows = [row for row in rows if row[:2] in numbered]
             try:
-                callees = dict(decrypt_callees(self._files, [StoredRecord._make(row[:-1]) for row in rows]))
+                callees.update(decrypt_callees(self._files, [StoredRecord._make(row[:-1]) for row in rows]))
             except UnreadableBody as error:
                 raise self._files.damage_error(f"the private part of record {error.where}") from None
-        return {row[1]: row[-1] for row in rows}, callees
+        return routes | {row[1]: row[-1] for row in rows}, callees
 
     def store_routes(self, routes: Mapping[bytes, str]) -> None:
         """Replace the routes of records, by record key, durably."""
-        update = f"UPDATE record SET routes = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
+        update = f"UPDATE record SET route_list = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
         with self._lock, self._translated():
             numbered = self._files.numbers.find(list(routes))
             with self._files.transaction() as db:
-                db.executemany(update, [(routes[key], number, key) for number, key in numbered])
+                lists = _store_route_lists(db, set(routes.values()))
+                db.executemany(update, [(lists.get(routes[key]), number, key) for number, key in numbered])
 
     def private_part(self, record_key: bytes) -> PrivatePart | None:
         """Return the private part of a record; None if the record has none, or if any field of it was erased.
@@ -369,6 +383,13 @@ class Vault:
         # A crash after this leaves keys that open nothing yet.
         keys = self._files.key_file(period).ensure_keys(subjects) if subjects else {}
         return seal_rows(entries, keys, period, positions, secrets.token_bytes(NONCES_BYTES * len(entries)))
+
+
+def _store_route_lists(db: sqlite3.Connection, texts: set[str]) -> dict[str, int]:
+    """Add new routes to the table ``route_list``; return the number of each text, except the empty one."""
+    texts = texts - {""}
+    db.executemany("INSERT OR IGNORE INTO route_list (routes) VALUES (?)", zip(texts))
+    return {text: db.execute("SELECT number FROM route_list WHERE routes = ?", (text,)).fetchone()[0] for text in texts}
 
 
 def _insert_rows(db: sqlite3.Connection, rows: list[Row]) -> None:

@@ -61,6 +61,7 @@ class VaultFiles:
         lock: lets one thread at a time use the vault.
         erasure_lock: is taken before ``lock`` to erase or to change holds, because erasures ``pause``.
         numbers: finds the database numbers of records by their record keys.
+        recent: routes and encoded callee of some new records, by record key; see ``RecentCallees``.
         is_copied: a backup is copying the database file, so all changes stay in the write-ahead log.
     """
 
@@ -81,6 +82,7 @@ class VaultFiles:
         self._journal = ""
         self.is_copied = False
         self.names = KeyedHashes(secret)
+        self.recent: dict[bytes, tuple[str, bytes]] = {}
         self._keys: OrderedDict[str, KeyFile] = OrderedDict()
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -143,8 +145,13 @@ class VaultFiles:
             self._journal = journal
 
     @contextmanager
-    def transaction(self) -> Iterator[sqlite3.Connection]:
-        """Run statements in a transaction, which is durable after the block, or rolled back if anything raises."""
+    def transaction(self, *, keeps_recent: bool = False) -> Iterator[sqlite3.Connection]:
+        """Run statements in a transaction, which is durable after the block, or rolled back if anything raises.
+
+        keeps_recent: the caller updates ``recent``. Otherwise it is emptied, so that it never outlasts an erasure.
+        """
+        if not keeps_recent:
+            self.recent.clear()
         self.db.execute("BEGIN IMMEDIATE")
         try:
             yield self.db

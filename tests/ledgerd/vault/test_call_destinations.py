@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -22,6 +23,8 @@ from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.vault.call_destinations import find_destinations, find_parties, parse_query
+from ledgerd.vault.key_files import month_of
+from ledgerd.vault.private_parts import decrypt_callee
 from ledgerd.vault.vault import Vault
 from tests.ledgerd.agent.agent_kit import GENESIS, NOW_MS, SECRET, cdr
 from tests.ledgerd.cdr.kit import linking
@@ -127,4 +130,40 @@ def test_a_call_keeps_its_route_when_its_trunk_is_removed_or_its_number_erased(t
     vault.erasure.erase_party("+33123456789", reason="asked", now_ms=calls[0][1])
     assert routes(after) == routes(ChainReferences((), after.links, everyone=after, sole_partner="bora")) == expected
     assert routes(after, recognise=True) == [("", "", True)] * 2
+    vault.close()
+
+
+@pytest.mark.parametrize("change", ["none", "party erased", "month erased", "discarded", "replaced", "rerouted"])
+@pytest.mark.parametrize("room", [10, 2], ids=["room", "full"])
+def test_callees_in_memory_equal_those_in_the_database(tmp_path, monkeypatch, change, room) -> None:
+    monkeypatch.setattr("ledgerd.vault.stored_record.RECENT_RECORDS_MAX", room)
+    own, vault = linking("bora", {"address": "192.0.2.1"}), Vault(tmp_path / "vault", SECRET)
+    assert vault.routes_and_callees([]) == ({}, {})
+    numbers: list[str | None] = [f"+3312345678{n}" for n in range(3)]
+    calls = [keep_calls(vault, own, cdr(n, to=f"sip:{to}@b", src_ip="192.0.2.1"))[0] for n, to in enumerate(numbers)]
+    keys = [bytes.fromhex(key) for key, _ in calls]
+    match change:
+        case "party erased":
+            vault.erasure.erase_party(numbers[0], reason="asked", now_ms=NOW_MS)
+            numbers[0] = None
+        case "month erased":
+            vault.erasure.erase_month(month_of(calls[0][1]), reason="old", now_ms=NOW_MS)
+            numbers = [None] * 3
+        case "discarded":
+            with vault.transaction(discarded=keys[:1]):
+                numbers[0] = None
+        case "replaced":
+            keep_calls(vault, own, cdr(0, to="sip:+33199999999@b", src_ip="10.0.0.1"))
+            numbers[0] = "+33199999999"
+        case "rerouted":
+            vault.store_routes({keys[0]: '[["cora"]]'})
+    expected = vault.routes_of(keys), {key: to.encode() for key, to in zip(keys, numbers, strict=True) if to}
+    decrypt = Mock(wraps=decrypt_callee)
+    monkeypatch.setattr("ledgerd.vault.stored_record.decrypt_callee", decrypt)
+    assert vault.routes_and_callees(keys) == expected
+    if change == "none":
+        assert decrypt.call_count == max(3 - room, 0)
+    decrypt.reset_mock()
+    assert vault.routes_and_callees(keys) == expected
+    assert decrypt.call_count == len(expected[1])
     vault.close()
