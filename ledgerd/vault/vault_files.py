@@ -148,7 +148,7 @@ class VaultFiles:
     def transaction(self, *, keeps_recent: bool = False) -> Iterator[sqlite3.Connection]:
         """Run statements in a transaction, which is durable after the block, or rolled back if anything raises.
 
-        keeps_recent: the caller updates ``recent``. Otherwise it is emptied, so that it never outlasts an erasure.
+        keeps_recent: ``recent`` stays valid. Otherwise it is emptied, so that it never outlasts an erasure.
         """
         if not keeps_recent:
             self.recent.clear()

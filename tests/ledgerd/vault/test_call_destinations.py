@@ -142,6 +142,7 @@ def test_callees_in_memory_equal_those_in_the_database(tmp_path, monkeypatch, ch
     numbers: list[str | None] = [f"+3312345678{n}" for n in range(3)]
     calls = [keep_calls(vault, own, cdr(n, to=f"sip:{to}@b", src_ip="192.0.2.1"))[0] for n, to in enumerate(numbers)]
     keys = [bytes.fromhex(key) for key, _ in calls]
+    assert not vault.erasure_reports.create_report(Mock())
     match change:
         case "party erased":
             vault.erasure.erase_party(numbers[0], reason="asked", now_ms=NOW_MS)
