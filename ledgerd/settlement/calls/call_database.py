@@ -109,13 +109,16 @@ class DatabaseReader(ABC):
     def wait_until_synced(self, height: int, timeout_s: float) -> bool:
         """Return whether the calls reflect all records and messages up to a block; wait for that if necessary."""
         deadline_s = time.monotonic() + timeout_s
-        query = "SELECT 1 FROM book.about WHERE synced_height >= ? AND reread_height IS NULL"
-        while not (self.is_current_format and self.fetch_rows(query, [height])):
+        while not self._is_synced(height):
             if time.monotonic() >= deadline_s:
                 return False
             self.awaited.set()
             time.sleep(SYNC_POLL_S)
         return True
+
+    def _is_synced(self, height: int) -> bool:
+        query = "SELECT 1 FROM book.about WHERE synced_height >= ? AND reread_height IS NULL"
+        return self.is_current_format and bool(self.fetch_rows(query, [height]))
 
     @contextmanager
     def snapshot(self) -> Iterator[DatabaseReader]:
@@ -244,6 +247,7 @@ class CallDatabase(LocalReader):
         self.damage: Exception | None = None
         self._keys_path = None if path is None else path.with_name(path.name + KEYS_SUFFIX)
         self._duplicates: DuplicateFinder | None = None
+        self._marked_height: int | None = None
         self._changed_ms: dict[tuple[str, int], int] = {}
         self._touched, self._versions = set[tuple[str, int]](), Counter[tuple[str, int]]()
         self._closed: set[tuple[str, int]] | None = None
@@ -422,7 +426,13 @@ class CallDatabase(LocalReader):
 
     def mark_synced(self, height: int) -> None:
         """Record that the calls reflect all records and messages up to a block."""
+        self._marked_height = height
         self.db.execute("UPDATE book.about SET synced_height = $1 WHERE synced_height IS DISTINCT FROM $1", [height])
+
+    def _is_synced(self, height: int) -> bool:
+        # A reader that waits for a backlog asks many times a second, and each query takes a millisecond.
+        is_behind = self._marked_height is not None and self._marked_height < height
+        return not is_behind and super()._is_synced(height)
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
