@@ -91,9 +91,9 @@ def _measure_trickle(folder: Path) -> list[Figure]:
     python = python_of(build_release(commit_of(EARLIER_RELEASE))) if scaled(full=True, smoke=False) else sys.executable
     pairs, calls = (Pair(folder / "current"), Pair(folder / "earlier", python)), Calls()
     # The first calls create files and tables, which is not growth.
-    for pair in pairs:
-        with pair.running():
-            _burst(pair, calls, WARM_UP_CALLS, hours_ago=1)
+    if scaled(full=True, smoke=False):
+        with pairs[0].running():
+            _burst(pairs[0], calls, WARM_UP_CALLS, hours_ago=1)
     before = pairs[0].stored_bytes()
     with pairs[0].running(), pairs[1].running():
         _trickle(pairs, calls, WARM_UP_CALLS)
