@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import time
 from pathlib import Path
 
 import pytest
@@ -89,14 +90,17 @@ def test_missing_directory_reports_zero_usage_and_zero_free_space(tmp_path: Path
 
 
 async def test_loop_lag_is_the_overrun_of_a_sleep(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node_counters, "POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr(node_counters, "POLL_INTERVAL_S", 0.001)
+    monkeypatch.setattr(node_counters, "BETWEEN_TICKS_S", 0.0)
     lag_s = Histogram((1_000.0,))
     task = asyncio.create_task(node_counters.measure_loop_lag(lag_s))
-    for _ in range(10):
-        await asyncio.sleep(0)
+    await asyncio.sleep(0)
+    time.sleep(0.05)  # noqa: ASYNC251 - blocks the event loop
+    for _ in range(20):
+        await asyncio.sleep(0.002)
     task.cancel()
     assert lag_s.count >= 5
-    assert lag_s.sum > 0
+    assert lag_s.sum > 0.04
     with pytest.raises(asyncio.CancelledError):
         await task
 
