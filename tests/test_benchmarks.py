@@ -25,7 +25,7 @@ KEYS = {
     "snapshot_join_s",
     *("carrier_calls_per_s", "carrier_call_us", "carrier_cpu_ratio", "carrier_aged_cpu_ratio"),
     *("carrier_bytes_per_call", "carrier_trickle_cpu_ratio", "carrier_trickle_kb_per_call"),
-    "carrier_trickle_bytes_per_call",
+    *("carrier_trickle_bytes_per_call", "carrier_kb_per_call"),
     *("table_records_per_s", "table_us_per_record", "table_bytes_per_record", "month_figures_ms"),
     *("dense_records_per_s", "dense_rss_mb", "late_file_ms", "dense_audit_records_per_s"),
     "dense_bytes_per_record",

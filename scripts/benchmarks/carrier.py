@@ -60,6 +60,7 @@ def _measure_burst(folder: Path) -> list[Figure]:
     return [
         Figure("carrier_calls_per_s", "ledgerd serve, from a CDR to the account", burst.calls_per_s, "/s"),
         Figure("carrier_call_us", "its CPU time for a call", burst.cpu_us, "us"),
+        Figure("carrier_kb_per_call", "written to disk for a call", burst.written_bytes / 1e3, "kB"),
         _bounded("carrier_cpu_ratio", "over that of an agent and a node", burst.cpu_us / alone_us, "x", 2, note),
         _bounded("carrier_aged_cpu_ratio", "with ten times the history", aged.cpu_us / young.cpu_us, "x", 1.2),
         _bounded("carrier_bytes_per_call", "growth of the directory for a call", grown, "B", STORED_BYTES_MAX),

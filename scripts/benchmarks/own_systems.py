@@ -33,7 +33,7 @@ SINGLES_S: Final = scaled(10.0, 0.3)
 
 def measure_four(batches: list[list[bytes]]) -> Measured:
     """Four nodes, as ``./scripts/bench four_nodes`` has them."""
-    (singles,) = single_records.run()
+    (singles,) = (figure for figure in single_records.run() if figure.key == "four_node_single_records_per_s")
     with (
         tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory,
         running_cluster(Path(directory), NODES) as (cluster, nodes),
