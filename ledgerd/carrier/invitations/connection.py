@@ -64,5 +64,6 @@ def _check_pin(code: Code, certificate: bytes | None) -> None:
         raise PeerError(
             "the server's TLS key does not match the invitation code, so nothing was sent",
             where=code.endpoint,
-            hint="A proxy may be intercepting TLS. If the inviter has replaced its key, ask for a new code",
+            hint="Another service may be at that address, or a proxy may be intercepting TLS. "
+            "If the inviter has replaced its key, ask for a new code",
         )

@@ -29,7 +29,13 @@ from ledgerd.carrier.location import is_in_use
 from ledgerd.cdr.numbers import is_national_number
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.cdr.platforms.registry import CAPTURES
-from ledgerd.cli.agent.call_samples import CALLS_MAX, LOCAL_TIME_PLATFORMS, CallSample, read_sample
+from ledgerd.cli.agent.call_samples import (
+    CALLS_MAX,
+    LOCAL_TIME_PLATFORMS,
+    SAMPLE_DOCUMENTS_MAX,
+    CallSample,
+    read_sample,
+)
 from ledgerd.cli.agent.cdr_trial import REPORT_NOTE, ConvertedCall, IncompleteCall
 from ledgerd.cli.agent.cdr_trial_report import TrialReport
 from ledgerd.cli.agent.check import trial_settings
@@ -221,6 +227,8 @@ def _print_sample(sample: CallSample, calls: Sequence[ConvertedCall]) -> bool:
         report.add_result(result)
     watch = sample.source.watch
     report.print_report(", ".join(str(table.get("source") or name) for name, table in watch.items()))
+    if len(sample.results) >= SAMPLE_DOCUMENTS_MAX:
+        print_line("Only a sample was checked. The other calls are read once the service runs.")
     if not calls:
         raise ConfigError("none of these calls can be recorded", where=sample.source.found, hint="See the errors above")
     return bool(report.doubt)

@@ -32,7 +32,8 @@ def init(
     listen: Annotated[
         str,
         typer.Option(
-            metavar="HOST:PORT", help="Listen address for partners. [default: all interfaces, on the endpoint's port]"
+            metavar="HOST:PORT",
+            help="Listen address for partners. [default: the endpoint's port on all interfaces, or 127.0.0.1:9090]",
         ),
     ] = "",
     api: Annotated[str, typer.Option(metavar="HOST:PORT", help="Address of the API and web page.")] = "127.0.0.1:8080",

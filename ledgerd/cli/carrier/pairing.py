@@ -128,7 +128,8 @@ def finish(chain: Chain, partner: str, trunks: Sequence[Trunk], key: Path | None
         raise LedgerError(what, where=chain.name, actual=error.sentence(), hint=hint) from None
     typer.echo(
         f"The chain {chain.name} is running. Agree on rates at {chain.api_url}/#/settlement/agreements, or with:\n"
-        f"  ledger-settle agreement propose {partner or 'PARTNER'} --prices FILE"
+        f"  ledger-settle agreement propose {partner or 'PARTNER'} --prices FILE --their-prices FILE\n"
+        "--prices is what you charge, and --their-prices what the partner charges you. Either can be omitted."
     )
 
 
