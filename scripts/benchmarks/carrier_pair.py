@@ -10,22 +10,20 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from http import HTTPStatus
 from pathlib import Path
 from random import Random
 from typing import Any, Final, NamedTuple, TypeVar
 
-from benchmarks.partners import make_carriers
+from benchmarks.carrier_directories import make_carriers
 from benchmarks.processes import end, tree_cpu_s
-from ledger.util.time_units import DAY_MS
 from ledgerd.agent.intake.file_feed import AgentConnection
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.trunks_file import write_trunks
-from ledgerd.rating.periods import format_day
 from ledgerd.remote import ApiFault, Client
-from ledgerd.runtime.clock import now_ms
 
 T = TypeVar("T")
 
@@ -182,7 +180,7 @@ class Pair:
             second.settlement("/mailbox", {"browser_key": None})
         until(lambda: first.settlement("/agreements")["partners"][0]["has_mailbox"])
         deck = {"name": "rates.csv", "data": base64.b64encode(DECK.encode()).decode()}
-        terms = {"first_day": format_day(now_ms() // DAY_MS - 2)}
+        terms = {"first_day": f"{datetime.now(UTC) - timedelta(days=2):%F}"}
         request = {"partner": first.partner, "prices": deck, "their_prices": deck, "terms": terms}
         path = f"/agreements/{second.partner}/{first.settlement('/agreements', request)['offer']['id']}"
         until(lambda: second.settlement(path))

@@ -18,15 +18,13 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+from benchmarks.carrier_directories import make_carriers
 from benchmarks.processes import end, rss_bytes, tree_cpu_s
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.intake.file_feed import AgentConnection
-from ledgerd.agent.routing.trunks import Trunk
-from ledgerd.carrier.creation import create_carrier
-from ledgerd.carrier.directory import Carrier, CarrierSettings, Chain, ChainKeys, ChainSettings
-from ledgerd.carrier.trunks_file import write_trunks
+from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier_service.chain_settings import settlement_settings
 from ledgerd.carrier_service.main import THREADS_MAX, running_service
 from ledgerd.rating.periods import format_day
@@ -39,8 +37,6 @@ from ledgerd.runtime.python_process import run_main
 from ledgerd.settlement.agreements.proposal import draft_offer, send_offer
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.setup.founding import Founder, make_genesis
-from ledgerd.setup.free_ports import HOST, free_ports
 
 PARTNERS = scaled(20, 1)
 CALLS = scaled(40_000, 20)
@@ -75,28 +71,6 @@ def run() -> list[Figure]:
         Figure("partners_rss_mb", f"{label}, memory", megabytes, "MB", target=2_000, at_most=True),
         Figure("partners_call_us", f"{label}, CPU time from a CDR to its final record", call_us, "us"),
     ]
-
-
-def make_carriers(folder: Path, partners: int) -> list[Carrier]:
-    """Return the hub and its partners, each of which has a chain with it."""
-    names = ["hub", *(f"partner-{number}" for number in range(partners))]
-    addresses = iter(f"{HOST}:{port}" for port in free_ports(3 * len(names)))
-    carriers = []
-    for name, listen, api, agent in zip(names, addresses, addresses, addresses, strict=True):
-        settings = CarrierSettings(name=name, endpoint=f"wss://{listen}", listen=listen, api=api, agent_listen=agent)
-        carriers.append(create_carrier(folder / name, settings))
-    hub = carriers[0]
-    for number, partner in enumerate(carriers[1:]):
-        keys = {hub: ChainKeys.generate(), partner: ChainKeys.generate()}
-        founders = [
-            Founder(each.name, 100, own.node.public_key, own.submit.public_key, each.read_govern_public_key())
-            for each, own in keys.items()
-        ]
-        genesis = make_genesis(f"hub-{partner.name}", founders, genesis_time_ms=now_ms())
-        for one, other in ((hub, partner), (partner, hub)):
-            one.add_chain(other.name, genesis, keys[one], ChainSettings(peers=[other.settings.endpoint]))
-        write_trunks(hub, partner.name, [Trunk("address", f"192.0.2.{number}")])
-    return carriers
 
 
 @contextmanager

@@ -14,12 +14,12 @@ from pathlib import Path
 from statistics import median
 from typing import Final, NamedTuple
 
+from benchmarks.carrier_directories import make_carriers
 from benchmarks.partners import (
     PARTNERS,
     WAIT_S,
     agree_with_all,
     deliver_calls,
-    make_carriers,
     serving,
     serving_here,
     until_all_chains,
