@@ -20,7 +20,8 @@ from typing import Any, Final
 
 from harness import wall_clock
 
-from benchmarks.partners import agree, make_carriers
+from benchmarks.carrier_directories import make_carriers
+from benchmarks.partners import agree
 from benchmarks.processes import end, rss_bytes, tree_cpu_s
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
