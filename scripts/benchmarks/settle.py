@@ -1,4 +1,4 @@
-"""Two carriers' files of a day compared by ``ledger-settle files``, beside the plain join that people write themselves.
+"""Times ``ledger-settle compare`` on two carriers' files of a day, beside a plain SQL join.
 
 The files are made by DuckDB: half of the calls are answered, numbers are spread over a price list of 250,000 rows with
 prices for callers from within and outside the EEA, the other side's clock is 41 s ahead, and a third of its calls have

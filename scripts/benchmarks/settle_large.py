@@ -1,4 +1,4 @@
-"""The files of a large carrier, ten times as many calls, compared by ``ledger-settle files``."""
+"""The files of a large carrier, ten times as many calls, compared by ``ledger-settle compare``."""
 
 from __future__ import annotations
 
