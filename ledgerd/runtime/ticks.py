@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Callable
 from contextvars import Context, copy_context
 from typing import Final
+from weakref import WeakValueDictionary
 
 EARLY_SHARE: Final = 0.01
 """A timer may fire this share of its interval early without being due again at once."""
@@ -41,7 +42,8 @@ class _Ticker:
                 future.set_exception(error)
 
 
-_tickers: Final[dict[tuple[asyncio.AbstractEventLoop, float], _Ticker]] = {}
+_tickers: Final = WeakValueDictionary[tuple[int, float], _Ticker]()
+"""By the ID of the event loop and the interval. An abandoned loop, such as a simulation's, is not kept alive here."""
 
 
 async def poll_until(check: Callable[[], object], interval_s: float) -> None:
@@ -50,7 +52,7 @@ async def poll_until(check: Callable[[], object], interval_s: float) -> None:
     The task is not resumed meanwhile. Raises what ``check`` raises.
     """
     loop = asyncio.get_running_loop()
-    key, future = (loop, interval_s), loop.create_future()
+    key, future = (id(loop), interval_s), loop.create_future()
     ticker = _tickers.get(key) or _tickers.setdefault(key, _Ticker(interval_s))
     ticker.checks[future] = copy_context(), check
     try:
@@ -59,7 +61,7 @@ async def poll_until(check: Callable[[], object], interval_s: float) -> None:
         del ticker.checks[future]
         if not ticker.checks:
             ticker.timer.cancel()
-            del _tickers[key]
+            _tickers.pop(key, None)  # The garbage collector removes it first if it ends this coroutine.
 
 
 async def repeat(work: Callable[[], None], interval_s: float) -> None:

@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import weakref
 from contextvars import ContextVar
+from random import Random
+from unittest.mock import Mock
 
 import pytest
 
 from ledgerd.runtime import ticks
+from ledgerd.simulator.clock import SimClock
+from ledgerd.simulator.event_loop import SimLoop
 
 CHAIN = ContextVar[str]("chain")
 
@@ -32,4 +38,32 @@ async def test_checks_share_a_timer_but_not_their_results_errors_or_context() ->
     assert calls[:7] == ["failing", "ending", "on", "ending", "on", "ending", "on"]
     endless.cancel()
     await asyncio.wait([endless])
-    assert not ticks._tickers
+
+
+def test_timer_fires_once_for_all_checks_and_stops_with_the_last(monkeypatch) -> None:
+    clock = SimClock(0)
+    loop, rounds = SimLoop(clock, Random(1), Mock()), Mock(return_value=None)
+    monkeypatch.setattr(loop, "call_later", timers := Mock(wraps=loop.call_later))
+    with loop.running():
+        tasks = [loop.create_task(ticks.repeat(rounds, 1.0)) for _ in range(3)]
+        clock.run_until(2_500)
+        assert (rounds.call_count, timers.call_count) == (6, 3)
+        for task in tasks:
+            task.cancel()
+        clock.run_until(10_000)
+    assert (rounds.call_count, timers.call_count) == (6, 3)
+
+
+def test_abandoned_loop_is_freed_with_its_checks() -> None:
+    def abandon_loop() -> weakref.ref[SimLoop]:
+        clock = SimClock(0)
+        loop = SimLoop(clock, Random(1), Mock())
+        with loop.running():
+            task = loop.create_task(ticks.repeat(lambda: None, 1.0))
+            clock.run_until(2_500)
+        assert not task.done()
+        return weakref.ref(loop)
+
+    loop = abandon_loop()
+    gc.collect()
+    assert loop() is None
