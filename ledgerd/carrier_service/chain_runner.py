@@ -234,6 +234,8 @@ class ChainRunner:
             self.running, self.error = running, ""
             self._host.routes_changed.set()
             self._log.info("chain started", partners=sorted(self.partners))
+            if self.is_shared:  # Any other chain needs all its members by design.
+                running.node.warn_without_fault_tolerance()
             if not running.node.identity.is_known:
                 self._log.warning("waiting for admission", key_id=running.node.identity.connection_key.key_id.hex())
             try:

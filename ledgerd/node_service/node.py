@@ -235,10 +235,8 @@ class Node:
 
     # -- running -----------------------------------------------------------------------------------------------------
 
-    def start(self) -> asyncio.Task[None]:
-        """Start the node once; the returned task ends when the node stops or its store fails."""
-        if self._task is not None:
-            return self._task
+    def warn_without_fault_tolerance(self) -> None:
+        """Log a warning if the chain has too few producers to tolerate a failure."""
         producers = len(self.engine.producers)
         if producers < FAULT_TOLERANT_MIN:
             self._log.warning(
@@ -246,6 +244,11 @@ class Node:
                 producers=producers,
                 needed=FAULT_TOLERANT_MIN,
             )
+
+    def start(self) -> asyncio.Task[None]:
+        """Start the node once; the returned task ends when the node stops or its store fails."""
+        if self._task is not None:
+            return self._task
         self._task = asyncio.create_task(self.driver.run(), name="driver")
         evidence = submit_due_transactions(
             self.engine,

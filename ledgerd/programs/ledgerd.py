@@ -198,6 +198,7 @@ async def _serve_until_stopped(
         raise_file_limit()
         log.info("ready", api=api, listen=listen, chain=running.node.genesis.name, member=running.node.member_id)
         warn_world_readable(secret_paths(config))
+        running.node.warn_without_fault_tolerance()
         if now_ms() < running.node.genesis.genesis_time_ms:
             begins = datetime.fromtimestamp(running.node.genesis.genesis_time_ms // 1000, UTC)
             log.warning("chain not started yet", begins=begins.isoformat())

@@ -26,11 +26,12 @@ from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import refuse_unused_options
 from ledgerd.cli.ctl.govern import proposal_status_lines
 from ledgerd.cli.ctl.signing import Change, SigningOptions, open_signer, sign_and_submit
-from ledgerd.remote import Client
+from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, member_keys
 
 PROPOSAL_DAYS: Final = 7
+PROBE_TIMEOUT_S: Final = 5.0
 
 
 def invite(
@@ -171,8 +172,22 @@ def _wait(inviter: Inviter, invitation: Invitation, is_done: Callable[[Invitatio
             return invitation
         if not is_announced:
             typer.echo(f"Waiting for {event}. You can press Ctrl-C and run this command again later.")
+            _warn_unless_served(inviter.carrier)
             is_announced = True
         time.sleep(pairing.POLL_INTERVAL_S)
+
+
+def _warn_unless_served(carrier: Carrier) -> None:
+    """Print a warning if the service, which answers the partners, does not respond."""
+    try:
+        Client(carrier.api_url, timeout_s=PROBE_TIMEOUT_S).get("/healthz")
+    except ApiFault as error:
+        if not error.status:
+            typer.echo(
+                f"Warning: your service at {carrier.api_url} is not responding. Partners cannot join until you "
+                "start it with ledgerd serve.",
+                err=True,
+            )
 
 
 def _propose(chain: Chain, invitation: Invitation, key: Path, weight: int) -> None:

@@ -184,6 +184,7 @@ def test_derived_files_are_rebuilt(scene, parties):
         party.send(NEW)
     wait_for_balance(alpha, OLD + RECENT + NEW)
     assert "settlement database is unreadable" in alpha.service.log.read_text()
+    assert "no fault tolerance left" not in alpha.service.log.read_text(), "a private chain needs both members"
 
 
 def outcome_of(scene, name):

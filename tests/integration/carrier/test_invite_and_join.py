@@ -172,6 +172,11 @@ async def test_both_commands_continue_after_an_interruption_at_each_wait(alpha, 
     assert alpha.trunks.read_text().count("203.0.113.0/24") == 1
 
 
+def test_inviter_is_warned_that_its_service_is_down(tmp_path, type_on):
+    inviting = type_on(make_carrier(tmp_path, "alpha"), "ledgerctl invite beta")
+    assert inviting.read(r"Warning: (.*)\n").endswith("Partners cannot join until you start it with ledgerd serve.")
+
+
 @pytest.mark.parametrize("who", ["inviter", "guest", "--cancel"])
 async def test_either_side_can_refuse_and_the_other_is_informed(alpha, beta, type_on, who):
     def play():
@@ -230,6 +235,8 @@ def test_documented_commands_create_a_shared_chain_and_admit_a_member(tmp_path, 
         assert all("settlement-1 is running" in text for text in invite(found, ["beta", "gamma"]))
         proposed, joined = invite(admit, ["delta"])
         assert "Other members: alpha, beta, gamma" in joined
+        assert "Warning" not in proposed
+        assert "no fault tolerance left" in services["alpha"].log.read_text()
         proposal = re.search(r"ledgerctl approve (\w+)", proposed)[1]
         services["beta"].until(lambda: services["beta"].get("/chains/settlement-1/v1/proposals")["proposals"])
         delta = services["delta"]
