@@ -6,6 +6,7 @@ Source: docs/settle/transit.md, "The margin".
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
@@ -61,3 +62,16 @@ def transit(
     if unpriced := sum(route.unpriced for route in routes):
         minutes = minutes_of(sum(route.unpriced_seconds for route in routes))
         typer.echo(f"Excluded because one side has no price: {format_count(unpriced, 'call')}, {minutes:,} minutes.")
+        revenue = _format_sums((route.excluded_revenue, route.revenue_currency) for route in routes)
+        cost = _format_sums((route.excluded_cost, route.cost_currency) for route in routes)
+        typer.echo(f"Excluded revenue: {revenue}. Excluded cost: {cost}.")
+    if unknown := sum(route.unknown_number for route in routes):
+        calls = format_count(unknown, "call")
+        typer.echo(f"The called number of {calls} is erased, sensitive or not in international form.")
+
+
+def _format_sums(amounts: Iterable[tuple[str, str]]) -> str:
+    sums: dict[str, Decimal] = defaultdict(Decimal)
+    for amount, currency in amounts:
+        sums[currency] += Decimal(amount)
+    return " and ".join(f"{total} {currency}" for currency, total in sorted(sums.items()) if total) or "none priced"

@@ -4,9 +4,9 @@ import { fetchJson, queryString, serviceUrl, viewUrl } from "../lib/api.js";
 import { choiceLinks, downloadButtons, Amount, emptyCell, muted, pageHeading, tile } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { money, periodName, signedMoney, sumAmounts } from "./settlement_api.js";
+import { isZero, money, periodName, signedMoney, sumAmounts } from "./settlement_api.js";
 import { settlementPage } from "./frame.js";
-import { listing, minutes, section } from "./parts.js";
+import { amountText, listing, minutes, section } from "./parts.js";
 
 export const showTransit = settlementPage("Transit", async (page, { query }, signal) => {
   await mountTransit(page, { path: serviceUrl() ? `${serviceUrl()}v1/transit` : "v1/settlement/transit", view: "settlement/transit", query }, signal);
@@ -24,7 +24,9 @@ export async function mountTransit(page, { path, view, query }, signal) {
       routes.length ? downloadButtons(`transit-${period}`, () => routes.map(downloadRow)) : null),
     missing.length ? h("p", { class: "banner warn" }, `The margin excludes calls on chains that are closed or not running: ${missing.join(", ")}.`) : null,
     total("unpriced") ? h("p", { class: "banner warn" }, `The margin excludes ${f.plural(total("unpriced"), "call")} ` +
-      `(${minutes(total("unpriced_seconds"))} minutes) with no price on the incoming or outgoing side.`) : null,
+      `(${minutes(total("unpriced_seconds"))} minutes) with no price on the incoming or outgoing side. ` +
+      `Excluded revenue: ${excluded(routes, "revenue")}. Excluded cost: ${excluded(routes, "cost")}.`,
+    total("unknown_number") ? ` The called number of ${f.plural(total("unknown_number"), "call")} is erased, sensitive or not in international form.` : null) : null,
     routes.length ? h("section", { class: "tiles three", "aria-label": "Totals" },
       tile("Revenue", sums(routes, "revenue", "revenue_currency", money), `${f.plural(total("calls"), "call")}, ${minutes(total("seconds"))} minutes`),
       tile("Cost", sums(routes, "cost", "cost_currency", money), "charged by the partners you routed the calls to"),
@@ -44,4 +46,11 @@ function sums(routes, name, currencyName, show) {
   return groups.length ? groups.map(([currency, rows]) => h("span", { class: "sum" }, show(sumAmounts(rows.map((row) => row[name])), currency))) : "–";
 }
 
-const downloadRow = (route) => ({ ...route, revenue: new Amount(route.revenue), cost: new Amount(route.cost), margin: route.margin === null ? null : new Amount(route.margin) });
+/** Return as text the revenue or cost of the calls that have no price on their other side. */
+function excluded(routes, name) {
+  const groups = [...Map.groupBy(routes.filter((route) => !isZero(route[`excluded_${name}`])), (route) => route[`${name}_currency`])];
+  return groups.map(([currency, rows]) => amountText(sumAmounts(rows.map((row) => row[`excluded_${name}`])), currency)).join(" and ") || "none priced";
+}
+
+const AMOUNTS = ["revenue", "cost", "margin", "excluded_revenue", "excluded_cost"];
+const downloadRow = (route) => ({ ...route, ...Object.fromEntries(AMOUNTS.map((name) => [name, route[name] === null ? null : new Amount(route[name])])) });

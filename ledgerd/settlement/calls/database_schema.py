@@ -84,6 +84,7 @@ ALTER TABLE record ADD COLUMN record_key VARCHAR;
 ALTER TABLE record ADD COLUMN link_number BIGINT;
 ALTER TABLE record ADD COLUMN standing VARCHAR;
 ALTER TABLE seen ADD COLUMN shift_ms BIGINT;
+ALTER TABLE known_number ADD COLUMN transit_key BIGINT;
 DROP TABLE closed_day;
 CREATE TABLE closed_day (partner VARCHAR, day BIGINT, sums BLOB, fingerprints BLOB);
 CREATE TABLE day_tree (partner VARCHAR, day BIGINT, secret BLOB, fingerprint BIGINT, tree BLOB);

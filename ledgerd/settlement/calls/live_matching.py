@@ -82,6 +82,8 @@ class HashedCalledNumber(NamedTuple):
     """Whether the agent, as it is configured now, shows another carrier at the partner's end of the call."""
     block: int | None = None
     """A checksum of the number without its last four digits; None if the agent sent none."""
+    transit_key: int | None = None
+    """For a call that is read again after its number was erased, the key that it had."""
 
     def direction(self, leg: int) -> tuple[str, bool]:
         """Return the direction of a call whose record has this leg, and whether the trunks fail to confirm it."""
@@ -313,6 +315,8 @@ class LiveMatcher:
             leg.number, leg.first_minute, leg.minutes = called.number, called.first_minute, called.minutes
             if called.block is not None:
                 leg.transit_key = transit_key_of(records[index].recorded_ms, records[index].talk_ms, called.block)
+            elif called.transit_key is not None:
+                leg.transit_key = called.transit_key
             leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), leg.direction)
             leg.units, leg.destination = self._price(leg, leg, leg.origin)
         return legs
@@ -433,7 +437,8 @@ def _with_known_number(called: HashedCalledNumber, record: RecordToMatch, before
         return called
     token = record.number_key
     minute, minutes = record.start_ms // MINUTE_MS, [] if token is None else [token]
-    return called._replace(prefix=before.prefix, number=token, first_minute=minute, minutes=minutes, shown_digits=None)
+    called = called._replace(prefix=before.prefix, shown_digits=None, transit_key=before.transit_key)
+    return called._replace(number=token, first_minute=minute, minutes=minutes)
 
 
 def _mark_repeats(legs: Sequence[CallLeg], repeats: Repeats) -> set[int]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.settlement.calls.bulk_insert import create_table
@@ -33,6 +33,7 @@ class KnownNumber(NamedTuple):
     prefix: str
     direction: str
     trunk: str
+    transit_key: int | None
 
 
 def find_unapplied(tables: DatabaseReader, terms: Sequence[PartnerTerms]) -> list[tuple[str, TermsChange]]:
@@ -152,9 +153,9 @@ def _remove_calls(tables: CallDatabase, partner: str, first_day: int, last_day: 
 
     paired = is_removed("coalesce(record_ours, record_theirs)")
     for query in (
-        f"""INSERT INTO book.known_number SELECT partner, record_ours, start_ms, prefix, direction, trunk
+        f"""INSERT INTO book.known_number SELECT partner, record_ours, start_ms, prefix, direction, trunk, transit_key
             FROM book.settled WHERE {paired} AND prefix IS NOT NULL""",
-        f"""INSERT INTO book.known_number SELECT partner, place, start_ms, prefix, direction, trunk
+        f"""INSERT INTO book.known_number SELECT partner, place, start_ms, prefix, direction, trunk, transit_key
             FROM book.record WHERE {is_removed("place")} AND prefix IS NOT NULL""",
         f"DELETE FROM book.settled WHERE {paired}",
         f"DELETE FROM book.record WHERE {is_removed('place')}",
@@ -211,12 +212,12 @@ def select_for_rereading(tables: CallDatabase, records: Sequence[RecordToMatch])
 
 
 def find_known_numbers(tables: CallDatabase, records: Sequence[RecordToMatch]) -> dict[tuple[str, str], KnownNumber]:
-    """Return the prefix, direction and trunk that records had before they were removed, by partner and place."""
-    rows = _join(tables, "known_number", records, ", prefix, direction, coalesce(trunk, '')")
+    """Return what was known about records before they were removed, by partner and place."""
+    rows = _join(tables, "known_number", records, ", prefix, direction, coalesce(trunk, ''), transit_key")
     return {(partner, place): KnownNumber(*known) for partner, place, *known in rows}
 
 
-def _join(tables: CallDatabase, table: str, records: Sequence[RecordToMatch], more: str = "") -> list[tuple[str, ...]]:
+def _join(tables: CallDatabase, table: str, records: Sequence[RecordToMatch], more: str = "") -> list[tuple[Any, ...]]:
     """Return partner, place and ``more`` columns of the rows that a table has for some records."""
     if not records:
         return []

@@ -21,25 +21,39 @@ from ledgerd.settlement.calls.call_database import DatabaseReader
 
 MONTHS_MAX: Final = 6
 """Number of months that the page offers."""
-_LEGS: Final = """SELECT transit_key, partner, direction, seconds_ours AS seconds, price_ours AS price,
+_LEGS: Final = """SELECT transit_key, partner, direction, start_ms, seconds_ours AS seconds, price_ours AS price,
         coalesce(currency, '') AS currency, nullif(destination, '') AS destination, prefix
     FROM book.call_row WHERE transit_key IS NOT NULL AND outcome <> 'duplicate'
         AND start_ms >= {from_ms:d} AND start_ms < {until_ms:d} AND (seconds_ours > 0 OR price_ours > 0)"""
-# Simultaneous calls to neighbouring numbers may have the same key. Numbering them makes each leg count once.
-_ROUTES: Final = """WITH leg AS (
-        SELECT *, row_number() OVER (PARTITION BY transit_key, direction ORDER BY partner, prefix) AS rank FROM ({legs})
-    ), transit AS (
-        SELECT a.partner AS source, b.partner AS target, a.seconds,
-            coalesce(a.destination, b.destination, a.prefix, '') AS destination,
+_PAIRS: Final = """SELECT a.partner AS source, b.partner AS target, a.seconds, a.transit_key, a.rank,
+            coalesce(a.destination, b.destination, a.prefix, b.prefix, '') AS destination,
             a.price AS revenue, a.currency AS revenue_currency, b.price AS cost, b.currency AS cost_currency,
-            a.price IS NOT NULL AND b.price IS NOT NULL AS is_priced
-        FROM leg a JOIN leg b ON a.transit_key = b.transit_key AND a.rank = b.rank AND a.partner <> b.partner
-        WHERE a.direction = 'incoming' AND b.direction = 'outgoing'
+            a.price IS NOT NULL AND b.price IS NOT NULL AS is_priced, a.is_unknown OR b.is_unknown AS is_unknown
+        FROM {table} a JOIN {table} b USING ({columns})
+        WHERE a.direction = 'incoming' AND b.direction = 'outgoing' AND a.partner <> b.partner"""
+# Simultaneous calls to neighbouring numbers may have the same key. Numbering them makes each leg count once.
+# A leg without a called number has no key in common with another chain, so it is paired by its times. It has no price
+# either, so a wrong pair does not change the margin.
+_ROUTES: Final = f"""WITH leg AS MATERIALIZED (
+        SELECT *, prefix IS NULL AND price IS NULL AS is_unknown,
+            row_number() OVER (PARTITION BY transit_key, direction ORDER BY partner, prefix) AS rank FROM ({{legs}})
+    ), by_key AS MATERIALIZED (
+        {_PAIRS.format(table="leg", columns="transit_key, rank")}
+    ), single AS MATERIALIZED (
+        SELECT *, row_number() OVER (
+                PARTITION BY start_ms, seconds, direction ORDER BY is_unknown DESC, partner, transit_key, rank
+            ) AS turn
+        FROM leg SEMI JOIN (FROM leg WHERE is_unknown) unknown_leg USING (start_ms, seconds)
+            ANTI JOIN by_key USING (transit_key, rank)
+    ), transit AS (
+        FROM by_key UNION ALL
+        {_PAIRS.format(table="single", columns="start_ms, seconds, turn")} AND (a.is_unknown OR b.is_unknown)
     )
     SELECT source, target, destination, revenue_currency, cost_currency, count(*), sum(seconds),
         coalesce(sum(revenue) FILTER (is_priced), 0), coalesce(sum(cost) FILTER (is_priced), 0),
+        coalesce(sum(revenue) FILTER (NOT is_priced), 0), coalesce(sum(cost) FILTER (NOT is_priced), 0),
         count(*) FILTER (revenue_currency = cost_currency AND cost > revenue),
-        count(*) FILTER (NOT is_priced), coalesce(sum(seconds) FILTER (NOT is_priced), 0)
+        count(*) FILTER (NOT is_priced), coalesce(sum(seconds) FILTER (NOT is_priced), 0), count(*) FILTER (is_unknown)
     FROM transit GROUP BY ALL ORDER BY ALL"""
 
 
@@ -62,6 +76,11 @@ class TransitRoute(msgspec.Struct, frozen=True):
     unpriced: int
     """Calls without a price on one side. They are excluded from both revenue and cost."""
     unpriced_seconds: int
+    unknown_number: int = 0
+    """Of the unpriced calls, those whose called number is erased, sensitive or not in international form."""
+    excluded_revenue: str = "0.00"
+    """With ``excluded_cost``, what the unpriced calls are charged on the side that has a price."""
+    excluded_cost: str = "0.00"
 
 
 def transit_key_of(setup_ms: int, talk_ms: int, block: int) -> int:
@@ -91,9 +110,9 @@ def read_transit_routes(chains: Sequence[DatabaseReader], days: Days) -> list[Tr
     """
     rows = _read_rows(chains, days)
     routes = []
-    for source, target, destination, earned_in, paid_in, calls, seconds, earned, paid, losses, *unpriced in rows:
-        revenue, cost = format_total(to_call_units(earned)), format_total(to_call_units(paid))
+    for source, target, destination, earned_in, paid_in, calls, seconds, *sums in rows:
+        revenue, cost, *excluded = (format_total(to_call_units(amount)) for amount in sums[:4])
         margin = str(Decimal(revenue) - Decimal(cost)) if earned_in == paid_in else None
         amounts = revenue, earned_in, cost, paid_in, margin
-        routes.append(TransitRoute(source, target, destination, calls, seconds, *amounts, losses, *unpriced))
+        routes.append(TransitRoute(source, target, destination, calls, seconds, *amounts, *sums[4:], *excluded))
     return sorted(routes, key=lambda route: Decimal(route.margin or "Infinity"))
