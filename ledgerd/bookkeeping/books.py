@@ -147,6 +147,9 @@ class BooksFile:
                 first = known.setdefault(key := (period.partner, period.digest, period.currency), period)
                 if first.superseded_day is None and period.superseded_day is not None:
                     known[key] = replace(first, superseded_day=period.superseded_day)
+                if period.actor and not first.actor:
+                    # The message with the signer's name may be read after the signature.
+                    known[key] = replace(known[key], actor=period.actor)
             if (merged := tuple(known.values())) != books.periods:
                 self._write(replace(books, periods=merged))
 

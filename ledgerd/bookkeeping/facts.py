@@ -26,6 +26,8 @@ class BilledPeriod(msgspec.Struct, frozen=True):
     """The day in UTC on which it was agreed or closed."""
     superseded_day: int | None = None
     """The day on which another statement took its place."""
+    actor: str = ""
+    """Who signed or closed it for us; empty if that was not recorded."""
 
 
 class OpenAmount(msgspec.Struct, frozen=True):

@@ -46,7 +46,7 @@ def _period_rows(books: CarrierBooks, period: BilledPeriod) -> Iterator[JournalR
         if amount:
             row = _make_row(period, period.booked_day, f"{period.digest[:16]}-{period.currency}-{kind}", kind, amount)
             row = row._replace(due_date=_date_of(books.due_day(period.partner, period.days)), reference=period.digest)
-            yield row
+            yield row._replace(recorded_by=period.actor)
             if period.superseded_day is not None:
                 yield _reversed(row, period.superseded_day)
 

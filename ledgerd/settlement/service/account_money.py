@@ -90,6 +90,7 @@ def billed_periods(account: AccountState) -> list[BilledPeriod]:
         if (sent := account.history.find(statement.digest)) is None:
             continue
         booked_day = _agreed_day(account, statement)
+        signers = {each.member: each.actor for each in account.history.signatures(sent, is_agreed=True)}
         successors = [each for each in in_force if overlaps(each.days, statement.days) and statement not in in_force]
         superseded_day = max((max(booked_day, _agreed_day(account, each)) for each in successors), default=None)
         for currency, balance in _owed_to_us(account, statement_payments(sent.statement, sent.details)).items():
@@ -105,6 +106,7 @@ def billed_periods(account: AccountState) -> list[BilledPeriod]:
                     cost=revenue - balance,
                     booked_day=booked_day,
                     superseded_day=superseded_day,
+                    actor=signers.get(account.members[account.own], ""),
                 )
                 periods.append(period)
     return periods
