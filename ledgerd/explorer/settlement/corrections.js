@@ -4,6 +4,7 @@ import { viewUrl } from "../lib/api.js";
 import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
 import { ask, factList, h, link, notify, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { isOwnRecords } from "../lib/navigation.js";
 import { reloadPage } from "../lib/sign_in.js";
 import { money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { periodOf } from "./disputes.js";
@@ -35,16 +36,19 @@ export const showCorrections = settlementPage("Corrections", async (page, { quer
   const { accounts, problems } = await requestSettlement("/accounts", { signal });
   const notes = accounts.flatMap((account) => account.notes);
   const corrections = accounts.flatMap((account) => account.corrections).toSorted((a, b) => b.height - a.height);
-  setContent(page, pageHeading("Corrections and notes"), problemBanners(problems),
+  // Notes and shifts need the partner's response.
+  const title = isOwnRecords() ? "Corrections" : "Corrections and notes";
+  const forms = isOwnRecords() ? [correctionsForm, rerouteForm] : [correctionsForm, noteForm, shiftForm, rerouteForm];
+  setContent(page, pageHeading(title), problemBanners(problems),
     section("Corrections", null, listing("Corrections", [["Change"], ["Partner"], ["Made by"], ["Call dates"], ["Records", "n"], ["Reason", "long"]],
       corrections.map((row) => [[link(`settlement/correction/${row.id}`, row.shift?.text ?? KINDS[row.kind]), shiftTag(row)],
          row.partner, signer(row.made_by, row.actor), periodName(periodOf(row)), row.shift ? "all" : f.count(row.records.length), row.reason]),
       "No records have been corrected.")),
-    section("Credit and debit notes", null, listing("Credit and debit notes", [["Amount"], ["Period"], ["Proposed by"], ["Reason", "long"], ["State"]],
+    isOwnRecords() ? null : section("Credit and debit notes", null, listing("Credit and debit notes", [["Amount"], ["Period"], ["Proposed by"], ["Reason", "long"], ["State"]],
       notes.map((note) => [link(`settlement/note/${note.id}`, asSentence(paymentText(note.payment, session.member_id))), periodName(note.period), note.proposed_by, note.words || emptyCell(), noteTag(note)]),
       "No credit or debit notes.")),
-    !session.maySign ? readOnlyNote() : accounts.length ? h("div", { class: "grid two" }, correctionsForm(accounts, query), noteForm(accounts, query), shiftForm(accounts, query), rerouteForm(accounts, query)) : null);
-  return "Corrections and notes";
+    !session.maySign ? readOnlyNote() : accounts.length ? h("div", { class: "grid two" }, forms.map((form) => form(accounts, query))) : null);
+  return title;
 });
 
 const openCorrection = ([correction]) => { location.hash = `#/settlement/correction/${correction.id}`; };
@@ -58,7 +62,7 @@ function correctionsForm(accounts, query) {
     h("p", { class: "note" }, `The file must have one row per call and a "record" or "call_id" column. To correct ` +
       `durations, add a "seconds" column. You can also correct a single call on that call's page.`),
     h("div", { class: "answer-fields" }, commentField("Reason for the correction", { name: "reason", required: true })),
-    h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Send the corrections")));
+    h("p", { class: "filter-end" }, h("button", { class: "primary" }, isOwnRecords() ? "Save the corrections" : "Send the corrections")));
 }
 
 function shiftForm(accounts, query) {
@@ -114,8 +118,8 @@ export function callCorrectionForm(call) {
   }, openCorrection);
   return signingForm("Correct your record", send, h("div", { class: "fields-grid" }, kind, field("Duration, seconds", seconds)),
     h("div", { class: "answer-fields" }, commentField("Reason for the correction", { name: "reason", required: true })),
-    h("p", { class: "filter-end" }, h("button", null, "Send the correction"), muted("The original record stays on " +
-      `the ledger. ${call.partner} will see the correction and can dispute it.`)));
+    h("p", { class: "filter-end" }, h("button", null, isOwnRecords() ? "Save the correction" : "Send the correction"),
+      muted("The original record stays on the ledger.", isOwnRecords() ? null : ` ${call.partner} will see the correction and can dispute it.`)));
 }
 
 function noteForm(accounts, query) {

@@ -3,20 +3,23 @@
 import { ApiError, serviceUrl } from "../lib/api.js";
 import { pageHeading } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
-import { SETTLEMENT_TABS, pageLinks, settlementTabs, showPartnerTabs } from "../lib/navigation.js";
+import { findTab, pageLinks, setOwnRecords, settlementTabs, showPartnerTabs } from "../lib/navigation.js";
 import { isAboutToken, showSignIn, signOut } from "../lib/sign_in.js";
 import { errorText, requestSettlement } from "./settlement_api.js";
 
 /**
  * Return a view that asks the user to sign in, and then calls `show(page, route, signal)`. `route.session` has the token's
- * name and roles, and the name of this member. `section`: the page in SETTLEMENT_TABS that is marked.
+ * name and roles, and the name of this member. `section`: the title of the page that is marked.
  */
 export function settlementPage(section, show) {
   return async function view(main, route, signal) {
-    const [tab, pages] = Object.entries(SETTLEMENT_TABS).find(([, listed]) => listed.some(([title]) => title === section)) ?? ["", []];
-    showPartnerTabs(tab);
+    showPartnerTabs(findTab(section)[0]);
     try {
       const session = await requestSettlement("/session", { signal });
+      signal.throwIfAborted();
+      setOwnRecords(Boolean(session.own_records));
+      const [tab, pages] = findTab(section);
+      showPartnerTabs(tab);
       const page = h("div", { class: "settlement" });
       const title = await show(page, { ...route, session: { ...session, maySign: session.roles.includes("settle") } }, signal).catch((error) => {
         if (!(error instanceof ApiError) || isAboutToken(error) || error.status >= 500) throw error;

@@ -4,6 +4,7 @@ import { queryString, viewUrl } from "../lib/api.js";
 import { Amount, choiceLinks, emptyCell, muted } from "../lib/components.js";
 import { h, link, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { isOwnRecords } from "../lib/navigation.js";
 import { describeDifference, gainOf, periodName, reasonText, requestSettlement, signedMoney } from "./settlement_api.js";
 
 const ORDERS = [["", "Latest"], ["largest", "Largest"]];
@@ -25,7 +26,7 @@ export function differencesPanel(found, query) {
   return h("section", { class: "panel differences", "aria-label": "Calls that differ" },
     h("div", { class: "panel-head" }, h("h2", null, "Calls that differ", filters.length ? `: ${filters.join(", ")}` : ""),
       filters.length ? h("a", { href: viewUrl("settlement", { period, partner, order }) }, "All calls") : null,
-      found.differences.length ? h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute") : null,
+      found.differences.length && !isOwnRecords() ? h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute") : null,
       muted(periodName(period), f.utcDay(Date.now()).startsWith(period) ? `, as of ${f.utcTime(found.time_ms)} UTC` : "")),
     found.differences.length ? choiceLinks("Sort order", ORDERS.map(([name, text]) => [text, viewUrl("settlement", { ...query, order: name }), name === order])) : null,
     differencesTable(found, query));
