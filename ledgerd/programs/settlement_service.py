@@ -477,7 +477,7 @@ def serve_settlement(settings: SettleSettings, control: SettlementControl) -> No
 def _serve_database(settings: SettleSettings, control: SettlementControl) -> None:
     """Run the service until it is stopped, or its database turns out to be damaged."""
     log, woken, stopped = get_log("ledger-settle"), control.woken, threading.Event()
-    following, metrics_server = SettlementFollower(settings), None
+    following, metrics_server, posts = SettlementFollower(settings), None, None
     try:
         pages = PageService(
             following.tables,
@@ -509,6 +509,8 @@ def _serve_database(settings: SettleSettings, control: SettlementControl) -> Non
             _follow_chain(following, woken, control.stopped, settings)
     finally:
         stopped.set()
+        if posts is not None:
+            posts.close()
         if metrics_server is not None:
             metrics_server.shutdown()
             metrics_server.server_close()

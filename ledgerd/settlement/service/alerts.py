@@ -39,9 +39,11 @@ FILE_NAME: Final = "alerts.json"
 ALERT_DAYS: Final = 7
 """Number of past days whose calls cause alerts."""
 QUEUE_MAX: Final = 100
-"""Number of alerts that can wait for the webhook; further ones are only logged."""
+"""Number of alerts that can wait for the webhook; further ones are only logged until the next start."""
 RETRY_PAUSES_S: Final = (1.0, 5.0, 25.0, 125.0)
-"""Pauses between the attempts to send an alert."""
+"""Pauses between the attempts to send an alert. After the last one, it waits behind the other alerts."""
+INVALID_ALERT: Final = frozenset({"status 400", "status 413", "status 422"})
+"""The reasons that are about the alert itself, so that it is given up."""
 TIMEOUT_S: Final = 10.0
 RESPONSE_BYTES_MAX: Final = 4_096
 NOTES_MAX: Final = 1_000
@@ -146,7 +148,7 @@ class AlertSender:
 
     Attributes:
         sent: the alerts that were sent: a text for each, such as its amount, by a key that begins with a day.
-        counts: number of alerts that were ``sent``, ``failed`` or ``dropped`` because too many were waiting.
+        counts: how often an alert was ``sent``, ``failed`` in all attempts, or was ``dropped`` from a full queue.
     """
 
     def __init__(self, folder: Path, webhook: Webhook | None, delivery: AlertDelivery | None = None) -> None:
@@ -173,10 +175,14 @@ class AlertSender:
         if self._webhook is None:
             self._notes.add(key, note)
             return
+        self._enqueue(key, note, self._webhook.encode(alert, url))
+
+    def _enqueue(self, key: str, note: str, body: bytes) -> None:
         try:
-            self._waiting.put_nowait((key, note, self._webhook.encode(alert, url)))
+            self._waiting.put_nowait((key, note, body))
         except Full:
             self.counts["dropped"] += 1
+            self._log.warning("webhook: alert dropped", alert=key, reason="too many alerts are waiting")
 
     def close(self) -> None:
         """Stop posting. Alerts that were not sent are sent after a restart."""
@@ -188,23 +194,29 @@ class AlertSender:
                 name, note, body = self._waiting.get(timeout=1.0)
             except Empty:
                 continue
-            is_sent = self._post(body)
-            if self._stopped.is_set() and not is_sent:
+            reason = self._post(body)
+            if self._stopped.is_set() and reason:
                 return
-            self.counts["sent" if is_sent else "failed"] += 1
+            self.counts["failed" if reason else "sent"] += 1
+            if reason in INVALID_ALERT:
+                self._log.warning("webhook: alert dropped", alert=name, reason=reason)
+            elif reason:
+                self._enqueue(name, note, body)
+                continue
             self._notes.add(name, note)
 
-    def _post(self, body: bytes) -> bool:
+    def _post(self, body: bytes) -> str:
+        """Post an alert, with retries; return an empty text, or why the last attempt failed."""
         assert self._webhook is not None
         for pause_s in (*RETRY_PAUSES_S, None):
             reason = self._webhook.post(body)
             if not reason:
-                return True
+                break
             # Never with the address: its path is the secret.
             self._log.warning("webhook: alert rejected", host=self._webhook.server, reason=reason, again_s=pause_s)
             if pause_s is None or self._stopped.wait(pause_s):
                 break
-        return False
+        return reason
 
 
 class AlertHistory:

@@ -45,7 +45,7 @@ class Chat(HTTPServer):
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Posted)
-        self.refuses = 0
+        self.refuses, self.status = 0, 500
         self.seen: list[tuple[str, dict[str, object]]] = []
 
 
@@ -59,7 +59,7 @@ class Posted(BaseHTTPRequestHandler):
         self.server.refuses -= 1
         if self.server.refuses < 0:
             self.server.seen.append((self.path, body))
-        self.send_response(204 if self.server.refuses < 0 else 500)
+        self.send_response(204 if self.server.refuses < 0 else self.server.status)
         self.end_headers()
 
     def log_message(self, *_arguments: object) -> None:
@@ -120,12 +120,35 @@ def test_undelivered_alerts_are_counted(
     ours: Carrier, chat: Chat, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(settle_alerts, "RETRY_PAUSES_S", (0.01,))
-    chat.refuses = 100
+    chat.refuses, chat.status = 100, 400
     posts = AlertSender(tmp_path, Webhook(f"http://127.0.0.1:{chat.server_port}", "/"))
-    send_difference_alerts(ours.tables, "alfa", LIMIT, posts, NOON_MS)
-    wait_until("the last try", lambda: posts.counts["failed"] == 1)
+    with capture_logs() as logs:
+        send_difference_alerts(ours.tables, "alfa", LIMIT, posts, NOON_MS)
+        wait_until("the last try", (tmp_path / settle_alerts.FILE_NAME).exists)
     posts.close()
-    assert chat.refuses == 98
+    assert (chat.refuses, posts.counts["failed"]) == (98, 1)
+    assert (logs[-1]["event"], logs[-1]["alert"]) == ("webhook: alert dropped", "2026-12-10 bravo EUR")
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_alert_outlasts_an_outage_of_the_webhook(
+    ours: Carrier, chat: Chat, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_restarted: bool
+) -> None:
+    monkeypatch.setattr(settle_alerts, "RETRY_PAUSES_S", (0.01,))
+    webhook = Webhook(f"http://127.0.0.1:{chat.server_port}", "/")
+    chat.refuses, chat.status, threads = 10**9, 503, set(threading.enumerate())
+    posts = AlertSender(tmp_path, webhook)
+    send_difference_alerts(ours.tables, "alfa", LIMIT, posts, NOON_MS)
+    wait_until("three rounds of attempts", lambda: posts.counts["failed"] >= 3)
+    if is_restarted:
+        posts.close()
+        wait_until("the end of posting", lambda: all(t in threads or t.name != "alerts" for t in threading.enumerate()))
+        posts = AlertSender(tmp_path, webhook)
+    chat.refuses = 0
+    send_difference_alerts(ours.tables, "alfa", LIMIT, posts, NOON_MS)
+    wait_until("the alert", (tmp_path / settle_alerts.FILE_NAME).exists)
+    posts.close()
+    assert [alert["day"] for _, alert in chat.seen] == ["2026-12-10"]
 
 
 def test_alert_history_keeps_entries_from_concurrent_threads(tmp_path: Path) -> None:
