@@ -83,6 +83,40 @@ def agree_on_betas_offer(pair, smtp):
     alpha.settlement(f"/agreements/beta/{offer['id']}", {"step": "accept"})
 
 
+def receive_statement_during_an_outage(pair, smtp, day):
+    alpha, beta = pair.both
+    smtp.stop()
+    until(beta.total)
+    until(lambda: not beta.review(day)["obstacles"])
+    beta.sign(day, "send")
+    until(lambda: read_outbox(alpha.carrier.outbox).problem)
+    alpha.stop()
+    (finding,) = (each for each in examine_service(alpha.carrier, timeout_s=WAIT_S) if each.check == "mail")
+    assert (finding.level, "1 message waiting" in finding.what) == (Level.BAD, True)
+    alpha.start()
+    smtp.start()
+    until(lambda: f"beta sent a statement for {day}" in smtp.subjects())
+    assert "you owe beta 2.50 EUR" in smtp.body("sent a statement")
+
+
+def approve_overdue_statement(alpha, smtp, day):
+    until(lambda: not alpha.review(day)["obstacles"])
+    alpha.request("POST", "/v1/payment-terms/beta", {"days": 1})
+    alpha.sign(day, "agree")
+    until(lambda: "Payment overdue: you owe beta 2.50 EUR" in smtp.subjects())
+    assert f"due on {TODAY - timedelta(4)}" in smtp.body("overdue")
+
+
+def have_claim_rejected(pair, smtp):
+    alpha, beta = pair.both
+    claim = {"partner": "beta", "period": str(TODAY - timedelta(4)), "reason": "duration"}
+    dispute = until(lambda: alpha.settlement("/disputes", claim))["id"]
+    words = "No.\r\nBcc: x@beta.example\r\n\r\n.\r\n<b>Call</b> #2079460100"
+    until(lambda: beta.settlement(f"/disputes/{dispute}", {"step": "reject", "words": words}))
+    until(lambda: f"Dispute {dispute[:8]} with beta has changed" in smtp.subjects())
+    assert '"No. Bcc: x@beta.example . <b>Call</b> #[number]"' in smtp.body("Dispute")
+
+
 def test_each_event_is_sent_once_despite_an_outage_and_restarts(tmp_path, monkeypatch):
     monkeypatch.setattr("ledgerd.carrier_service.notifications.POLL_S", 0.2)
     monkeypatch.setattr("ledgerd.carrier_service.notifications.EXPIRY_INTERVAL_MS", 500)
@@ -105,32 +139,9 @@ def test_each_event_is_sent_once_despite_an_outage_and_restarts(tmp_path, monkey
             one.send([one.cdr(each, "192.0.2.1") for each in (call("alpha", 5, 250), call("alpha", 4, seconds))])
             until(lambda one=one: one.outcomes().get("no_agreement", [0])[0] == 2)
         agree_on_betas_offer(pair, smtp)
-
-        smtp.stop()
-        until(beta.total)
-        until(lambda: not beta.review(day)["obstacles"])
-        beta.sign(day, "send")
-        until(lambda: read_outbox(alpha.carrier.outbox).problem)
-        alpha.stop()
-        (finding,) = (each for each in examine_service(alpha.carrier, timeout_s=WAIT_S) if each.check == "mail")
-        assert (finding.level, "1 message waiting" in finding.what) == (Level.BAD, True)
-        alpha.start()
-        smtp.start()
-        until(lambda: f"beta sent a statement for {day}" in smtp.subjects())
-        assert "you owe beta 2.50 EUR" in smtp.body("sent a statement")
-
-        until(lambda: not alpha.review(day)["obstacles"])
-        alpha.request("POST", "/v1/payment-terms/beta", {"days": 1})
-        alpha.sign(day, "agree")
-        until(lambda: "Payment overdue: you owe beta 2.50 EUR" in smtp.subjects())
-        assert f"due on {TODAY - timedelta(4)}" in smtp.body("overdue")
-
-        claim = {"partner": "beta", "period": str(TODAY - timedelta(4)), "reason": "duration"}
-        dispute = until(lambda: alpha.settlement("/disputes", claim))["id"]
-        words = "No.\r\nBcc: x@beta.example\r\n\r\n.\r\n<b>Call</b> #2079460100"
-        until(lambda: beta.settlement(f"/disputes/{dispute}", {"step": "reject", "words": words}))
-        until(lambda: f"Dispute {dispute[:8]} with beta has changed" in smtp.subjects())
-        assert '"No. Bcc: x@beta.example . <b>Call</b> #[number]"' in smtp.body("Dispute")
+        receive_statement_during_an_outage(pair, smtp, day)
+        approve_overdue_statement(alpha, smtp, day)
+        have_claim_rejected(pair, smtp)
 
         alpha.send([alpha.cdr(call("alpha", 30, 11), "198.51.100.9")])
         until(lambda: "Calls on unassigned trunks are about to expire" in smtp.subjects())

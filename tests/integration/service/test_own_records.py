@@ -162,6 +162,110 @@ def check_overview(alpha):
     assert current["reconciliation"] == alpha.request("GET", "/v1/reconciliation")
 
 
+def add_partners_after_their_calls(alpha, beta, gamma, folder):
+    transit = alpha.cdr(call("beta", at(0, 12), 100), BETA, dst_ip=GAMMA)
+    held = [call("beta", at(0, 0.5), 11), call("beta", at(1, 0.5), 13), call("beta", at(2, 1), 17)]
+    alpha.send([transit, *(alpha.cdr(each, BETA) for each in held)])
+    until(lambda: "unassigned" in alpha.outcomes())
+    # The supplier comes first, so the transit call has been recorded before its customer is known.
+    (folder / "gamma.csv").write_text(deck(1))
+    alpha.command("partner", "add", "gamma", "--trunk", GAMMA, "--their-prices", folder / "gamma.csv")
+    until_equal(gamma.total, 100)
+    request = {"partner": "beta", "trunks": [BETA], "prices": upload(2), "terms": {"billing_timezone": ZONE}}
+    alpha.request("POST", "/v1/partners", request | {"payment_days": 14})
+    until_equal(beta.total, -2 * 141)
+    until_equal(alpha.outcomes, {"in_account": (5, 241)})
+    assert transit_routes(alpha, DAYS[0]) == [("beta", "gamma", "UK", 1, 100, "2.00", "1.00", "1.00")]
+    assert (beta.read()["is_own_records"], beta.read()["payment_days"]) == (True, 14)
+    with pytest.raises(RefusedError, match="already an account"):
+        alpha.request("POST", "/v1/partners", request)
+
+
+def close_and_pay_first_day(alpha, beta):
+    """Return the statement's file."""
+    first = beta.close(0, 0)
+    assert billed(first) == {11: 22, 100: 200}
+    (debt,) = until(lambda: alpha.request("GET", "/v1/payments")["periods"])
+    assert (debt["outstanding"], debt["due_date"]) == ("2.22", str(DAYS[0] + timedelta(14)))
+    payment = {"partner": "beta", "period": debt["period"], "date": str(DAYS[5]), "reference": "1", "amount": "2"}
+    alpha.request("POST", "/v1/payments", payment)
+    assert [list(row.values()) for row in rows_of(first, "destinations.csv")] == [
+        ["alpha", "EUR", "UK", "2", "111", "2.2200"]
+    ]
+    for name, old, new in (
+        ("calls.csv", b",11,", b",12,"),
+        ("destinations.csv", b"2.2200", b"2.3200"),
+        ("proof.jsonl", b'"leaves":["', b'"leaves":["AAAA'),
+    ):
+        assert "NOT OK" in check(altered(first, name, old, new)).output
+    return first
+
+
+def change_rates_and_bill_late_call(alpha, beta):
+    """Return in cents what alpha pays beta."""
+    # A deck for the other direction, with an earlier day, keeps the rates that were scheduled before.
+    alpha.request("POST", "/v1/partners/beta/rates", {"first_day": str(DAYS[2]), "prices": upload(3)})
+    alpha.request("POST", "/v1/partners/beta/rates", {"first_day": str(DAYS[1]), "their_prices": upload(5)})
+    alpha.send([alpha.cdr(each, BETA) for each in (call("beta", at(0, 23), 19), call("alpha", at(2, 2), 23))])
+    total = 5 * 23 - 2 * (11 + 100 + 13 + 19) - 3 * 17
+    until_equal(beta.total, total)
+    assert billed(beta.close(1, 2)) == {13: 26, 17: 51, 19: 38, 23: 115}
+    return total
+
+
+def move_call_to_beta(alpha, beta, gamma, total):
+    # A call on a trunk that turns out to be beta's moves to its account.
+    alpha.send([alpha.cdr(call("alpha", at(3, 12), 29), "198.51.100.2")])
+    alpha.request("PUT", "/v1/trunks/gamma", {"trunks": [{"field": "address", "value": "198.51.100.0/24"}]})
+    until_equal(gamma.total, 129)
+    alpha.request("PUT", "/v1/trunks/gamma", {"trunks": [{"field": "address", "value": GAMMA}]})
+    alpha.command("trunks", "assign", "beta", "198.51.100.2")
+    reroute = {"partner": "gamma", "period": str(DAYS[3]), "reason": "wrong trunk"}
+    assert until(lambda: alpha.request("POST", f"{gamma.path}/corrections/reroute", reroute))["passed_on"] == 1
+    until_equal(gamma.total, 100)
+    until_equal(beta.total, total + 5 * 29)
+
+
+def check_rebuilt_accounts(alpha, beta, gamma):
+    before = beta.read()
+    alpha.rebuild()
+    until_equal(beta.read, before)
+    until_equal(gamma.total, 100)
+    owed = {"receivable": "0.22", "payable": "0.00"}
+    until_equal(lambda: [each["unpaid"] for each in alpha.request("GET", "/v1/money")["totals"]], [owed])
+
+
+def check_named_days(alpha, first, folder):
+    again = folder / "again.zip"
+    with pytest.MonkeyPatch.context() as patch:
+        # One o'clock in Tokyo is still the day before in UTC, in which gamma's account is kept.
+        patch.setattr("ledgerd.cli.common.day_names.now_ms", lambda: int(at(1, 1)) * 1000)
+        alpha.command("partner", "statement", "beta", "yesterday", again)
+        for partner, day in (("beta", "yesterday"), ("gamma", "today")):
+            for command in ("traffic", "statement review"):
+                line = f"{command} {partner} {day} --json --home {alpha.carrier.path}"
+                shown = CliRunner().invoke(settle.app, line, catch_exceptions=False).stdout
+                assert msgspec.json.decode(shown)["first_day"] == str(DAYS[0])
+    assert rows_of(again) == rows_of(first)
+
+
+def check_doctor(alpha):
+    findings = examine_service(alpha.carrier, timeout_s=WAIT_S)
+    assert [each for each in findings if each.level is Level.BAD] == []
+    assert [each for each in findings if each.level is not Level.OK and each.about.startswith("chain")] == []
+
+
+def erase_and_restore(alpha, folder):
+    alpha.command("erase", "+442079460100", "--reason", "request")
+    alpha.stop()
+    for words in (["backup", alpha.carrier.path, folder / "backup"], ["restore", folder / "backup"]):
+        result = CliRunner().invoke(ledgerctl.app, list(map(str, words)))
+        assert result.exit_code == 0, result.output
+        if words[0] == "backup":
+            shutil.rmtree(alpha.carrier.path)
+    alpha.start()
+
+
 def test_accounts_without_a_partner_chain_bill_each_call_once(tmp_path, monkeypatch):
     for name in ("FIRST_READING_S", "REFRESH_S"):
         monkeypatch.setattr(f"ledgerd.carrier_service.overview.{name}", 1)
@@ -169,88 +273,15 @@ def test_accounts_without_a_partner_chain_bill_each_call_once(tmp_path, monkeypa
     beta, gamma = OwnAccount(alpha, "beta"), OwnAccount(alpha, "gamma")
     alpha.start()
     try:
-        transit = alpha.cdr(call("beta", at(0, 12), 100), BETA, dst_ip=GAMMA)
-        held = [call("beta", at(0, 0.5), 11), call("beta", at(1, 0.5), 13), call("beta", at(2, 1), 17)]
-        alpha.send([transit, *(alpha.cdr(each, BETA) for each in held)])
-        until(lambda: "unassigned" in alpha.outcomes())
-        # The supplier comes first, so the transit call has been recorded before its customer is known.
-        (tmp_path / "gamma.csv").write_text(deck(1))
-        alpha.command("partner", "add", "gamma", "--trunk", GAMMA, "--their-prices", tmp_path / "gamma.csv")
-        until_equal(gamma.total, 100)
-        request = {"partner": "beta", "trunks": [BETA], "prices": upload(2), "terms": {"billing_timezone": ZONE}}
-        alpha.request("POST", "/v1/partners", request | {"payment_days": 14})
-        until_equal(beta.total, -2 * 141)
-        until_equal(alpha.outcomes, {"in_account": (5, 241)})
-        assert transit_routes(alpha, DAYS[0]) == [("beta", "gamma", "UK", 1, 100, "2.00", "1.00", "1.00")]
-        assert (beta.read()["is_own_records"], beta.read()["payment_days"]) == (True, 14)
-        with pytest.raises(RefusedError, match="already an account"):
-            alpha.request("POST", "/v1/partners", request)
-
-        first = beta.close(0, 0)
-        assert billed(first) == {11: 22, 100: 200}
-        (debt,) = until(lambda: alpha.request("GET", "/v1/payments")["periods"])
-        assert (debt["outstanding"], debt["due_date"]) == ("2.22", str(DAYS[0] + timedelta(14)))
-        payment = {"partner": "beta", "period": debt["period"], "date": str(DAYS[5]), "reference": "1", "amount": "2"}
-        alpha.request("POST", "/v1/payments", payment)
-        assert [list(row.values()) for row in rows_of(first, "destinations.csv")] == [
-            ["alpha", "EUR", "UK", "2", "111", "2.2200"]
-        ]
-        for name, old, new in (
-            ("calls.csv", b",11,", b",12,"),
-            ("destinations.csv", b"2.2200", b"2.3200"),
-            ("proof.jsonl", b'"leaves":["', b'"leaves":["AAAA'),
-        ):
-            assert "NOT OK" in check(altered(first, name, old, new)).output
-
-        # A deck for the other direction, with an earlier day, keeps the rates that were scheduled before.
-        alpha.request("POST", "/v1/partners/beta/rates", {"first_day": str(DAYS[2]), "prices": upload(3)})
-        alpha.request("POST", "/v1/partners/beta/rates", {"first_day": str(DAYS[1]), "their_prices": upload(5)})
-        alpha.send([alpha.cdr(each, BETA) for each in (call("beta", at(0, 23), 19), call("alpha", at(2, 2), 23))])
-        total = 5 * 23 - 2 * (11 + 100 + 13 + 19) - 3 * 17
-        until_equal(beta.total, total)
-        assert billed(beta.close(1, 2)) == {13: 26, 17: 51, 19: 38, 23: 115}
-
-        # A call on a trunk that turns out to be beta's moves to its account.
-        alpha.send([alpha.cdr(call("alpha", at(3, 12), 29), "198.51.100.2")])
-        alpha.request("PUT", "/v1/trunks/gamma", {"trunks": [{"field": "address", "value": "198.51.100.0/24"}]})
-        until_equal(gamma.total, 129)
-        alpha.request("PUT", "/v1/trunks/gamma", {"trunks": [{"field": "address", "value": GAMMA}]})
-        alpha.command("trunks", "assign", "beta", "198.51.100.2")
-        reroute = {"partner": "gamma", "period": str(DAYS[3]), "reason": "wrong trunk"}
-        assert until(lambda: alpha.request("POST", f"{gamma.path}/corrections/reroute", reroute))["passed_on"] == 1
-        until_equal(gamma.total, 100)
-        until_equal(beta.total, total + 5 * 29)
-
+        add_partners_after_their_calls(alpha, beta, gamma, tmp_path)
+        first = close_and_pay_first_day(alpha, beta)
+        total = change_rates_and_bill_late_call(alpha, beta)
+        move_call_to_beta(alpha, beta, gamma, total)
         check_overview(alpha)
-        before = beta.read()
-        alpha.rebuild()
-        until_equal(beta.read, before)
-        until_equal(gamma.total, 100)
-        owed = {"receivable": "0.22", "payable": "0.00"}
-        until_equal(lambda: [each["unpaid"] for each in alpha.request("GET", "/v1/money")["totals"]], [owed])
-        again = tmp_path / "again.zip"
-        with pytest.MonkeyPatch.context() as patch:
-            # One o'clock in Tokyo is still the day before in UTC, in which gamma's account is kept.
-            patch.setattr("ledgerd.cli.common.day_names.now_ms", lambda: int(at(1, 1)) * 1000)
-            alpha.command("partner", "statement", "beta", "yesterday", again)
-            for partner, day in (("beta", "yesterday"), ("gamma", "today")):
-                for command in ("traffic", "statement review"):
-                    line = f"{command} {partner} {day} --json --home {alpha.carrier.path}"
-                    shown = CliRunner().invoke(settle.app, line, catch_exceptions=False).stdout
-                    assert msgspec.json.decode(shown)["first_day"] == str(DAYS[0])
-        assert rows_of(again) == rows_of(first)
-        findings = examine_service(alpha.carrier, timeout_s=WAIT_S)
-        assert [each for each in findings if each.level is Level.BAD] == []
-        assert [each for each in findings if each.level is not Level.OK and each.about.startswith("chain")] == []
-
-        alpha.command("erase", "+442079460100", "--reason", "request")
-        alpha.stop()
-        for words in (["backup", alpha.carrier.path, tmp_path / "backup"], ["restore", tmp_path / "backup"]):
-            result = CliRunner().invoke(ledgerctl.app, list(map(str, words)))
-            assert result.exit_code == 0, result.output
-            if words[0] == "backup":
-                shutil.rmtree(alpha.carrier.path)
-        alpha.start()
+        check_rebuilt_accounts(alpha, beta, gamma)
+        check_named_days(alpha, first, tmp_path)
+        check_doctor(alpha)
+        erase_and_restore(alpha, tmp_path)
         alpha.send([alpha.cdr(Call("new", "beta", at(0, 9), 31, "442079460177"), BETA)])
         until_equal(beta.total, total + 5 * 29 - 2 * 31)
         assert billed(beta.close(3, 3)) == {29: 145, 31: 62}
