@@ -37,6 +37,8 @@ NOT_COVERED: Final = (
 )
 
 EraseHeld = Callable[[Sequence[RoutedCall]], list[RoutedCall]]
+EraseTrunks = Callable[[Path, MentionFinder, bool], int]
+"""Erases trunks from the database in a settlement directory, unless it is a dry run, and returns their number."""
 
 
 class ErasureRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -62,7 +64,7 @@ class ErasedData(msgspec.Struct, frozen=True):
     """Calls that were waiting for a partner's chain or agreement, and are now never billed."""
     dead_letters: int = 0
     trunks: int = 0
-    """Seen trunks whose names contain the subject."""
+    """Trunks whose names contain the subject."""
     on_hold: int = 0
     """Records, calls and dead letters that remain because of a dispute hold."""
     invoice_checks: int = 0
@@ -100,6 +102,11 @@ class Place(NamedTuple):
     def name(self) -> str:
         """What it is called in reports."""
         return f"chain {self.chain}" if self.chain else "intake"
+
+    @property
+    def settlement(self) -> Path:
+        """A chain's settlement directory."""
+        return self.spool.with_name("settlement")
 
 
 def places_of(carrier: Carrier) -> list[Place]:
@@ -157,6 +164,23 @@ class CarrierErasure:
         except LedgerError as error:
             self._fail(place, error)
 
+    def visit_settlement(self, place: Place, erase_trunks: EraseTrunks) -> None:
+        """Erase from a chain's settlement database, which nothing has open, after its vault."""
+        try:
+            trunks = erase_trunks(place.settlement, self.finder, self.request.dry_run)
+        except LedgerError as error:
+            self._fail(place, error)
+            return
+        if trunks:
+            erased = self.report.erased
+            data = erased.pop() if erased and erased[-1].place == place.name else ErasedData(place.name)
+            erased.append(msgspec.structs.replace(data, trunks=max(trunks, data.trunks)))
+
+    @property
+    def finder(self) -> MentionFinder:
+        """What finds the person in a text."""
+        return MentionFinder(self.report.subject, self.platform.region)
+
     def finish(self) -> ErasureReport:
         """Return the report."""
         if self.report.erased and not self.request.dry_run:
@@ -168,9 +192,8 @@ class CarrierErasure:
         self.report.left.append(f"{problem}; fix this, and {REPEAT_SHRED_HINT}")
 
     def _erase_checks(self, place: Place) -> int:
-        finder = MentionFinder(self.report.subject, self.platform.region)
-        checks = StoredChecks(place.spool.with_name("settlement"))
-        return checks.erase(finder, lambda: read_secret(place.secret), is_dry_run=self.request.dry_run)
+        checks = StoredChecks(place.settlement)
+        return checks.erase(self.finder, lambda: read_secret(place.secret), is_dry_run=self.request.dry_run)
 
     def _erase(self, place: Place, vault: Vault, erase_held: EraseHeld, *, is_running: bool) -> None:
         report, party, region = self.report, self.report.subject, self.platform.region

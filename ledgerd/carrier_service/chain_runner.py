@@ -114,6 +114,7 @@ class ChainRunner:
         self.config: NodeConfig | None = None
         self.stop = asyncio.Event()
         self._host = host
+        self._database_lock = asyncio.Lock()
         self._is_declared_shared = False
         self.journal: OwnJournal | None = None
         self.handover_ms: int | None = None
@@ -150,6 +151,13 @@ class ChainRunner:
         """Give the chain's API the service's present tokens."""
         if self.api is not None and CONTEXT in self.api.app:
             self.api.app[CONTEXT].tokens.set_tokens(self._host.tokens_in_force)
+
+    @asynccontextmanager
+    async def pausing_settlement(self) -> AsyncIterator[None]:
+        """Keep the settlement database closed until the ``with`` block ends. Calls are still recorded."""
+        self.settlement.stop()
+        async with self._database_lock:
+            yield
 
     async def run(self) -> None:
         """Run the chain until ``stop`` is set."""
@@ -338,7 +346,8 @@ class ChainRunner:
             serve_settlement(settings, control)
 
         try:
-            await run_in_thread(serve)
+            async with self._database_lock:
+                await run_in_thread(serve)
         finally:
             control.stop()
 

@@ -8,20 +8,25 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Sequence
+from contextlib import nullcontext, suppress
+from functools import partial
 from typing import Final
 
 import msgspec
 from aiohttp import web
 
-from ledger.errors import ConfigError, FieldError
+from ledger.errors import ConfigError, FieldError, StoreError
 from ledgerd.agent.routing.held_calls import RoutedCall
 from ledgerd.agent.spool_service import SpoolService
 from ledgerd.carrier.erasure import CarrierErasure, ErasureReport, ErasureRequest, Place, places_of
+from ledgerd.carrier_service.overview import OVERVIEW
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import Busy, NotFound
 from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.runtime.logs import get_log, run_in_background
+from ledgerd.runtime.threads import run_in_thread
+from ledgerd.settlement.calls.trunk_erasure import erase_trunks, find_trunks
 
 ROLES: Final = ("private", "settle")
 """An erasure reveals whether a number has calls, and may delete calls before they are billed."""
@@ -54,11 +59,16 @@ class _Erasures:
             await asyncio.wait([self.task], timeout=WAIT_S)
         return progress
 
-    async def run(self, service: CarrierService, erasure: CarrierErasure, progress: ErasureProgress) -> None:
+    async def run(self, app: web.Application, erasure: CarrierErasure, progress: ErasureProgress) -> None:
+        service = app[SERVICE]
         try:
             for place in await asyncio.to_thread(places_of, service.carrier):
                 progress.place = place.name
                 await _visit(service, erasure, place)
+                if place.chain:
+                    await _visit_settlement(service, erasure, place)
+            if not erasure.request.dry_run and any(each.trunks for each in erasure.report.erased):
+                app[OVERVIEW].forget()
             progress.place = ""
         finally:
             if progress.place:
@@ -100,6 +110,17 @@ async def _visit(service: CarrierService, erasure: CarrierErasure, place: Place)
     await asyncio.to_thread(erasure.visit_running, place, running.vault, erase_held)
 
 
+async def _visit_settlement(service: CarrierService, erasure: CarrierErasure, place: Place) -> None:
+    runner = service.chains.get(place.chain)
+    if runner is not None and (follower := runner.settlement.follower) is not None:
+        # Settlement is interrupted only if it has something to erase, or has just closed its database.
+        with suppress(StoreError):
+            if not await asyncio.to_thread(find_trunks, follower.tables, erasure.finder):
+                return
+    async with nullcontext() if runner is None else runner.pausing_settlement():
+        await run_in_thread(partial(erasure.visit_settlement, place, erase_trunks))
+
+
 async def post_erasure(request: web.Request) -> ErasureProgress:
     """Begin to erase a person, and wait some seconds for the result."""
     service, erasures = request.app[SERVICE], request.app[_ERASURES]
@@ -118,7 +139,7 @@ async def post_erasure(request: web.Request) -> ErasureProgress:
         get_log("service").info("erasure requested", token=bearer.name)
     progress = ErasureProgress(secrets.token_hex(8))
     erasures.recent[progress.request_id] = progress
-    erasures.task = run_in_background(erasures.run(service, erasure, progress))
+    erasures.task = run_in_background(erasures.run(request.app, erasure, progress))
     return await erasures.wait_for(progress)
 
 

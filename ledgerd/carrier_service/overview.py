@@ -92,6 +92,10 @@ class OverviewKeeper:
             is_current=not (is_previous or self._tasks or (money is not None and money.updating)),
         )
 
+    def forget(self) -> None:
+        """Discard the last reading, which may name a trunk that was erased since."""
+        self._chains, self._versions, self._reconciliation = {}, {}, None
+
     @asynccontextmanager
     async def refreshing(self) -> AsyncIterator[None]:
         """Keep the previous overview recent until the ``with`` block ends."""

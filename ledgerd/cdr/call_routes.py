@@ -21,7 +21,7 @@ SLIP_BYTES_MAX: Final = 4_096
 
 
 class CallRoute(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """How a call passed between this carrier and one partner. It contains no personal data."""
+    """How a call passed between this carrier and one partner. Only its trunk can contain personal data."""
 
     partner: str
     source: str = ""

@@ -227,8 +227,8 @@ def _with_call_hashes(called: CallDestination, fields: dict[str, bytes], key: by
 
 
 def shown_digits(digits: str) -> int:
-    """Return how many digits of a number come before its last four."""
-    return max(0, len(digits) - HIDDEN_DIGITS)
+    """Return how many digits of a number come before its last four. An extension is not part of the number."""
+    return max(0, len(digits) - len(digits.lstrip("0123456789")) - HIDDEN_DIGITS)
 
 
 def _hash_numbers(

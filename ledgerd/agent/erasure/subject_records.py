@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from ledgerd.agent.erasure.routed_trunks import erase_routed_trunks, find_routed_trunks
 from ledgerd.agent.routing.seen_trunks import SeenTrunks
 from ledgerd.cdr.mentions import MentionFinder
 from ledgerd.vault.erasure_check import MentionSearch
@@ -28,6 +29,7 @@ class SubjectRecords:
     """The callers and callees in the vault that are this person."""
     search: MentionSearch
     trunks: int
+    """The trunks named after the person. One that calls were routed by is usually among the seen ones too."""
     is_on_hold: bool
     """Whether a dispute hold names the person, and so protects the records that only mention the person too."""
 
@@ -40,6 +42,7 @@ class SubjectRecords:
         is_on_hold = not erasure.holds.active_targets().subjects.isdisjoint(map(erasure.party_hash, known))
         found = dict.fromkeys([*known, *(() if is_on_hold else sorted(search.spellings))])
         trunks = len(SeenTrunks(vault).names_with(finder)) if SeenTrunks.exist_in(vault) else 0
+        trunks = max(trunks, len(find_routed_trunks(vault, finder)))
         spellings = [each for each in found if erasure.has_data_of(each)]
         return cls(vault, party, region, spellings, search, trunks, is_on_hold)
 
@@ -70,8 +73,11 @@ class SubjectRecords:
         """Erase it all, durably; return the sum of the log's entries. Raises ConfigError, StoreError."""
         if self.trunks:
             # First, because an erasure ends by emptying the write-ahead log.
-            seen = SeenTrunks(self.vault)
-            seen.delete(seen.names_with(MentionFinder(self.party, self.region)))
+            finder = MentionFinder(self.party, self.region)
+            erase_routed_trunks(self.vault, find_routed_trunks(self.vault, finder))
+            if SeenTrunks.exist_in(self.vault):
+                seen = SeenTrunks(self.vault)
+                seen.delete(seen.names_with(finder))
         erasure, (first, *others) = self.vault.erasure, self.spellings or [self.party]
         done = [erasure.erase_party(first, reason=reason, now_ms=now_ms, mentions=self.mentions)]
         done += [erasure.erase_party(each, reason=reason, now_ms=now_ms) for each in others]

@@ -23,6 +23,7 @@ from ledgerd.remote import Client
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.file_owner import keep_owner
 from ledgerd.runtime.spool_files import lock_spool
+from ledgerd.settlement.calls.trunk_erasure import erase_trunks
 
 TIMEOUT_S = 60.0
 _COLUMNS = {
@@ -60,6 +61,8 @@ def erase(
         else:
             for place in places_of(carrier):
                 erasure.visit_files(place)
+                if place.chain:
+                    erasure.visit_settlement(place, erase_trunks)
             report = erasure.finish()
     if as_json:
         print_json(msgspec.to_builtins(report))

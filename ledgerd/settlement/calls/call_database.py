@@ -5,6 +5,7 @@ New blocks are added in one transaction, so the service continues where it stopp
 
 from __future__ import annotations
 
+import shutil
 import tempfile
 import time
 from abc import ABC, abstractmethod
@@ -17,6 +18,7 @@ from threading import Event, Lock
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from ledger.errors import ConfigError, StoreError, StoreLocked
+from ledger.storage.durable_files import sync_directory
 from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.calls.damaged_database import DAMAGED_SUFFIX, is_damage
@@ -224,6 +226,29 @@ def open_read_only(path: Path) -> Iterator[LocalReader]:
                 raise StoreLocked("another process has the database open", where=str(path)) from None
             raise StoreError(f"cannot open the settlement database: {_first_line(error)}", where=str(path)) from None
         yield LocalReader(db)
+
+
+@contextmanager
+def open_to_erase(path: Path) -> Iterator[DuckDBPyConnection]:
+    """Change a database that nothing has open, and remove all traces of what was deleted. Raises StoreError."""
+    import duckdb
+
+    # Until the copy replaces the file, the data stays in the original, where a repeated erasure finds it.
+    changed = path.with_name(f"{path.name}.erasing")
+    try:
+        with _connect(f"{path}.spill") as db:
+            db.execute(f"ATTACH '{_quote(str(path))}' AS book; CHECKPOINT book")
+        changed.with_name(f"{changed.name}.wal").unlink(missing_ok=True)
+        shutil.copy(path, changed)
+        with _connect(f"{path}.spill") as db:
+            yield db.execute(f"ATTACH '{_quote(str(changed))}' AS book")
+        _compact(changed)
+        path.with_name(path.name + DAMAGED_SUFFIX).unlink(missing_ok=True)
+        changed.replace(path)
+        sync_directory(path.parent)
+    except (duckdb.Error, OSError) as error:
+        changed.unlink(missing_ok=True)
+        raise StoreError(f"cannot write to the settlement database: {_first_line(error)}", where=str(path)) from None
 
 
 class CallDatabase(LocalReader):

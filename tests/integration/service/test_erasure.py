@@ -1,11 +1,18 @@
 """One command erases a person from every place of a carrier, and nobody else."""
 
+import base64
+import csv
 import json
 import re
 from contextlib import closing
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, time, timedelta
+from decimal import Decimal
+from functools import partial
+from zipfile import ZipFile
+from zlib import crc32
 
 import pytest
+from msgspec.structs import replace
 from typer.testing import CliRunner
 
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
@@ -16,11 +23,16 @@ from ledgerd.carrier.directory import Chain
 from ledgerd.carrier.trunks_file import write_trunks
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.agent import agent
+from ledgerd.cli.settle import settle
+from ledgerd.cli.verify import verify
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
+from ledgerd.settlement.calls import day_trees
+from ledgerd.settlement.calls.transit_margin import transit_key_of
+from ledgerd.settlement.service.database_socket import open_database
 from ledgerd.vault.vault import Vault
 from tests.integration.service.billing_model import Agreement, Call
-from tests.integration.service.whole_way_kit import RefusedError, TwoServices, until, until_equal
+from tests.integration.service.whole_way_kit import PARAMETERS, RefusedError, TwoServices, until, until_equal
 
 DIGITS = "442079460777"
 NUMBER, LOOKALIKE = f"+{DIGITS}", "+12079460777"
@@ -142,3 +154,167 @@ def test_person_is_erased_everywhere_and_nobody_else(tmp_path, monkeypatch):
     for prefix in ("closed", "open", "later", "waiting", "held"):
         assert f"{prefix}-other".encode() in readable
         assert f"{prefix}-forwarded".encode() not in readable
+
+
+# -- days that settlement has already summed and hashed ----------------------------------------------------------------
+
+EARLIER, FIRST, LAST = (datetime.now(UTC).date() - timedelta(ago) for ago in (5, 4, 3))
+PERIOD, OTHER = f"{FIRST}..{LAST}", "442079460100"
+BY_ADDRESS = {"field": "address", "value": BETA}
+NAMED_TRUNKS = [
+    {"field": "channel", "value": f"PJSIP/{DIGITS}-*", "direction": "incoming"},
+    {"field": "trunk", "value": f"pbx-{DIGITS}"},
+]
+
+
+def past_call(sender, day, seconds, called):
+    return Call(f"call-{seconds}", sender, datetime.combine(day, time(12), UTC).timestamp(), seconds, called)
+
+
+DISPUTED = past_call("alpha", FIRST, 100, DIGITS)
+EXTENSION = past_call("alpha", FIRST, 11, f"{DIGITS}#1234")
+TRANSIT = past_call("beta", LAST, 13, DIGITS)
+FROM_TRUNK = past_call("beta", FIRST, 17, OTHER)
+BILLED = [DISPUTED, EXTENSION, TRANSIT, FROM_TRUNK, past_call("alpha", LAST, 19, OTHER)]
+"""The calls of the period. Each costs a cent per second."""
+
+
+def gamma_deck(cents):
+    return {"name": "rates.csv", "data": base64.b64encode(Agreement(None, "UTC", cents).deck.encode()).decode()}
+
+
+def query(one, chain, text):
+    until(lambda: one.request("GET", f"/chains/{chain}/v1/settlement/session"))
+    return read_database(one, chain, text)
+
+
+def read_database(one, chain, text):
+    with open_database(Chain(one.carrier, chain).settlement) as tables:
+        return tables.fetch_rows(text)
+
+
+def record_past_calls(two):
+    """Before the period, alpha also has a transit call to a national number, and a call of unknown direction."""
+    alpha, beta = two.both
+    alpha.set_trunks([BY_ADDRESS, *NAMED_TRUNKS])
+    beta.set_trunks([BY_ADDRESS])
+    alpha.request("POST", "/v1/partners", {"partner": "gamma", "trunks": [GAMMA], "their_prices": gamma_deck(3)})
+    two.agree(DECK, first_day=str(EARLIER))
+    ours = {TRANSIT.call_id: {"dst_ip": GAMMA}, FROM_TRUNK.call_id: {"channel": f"PJSIP/{DIGITS}-0001"}}
+    theirs = {DISPUTED.call_id: {"end_time": f"{DISPUTED.start_s + 2 + DISPUTED.seconds + 30:.3f}"}}
+    for one, fields in ((alpha, ours), (beta, theirs)):
+        one.send([one.cdr(each, BETA, **fields.get(each.call_id, {})) for each in BILLED])
+    national = alpha.cdr(past_call("beta", EARLIER, 23, OTHER), BETA, dst_ip=GAMMA, to="sip:02079460100@example.com")
+    undirected = alpha.cdr(past_call("alpha", EARLIER, 29, OTHER), UNKNOWN, src_ip=UNKNOWN, trunk=f"pbx-{DIGITS}")
+    alpha.send([national, undirected])
+    counts = "SELECT count(record_ours), count(record_theirs) FROM book.call"
+    for one, chain, expected in ((alpha, "beta", (7, 5)), (beta, "alpha", (5, 7)), (alpha, "gamma-own", (2, 2))):
+        until_equal(partial(query, one, chain, counts), [expected])
+
+
+def read_day_trees(one, chain, days):
+    return until(lambda: query(one, chain, "FROM book.day_tree ORDER BY day"), lambda rows: len(rows) == days)
+
+
+def note_reused_days(monkeypatch):
+    """Return a list that gets the days which statements take from their stored trees."""
+    days, original = [], day_trees.make_statement
+
+    def make_statement(*arguments, day_roots):
+        days.extend(day_roots)
+        return original(*arguments, day_roots=day_roots)
+
+    monkeypatch.setattr(day_trees, "make_statement", make_statement)
+    return days
+
+
+def read_margin(alpha):
+    margin = alpha.request("GET", f"/v1/transit?period={EARLIER}..{LAST}")
+    names = "source", "target", "calls", "revenue", "cost", "unpriced", "unknown_number"
+    return margin["missing_chains"] or [tuple(route[name] for name in names) for route in margin["routes"]]
+
+
+def check_statement_with_beta(two):
+    """Both carriers bill each call at its price, and an arbiter finds an erased call in the statement's total."""
+    alpha, beta = two.both
+    claim = {"partner": "beta", "period": PERIOD, "reason": "duration"}
+    dispute = until(lambda: alpha.settlement("/disputes", claim))["id"]
+    evidence, genesis = two.folder / "evidence.json", Chain(alpha.carrier, "beta").path / "genesis.json"
+    evidence.write_text(json.dumps(until(lambda: alpha.settlement(f"/disputes/{dispute}/evidence"))))
+    verdict = CliRunner().invoke(settle.app, ["arbiter", str(evidence), "--genesis", str(genesis)])
+    assert "this amount is included in the total that alpha stated" in verdict.output, verdict.exception
+    until(lambda: beta.settlement(f"/disputes/{dispute}", {"step": "accept", "amount": "0.30"}))
+    for one in two.both:
+        until(partial(one.review, PERIOD), lambda review: not review["obstacles"])
+    assert two.settle(alpha, PERIOD) == sum(each.seconds * (1 if each.sender == "alpha" else -1) for each in BILLED)
+    for one in two.both:
+        rows = csv.DictReader(one.settlement(f"/statements/{one.partner}/{PERIOD}/calls").splitlines())
+        cents = {int(row["seconds"]): 100 * Decimal(row["price"]) for row in rows if row["kind"] == "call"}
+        assert cents == {each.seconds: each.seconds for each in BILLED}
+
+
+def check_statement_for_gamma(alpha, file):
+    path = "/chains/gamma-own/v1/settlement"
+    until(lambda: alpha.request("POST", f"{path}/balances", {"partner": "gamma", "period": PERIOD, "step": "send"}))
+    alpha.command("partner", "statement", "gamma", PERIOD, file)
+    assert CliRunner().invoke(verify.app, ["statement", str(file)]).exit_code == 0
+    with ZipFile(file) as archive:
+        rows = csv.DictReader(archive.read("calls.csv").decode().splitlines())
+        assert [(row["seconds"], row["price"]) for row in rows if row["record"]] == [("13", "0.2600")]
+
+
+def check_no_trace(one):
+    """Search the files, the rows of the databases, and the one hash that can be tested without a key."""
+    rows = []
+    for chain in one.carrier.chains():
+        for (table,) in read_database(
+            one, chain.name, "SELECT table_name FROM duckdb_tables() WHERE database_name = 'book'"
+        ):
+            rows += read_database(one, chain.name, f"FROM book.{table}")
+    readable = everything_readable(one.carrier) + repr(rows).encode()
+    assert [text for text in (DIGITS, DIGITS[2:], DIGITS[:-3] + "'") if text.encode() in readable] == []
+    assert b"call-19" in readable
+    keys, dialled = set(read_database(one, "beta", "SELECT transit_key FROM book.call_row")), f"{DIGITS};ext=1234"
+    for call in (DISPUTED, EXTENSION):
+        guess = partial(transit_key_of, round(1000 * call.start_s), 1000 * call.seconds)
+        found = [dialled[:end] for end in range(len(dialled) + 1) if (guess(crc32(dialled[:end].encode())),) in keys]
+        assert found == [DIGITS[:-4]]
+
+
+def test_erasure_leaves_no_trace_in_hashed_days_and_changes_no_amount(tmp_path, monkeypatch):
+    monkeypatch.setattr("ledgerd.carrier_service.own_partners.PARAMETERS", replace(PARAMETERS, heartbeat_slots=20))
+    monkeypatch.setattr("ledgerd.settlement.statements.day_closing.INTERVAL_MS", 500)
+    with TwoServices(tmp_path, monkeypatch) as two:
+        alpha, national = two.alpha, ("beta", "gamma", 1, "0.00", "0.00", 1, 1)
+        record_past_calls(two)
+        monkeypatch.setattr("ledgerd.settlement.calls.call_sums.QUIET_MS", 0)
+        trees = read_day_trees(alpha, "beta", 3)
+        read_day_trees(two.beta, "alpha", 2)
+        read_day_trees(alpha, "gamma-own", 2)
+        assert read_margin(alpha) == [("beta", "gamma", 1, "0.13", "0.39", 0, 0), national]
+        until(lambda: DIGITS in json.dumps(alpha.request("GET", "/v1/overview")))
+
+        alpha.set_trunks([BY_ADDRESS])
+        erased = {
+            "intake": {"held_calls": 1, "trunks": 2},
+            "chain beta": {"records": 4, "trunks": 2},
+            "chain gamma-own": {"records": 1},
+        }
+        assert erase(alpha, "--dry-run") == erase(alpha) == (0, erased, [])
+        assert DIGITS not in json.dumps(alpha.request("GET", "/v1/overview?previous=true"))
+        assert erase(alpha) == (1, {}, [])
+        # An extension counts as another person.
+        alpha.command("erase", f"{NUMBER};ext=1234", "--reason", "second letter")
+        assert read_day_trees(alpha, "beta", 3) == trees
+
+        # A backdated rate has the erased call read again on one of its two chains.
+        alpha.request("POST", "/v1/partners/gamma/rates", {"first_day": str(LAST), "their_prices": gamma_deck(2)})
+        until_equal(partial(read_margin, alpha), [("beta", "gamma", 1, "0.13", "0.26", 0, 0), national])
+        reused = note_reused_days(monkeypatch)
+        check_statement_with_beta(two)
+        assert reused
+        check_statement_for_gamma(alpha, tmp_path / "statement.zip")
+        alpha.command("payments", "journal", f"{FIRST}..{LAST + timedelta(7)}", journal := tmp_path / "journal.csv")
+        entries = csv.DictReader(journal.read_text().splitlines())
+        assert {(row["partner"], row["recorded_by"]) for row in entries} == {("beta", "admin"), ("gamma", "admin")}
+    check_no_trace(alpha)
