@@ -23,6 +23,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, Any, NoReturn
 
+import typer.main
 from typer.testing import CliRunner
 
 from harness.wall_clock import follow_clock
@@ -44,6 +45,7 @@ PROGRAMS = (
 IMPORTED_LATE = (
     *("ledgerd.programs.ledgerd", "ledgerd.programs.ledger_agent", "ledgerd.programs.settlement_service"),
     *("ledgerd.settlement.disputes.disputes", "ledgerd.cli.common.output", "duckdb", "encodings.idna"),
+    *("ledgerd.carrier_service.main", "ledgerd.carrier.invitations.storage", "phonenumbers", "rich._emoji_codes"),
 )
 """What the programs import only when they need it, and need nearly always."""
 
@@ -58,28 +60,30 @@ class Copy(subprocess.Popen[Any]):
         *,
         environment: Mapping[str, str] | None = None,
         folder: Path | None = None,
+        source: Original | None = None,
     ) -> None:
         """arguments: one of ``PROGRAMS`` and its arguments, or Python's (see ``warm_script``).
 
-        files: open, for its input, output and errors.
+        files: open, for its input, output and errors. source: what is copied; by default, ``original()``.
         """
         self.args = list(arguments)
         self.stdin = self.stdout = self.stderr = None
         self.returncode = None  # type: ignore[assignment]
         self._child_created = False  # for __del__: it is the child of another process
         self._waiting = threading.Lock()
+        self._source = source or original()
         request = {
             "start": self.args,
             "environment": dict(os.environ if environment is None else environment),
             "folder": str(folder or Path.cwd()),
         }
-        self.pid = original().ask(request, files)
+        self.pid = self._source.ask(request, files)
 
     def poll(self) -> int | None:
         """See ``Popen.poll``."""
         with self._waiting:
             if self.returncode is None:
-                self.returncode = original().ask({"status": self.pid})
+                self.returncode = self._source.ask({"status": self.pid})
         return self.returncode
 
     def wait(self, timeout: float | None = None) -> int:
@@ -140,7 +144,10 @@ def start_program(arguments: Sequence[str], log: IO[bytes], *, clock: Path | Non
 
 
 def start_speaking(
-    *arguments: object, log: IO[bytes] | None = None, environment: Mapping[str, str] | None = None
+    *arguments: object,
+    log: IO[bytes] | None = None,
+    environment: Mapping[str, str] | None = None,
+    source: Original | None = None,
 ) -> Copy:
     """Start a program whose output is read as text, while it runs.
 
@@ -151,7 +158,7 @@ def start_speaking(
         try:
             errors = sys.__stderr__.fileno() if log is None else log.fileno()  # type: ignore[union-attr]
             files = [nothing.fileno(), writing, errors]
-            copy = Copy([str(argument) for argument in arguments], files, environment=environment)
+            copy = Copy([str(argument) for argument in arguments], files, environment=environment, source=source)
         finally:
             os.close(writing)
     copy.stdout = os.fdopen(reading)
@@ -164,13 +171,15 @@ def run_program(
     environment: Mapping[str, str] | None = None,
     folder: Path | None = None,
     timeout: float = 60,
+    source: Original | None = None,
 ) -> subprocess.CompletedProcess[str]:
     """Run what ``python -m ARGUMENTS`` would, and return what it said."""
     words = [str(argument) for argument in arguments]
     with TemporaryFile() as given, TemporaryFile() as out, TemporaryFile() as errors:
         given.write(stdin.encode())
         given.seek(0)
-        copy = Copy(words, [file.fileno() for file in (given, out, errors)], environment=environment, folder=folder)
+        files = [file.fileno() for file in (given, out, errors)]
+        copy = Copy(words, files, environment=environment, folder=folder, source=source)
         try:
             copy.wait(timeout)
         finally:
@@ -231,6 +240,10 @@ def main() -> None:
         import_module(name)
     # It needs this module, so it cannot be imported above.
     run_script = import_module("harness.warm_script").run_script
+    # At each start, typer derives all commands of a program from their annotations.
+    typer.main.get_command = cache(typer.main.get_command)
+    for program in programs.values():
+        typer.main.get_command(program.app)
     # Misses an argument, so it does nothing; but what reads arguments is there then.
     CliRunner().invoke(programs["ledgerd.cli.ledgerctl"].app, ["keygen"])
     signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 import tomlkit
-from harness.warm_start import run_program
+from harness.warm_start import run_program, trusted
 
 from ledgerd.carrier.directory import Carrier
 from tests.carrier_kit import CLOCK_VARIABLES, FAST, free_addresses, make_carrier, make_chain
@@ -62,7 +62,7 @@ def type_line(folder, line):
     if program in PROGRAMS:
         arguments, _, output = rest.partition(" > ")
         words = run_shell(folder, f"printf '%s\\n' {arguments}").splitlines()
-        environment = shell(folder, line)["env"]
+        environment = shell(folder, line)["env"] | trusted()  # or it would need a cold start
         done = run_program(PROGRAMS[program], *words, environment=environment, folder=folder, timeout=3 * WAIT_S)
         assert done.returncode == 0, done.stdout + done.stderr
         if output:

@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 from harness.earlier_releases import RELEASES, python_of
+from harness.warm_start import run_program, start_speaking
 
 from ledgerd.carrier.directory import Carrier
 from ledgerd.rating.periods import format_day
@@ -24,12 +25,14 @@ from tests.integration.carrier.settling_kit import (
     cents_from_alpha,
     owed_by_alpha,
 )
+from tests.integration.release_kit import warm_programs
 from tests.service_kit import Served
 from tests.unpacking import install_release, unpack_commit
 from tests.waiting import WAIT_S
 
 AGREED, SENT_BY_NEW, SENT_BY_OLD, DISPUTED, HELD, BUSY = range(TODAY - 7, TODAY - 1)
 SPARE_TRUNK = "198.51.100.7"
+EARLIER_MODULES = "ledgerd.cli.ledgerd", "ledgerd.cli.settle.settle", "ledgerd.carrier_service.main", "duckdb"
 CREATE_CARRIERS = """
 import json, pathlib, sys
 from tests.carrier_kit import make_carrier, make_chain
@@ -39,11 +42,12 @@ make_chain(*(make_carrier(folder, name, **own) for name, own in settings.items()
 
 
 class UpgradingParty(Party):
-    """A carrier that runs the release in ``programs`` until it upgrades."""
+    """A carrier that runs copies of ``programs``, those of 1.1.0, until it upgrades."""
 
     def __init__(self, carrier, stack, programs):
         super().__init__(carrier, stack)
         self.programs = programs
+        self._as_earlier = {"source": programs, "environment": {"LEDGERD_HOME": str(carrier.path), **CLOCK_VARIABLES}}
 
     def start(self):
         if self.programs is None:
@@ -60,10 +64,9 @@ class UpgradingParty(Party):
     def run(self, program, *arguments):
         if self.programs is None:
             return super().run(program, *arguments)
-        with self._start(PROGRAMS[program], *arguments, errors=subprocess.STDOUT) as process:
-            printed = process.communicate(timeout=2 * WAIT_S)[0]
-        assert process.returncode == 0, printed
-        return printed
+        done = run_program(PROGRAMS[program], *arguments, timeout=2 * WAIT_S, **self._as_earlier)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout + done.stderr
 
     def post_until_accepted(self, call):
         """Retry as a proxy does while the service is down."""
@@ -78,15 +81,11 @@ class UpgradingParty(Party):
         retry = threading.Event()
         assert any(is_accepted() or retry.wait(0.2) for _ in range(int(5 * WAIT_S)))
 
-    def _start(self, module, *arguments, errors):
-        command = [python_of(self.programs), "-P", "-m", module, *map(str, arguments)]
-        environment = {"LEDGERD_HOME": str(self.carrier.path), **CLOCK_VARIABLES}
-        return subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=errors, text=True)
-
     @contextmanager
     def _serving(self):
         log = self.carrier.path.with_suffix(".log")
-        with log.open("ab") as errors, self._start("ledgerd.cli.ledgerd", "serve", errors=errors) as process:
+        command = "ledgerd.cli.ledgerd", "serve"
+        with log.open("ab") as errors, start_speaking(*command, log=errors, **self._as_earlier) as process:
             try:
                 assert process.stdout.readline(), log.read_text()
                 yield Served(self.carrier, process, log)
@@ -108,8 +107,8 @@ def parties(tmp_path):
         settings[name] = {**addresses, "settlement": {"wait": 1}}
     command = [python_of(programs), "-c", CREATE_CARRIERS, tmp_path, json.dumps([settings, TRUNKS])]
     subprocess.run(command, cwd=programs, env=CLOCK_VARIABLES, check=True)
-    with ExitStack() as stack:
-        alpha, beta = (UpgradingParty(Carrier.open(tmp_path / name), stack, programs) for name in ADDRESSES)
+    with warm_programs(programs, *EARLIER_MODULES) as earlier, ExitStack() as stack:
+        alpha, beta = (UpgradingParty(Carrier.open(tmp_path / name), stack, earlier) for name in ADDRESSES)
         for party in (alpha, beta):
             party.start()
         for party in (alpha, beta):

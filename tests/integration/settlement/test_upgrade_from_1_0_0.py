@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -18,13 +17,14 @@ from pathlib import Path
 
 import pytest
 from chaoslab.machines import Machine
-from chaoslab.releases import Release
+from harness.warm_start import Copy, Original, run_program
 
 from ledgerd.rating.periods import format_day
 from ledgerd.setup.cluster import add_agent
 from ledgerd.setup.local_processes import LocalProcess, stop_all
 from tests.integration.cluster.kit import is_in_step
 from tests.integration.cluster_kit import MEMBERS, wait_until, wall_ms
+from tests.integration.release_kit import warm_programs, warm_release
 from tests.integration.settlement.carrier_commands import Carrier
 from tests.integration.settlement.settle_run_kit import Settling, post_calls
 from tests.ledgerd.rating.days import DAY_MS, Call
@@ -34,21 +34,26 @@ pytestmark = [pytest.mark.timeout(600)]
 
 TODAY = wall_ms() // DAY_MS
 AGREED, DISPUTED, BUSY = TODAY - 3, TODAY - 2, TODAY - 1
+EARLIER_MODULES = (
+    *("ledgerd.cli.settle.settle", "ledgerd.cli.agent.agent"),
+    *("ledgerd.programs.settlement_service", "ledgerd.programs.ledger_agent", "duckdb"),
+)
 BALANCE_FIELDS = "pays", "to", "amount", "currency", "charged", "credited", "digest"
 
 
 class UpgradedCarrier(Carrier):
     """A carrier that runs the programs of 1.0.0 until ``programs`` is set to None."""
 
-    programs: Path | None = None
+    programs: Original | None = None
     services: tuple[LocalProcess, ...] = ()
 
     def settle(self, *arguments, folder=None):
         if self.programs is None:
             return super().settle(*arguments, folder=folder)
-        command = self._command("-m", "ledgerd.cli.settle.settle", *arguments)
         environment = without_python_settings(self.environment())
-        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=150)
+        return run_program(
+            "ledgerd.cli.settle.settle", *arguments, environment=environment, timeout=150, source=self.programs
+        )
 
     def output(self, *arguments):
         done = self.settle(*arguments)
@@ -61,18 +66,18 @@ class UpgradedCarrier(Carrier):
             if self.programs is None:
                 service.start()
                 continue
-            arguments = list(service._arguments)
+            _, *arguments = service._arguments
             if "--agreement-key" in arguments:  # new in 1.1.0
                 place = arguments.index("--agreement-key")
                 del arguments[place : place + 2]
-            with service.log.open("ab") as log:
-                command, environment = self._command(*arguments), without_python_settings(os.environ)
-                service.process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
+            with service.log.open("ab") as log, Path(os.devnull).open("rb") as nothing:
+                files, environment = (
+                    [file.fileno() for file in (nothing, log, log)],
+                    without_python_settings(os.environ),
+                )
+                service.process = Copy([*map(str, arguments)], files, environment=environment, source=self.programs)
         for service in self.services:
             service.wait_ready()
-
-    def _command(self, *arguments):
-        return [self.programs / ".venv" / "bin" / "python", "-P", *map(str, arguments)]
 
 
 def without_python_settings(environment):
@@ -85,10 +90,17 @@ def make_call(day, number):
 
 
 @pytest.fixture
-def network(tmp_path) -> Iterator[tuple[list[Machine], UpgradedCarrier, UpgradedCarrier]]:
+def earlier(tmp_path):
+    """Yield release 1.0.0, and the source of its programs other than the node."""
+    folder = install_release("ff634c10", tmp_path / "program")
+    with warm_release(folder) as release, warm_programs(folder, *EARLIER_MODULES) as programs:
+        yield release, programs
+
+
+@pytest.fixture
+def network(tmp_path, earlier) -> Iterator[tuple[list[Machine], UpgradedCarrier, UpgradedCarrier]]:
     """Run four nodes of 1.0.0, and the agents and settlement services of two carriers with an agreement."""
-    programs = install_release("ff634c10", tmp_path / "program")
-    release = Release(programs)
+    release, programs = earlier
     cluster = release.found(tmp_path / "network", MEMBERS, slot_ms=500, epoch_slots=600)
     nodes = [Machine(place, release=release) for place in cluster.nodes]
     alpha, beta = (UpgradedCarrier(node, add_agent(cluster, node.place)) for node in nodes[:2])
