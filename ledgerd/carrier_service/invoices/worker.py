@@ -20,7 +20,6 @@ from ledgerd.file_checks.invoices.pdf_rows import is_pdf
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.checked_files import CheckedFiles, check_files
 from ledgerd.file_checks.web.column_lists import column_lists, unread_column_lists
-from ledgerd.file_checks.web.dispute_package import write_package
 from ledgerd.file_checks.web.findings import describe_findings
 from ledgerd.file_checks.web.messages import Outcome, WritePackage
 from ledgerd.file_checks.web.wording import page_error
@@ -102,6 +101,9 @@ def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
     if checked.days is None:
         return JobResult(Outcome(refusal="There are no answered calls in this period."))
     if checked.is_same_traffic:
+        # The service imports this module too, and has no use for the PDF library.
+        from ledgerd.file_checks.web.dispute_package import write_package
+
         try:
             write_package(checked, job.letter, Path(PACKAGE_FILE))
         except LedgerError as error:

@@ -9,6 +9,7 @@ from zoneinfo import available_timezones
 from msgspec import Struct
 
 from ledgerd.file_checks.verdict.choices import ALLOWED_VALUES, NONE
+from ledgerd.rating.decks.destination_names import country_names
 
 ROLE_NAMES: Final = {"invoice": "Invoice", "ours": "Your calls", "price": "Rate deck", "theirs": "Supplier's calls"}
 _CALL_FIELDS: Final = {
@@ -55,10 +56,9 @@ def _labelled(*values: str) -> list[tuple[str, str]]:
 
 def _countries() -> list[tuple[str, str]]:
     from phonenumbers import COUNTRY_CODE_TO_REGION_CODE
-    from phonenumbers.geodata.locale import LOCALE_DATA
 
     def english_name(region: str) -> str:
-        translations = LOCALE_DATA.get(region, {})
+        translations = country_names().get(region, {})
         name = translations.get("en", "")
         # "*aa" means that the name is the same as in the language "aa".
         return translations[name[1:]] if name.startswith("*") else name

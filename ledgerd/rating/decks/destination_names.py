@@ -115,7 +115,7 @@ def country_codes_of(text: str) -> tuple[str, ...]:
 
 def country_of_code(code: str) -> str:
     """Return the English name of the country with an ISO code such as ``DE``; empty if there is none."""
-    names = _country_names().get(code.upper(), {"en": ""})
+    names = country_names().get(code.upper(), {"en": ""})
     # A name that is the same as in another language refers to it: "*de".
     return names[names["en"][1:]] if names["en"].startswith("*") else names["en"]
 
@@ -128,7 +128,7 @@ def _split_words(text: str) -> list[str]:
 
 
 @cache
-def _country_names() -> dict[str, dict[str, str]]:
+def country_names() -> dict[str, dict[str, str]]:
     """Return the names of each country by language, from the library ``phonenumbers``."""
     import phonenumbers
 
@@ -146,7 +146,7 @@ def _country_names() -> dict[str, dict[str, str]]:
 @cache
 def _countries_by_words() -> dict[tuple[str, ...], str]:
     """Return the code of each country by the words of its names."""
-    countries = _country_names()
+    countries = country_names()
     found: dict[tuple[str, ...], str] = {}
     for is_english in (False, True):
         for code, names in countries.items():
