@@ -7,7 +7,9 @@ Nothing is cut off: an exploration ends because there is no new state, because a
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
+import gc
+from collections.abc import Hashable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
@@ -84,6 +86,17 @@ class Exploration(Generic[S, A]):
     violation: Violation[S, A] | None
 
 
+@contextmanager
+def _without_collector() -> Iterator[None]:
+    """States form no cycles, and looking for some would take a fifth of the time."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.enable()
+
+
+@_without_collector()
 def explore(model: Model[S, A], states_max: int = STATES_MAX) -> Exploration[S, A]:
     """Visit every state of ``model``, or stop at the first bad one. Raises TooLarge."""
     came_from: dict[S, S | None] = {}
