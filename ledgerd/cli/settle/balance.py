@@ -117,9 +117,8 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
     if at.as_json:
         print_json(msgspec.to_builtins(found))
         return
-    typer.echo(
-        f"Statement for {found.period} ({found.time_zone}) from {found.made_by}: {found.state}, {found.digest[:16]}"
-    )
+    state = "closed" if found.is_own_records and found.state == "agreed" else found.state
+    typer.echo(f"Statement for {found.period} ({found.time_zone}) from {found.made_by}: {state}, {found.digest[:16]}")
     if found.is_own_records:
         typer.echo("It is based on your records alone.")
     typer.echo(describe_payments(found.payments))
@@ -275,7 +274,8 @@ def show(
         document = balance_document(mail.statements[digest].statement, mail.details.get(digest))
         print_json(document | msgspec.to_builtins({"signatures": found.signatures, "warnings": found.obstacles}))
     else:
-        typer.echo(f"Agreed with {partner}: {describe_payments(found.payments)}")
+        done = "Closed" if found.is_own_records else "Agreed"
+        typer.echo(f"{done} with {partner}: {describe_payments(found.payments)}")
         _print_review(found)
 
 
@@ -288,9 +288,8 @@ def _print_review(found: StatementReview) -> None:
         typer.echo(f"{gap.text}.")
     for one in found.signatures:
         facts = [one.member, one.actor, "" if one.time_ms is None else format_time(one.time_ms), *one.overrides]
-        print_line(
-            escape_unprintable(f"{'Sent' if one.step == 'send' else 'Agreed'} by {', '.join(filter(None, facts))}.")
-        )
+        done = {"send": "Sent", "close": "Closed"}.get(one.step, "Agreed")
+        print_line(escape_unprintable(f"{done} by {', '.join(filter(None, facts))}."))
     for obstacle in found.obstacles:
         typer.echo(f"Warning: {obstacle.text}. {_hint_for(obstacle)}".rstrip(". ") + ".")
 

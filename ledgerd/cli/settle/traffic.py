@@ -33,6 +33,7 @@ def traffic(
     """
     import msgspec
 
+    from ledgerd.carrier.own_chains import read_own_partner
     from ledgerd.cli.common.output import print_json, print_rows
     from ledgerd.settlement.calls.billing_totals import balances_by_currency, line_amounts
     from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
@@ -56,9 +57,14 @@ def traffic(
         return
     typer.echo(f"Calls with {partner} from {first} to {last}, {found.time_zone}")
     amounts = zip(lines, line_amounts(lines, "ours"), line_amounts(lines, "theirs"), strict=True)
-    print_rows([_table_row(*each) for each in amounts], empty="no answered calls")
+    is_alone = bool(read_own_partner(folder))
+    rows = [_table_row(*each) for each in amounts]
+    if is_alone:
+        rows = [{name: cell for name, cell in row.items() if not name.startswith("their ")} for row in rows]
+    print_rows(rows, empty="no answered calls")
     for ours, theirs in zip(by_side["ours"], by_side["theirs"], strict=True):
-        for name, side, balance in (("our records", "ours", ours), ("theirs", "theirs", theirs)):
+        sides = ("our records", "ours", ours), ("theirs", "theirs", theirs)
+        for name, side, balance in sides[:1] if is_alone else sides:
             unpriced = sum(getattr(line, side).unpriced for line in lines if line.currency == balance.currency)
             typer.echo(f"According to {name}, {_describe_debt(partner, balance, unpriced)}.")
     for gap in found.gaps:

@@ -5,6 +5,7 @@ import { shareBar } from "../lib/charts.js";
 import { choiceLinks, downloadButton, downloadButtons, muted, pageHeading, tile } from "../lib/components.js";
 import { h, setContent, table, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { isOwnRecords } from "../lib/navigation.js";
 import {
   errorText, headlineMoney, isZero, knownMoney, monthName, money, periodName, reasonText, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts,
 } from "./settlement_api.js";
@@ -20,8 +21,8 @@ const FILTERS = ["order", "trunk", "destination", "reason", "direction"];
 const today = () => f.utcDay(Date.now());
 
 /** Show settlement with all partners or one, for a day or a month; the latest month with calls if the address has no date. */
-export const showSettlement = settlementPage("Calls", async (main, { query }, signal) => {
-  const { partner = "", after = "" } = query;
+export const showSettlement = settlementPage("Calls", async (main, { query, session }, signal) => {
+  const { partner = session.own_records ?? "", after = "" } = query;
   const filters = Object.fromEntries(FILTERS.map((name) => [name, query[name] ?? ""]));
   const request = (period) => requestSettlement(queryString({ period, partner, ...filters, after }), { signal });
   let found = await request(query.period || "latest");
@@ -29,9 +30,9 @@ export const showSettlement = settlementPage("Calls", async (main, { query }, si
   const chosen = { period, partner, ...filters };
   const [doubts, sums, details] = [h("div"), h("div"), h("div")];
   const trouble = h("div", { role: "status" });
-  setContent(main, pageHeading(`Calls with ${partner || "partners"}`),
-    periodChoice(found, chosen, downloadButtons(`differences-${period}`, () => downloadRows(chosen, signal),
-      downloadButton("Excel", `settlement-${period}.xlsx`, () => requestFile(`/workbook${queryString({ period, partner })}`)))), trouble, doubts, sums, details);
+  const workbook = downloadButton("Excel", `settlement-${period}.xlsx`, () => requestFile(`/workbook${queryString({ period, partner })}`));
+  const files = isOwnRecords() ? h("p", { class: "downloads" }, "Download ", workbook) : downloadButtons(`differences-${period}`, () => downloadRows(chosen, signal), workbook);
+  setContent(main, pageHeading(`Calls with ${partner || "partners"}`), periodChoice(found, chosen, files), trouble, doubts, sums, details);
   const draw = () => {
     update(sums, totals(found, chosen));
     update(details, detailPanels(found, chosen));
@@ -71,18 +72,22 @@ function periodChoice({ owed }, { period, partner }, files) {
   return h("div", { class: "tools" },
     choiceLinks("Period, UTC", all.map(([value, text]) => [text, viewUrl("settlement", { period: value, partner }), value === period])),
     h("label", { class: "day" }, h("span", null, "Other day"), field),
-    partner ? [h("a", { href: `#/${statementPath(partner, period)}` }, "Statement"), h("a", { href: viewUrl("settlement", { period }) }, "All partners")] : null, files);
+    partner ? [h("a", { href: `#/${statementPath(partner, period)}` }, "Statement"), isOwnRecords() ? null : h("a", { href: viewUrl("settlement", { period }) }, "All partners")] : null, files);
 }
 
-const totals = (found, query) => [tiles(found, query.period), leftOutNote(found), reasonsView(found, query), found.owed.length ? amountsDue(found, query.partner) : null];
+/** Return what only applies if the partner has records to compare with. */
+const ifCompared = (...parts) => (isOwnRecords() ? [] : parts);
+
+const totals = (found, query) => [ifCompared(tiles(found, query.period)), leftOutNote(found), ifCompared(reasonsView(found, query)), found.owed.length ? amountsDue(found, query.partner) : null];
 
 function detailPanels(found, query) {
   const { period } = query;
   return [
     found.lines.length ? statementPanel(found, period) : null,
-    differencesPanel(found, query),
+    isOwnRecords() && !Object.keys(found.outcomes).length ? h("p", { class: "empty-note" }, "No calls in this period.") : null,
+    isOwnRecords() && !found.differences.length ? null : differencesPanel(found, query),
     qualityPanel(found.quality, query),
-    found.trunks.length + found.destinations.length ? h("div", { class: "grid two" },
+    !isOwnRecords() && found.trunks.length + found.destinations.length ? h("div", { class: "grid two" },
       largestDifferences("Trunks", "Your trunk", found.trunks, query, "Your CDRs contain no trunk information."), largestDifferences("Destinations", "Destination", found.destinations, query, "No " +
         "destination information is available.")) : null,
   ];
@@ -150,15 +155,15 @@ function whoPaysText(partner, { owed_to_us: amount, currency }) {
 function amountsDue({ owed: rows }, partner) {
   return h("section", { class: "panel owed", "aria-label": "Charges by month" }, h("h2", null, "Charges by month"),
     table("Charges by month and partner",
-      [["Month"], ["Partner"], ["Per your records", "long"], ["Per the partner's records", "long"], ["You charge", "n"], ["They charge", "n"], ["Calls", "n"], ["Differ", "n"]],
+      [["Month"], ["Partner"], ["Per your records", "long"], ...ifCompared(["Per the partner's records", "long"]), ["You charge", "n"], ["They charge", "n"], ["Calls", "n"], ...ifCompared(["Differ", "n"])],
       rows.map((row) => [
         h("a", { href: viewUrl("settlement", { period: row.month, partner: row.partner }) }, monthName(row.month)),
         row.partner === partner ? row.partner : h("a", { href: viewUrl("settlement", { partner: row.partner, period: row.month }) }, row.partner),
         row.currency ? whoPaysText(row.partner, row.ours) : muted("no prices"),
-        !row.currency ? "–" : row.unpriced ? `unknown: ${f.plural(row.unpriced, "unpriced call")}` : row.ours.owed_to_us === row.theirs.owed_to_us ? muted("same") : whoPaysText(row.partner, row.theirs),
-        money(row.ours.we_charge, ""), money(row.ours.they_charge, ""), f.count(row.calls), f.count(row.differing),
+        ...ifCompared(!row.currency ? "–" : row.unpriced ? `unknown: ${f.plural(row.unpriced, "unpriced call")}` : row.ours.owed_to_us === row.theirs.owed_to_us ? muted("same") : whoPaysText(row.partner, row.theirs)),
+        money(row.ours.we_charge, ""), money(row.ours.they_charge, ""), f.count(row.calls), ...ifCompared(f.count(row.differing)),
       ]), { hidden: true }),
-    h("p", { class: "note" }, "Covers answered calls that started in each month (UTC), before disputes and " +
+    h("p", { class: "note" }, "Covers answered calls that started in each month (UTC), before ", ifCompared("disputes and "),
       "adjustments. For the amounts payable, see ", h("a", { href: viewUrl("settlement/statements", { partner }) }, "Statements"), "."));
 }
 
@@ -180,8 +185,8 @@ function statementPanel({ lines, balances }, period) {
       ...lines.map(row),
       ...balances.filter((one) => one.currency).flatMap((one) => [sum(one, "You charge", "we_charge"), sum(one, "They charge", "they_charge"), sum(one, "Owed to you", "owed_to_us")]),
     ], { hidden: true }),
-    h("p", { class: "note" }, "Figures are based on your records. Where the partner's records differ, their figure " +
-      "is shown after the slash.", lines.some((line) => line.ours.unpriced + line.theirs.unpriced) ? " Calls whose price is unknown are not included in the amounts." : ""));
+    h("p", { class: "note" }, "Figures are based on your records.", ifCompared(" Where the partner's records differ, their figure is shown after the slash."),
+      lines.some((line) => line.ours.unpriced + line.theirs.unpriced) ? " Calls whose price is unknown are not included in the amounts." : ""));
 }
 
 function largestDifferences(heading, column, rows, { period, partner }, none) {

@@ -19,14 +19,16 @@ const SIDES = ["ours", "theirs"];
 /** Show the call to which the record at `tx` and `index` belongs. */
 export const showSettledCall = settlementPage("Calls", async (main, { tx, index, session }, signal) => {
   const call = await requestSettlement(`/calls/${tx}/${index}`, { signal });
-  const places = SIDES.map((side) => call[`record_${side}`]);
+  // Our record stands in for that of a partner without ledgerd, and must not be shown as the partner's.
+  const isAlone = Boolean(session.own_records);
+  const places = [call.record_ours, isAlone ? null : call.record_theirs];
   const [choices, ...records] = await Promise.all([loadChoices(signal), ...places.map((place) => place && fetchJson(`v1/records/${place}`, { signal }))]);
   const known = records.filter(Boolean);
   const where = call.destination || call.prefix;
   setContent(main, pageHeading(`Call with ${call.partner}`),
-    h("p", { class: "lead" }, h("span", { class: call.outcome === "matched" ? "tag good" : "tag bad" }, describeDifference(call)), disputeTag(call), " ",
+    h("p", { class: "lead" }, isAlone && call.outcome === "matched" ? null : h("span", { class: call.outcome === "matched" ? "tag good" : "tag bad" }, describeDifference(call)), disputeTag(call), " ",
       `${f.utcSecond(Date.parse(call.start))} UTC`, call.direction ? `, ${call.direction}` : "", where ? ` to ${where}` : "", call.trunk ? muted(` via ${call.trunk}`) : null),
-    billedAmountsPanel(call, places), correctionNotes(call, records),
+    billedAmountsPanel(call, places, isAlone), correctionNotes(call, records),
     panel("Numbers and Call-ID", await partiesView(places[0], session, signal)),
     known.length > 1 ? recordedBeside(known, choices.rows, null, calledNumber(call)) : onlyRecordView(known[0], call),
     panel("Details", factList(
@@ -34,7 +36,7 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
       ["Receipts", [places.map((place, side) => place && [side && places[0] ? " · " : null,
         h("a", { href: `v1/records/${place}/receipt`, download: `receipt-${side ? call.partner : "ours"}.json` }, side ? `${call.partner}'s` : "yours")]),
       muted(" Anyone can verify a record with its receipt.")]],
-      ["Dispute", session.own_records ? null : disputeLink(call)],
+      ["Dispute", isAlone ? null : disputeLink(call)],
       ["Same day", h("a", { href: viewUrl("settlement", { period: call.start.slice(0, 10), partner: call.partner }) }, `Calls with ${call.partner} on ${f.dayName(call.start.slice(0, 10))}`)],
     )), places[0] && session.maySign ? callCorrectionForm(call) : null);
   return `Call with ${call.partner}`;
@@ -71,10 +73,11 @@ function disputeLink(call) {
 const calledNumber = ({ why, destination, prefix }) => (why !== "called number" ? []
   : [{ name: "Called number", texts: [destination || prefix || "as in your CDR", "a different number"], differs: true }]);
 
-function billedAmountsPanel(call, places) {
+function billedAmountsPanel(call, places, isAlone) {
   const side = (name, at) => h("div", null, h("h2", null, name),
     places[at] ? h("p", { class: "value" }, f.count(call[`seconds_${SIDES[at]}`]), h("span", { class: "unit" }, " s")) : h("p", { class: "value soft" }, "–"),
     h("p", { class: "note" }, !places[at] ? "no record" : call[`price_${SIDES[at]}`] === null ? "no price" : money(call[`price_${SIDES[at]}`], call.currency)));
+  if (isAlone) return h("section", { class: "panel bill single", "aria-label": "Billed amounts" }, side("Duration and charge", 0));
   const { worth } = call;
   const isAlike = worth === null || Number(worth) === 0;
   return h("section", { class: "panel bill", "aria-label": "Billed amounts" }, side("You", 0), side(call.partner, 1),
@@ -86,7 +89,7 @@ function billedAmountsPanel(call, places) {
 function onlyRecordView({ record, member_id: member }, call) {
   const text = call.outcome === "duplicate" ? "This record is a duplicate and is not billed."
     : call.outcome === "waiting" ? "The partner's record is not final yet." : `${member === call.partner ? "You have" : `${call.partner} has`} no record of this call.`;
-  return panel(`Record from ${member}`, h("p", null, text), factList(
+  return panel(`Record from ${member}`, call.outcome === "matched" ? null : h("p", null, text), factList(
     ["Start", `${f.utcSecond(record.setup_ms)} UTC`], ["Answered", record.answer_ms ? `${f.utcSecond(record.answer_ms)} UTC` : "never"],
     ["Ended", `${f.utcSecond(record.end_ms)} UTC`], ["Duration", f.exactSeconds(f.talkMs(record))], ["SIP response", f.sip(record.sip_code)]));
 }

@@ -17,14 +17,17 @@ const COLUMNS = [["Start, UTC", "", "start"], ["Partner", "", "partner"], ["Reas
 /** Return the link to a call's page, by either of its records. */
 const recordPosition = (call) => call?.record_ours ?? call?.record_theirs ?? "";
 
+/** Without the partner's records, only duplicates are listed. */
+const listTitle = () => (isOwnRecords() ? "Duplicates" : "Calls that differ");
+
 const seconds = (value) => (value === null ? emptyCell() : `${f.count(value)}\u00a0s`);
 
 /** Return the panel with the calls that differ. `query`: period, partner, filters and order. */
 export function differencesPanel(found, query) {
   const { period, partner, order } = query;
   const filters = [query.trunk, query.destination, query.reason && reasonText(query.reason), query.direction].filter(Boolean);
-  return h("section", { class: "panel differences", "aria-label": "Calls that differ" },
-    h("div", { class: "panel-head" }, h("h2", null, "Calls that differ", filters.length ? `: ${filters.join(", ")}` : ""),
+  return h("section", { class: "panel differences", "aria-label": listTitle() },
+    h("div", { class: "panel-head" }, h("h2", null, listTitle(), filters.length ? `: ${filters.join(", ")}` : ""),
       filters.length ? h("a", { href: viewUrl("settlement", { period, partner, order }) }, "All calls") : null,
       found.differences.length && !isOwnRecords() ? h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute") : null,
       muted(periodName(period), f.utcDay(Date.now()).startsWith(period) ? `, as of ${f.utcTime(found.time_ms)} UTC` : "")),
@@ -44,7 +47,7 @@ function differencesTable({ differences: rows, differences_before: before, diffe
   const at = /^[\d-]{10}$/.test(query.period) ? f.utcTime : f.utcSecond;
   const only = (name, value, text = value) => h("a", { class: "quiet", href: viewUrl("settlement", { ...query, [name]: value }) }, text);
   return [
-    table("Calls that differ", COLUMNS.map(([title, kind, name]) => [title, kind, sortLink(name, query)]),
+    table(listTitle(), COLUMNS.map(([title, kind, name]) => [title, kind, sortLink(name, query)]),
       rows.map((row) => [
         link(`settlement/call/${recordPosition(row)}`, at(Date.parse(row.start))), row.partner, [row.outcome === "matched" ? reasonText(query.reason) : only("reason", row.why ?? row.outcome, describeDifference(row)), disputeTag(row)],
         row.direction ? only("direction", row.direction) : emptyCell(), row.destination || row.prefix ? only("destination", row.destination || row.prefix) : emptyCell(),

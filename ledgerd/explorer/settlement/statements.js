@@ -53,15 +53,16 @@ function datesForm(partner, open) {
 export const gapList = (gaps, partner) => h("ul", { class: "gaps" }, gaps.filter((gap) => !isDoubt(gap)).map((gap) => h("li", null, capitalised(gap.text),
   gap.kind === "unpriced" ? [" ", h("a", { href: viewUrl("settlement/unpriced", { partner }) }, "Show these calls")] : null)));
 
-export const showUnpriced = settlementPage("Statements", async (page, { query }, signal) => {
+export const showUnpriced = settlementPage("Statements", async (page, { query, session }, signal) => {
   const { groups } = await requestSettlement(`/unpriced${queryString({ partner: query.partner })}`, { signal });
   const cause = (group) => (group.direction === "" ? "recorded only by the partner" : group.prefix ? "no rate for this prefix" : "called number unknown");
+  const advice = session.own_records ? ["To bill calls that have no rate, ", h("a", { href: `../../#/add-partner?partner=${session.own_records}` }, "upload a rate deck"), " that applies from their day."]
+    : ["A rate notice applies only to future calls. To bill these calls, agree on a ", link("settlement/corrections", "credit or debit note"), ", or on a new agreement with an earlier start date."];
   setContent(page, pageHeading("Calls without a price", query.partner ? ` with ${query.partner}` : ""),
-    section("By month and prefix", link("settlement/rates", "Rates"),
+    section("By month and prefix", session.own_records ? null : link("settlement/rates", "Rates"),
       listing("Calls without a price", [["Month"], ["Partner"], ["Direction"], ["Prefix"], ["Cause", "long"], ["Calls", "n"], ["Minutes", "n"], ["Example"]],
         groups.map((group) => [periodName(group.month), group.partner, group.direction || emptyCell(), group.prefix ? `+${group.prefix}` : emptyCell(), cause(group),
           f.count(group.calls), minutes(group.seconds), link(`settlement/call/${group.record}`, "Call")]), "All calls have a price."),
-      h("p", { class: "note" }, "A rate notice applies only to future calls. To bill these calls, agree on a ", link("settlement/corrections", "credit or debit note"),
-        ", or on a new agreement with an earlier start date.")));
+      h("p", { class: "note" }, advice)));
   return "Calls without a price";
 });

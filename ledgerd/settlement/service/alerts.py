@@ -28,6 +28,7 @@ from ledgerd.client.errors import NoAnswer, WrongArgument
 from ledgerd.client.node_requests import Request
 from ledgerd.client.nodes import base_url
 from ledgerd.client.tls import incomplete_certificate_hint
+from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_small_file
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.calls.call_database import DatabaseReader
@@ -138,7 +139,8 @@ def send_difference_alerts(
     sums = read_daily_differences(tables, time_ms // DAY_MS - ALERT_DAYS)
     for name, one in differences_to_alert(sums, limit, alerts.sent).items():
         worth = f"{one.amount} {one.currency}".rstrip()
-        text = f"{one.partner}: {one.calls:,} calls on {one.day} differ by {worth}. The limit is {limit}."
+        calls, differ = format_count(one.calls, "call"), "differs" if one.calls == 1 else "differ"
+        text = f"{one.partner}: {calls} on {one.day} {differ} by {worth}. The limit is {limit}."
         alert = DifferenceAlert(text, member_id, one.partner, one.day, one.amount, one.currency, one.calls, str(limit))
         alerts.send("difference limit exceeded", alert, name, one.amount)
 

@@ -120,6 +120,12 @@ def transit_routes(service, day):
     return [tuple(route[name] for name in names) for route in margin["routes"]]
 
 
+def settle_output(service, line):
+    result = CliRunner().invoke(settle.app, f"{line} --home {service.carrier.path}", catch_exceptions=False)
+    assert result.exit_code == 0, result.output
+    return result.stdout
+
+
 def check(file):
     return CliRunner().invoke(verify.app, ["statement", str(file)])
 
@@ -176,6 +182,9 @@ def add_partners_after_their_calls(alpha, beta, gamma, folder):
     until_equal(beta.total, -2 * 141)
     until_equal(alpha.outcomes, {"in_account": (5, 241)})
     assert transit_routes(alpha, DAYS[0]) == [("beta", "gamma", "UK", 1, 100, "2.00", "1.00", "1.00")]
+    period = f"{DAYS[0] - timedelta(1)}..{DAYS[0]}"
+    assert f"Margin in {period}: 1.00 EUR." in settle_output(alpha, f"transit {period}")
+    assert "omit --chain" in settle_output(alpha, f"transit {period} --chain beta-own")
     assert (beta.read()["is_own_records"], beta.read()["payment_days"]) == (True, 14)
     with pytest.raises(RefusedError, match="already an account"):
         alpha.request("POST", "/v1/partners", request)
@@ -185,6 +194,9 @@ def close_and_pay_first_day(alpha, beta):
     """Return the statement's file."""
     first = beta.close(0, 0)
     assert billed(first) == {11: 22, 100: 200}
+    for command in ("traffic", "statement review", "statement show"):
+        shown = settle_output(alpha, f"{command} beta {DAYS[0]}").lower()
+        assert ("2.22 eur" in shown, "their" in shown, "agreed" in shown) == (True, False, False), shown
     (debt,) = until(lambda: alpha.request("GET", "/v1/payments")["periods"])
     assert (debt["outstanding"], debt["due_date"]) == ("2.22", str(DAYS[0] + timedelta(14)))
     payment = {"partner": "beta", "period": debt["period"], "date": str(DAYS[5]), "reference": "1", "amount": "2"}

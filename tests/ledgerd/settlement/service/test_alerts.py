@@ -212,3 +212,20 @@ def test_metrics_are_served_at_the_configured_address(ours: Carrier) -> None:
         assert "process_cpu_seconds_total" in families_of(response.read().decode())
     with pytest.raises(ConfigError, match="cannot listen"):
         serve_metrics(SettlementMetrics(ours.tables, ServiceStatus()), address)
+
+
+@pytest.mark.parametrize(
+    ("calls", "text"), [(1, "1 call on 2027-01-04 differs"), (1200, "1,200 calls on 2027-01-04 differ")]
+)
+def test_alert_text_agrees_with_the_number_of_calls(
+    ours: Carrier, chat: Chat, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, calls: int, text: str
+) -> None:
+    day = DailyDifference("2027-01-04", "bravo", "EUR", calls, "1.65")
+    monkeypatch.setattr(settle_alerts, "read_daily_differences", lambda *_: [day])
+    file = tmp_path / "webhook"
+    file.write_text(f"http://127.0.0.1:{chat.server_port}/{SECRET}\n")
+    posts = AlertSender(tmp_path, read_webhook(file))
+    send_difference_alerts(ours.tables, "alfa", LIMIT, posts, NOON_MS)
+    wait_until("the alert", (tmp_path / settle_alerts.FILE_NAME).exists)
+    posts.close()
+    assert [alert["text"] for _, alert in chat.seen] == [f"bravo: {text} by 1.65 EUR. The limit is 0.01."]

@@ -1,0 +1,62 @@
+"""The pages of a partner without ledgerd show no comparison with records that do not exist."""
+
+from __future__ import annotations
+
+import base64
+from datetime import UTC, datetime, time, timedelta
+
+import pytest
+from playwright.async_api import expect
+
+from tests.browser.kit import BROWSER
+from tests.integration.service.billing_model import Call
+from tests.integration.service.whole_way_kit import INTERVALS, Service, until_equal
+
+pytestmark = BROWSER
+
+BETA = "192.0.2.1"
+DAY = datetime.now(UTC).date() - timedelta(3)
+DECK = b"prefix,destination,rate,increment,currency\n44,UK,0.60,1/1,EUR\n"
+
+
+@pytest.fixture
+def alpha(tmp_path, monkeypatch):
+    """A carrier that charges beta 1.00 EUR for one call, and has no rate for another."""
+    for name, value in INTERVALS.items():
+        monkeypatch.setattr(name, value)
+    service = Service(tmp_path, "alpha")
+    service.start()
+    try:
+        prices = {"name": "rates.csv", "data": base64.b64encode(DECK).decode()}
+        service.request("POST", "/v1/partners", {"partner": "beta", "trunks": [BETA], "prices": prices})
+        noon_s = datetime.combine(DAY, time(12), UTC).timestamp()
+        calls = Call("uk", "beta", noon_s, 100, "442079460100"), Call("fr", "beta", noon_s + 600, 40, "33142685300")
+        service.send([service.cdr(call, BETA) for call in calls])
+        unpriced = "/chains/beta-own/v1/settlement/unpriced"
+        until_equal(lambda: len(service.request("GET", unpriced)["groups"]), 1)
+        until_equal(service.outcomes, {"in_account": (1, 100), "unpriced": (1, 40)})
+        yield service
+    finally:
+        service.stop()
+
+
+async def test_pages_show_only_our_records(alpha, page, faults):
+    url, main = f"{alpha.carrier.api_url}/chains/beta-own/#/settlement", page.get_by_role("main")
+    await page.goto(f"{url}?period=latest")
+    await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
+    await page.keyboard.press("Enter")
+    await expect(page.get_by_role("row", name="Owed to you")).to_contain_text("1.00 EUR")
+    assert [fault for fault in faults if "401" not in fault] == []
+    faults.clear()
+    for text in ("differ", "Differ", "partner's record", "Waiting", "All partners"):
+        await expect(main).not_to_contain_text(text)
+
+    await page.goto(f"{url}/unpriced")
+    await expect(page.get_by_role("link", name="upload a rate deck")).to_be_visible()
+    await expect(main).not_to_contain_text("debit note")
+
+    await main.get_by_role("link", name="Call", exact=True).click()
+    await expect(page.get_by_role("region", name="Billed amounts")).to_contain_text("40 s")
+    for text in ("match", "Difference", "clocks", "beta's", "no record"):
+        await expect(main).not_to_contain_text(text)
+    await page.goto("about:blank")
