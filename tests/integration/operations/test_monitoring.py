@@ -178,7 +178,8 @@ def test_doctor_command_in_the_guide_has_valid_arguments() -> None:
     (words,) = commands_of((FOLDER / "README.md").read_text())
     command: Any = typer.main.get_command(ledgerctl)
     assert words[1] == "doctor"
-    command.commands["doctor"].make_context("doctor", words[2:])
+    # Commands are cached, and keep the help option of their first context, which inherits it from the group.
+    command.commands["doctor"].make_context("doctor", words[2:], parent=command.make_context("ledgerctl", words[1:]))
 
 
 @pytest.mark.skipif(PROMTOOL is None, reason="promtool is not installed: Debian package prometheus")
