@@ -17,7 +17,7 @@ import msgspec
 
 from ledger.codec import decode, encode
 from ledger.errors import ConfigError
-from ledger.partner_references import ReferenceSecret
+from ledger.partner_references import ReferenceSecret, later_secret, secret_on_day
 from ledger.state.agreements import Offer
 from ledger.state.decision import KeySignature
 from ledger.texts import Setting
@@ -95,7 +95,8 @@ def store_terms(
                 deck.rows, price_list_digest(deck.rows, deck.conditions).digest, deck.conditions
             )
         ]
-        links = [link for link in keys.read_reference_keys() if link.number <= len(stored.offers)]
+        earlier_links = [link for link in keys.read_reference_keys() if link.number <= len(stored.offers)]
+        links = list(earlier_links)
         # The latest agreement that has begun applies, so those of later days are stated again.
         for number, day in enumerate(days, len(stored.offers) + 1):
             is_covered = any(each.offer.first_day <= day for each in stored.offers)
@@ -103,11 +104,21 @@ def store_terms(
             decks = [new or old for new, old in zip(draft.terms.decks, before, strict=True)]
             changed = replace(draft, first_day=day, terms=msgspec.structs.replace(draft.terms, decks=decks))
             messages += _agreement_messages(changed, number, actor)
-            links.append(ReferenceSecret(draft.partner, number, day, None, secrets.token_bytes(_SECRET_BYTES)))
+            secret = _secret_of_day(earlier_links, draft.partner, day)
+            links.append(ReferenceSecret(draft.partner, number, day, None, secret))
         with keys.changing:
             keys.write_reference_keys(links)
         encoded = [encode(each) for each in messages]
         journal.append(JournalEntry(now_ms(), next_height(journal, height), encoded, payment_days=payment_days))
+
+
+def _secret_of_day(links: Sequence[ReferenceSecret], partner: str, day: int) -> bytes:
+    """Return the secret that a day already has, or else a new one.
+
+    A day keeps its keys, because a record is found to repeat another by hashes that were made with them.
+    """
+    link = secret_on_day(links, partner, day)
+    return secrets.token_bytes(_SECRET_BYTES) if link is None else later_secret(link.secret, day - link.day)
 
 
 def _agreement_messages(draft: DraftOffer, number: int, actor: str) -> Sequence[MessageContents]:

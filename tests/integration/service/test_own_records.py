@@ -361,3 +361,25 @@ def test_documented_commands_add_a_partner_and_a_later_deck(tmp_path):
         until_equal(OwnAccount(alpha, "beta").total, 3 * 20 - 2 * 10)
     finally:
         alpha.stop()
+
+
+def test_a_repeated_call_is_billed_once_after_backdated_decks(tmp_path):
+    alpha = Service(tmp_path, "alpha")
+    beta, calls = OwnAccount(alpha, "beta"), [call("beta", at(day, 12), 10 + day) for day in (2, 4)]
+    alpha.start()
+    try:
+        request = {"partner": "beta", "trunks": [BETA], "prices": upload(1), "terms": {"first_day": str(DAYS[2])}}
+        alpha.request("POST", "/v1/partners", request)
+        alpha.send([alpha.cdr(each, BETA) for each in calls])
+        until_equal(beta.total, -(12 + 14))
+        # Decks that begin between the calls, before the account, and between those two days.
+        for repeats, (first_day, cents, total) in enumerate([(3, 2, 12 + 2 * 14), (0, 3, 3 * 26), (1, 4, 4 * 26)], 1):
+            alpha.request(
+                "POST", "/v1/partners/beta/rates", {"first_day": str(DAYS[first_day]), "prices": upload(cents)}
+            )
+            until_equal(beta.total, -total)
+            alpha.send([alpha.cdr(each, BETA, from_tag=f"repeat-{repeats}") for each in calls])
+            until_equal(alpha.outcomes, {"in_account": (2, 26), "duplicates": (2 * repeats, 26 * repeats)})
+            until_equal(beta.total, -total)
+    finally:
+        alpha.stop()
