@@ -357,6 +357,28 @@ static PyObject *sorted_row(PyObject *module, PyObject *set) {
     return row;
 }
 
+static PyObject *mark_cells(PyObject *module, PyObject *arguments) {
+    Py_buffer cells, masks;
+    PyObject *keys, *key;
+    if (!PyArg_ParseTuple(arguments, "w*y*O", &cells, &masks, &keys)) return NULL;
+    PyObject *iterator = cells.len > 0 && masks.len == 256
+                             ? PyObject_GetIter(keys)
+                             : PyErr_Format(PyExc_ValueError, "a filter has at least one cell, and 256 masks");
+    while (iterator && (key = PyIter_Next(iterator))) {
+        Py_hash_t hash = PyObject_Hash(key);
+        Py_DECREF(key);
+        if (hash == -1) break;
+        /* As in Python, where a remainder is never negative. */
+        Py_ssize_t cell = hash % cells.len;
+        unsigned char mask = ((const unsigned char *)masks.buf)[(uint64_t)(int64_t)hash >> 56];
+        ((unsigned char *)cells.buf)[cell < 0 ? cell + cells.len : cell] |= mask;
+    }
+    Py_XDECREF(iterator);
+    PyBuffer_Release(&cells);
+    PyBuffer_Release(&masks);
+    return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+}
+
 #include "_sum_trees.h"
 
 /* -- the module -------------------------------------------------------------------------------------------------- */
@@ -367,6 +389,7 @@ static PyMethodDef methods[] = {
     {"private_parts", private_parts, METH_VARARGS, NULL},
     {"seal_each", seal_each, METH_VARARGS, NULL},
     {"sorted_row", sorted_row, METH_O, NULL},
+    {"mark_cells", mark_cells, METH_VARARGS, NULL},
     {"call_leaves", call_leaves, METH_VARARGS, NULL},
     {"sort_nodes", sort_nodes, METH_O, NULL},
     {"sum_root", sum_root, METH_O, NULL},

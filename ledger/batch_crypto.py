@@ -6,7 +6,7 @@ functions here do the same in Python, in three to five times the time.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from collections.abc import Set as AbstractSet
 from hashlib import sha256
 from typing import Final, TypeVar
@@ -60,12 +60,20 @@ def sorted_row_in_python(keys: AbstractSet[bytes]) -> bytes:
     return b"".join(sorted(keys))
 
 
+def mark_cells_in_python(cells: bytearray, masks: bytes, keys: Iterable[bytes]) -> None:
+    """Add keys to a Bloom filter: Python's hash of each selects a cell, and its first byte one of 256 masks."""
+    size = len(cells)
+    for number in map(hash, keys):
+        cells[number % size] |= masks[number >> 56]
+
+
 def native_or(name: str, in_python: F) -> F:
     """Return a function of the C module, or its equivalent if the module is missing or built from an older source."""
     return getattr(_native, name, in_python) if IS_NATIVE else in_python
 
 
 sorted_row: Callable[[AbstractSet[bytes]], bytes] = native_or("sorted_row", sorted_row_in_python)
+mark_cells: Callable[[bytearray, bytes, Iterable[bytes]], None] = native_or("mark_cells", mark_cells_in_python)
 if IS_NATIVE:
     sha256_each = _native.sha256_each
     hmac_each = _native.hmac_each

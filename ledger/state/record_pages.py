@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from collections.abc import Set as AbstractSet
 from typing import Final
 
-from ledger.batch_crypto import sorted_row
+from ledger.batch_crypto import mark_cells, sorted_row
 from ledger.errors import StoreDamaged
 from ledger.storage.store import KeySpace
 
@@ -26,7 +26,7 @@ PAGES_HEIGHT: Final = KeySpace.RECORD_PAGE.value + b"\xff" * 5
 RESYNC: Final = "Move the data directory aside and let the node sync from its peers"
 
 _DIRECTORY, _PAGE, _LATER_KEY = b"\x00", b"\x01", b"\x02"
-_MASKS: Final = ([byte for byte in range(256) if byte.bit_count() == 3] * 5)[:256]
+_MASKS: Final = bytes([byte for byte in range(256) if byte.bit_count() == 3] * 5)[:256]
 """The bits that a key sets in its cell of a KeyFilter, by the first byte of its hash."""
 
 Row = tuple[bytes, bytes | None]
@@ -60,9 +60,7 @@ class KeyFilter:
 
     def add(self, keys: Iterable[bytes]) -> None:
         """Add keys."""
-        cells, size, masks = self.cells, len(self.cells), _MASKS
-        for number in map(hash, keys):
-            cells[number % size] |= masks[number >> 56]
+        mark_cells(self.cells, _MASKS, keys)
 
     def candidates(self, keys: Iterable[bytes]) -> list[bytes]:
         """Return those of ``keys`` that may have been added."""

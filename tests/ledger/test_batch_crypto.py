@@ -65,6 +65,25 @@ def test_c_module_refuses_an_invalid_record_key(key: bytes, error: type[Exceptio
         batch_crypto.sorted_row({bytes(16), key})
 
 
+@given(keys=st.sets(st.binary(max_size=20), max_size=99), size=st.integers(1, 300))
+def test_both_implementations_mark_the_same_cells(keys: set[bytes], size: int) -> None:
+    cells, expected, masks = bytearray(size), bytearray(size), bytes(range(256))
+    batch_crypto.mark_cells(cells, masks, keys)
+    batch_crypto.mark_cells_in_python(expected, masks, keys)
+    assert cells == expected
+
+
+@pytest.mark.skipif(
+    batch_crypto.mark_cells is batch_crypto.mark_cells_in_python, reason="no native module, or an older one"
+)
+def test_c_module_refuses_an_invalid_filter_or_key() -> None:
+    for cells, masks in ((bytearray(), bytes(256)), (bytearray(1), bytes(255))):
+        with pytest.raises(ValueError, match="at least one cell"):
+            batch_crypto.mark_cells(cells, masks, [b"key"])
+    with pytest.raises(TypeError, match="unhashable"):
+        batch_crypto.mark_cells(bytearray(1), bytes(256), [b"key", []])  # type: ignore[list-item]
+
+
 @given(
     records=st.lists(
         st.lists(st.binary(max_size=300), min_size=len(PRIVATE_FIELDS), max_size=len(PRIVATE_FIELDS)), max_size=5
