@@ -69,14 +69,16 @@ class OverviewKeeper:
 
     async def read(self, *, is_previous: bool = False) -> ServiceOverview:
         """Return the overview. is_previous: as it was last read, without reading anything."""
+        deadline_s = time.monotonic() + WAIT_S
         if not is_previous:
             for name in self._running_chains():
                 self._start_reading(name)
             self._start(_RECONCILIATION, self._reconcile)
-        money, money_error = None, ""
-        deadline_s = time.monotonic() + WAIT_S
+            # Reading the accounts also yields their amounts, so these come second.
+            await self._wait(WAIT_S / 2)
+        money, money_error, wait_s = None, "", deadline_s - time.monotonic()
         try:
-            money = self._money.previous_overview() if is_previous else await self._money.overview(WAIT_S)
+            money = self._money.previous_overview() if is_previous else await self._money.overview(wait_s)
         except LedgerError as error:
             money_error = error.sentence()
         if not is_previous:
@@ -116,10 +118,10 @@ class OverviewKeeper:
             changed = [name for name in seen if seen[name] != before.get(name)]
             for name in changed:
                 self._start_reading(name)
+                await self._wait(None)
                 # The next request reports what is wrong with the books.
                 with suppress(LedgerError):
                     await self._money.refresh(only=name)
-                await self._wait(None)
             if changed:
                 self._start(_RECONCILIATION, self._reconcile)
             await asyncio.sleep(REFRESH_S)

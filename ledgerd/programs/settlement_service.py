@@ -12,11 +12,12 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
@@ -150,10 +151,14 @@ class SettlementFollower:
         """Whether the terms of some agreements are missing."""
         self._closer = DayCloser(self._settlement, self.tables)
         self._counter = OwnCallCounter(self._settlement, self.tables)
-        self.accounts = AccountMoneyReader(self._settlement, self.tables)
+        self.accounts = AccountMoneyReader(self._settlement, self.tables, lambda: self.change_count)
         self._terms_reads = self._events_read = 0
         self._read_height: int | None = None
         """The node's final block when the last step ended; None if that step left something to do."""
+        self._position: ReadPosition | None = None
+        """The database's position when the last step ended; None unless it was synchronised then."""
+        self.quiet_since: int | None = None
+        """A height after which all final blocks have been empty; None if that is not known."""
         self._overdue_ms: int | None = None
         """When the next waiting record becomes a difference."""
         self._release_ms = 0
@@ -226,13 +231,16 @@ class SettlementFollower:
 
     def is_idle(self) -> bool:
         """Return whether ``catch_up`` has nothing to do unless there is a new block."""
-        is_waiting = self._overdue_ms is not None or self.is_incomplete or self._is_stale or self._read_height is None
+        is_waiting = self._is_overdue(now_ms()) or self.is_incomplete or self._is_stale or self._read_height is None
         has_work = self._closer.is_due or self._restored.is_watching
         if is_waiting or has_work or self.tables.awaited.is_set() or self.tables.damage is not None:
             return False
         with suppress(LedgerError):
             return self._settlement.key_store.read_reference_keys() == self._links
         return False
+
+    def _is_overdue(self, time_ms: int) -> bool:
+        return self._overdue_ms is not None and self._overdue_ms <= time_ms
 
     def reload_terms(self) -> None:
         """Read the terms of all agreements again in the next step."""
@@ -252,7 +260,7 @@ class SettlementFollower:
                 self._is_stale |= self._restored.find_new_numbers(client, self._agreed.terms)
                 self._catch_up_with(client)
             except LedgerError as error:
-                fault = fault or error
+                fault, self.quiet_since = fault or error, None
             else:
                 return
         raise fault or ConfigError("no node is configured", where="--node")
@@ -265,11 +273,15 @@ class SettlementFollower:
         self._is_stale |= self._settlement.key_store.read_reference_keys() != self._links
         before, self._revision = self._revision, self._settlement.revision
         self._is_stale |= before != self._revision
-        is_overdue = self._overdue_ms is not None and self._overdue_ms <= now_ms()
-        if self._is_stale or is_overdue or final_height != self._read_height:
-            self._read_height = None
-            self._process_changes(client, final_height)
-            self._overdue_ms = self.tables.partner_record_due_ms()
+        if self._is_stale or self._is_overdue(now_ms()):
+            self._read_height = self._position = None
+        if final_height != self._read_height:
+            position, self._read_height, self._position = self._position, None, None
+            if position is not None and 0 < position.height < final_height:
+                self._read_new_blocks(client, position)
+            else:
+                self.quiet_since = None
+                self._process_changes(client, final_height)
             self._read_height = final_height
         if self._links:
             self.progress.caught_up_ms = now_ms()
@@ -278,19 +290,42 @@ class SettlementFollower:
             self._release_ms = now_ms() + IDLE_MS
             self.tables.release_memory()
 
+    def _read_new_blocks(self, client: Client, position: ReadPosition) -> None:
+        """Read the blocks after a finished step. Empty ones, such as heartbeats, cost a single statement."""
+        height, time_ms = position.height, position.time_ms + 1
+        with closing(self._open_blocks(client, height + 1)) as blocks:
+            for block in blocks:
+                height, time_ms = block.height, max(time_ms, block.time_ms)
+                if not block.is_empty or self._is_overdue(time_ms):
+                    self.quiet_since = None
+                    self._add_blocks(chain([block], blocks), height)
+                    break
+            else:
+                if height > position.height:
+                    self.tables.skip_empty_blocks(height, time_ms)
+                    self._position = position._replace(height=height, time_ms=time_ms)
+                    self.quiet_since = self.quiet_since or position.height
+                return
+        self._apply_terms(client)
+        self._finish_step()
+
     def _process_changes(self, client: Client, final_height: int) -> None:
         self._apply_terms(client)
-        if not self._links:
-            return
-        last = self.tables.read_position().height
-        if final_height > last:
-            self._read_blocks(client, last + 1 if last else self._first_height(client))
-            self._apply_terms(client)
-        else:
-            self._report_overdue_records(client, last)
+        if self._links:
+            last = self.tables.read_position().height
+            if final_height > last:
+                self._read_blocks(client, last + 1 if last else self._first_height(client))
+                self._apply_terms(client)
+            else:
+                self._report_overdue_records(client, last)
+        self._finish_step()
+
+    def _finish_step(self) -> None:
+        position, self._overdue_ms = self.tables.read_position(), self.tables.partner_record_due_ms()
         # Reading blocks again may have shown which offer was accepted.
-        if not self._is_stale:
-            self.tables.mark_synced(self.tables.read_position().height)
+        if self._links and not self._is_stale:
+            self.tables.mark_synced(position.height)
+            self._position = position
 
     def _apply_terms(self, client: Client) -> None:
         """Read the agreements and messages if they may have changed, and then the calls that they affect."""
@@ -347,30 +382,33 @@ class SettlementFollower:
 
     def _read_blocks(self, client: Client, first_height: int, again_until: int | None = None) -> None:
         """Read final blocks. again_until: they were read before, and are read again up to this one."""
-        add = self._add_records if again_until is None else self._matching.add_records_again
-        first_ms = min(self.starts.values()) // DAY_MS * DAY_MS
-        records, events, began, last = list[RecordToMatch](), list[ChainEvent](), first_height, None
         if again_until is not None and again_until < first_height:
             return
         with closing(self._open_blocks(client, first_height)) as blocks:
-            for block in blocks:
-                records += [record for record in block.records if record.start_ms >= first_ms]
-                events += block.events
-                last = block
-                self._is_stale |= block.has_news and (again_until is None or self.is_incomplete)
-                if block.height == again_until:
-                    break
-                if len(records) >= STEP_RECORDS or block.height - began >= STEP_BLOCKS:
-                    add(records, block.height, block.time_ms, events)
-                    records, events, began, last = [], [], block.height, None
-        if last is not None:
-            add(records, last.height, last.time_ms, events)
+            self._add_blocks(blocks, first_height, again_until)
         if again_until is not None and (reread_height(self.tables) or 0) <= again_until:
             raise StoreDamaged(
                 "the node is missing blocks that the service has already read",
                 client.url,
                 expected=f"blocks up to height {again_until}",
             )
+
+    def _add_blocks(self, blocks: Iterable[BlockRecords], first_height: int, again_until: int | None = None) -> None:
+        add = self._add_records if again_until is None else self._matching.add_records_again
+        first_ms = min(self.starts.values()) // DAY_MS * DAY_MS
+        records, events, began, last = list[RecordToMatch](), list[ChainEvent](), first_height, None
+        for block in blocks:
+            records += [record for record in block.records if record.start_ms >= first_ms]
+            events += block.events
+            last = block
+            self._is_stale |= block.has_news and (again_until is None or self.is_incomplete)
+            if block.height == again_until:
+                break
+            if len(records) >= STEP_RECORDS or block.height - began >= STEP_BLOCKS:
+                add(records, block.height, block.time_ms, events)
+                records, events, began, last = [], [], block.height, None
+        if last is not None:
+            add(records, last.height, last.time_ms, events)
 
     def _open_blocks(self, client: Client, first_height: int) -> Generator[BlockRecords]:
         """Yield the records with partners of each final block."""
@@ -524,7 +562,13 @@ def _periodic_tasks(
 ) -> Iterator[PeriodicTask]:
     """Yield everything that the service does at intervals, besides following the chain."""
     settlement, tables, limit = settings.settlement, following.tables, settings.alert_over
-    disputes = partial(send_dispute_alerts, settlement, alerts, following.progress)
+    undisputed_since: int | None = None
+
+    def alert_disputes() -> None:
+        nonlocal undisputed_since
+        # An empty block cannot open a dispute, but a deadline can pass in it.
+        if (height := following.quiet_since) is None or height != undisputed_since:
+            undisputed_since = None if send_dispute_alerts(settlement, alerts, following.progress) else height
 
     def delete_links() -> None:
         # Calls in unread blocks would count as settled, and deleted link keys cannot be restored.
@@ -541,7 +585,7 @@ def _periodic_tasks(
 
     following.progress.disk = disk = DiskMonitor(settings.folder)
     yield PeriodicTask(lambda: disk.measure(now_ms=steady_ms()), 60.0, "settlement: reading calls failed")
-    yield PeriodicTask(disputes, DISPUTE_INTERVAL_S, "disputes: reading failed")
+    yield PeriodicTask(alert_disputes, DISPUTE_INTERVAL_S, "disputes: reading failed")
     prices = partial(CallPriceSender(settlement, tables).send_after_changes, following.read_call_version)
     yield PeriodicTask(prices, 60.0, "price notices: sending failed")
     yield PeriodicTask(following.confirm_shifts, 5.0, "settlement: reading calls failed")

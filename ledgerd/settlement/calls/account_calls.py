@@ -61,7 +61,7 @@ def read_calendar(tables: DatabaseReader, partner: str) -> Calendar:
     if not tables.is_current_format:
         return Calendar()
     query = "SELECT first_day, zone FROM book.calendar WHERE partner = ? ORDER BY agreement"
-    return Calendar(tuple(tables.fetch_rows(query, [partner])))
+    return Calendar(tuple(tables.fetch_cached(query, partner)))
 
 
 def billable_sql(tables: DatabaseReader, partner: str, days: Days) -> str:
@@ -201,12 +201,18 @@ def read_assumed_calls(tables: DatabaseReader, partner: str, today: int, cut_off
     if not tables.is_current_format:
         return []
     # DuckDB turns the prefix into a range, by which it skips the calls of all other trunks.
+    is_assumed = f"trunk LIKE '{ASSUMED_MARK}%'"
+    # Usually there are none, and this query is much cheaper to plan than one of the view.
+    if not tables.fetch_rows(
+        f"SELECT 1 FROM book.settled WHERE {is_assumed} UNION ALL SELECT 1 FROM book.record WHERE {is_assumed} LIMIT 1"
+    ):
+        return []
     rows = tables.fetch_rows(
         f"""SELECT {day_sql(read_calendar(tables, partner), today)} AS day,
                 coalesce(max(greatest(height_ours, height_theirs)), 0), min(start_ms) // {DAY_MS}, count(*),
                 CAST(sum(greatest(seconds_ours, seconds_theirs)) AS BIGINT),
                 trim(substr(max(trunk), {len(ASSUMED_MARK) + 1}))
-            FROM book.call_row WHERE trunk LIKE '{ASSUMED_MARK}%' AND {_IS_BILLABLE}
+            FROM book.call_row WHERE {is_assumed} AND {_IS_BILLABLE}
             GROUP BY day, greatest(height_ours, height_theirs) > {cut_off}""",
         {"partner": partner},
     )

@@ -87,6 +87,8 @@ class DatabaseReader(ABC):
         self.as_of_height: int | None = None
         self.awaited = Event()
         self._is_current_format = False
+        self._cached: dict[tuple[object, ...], Sequence[Any]] | None = None
+        """Results of ``fetch_cached``; None if this reader cannot tell when the database changes."""
 
     @abstractmethod
     def cursor(self) -> AbstractContextManager[QueryCursor]:
@@ -99,7 +101,7 @@ class DatabaseReader(ABC):
 
     def read_position(self) -> ReadPosition:
         """Return the last block that was read."""
-        return ReadPosition(*self.fetch_rows("SELECT height, time_ms, last_id FROM book.about")[0])
+        return ReadPosition(*self.fetch_cached("SELECT height, time_ms, last_id FROM book.about")[0])
 
     @property
     def is_current_format(self) -> bool:
@@ -119,19 +121,29 @@ class DatabaseReader(ABC):
         return True
 
     def _is_synced(self, height: int) -> bool:
-        query = "SELECT 1 FROM book.about WHERE synced_height >= ? AND reread_height IS NULL"
-        return self.is_current_format and bool(self.fetch_rows(query, [height]))
+        query = "SELECT synced_height FROM book.about WHERE synced_height IS NOT NULL AND reread_height IS NULL"
+        return self.is_current_format and any(synced >= height for (synced,) in self.fetch_cached(query))
 
     @contextmanager
     def snapshot(self) -> Iterator[DatabaseReader]:
         """Yield a reader for one thread, all of whose queries see the database as it is now."""
         with self._begin() as cursor:
-            yield _Snapshot(cursor)
+            yield _Snapshot(cursor, is_current_format=self._is_current_format)
 
     def fetch_rows(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> list[Any]:
         """Return the result of a query."""
         with self.cursor() as cursor:
             return cursor.execute(query, values).fetchall()
+
+    def fetch_cached(self, query: str, *values: str | int) -> Sequence[Any]:
+        """Return a small result, and reuse it until the database changes: even a trivial query takes a millisecond."""
+        # The writer replaces the cache after each commit, so a result that is outdated by then is discarded with it.
+        cached, key = self._cached, (query, *values)
+        if cached is None:
+            return self.fetch_rows(query, values)
+        if key not in cached:
+            cached[key] = self.fetch_rows(query, values)
+        return cached[key]
 
     def fetch_batches(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> Iterator[list[Any]]:
         """Yield the result of a query in parts. A snapshot cannot run other queries meanwhile."""
@@ -167,9 +179,9 @@ class DatabaseReader(ABC):
 class _Snapshot(DatabaseReader):
     """Runs all queries in the transaction of one connection."""
 
-    def __init__(self, cursor: QueryCursor) -> None:
+    def __init__(self, cursor: QueryCursor, *, is_current_format: bool) -> None:
         super().__init__()
-        self._cursor = cursor
+        self._cursor, self._is_current_format, self._cached = cursor, is_current_format, {}
 
     def cursor(self) -> AbstractContextManager[QueryCursor]:
         return nullcontext(self._cursor)
@@ -272,12 +284,14 @@ class CallDatabase(LocalReader):
         self.damage: Exception | None = None
         self._keys_path = None if path is None else path.with_name(path.name + KEYS_SUFFIX)
         self._duplicates: DuplicateFinder | None = None
-        self._marked_height: int | None = None
+        self._cached = {}
         self._changed_ms: dict[tuple[str, int], int] = {}
         self._touched, self._versions = set[tuple[str, int]](), Counter[tuple[str, int]]()
         self._closed: set[tuple[str, int]] | None = None
         """The partners and days in the table ``closed_day``, once they have been read."""
         self._cursors, self._cursors_lock = 0, Lock()
+        self._is_used = True
+        """Whether a query or transaction may have filled DuckDB's cache since it was last released."""
         self._deleted = None if path is None else path.with_name(f"{path.name}.deleted")
         """Path of an empty file, which exists while the database file still contains deleted data."""
         try:
@@ -347,6 +361,7 @@ class CallDatabase(LocalReader):
         """Yield a connection for one query."""
         with self._cursors_lock:
             self._cursors += 1
+            self._is_used = True
         try:
             with self.db.cursor() as cursor:
                 yield cursor
@@ -362,8 +377,9 @@ class CallDatabase(LocalReader):
         import duckdb
 
         with self._cursors_lock:
-            if self._cursors:
+            if self._cursors or not self._is_used:
                 return
+            self._is_used = False
             ((used,),) = self.db.execute("SELECT sum(memory_usage_bytes) FROM duckdb_memory()").fetchall()
             if used > IDLE_MEMORY_MIB << 20:
                 # This fails if too much of the memory is in use, which does no harm.
@@ -451,13 +467,18 @@ class CallDatabase(LocalReader):
 
     def mark_synced(self, height: int) -> None:
         """Record that the calls reflect all records and messages up to a block."""
-        self._marked_height = height
         self.db.execute("UPDATE book.about SET synced_height = $1 WHERE synced_height IS DISTINCT FROM $1", [height])
+        self._cached = {}
 
-    def _is_synced(self, height: int) -> bool:
-        # A reader that waits for a backlog asks many times a second, and each query takes a millisecond.
-        is_behind = self._marked_height is not None and self._marked_height < height
-        return not is_behind and super()._is_synced(height)
+    def skip_empty_blocks(self, height: int, time_ms: int) -> None:
+        """Advance a synchronised database over blocks without transactions. Raises StoreError."""
+        import duckdb
+
+        try:
+            self.db.execute(f"UPDATE book.about SET height = {height}, synced_height = {height}, time_ms = {time_ms}")
+        except duckdb.Error as error:
+            raise StoreError(f"cannot write to the settlement database: {_first_line(error)}") from None
+        self._cached = {}
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
@@ -465,9 +486,11 @@ class CallDatabase(LocalReader):
         import duckdb
 
         self.db.execute("BEGIN")
+        self._is_used = True
         try:
             yield
             self.db.execute("COMMIT")
+            self._cached = {}
             self._versions.update(self._touched)
             self._touched.clear()
         except BaseException as error:
@@ -481,7 +504,7 @@ class CallDatabase(LocalReader):
     def partner_record_due_ms(self) -> int | None:
         """Return when the next waiting record becomes a difference, None if none is waiting."""
         query = "SELECT min(final_ms) + $1 FROM book.record WHERE final_ms > $2 - $1 AND standing IS NULL"
-        ((due_ms,),) = self.db.execute(query, [self.wait_ms, self.read_position().time_ms]).fetchall()
+        ((due_ms,),) = self.fetch_cached(query, self.wait_ms, self.read_position().time_ms)
         return None if due_ms is None else int(due_ms)
 
 

@@ -109,6 +109,8 @@ def _of_unpaired(tables: DatabaseReader, partner: str, calendar: Calendar, chose
         QUALIFY row_number() OVER (PARTITION BY start_ms // {DAY_MS} ORDER BY talk_ms DESC, hash(id))
             <= {SAMPLE_CALLS}"""
     values = {"partner": partner}
+    if not tables.fetch_rows("SELECT 1 FROM book.record WHERE partner = $partner AND NOT is_ours LIMIT 1", values):
+        return
     sampled = Counter(start_ms // DAY_MS for _, start_ms, _ in tables.fetch_rows(sample, values))
     if sampled.total() < CALLS_MIN:
         return

@@ -124,6 +124,8 @@ class BlockRecords(NamedTuple):
     has_news: bool
     """Whether the block has an agreement or a message of this member, so that terms may have changed."""
     events: Sequence[ChainEvent] = ()
+    is_empty: bool = False
+    """Whether the block has no transactions at all."""
 
 
 class _DayKey(NamedTuple):
@@ -176,7 +178,8 @@ class RecordsToMatchReader:
                 if kind is not Kind.LETTER:
                     partner = addressee if sender == self._own else sender
                     events.append(ChainEvent(partner, block.height, position, sender, kind, transaction.items[0]))
-        return BlockRecords(block.height, block_time_ms(self._genesis, header.slot), found, has_news, events)
+        time_ms = block_time_ms(self._genesis, header.slot)
+        return BlockRecords(block.height, time_ms, found, has_news, events, is_empty=not block.transactions)
 
     def _read_transaction(self, transaction: Transaction, void: bytes, height: int) -> list[RecordToMatch]:
         sender = transaction.envelope.member_id

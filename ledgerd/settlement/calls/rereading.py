@@ -185,7 +185,7 @@ def _restart(tables: CallDatabase, heights: Sequence[int], height_since: Callabl
 
 def reread_height(tables: DatabaseReader) -> int | None:
     """Return the next block to read again; None if there is nothing to read again."""
-    ((height,),) = tables.fetch_rows("SELECT reread_height FROM book.about")
+    ((height,),) = tables.fetch_cached("SELECT reread_height FROM book.about")
     return None if height is None else int(height)
 
 

@@ -225,8 +225,8 @@ def _utc(time_ms: int) -> datetime:
     return datetime.fromtimestamp(time_ms // 1000, UTC)
 
 
-def send_dispute_alerts(settlement: SettlementClient, alerts: AlertSender, progress: ServiceStatus) -> None:
-    """Send the alerts that are due, and update the metrics about disputes. Raises LedgerError."""
+def send_dispute_alerts(settlement: SettlementClient, alerts: AlertSender, progress: ServiceStatus) -> bool:
+    """Send the alerts that are due, update the metrics, and return whether any dispute exists. Raises LedgerError."""
     own, sent = settlement.member_id, alerts.sent
     # Deadlines follow the time of the blocks, not the clock of this machine.
     time_ms = settlement.signer.get("/v1/head")["final"]["time_ms"]
@@ -244,3 +244,4 @@ def send_dispute_alerts(settlement: SettlementClient, alerts: AlertSender, progr
         for case in read_disputes(settlement, change.partner) if change.alert_key not in sent else ():
             if (case.state.dispute_id, case.state.stage) == (change.state.dispute_id, change.state.stage):
                 alerts.send("dispute changed", describe_change(own, change, case), change.alert_key, CHANGE_ALERT)
+    return any(disputes.values())

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import cache
 from itertools import chain, takewhile
 from typing import Any, Final, Literal
 
@@ -102,9 +103,10 @@ def list_periods(account: AccountState) -> Iterator[AccountPeriod]:
         state: PeriodState = "sent" if sent.basis.sender == account.own else "received"
         yield make(days, state, sent.digest, statement_payments(sent.statement, sent.details))
     unbilled: dict[Days, list[CallGroup]] = {}
+    open_parts = cache(books.open_parts)
     for group in books.groups:
         if group.day not in books.closed_by and not any(first <= group.day <= last for first, last in pending):
-            parts = books.open_parts(period_of(group.day, account.billing_on(group.day).cycle))
+            parts = open_parts(period_of(group.day, account.billing_on(group.day).cycle))
             unbilled.setdefault(next(part for part in parts if part[0] <= group.day <= part[1]), []).append(group)
     for days, groups in unbilled.items():
         alone = replace(books, groups=groups, statements=(), notes=())

@@ -21,6 +21,8 @@ from ledgerd.bookkeeping.facts import AccountFacts, BilledPeriod, DayCharges
 from ledgerd.bookkeeping.journal import list_journal, render_csv, render_workbook
 from ledgerd.bookkeeping.positions import find_tasks, list_debts, sum_days, sum_positions
 from ledgerd.settlement.calls import call_sums
+from ledgerd.settlement.service import account_money
+from ledgerd.settlement.statements.account_state import open_account
 from tests.ledgerd.settlement.accounts import steps
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck
 
@@ -118,6 +120,27 @@ def test_each_amount_is_in_one_column(pair, tmp_path, monkeypatch):
     assert read()[0]["in_doubt"] == [-9.25]
     steps.claim(pair, alpha, "2027-01-23", "duration")
     assert read()[0]["in_doubt"] == [-9.25]
+    check_shared_reading(pair, monkeypatch)
+
+
+def check_shared_reading(pair, monkeypatch):
+    """Check that one reading yields the account and its amounts, as computed in full, until something changes."""
+    alpha = pair.alpha
+
+    def compute_in_full():
+        with open_account(alpha.client, alpha.tables, "beta") as account:
+            return [account_money.account_facts(account, None)]
+
+    assert steps.account(pair, alpha) == alpha.service.accounts.read_account("beta")
+    before = compute_in_full()
+    with monkeypatch.context() as patch:
+        patch.setattr(account_money, "AccountState", None)
+        assert alpha.service.read_money(len(pair.chain.blocks), 0) == before
+    alpha.service.accounts.read_account("beta")
+    height = len(pair.chain.blocks)
+    pair.call("newer", at(33, 300), 60)
+    alpha.service.catch_up()
+    assert alpha.service.read_money(height, 0) == compute_in_full() != before
 
 
 def test_days_add_up_to_the_rounded_sum_in_each_currency():

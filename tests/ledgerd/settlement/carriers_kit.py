@@ -108,9 +108,18 @@ class Chain:
                 step = {"step": payload.step.name.lower(), "dispute_id": (payload.dispute_id or tx_id).hex()}
                 document = payload.document and payload.document.hex()
                 self._rows["disputes"].append(row | step | {"addressee": payload.member_id, "document": document})
+        self._seal([BodyItem(tx_id, b"")], [raw])
+
+    def heartbeat(self, after_ms: int = 1_000) -> None:
+        """Add a block without transactions."""
+        self.now_ms += after_ms
+        self._seal([], [])
+
+    def _seal(self, body: list[BodyItem], raws: list[bytes]) -> None:
+        height = len(self.blocks) + 1
         slot, roots = (self.now_ms - GENESIS_MS) // 1_000, (ZERO32, EMPTY_TOTALS, ZERO32, ZERO32, ZERO32)
         header = SealedHeader(Header(3, CHAIN_ID, height, slot, ZERO32, bytes(20), ZERO32, 1, *roots), bytes(64), None)
-        self.blocks.append(RawBlock(height, None, encode(header), encode([BodyItem(tx_id, b"")]), [raw]))
+        self.blocks.append(RawBlock(height, None, encode(header), encode(body), raws))
         self.times.append(self.now_ms)
 
     def get(self, url: str) -> Any:

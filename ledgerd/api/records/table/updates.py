@@ -78,7 +78,7 @@ def _timed(step: Callable[[], bool]) -> tuple[float, float]:
 
 async def keep_table_updated(table: RecordTable, upkeep: Upkeep) -> None:
     """Add new blocks, maintain the table and archive its partitions, until cancelled."""
-    steps = table.step, upkeep.step, upkeep.archive_step
+    steps = table.step, *upkeep.steps
     with closing(Workers(len(steps))) as workers:
         async with asyncio.TaskGroup() as tasks:
             for step in steps:

@@ -76,6 +76,11 @@ class Upkeep:
         self._retry_at_s: dict[Callable[[Session], bool], float] = {}
         self._scrub_at_s = 0.0
 
+    @property
+    def steps(self) -> list[Callable[[], bool]]:
+        """The functions to repeat, each in a thread of its own."""
+        return [self.step] if self._retention.archive is None else [self.step, self.archive_step]
+
     def step(self) -> bool:
         """Do the most urgent job; return whether there was one. A job that fails is logged, and retried later."""
         if self._table.is_empty:
