@@ -74,8 +74,10 @@ class OverviewKeeper:
             for name in self._running_chains():
                 self._start_reading(name)
             self._start(_RECONCILIATION, self._reconcile)
-            # Reading the accounts also yields their amounts, so these come second.
-            await self._wait(WAIT_S / 2)
+            # Reading the accounts also yields their amounts, so these come second. But only the amounts report that a
+            # chain was still starting, and that the other parts may lack its calls.
+            if self._have_all_started():
+                await self._wait(WAIT_S / 2)
         money, money_error, wait_s = None, "", deadline_s - time.monotonic()
         try:
             money = self._money.previous_overview() if is_previous else await self._money.overview(wait_s)
@@ -130,6 +132,11 @@ class OverviewKeeper:
         service = self._service
         runners = service.chains.items()
         return [name for name, each in runners if each.running and each.partners and name not in service.closed]
+
+    def _have_all_started(self) -> bool:
+        service = self._service
+        followers = [each.settlement.follower for name, each in service.chains.items() if name not in service.closed]
+        return all(follower is not None and follower.caught_up.is_set() for follower in followers)
 
     def _changes_of(self, name: str) -> Hashable:
         """Return a value that changes with the calls, messages and statements of a chain, and every day."""
