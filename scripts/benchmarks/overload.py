@@ -6,6 +6,7 @@ import asyncio
 import tempfile
 import time
 from collections import Counter, deque
+from math import ceil
 from pathlib import Path
 
 import aiohttp
@@ -22,6 +23,12 @@ from ledgerd.setup.local_processes import LocalNode
 
 TIMES = 5
 RECORDS = STEADY_RECORDS
+LOAD_SHARES = (2 / 5, 1 / 3)
+"""Of the records that are left, those that fill the duplicate index, and then those of the baseline.
+
+A record costs half as much again once the index is full, so both measured loads must find it full.
+"""
+WARM_UP_S_MAX = 120.0
 SECONDS = scaled(8.0, 0.5)
 """Each of the two loads lasts so long."""
 WINDOW_RECORDS = scaled(450_000, 5_000)
@@ -97,9 +104,11 @@ def _wait_final(node: LocalNode) -> None:
 async def _measure(cluster: Cluster, node: LocalNode, paths: list[Path]) -> list[Figure]:
     raws = sign_for(cluster, paths, RECORDS)
     pid = pid_of(node)
+    warm_up, baseline = (deque(raws.popleft() for _ in range(ceil(len(raws) * share))) for share in LOAD_SHARES)
+    await Load(cluster, unfinal_records_max=WINDOW_RECORDS).run(warm_up, seconds=WARM_UP_S_MAX)
     load = Load(cluster, unfinal_records_max=WINDOW_RECORDS)
     before_s = cpu_s(pid)
-    took_s = await load.run(deque(raws.popleft() for _ in range(len(raws) * 2 // 5)), seconds=SECONDS)
+    took_s = await load.run(baseline, seconds=SECONDS)
     best = load.final_records / (cpu_s(pid) - before_s)
     best_per_s = load.final_records / took_s
     flood = Flood(cluster.nodes[0], raws, TIMES * best_per_s)
