@@ -46,7 +46,7 @@ REST_S: Final = scaled(5.0, 0.0)
 """Before each trial, so that the nodes have forgotten the load of the last one."""
 VERDICT_MS_MAX: Final = 5
 ANNOUNCED_MS_MAX: Final = 100
-BUSY_RECORDS: Final = sized(800_000, 4_000)
+BUSY_RECORDS: Final = sized(1_600_000, 4_000)
 """Enough for the time that calls are made meanwhile."""
 BUSY_S: Final = sized_s(15.0, 0.5)
 DOWN_RATE: Final = scaled(200, 20)
