@@ -41,13 +41,16 @@ def are_paired(left, right):
     return is_connected and len(routes[0]) == 1 and routes[0] == routes[1]
 
 
-def intercept(relay, change, to=None):
-    """Let ``change`` return the messages that the relay passes on instead of each step with data, or each to a peer."""
-    relays = relay.transport._relays
+def intercept(relay, end, change, to=None):
+    """Let ``change`` return the messages that the relay passes on instead of each step with data, or each to a peer.
+
+    This applies to the present tunnel of ``end``. If both ends have dialled, the other tunnel may still be closing.
+    """
+    relays, (route,) = relay.transport._relays, end.transport._relays._tunnels
     send = relays._send
 
     def changed(peer, message):
-        is_changed = message.step is TunnelStep.DATA and to in {None, peer}
+        is_changed = message.step is TunnelStep.DATA and message.tunnel_id == route.tunnel_id and to in {None, peer}
         return all(send(peer, one) for one in (change(message) if is_changed else [message]))
 
     relays._send = changed
@@ -56,7 +59,7 @@ def intercept(relay, change, to=None):
 async def test_messages_arrive_in_order_and_the_relay_cannot_read_them(make):
     relay, left, right = await three(make)
     seen = []
-    intercept(relay, lambda message: seen.append(message.data) or [message])
+    intercept(relay, left, lambda message: seen.append(message.data) or [message])
     messages = [Transactions([b"call record %d" % number * (1 + number % 5 * 8_000)]) for number in range(20)]
     for message in messages:
         assert left.transport.send(HIGH.key_id, message)
@@ -83,7 +86,7 @@ FORGED = Announce([b"\x66" * 32])
 async def test_a_relay_that_alters_messages_only_interrupts_the_tunnel(make, change, arrived):
     relay, left, right = await three(make)
     changes = [change]
-    intercept(relay, lambda message: changes.pop()(message) if changes else [message], to=HIGH.key_id)
+    intercept(relay, left, lambda message: changes.pop()(message) if changes else [message], to=HIGH.key_id)
     before, message = len(right.events), Announce([bytes(32)])
     left.transport.send(HIGH.key_id, message)
     await until(lambda: len(right.events) > before and are_paired(left, right))
