@@ -30,6 +30,8 @@ class CallRoute(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """INCOMING or OUTGOING by the partner's trunks, empty if they show neither; None if the leg decides."""
     trunk: str = ""
     """The assigned address, network or pattern that the call matched; empty if it is unknown."""
+    product: str = ""
+    """The trunk's product, which selects the rates; empty for the partner's default product."""
 
     @property
     def ends(self) -> set[str]:

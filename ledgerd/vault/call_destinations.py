@@ -99,6 +99,8 @@ class CallDestination(msgspec.Struct, frozen=True):
     """With ``is_exact``: how many digits of the number come before its last four."""
     block: int | None = None
     """With ``is_exact``: a checksum of those digits, by which the two legs of a transit call are found."""
+    product: str = ""
+    """The product of the call's trunk; empty for the partner's default product."""
 
 
 class CallDestinations(msgspec.Struct, frozen=True):
@@ -182,7 +184,8 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
         if route is None:
             found.append(replace(called, is_unassigned=True, trunk_direction=linking.trunk_direction(partner, "", "")))
         else:
-            found.append(replace(called, source=route.source, trunk=route.trunk, trunk_direction=route.trunk_direction))
+            routed = replace(called, source=route.source, trunk=route.trunk, trunk_direction=route.trunk_direction)
+            found.append(replace(routed, product=route.product))
     if decided:
         vault.store_routes(decided)
     return CallDestinations(found)
