@@ -11,6 +11,7 @@
     platform.token        token with the role cdr, for the telephone platform
     agent.toml, agent/    how the platform is connected; the agent's spool
     trunks.toml           how each partner's calls are recognised
+    profiles/NAME.toml    how each partner's rate decks, invoices and call files are read
     books.json            agreed periods, payments and payment terms
     books.payments        empty; shows that books.json must exist
     alerts.json           which notifications were sent
@@ -198,6 +199,7 @@ class Carrier:
         self.agent_config = path / "agent.toml"
         self.spool = path / "agent"
         self.trunks = path / "trunks.toml"
+        self.profiles_path = path / "profiles"
         self.books = path / "books.json"
         self.outbox = path / "outbox.json"
         self.invitations_path = path / "invitations"

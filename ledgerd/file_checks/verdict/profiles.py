@@ -6,7 +6,9 @@ Source: docs/settle/browser-check.md, "Supplier profiles".
 from __future__ import annotations
 
 import tomllib
+from collections.abc import Mapping
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -16,11 +18,13 @@ from ledger.errors import ConfigError
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.runtime.keyfile import read_small_file
 from ledgerd.runtime.spelling import suggest_name
+from ledgerd.tables.guesses import OptionValue
 
 PROFILE_BYTES_MAX: Final = 64 * 1024
 NOT_SAVED: Final = ("period", "memory_mib")
 """Choices that belong to one check, not to the supplier."""
 _LETTER: Final = "letter"
+_DECKS: Final = "decks"
 _COMMENT: Final = "# A supplier profile for ledger-settle.\n"
 
 
@@ -31,11 +35,32 @@ class Parties(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
     supplier: str = ""
 
 
+class DeckQuestion(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """A guess with which a deck was loaded into an account. The fields are those of ``Guess``."""
+
+    subject: str
+    reading: str
+    confirm: dict[str, OptionValue] = {}
+    alternatives: dict[str, dict[str, OptionValue]] = {}
+    """The settings that select each other reading."""
+    upload: str = ""
+    """Identifies the deck among the account's uploads."""
+
+
+class DeckProfile(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """How to read the decks of one direction and product."""
+
+    choices: Choices = Choices()
+    questions: tuple[DeckQuestion, ...] = ()
+
+
 class Profile(NamedTuple):
     """The contents of a supplier profile."""
 
     choices: Choices = Choices()
     letter: Parties = Parties()
+    decks: Mapping[str, DeckProfile] = MappingProxyType({})
+    """For an account, by direction and product: ``outgoing``, ``incoming-premium``."""
 
     def with_options(self, options: dict[str, Any]) -> Choices:
         """Return the choices, overridden by fields of ``Choices``. Columns are overridden one by one."""
@@ -63,7 +88,7 @@ def parse_profile(data: bytes, name: str) -> Profile:
         table = tomllib.loads(data.decode("utf-16" if data[:2] in {b"\xff\xfe", b"\xfe\xff"} else "utf-8-sig"))
     except (ValueError, RecursionError) as error:
         raise ConfigError("invalid supplier profile", where=name, expected="TOML in UTF-8", actual=error) from None
-    letter = table.pop(_LETTER, {})
+    letter, decks = table.pop(_LETTER, {}), table.pop(_DECKS, {})
     known = [field for field in Choices.__struct_fields__ if field not in NOT_SAVED]
     for key in table:
         if key in NOT_SAVED:
@@ -73,8 +98,13 @@ def parse_profile(data: bytes, name: str) -> Profile:
         if key not in known:
             raise ConfigError("unknown key", where=name, expected=suggest_name(key, known), actual=key)
     try:
-        profile = Profile(msgspec.convert(table, Choices).checked(), msgspec.convert(letter, Parties))
-        profile.choices.deck_terms()
+        profile = Profile(
+            msgspec.convert(table, Choices).checked(),
+            msgspec.convert(letter, Parties),
+            msgspec.convert(decks, dict[str, DeckProfile]),
+        )
+        for choices in (profile.choices, *(deck.choices for deck in profile.decks.values())):
+            choices.checked().deck_terms()
     except msgspec.ValidationError as error:
         raise ConfigError(f"invalid value: {error}".replace("$.", ""), where=name) from None
     except ConfigError as error:
@@ -90,4 +120,6 @@ def format_profile(profile: Profile) -> str:
     table = {name: value for name, value in choices.items() if name not in NOT_SAVED and value != defaults[name]}
     if letter := msgspec.to_builtins(profile.letter):
         table[_LETTER] = letter
+    if profile.decks:
+        table[_DECKS] = msgspec.json.decode(msgspec.json.encode(dict(profile.decks)))
     return _COMMENT + tomlkit.dumps(table)
