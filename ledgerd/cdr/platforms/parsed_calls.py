@@ -167,6 +167,9 @@ class SourceCall(msgspec.Struct, array_like=True, gc=False, kw_only=True):
     group: str = ""
     """A text that is equal in all documents that a platform writes for one call, such as one for each telephone that
     rang; empty if there is only one document. See also VARIANT."""
+    is_attempt: bool = False
+    """A failed outgoing attempt that was not the outcome of its call, as before a failover. It counts against the
+    supplier that was tried, and has no incoming side: the customer's call has a SourceCall of its own."""
 
 
 VARIANT: Final = "\0variant "
