@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import csv
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from pathlib import Path
@@ -12,15 +12,15 @@ from typing import Final
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
-from ledgerd.rating.decks.price_conditions import CONDITION_KINDS, PriceListConditions
-from ledgerd.rating.decks.price_list_reader import FOREVER_MS
-from ledgerd.rating.decks.rate_table import RateTable, RateTerms
+from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.periods import parse_period_days
+from ledgerd.rating.schedule.met_conditions import NUMBER_DIGITS
+from ledgerd.rating.schedule.rate_export import write_rate_table
+from ledgerd.rating.schedule.rates import Tariff, Upload
 from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.call_prices import NUMBER_DIGITS
+from ledgerd.settlement.calls.call_prices import account_rates
 from ledgerd.settlement.calls.live_matching import OUTGOING
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
-from ledgerd.settlement.messages.terms import ConditionalPriceRow, conditions_from_terms
 from ledgerd.vault.vault import Vault
 
 CALLS_MAX: Final = 2_000_000
@@ -86,47 +86,9 @@ def _format_time(time_ms: int) -> str:
     return (_EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds")
 
 
-def write_rates(table: RateTable, agreements: Sequence[PartnerTerms], span_ms: tuple[int, int]) -> None:
-    """Write the supplier's rates, each for the time in which its agreement applies. Raises ConfigError.
-
-    agreements: the latest last. It replaces the others from its start on.
-    """
-    spans = [
-        (terms, min((later.start_ms for later in agreements[index + 1 :]), default=FOREVER_MS))
-        for index, terms in enumerate(agreements)
-    ]
-    spans = [(terms, end_ms) for terms, end_ms in spans if terms.theirs and max(terms.start_ms, span_ms[0]) < end_ms]
-    spans = [(terms, end_ms) for terms, end_ms in spans if terms.start_ms <= span_ms[1] + DAY_MS]
-    if not spans:
-        raise ConfigError("the account has no rate deck for your calls to this partner", hint="Add the partner's rates")
-    conditions = [conditions_from_terms(one.conditions_theirs, one.theirs) for one, _ in spans if one.conditions_theirs]
-    conditions = [each for each in conditions if each.names]
-    rules = {(each._replace(names=()), *(each.names[0] in kind for kind in CONDITION_KINDS)) for each in conditions}
-    money = {(terms.their_currency or terms.currency, terms.rounding) for terms, _ in spans}
-    if len(money) > 1 or len(rules) > 1:
-        what = "the currency, the rounding or the conditions of the rates change within these calls"
-        raise ConfigError(what, Setting("period"), hint="Enter a period in which they do not change")
-    names = tuple(dict.fromkeys(name for each in conditions for name in each.names))
-    merged = conditions[0]._replace(names=names) if conditions else PriceListConditions((), "", "UTC", ())
-    table.write(RateTerms(*money.pop(), merged), (row for span in spans for row in _rate_rows(*span)))
-
-
-def _rate_rows(terms: PartnerTerms, end_ms: int) -> Iterator[Sequence[object]]:
-    start_ms = terms.start_ms
-    for row in terms.theirs:
-        from_ms, until_ms = max(row.from_ms, start_ms), min(row.until_ms or FOREVER_MS, end_ms)
-        more = (
-            (row.first_rate, row.least or None, row.condition) if isinstance(row, ConditionalPriceRow) else (None,) * 3
-        )
-        if from_ms < until_ms:
-            yield (
-                row.prefix,
-                from_ms,
-                until_ms,
-                row.rate,
-                row.fee,
-                row.minimum_s,
-                row.increment_s,
-                row.destination,
-                *more,
-            )
+def write_rates(
+    table: RateTable, agreements: Sequence[PartnerTerms], span_ms: tuple[int, int], product: str = ""
+) -> list[Upload]:
+    """Write the supplier's rates for a product, and return the uploads that they are from. Raises LedgerError."""
+    tariff = Tariff(agreements[-1].partner, OUTGOING, product)
+    return write_rate_table(table, account_rates(agreements, tariff), span_ms)

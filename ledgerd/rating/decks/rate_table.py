@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 COLUMNS: Final = {
     "prefix": "VARCHAR", "from_ms": "BIGINT", "until_ms": "BIGINT", "rate": "BIGINT", "fee": "BIGINT",
     "minimum_s": "BIGINT", "increment_s": "BIGINT", "destination": "VARCHAR", "first_rate": "BIGINT",
-    "least": "BIGINT", "condition": "VARCHAR",
+    "least": "BIGINT", "condition": "VARCHAR", "grace_s": "BIGINT", "included_s": "BIGINT",
 }  # fmt: skip
 """The columns of a row, as in the table ``price_list``."""
 
@@ -52,10 +52,11 @@ class RateTable(PosixPath):
         """Create the table ``price_list``."""
         db.execute(f"""CREATE TABLE price_list AS
             SELECT * REPLACE (coalesce(destination, '') AS destination, coalesce(condition, '') AS condition),
-                length(prefix)::INTEGER AS length, 0 AS grace_s, 0 AS included_s
+                length(prefix)::INTEGER AS length
             FROM read_csv({quote_sql(str(self))}, header = TRUE, auto_detect = FALSE, columns = {COLUMNS})""")
-        lengths, has_more_terms = db.execute("""SELECT list(DISTINCT length ORDER BY length DESC),
-            bool_or(first_rate <> rate OR least IS NOT NULL) FROM price_list""").fetchall()[0]
+        lengths, has_more_terms, has_grace, has_included = db.execute("""SELECT
+            coalesce(list(DISTINCT length ORDER BY length DESC), []), bool_or(first_rate <> rate OR least > 0),
+            bool_or(grace_s > 0), bool_or(included_s > 0) FROM price_list""").fetchall()[0]
         terms = self.terms()
         return PriceList(
             currency=terms.currency,
@@ -64,6 +65,8 @@ class RateTable(PosixPath):
             conditions=terms.conditions.names,
             region=terms.conditions.region,
             has_more_terms=bool(has_more_terms),
+            has_grace=bool(has_grace),
+            has_included=bool(has_included),
             rounding=terms.rounding,
             stated_rounding=terms.rounding,
         )

@@ -19,9 +19,10 @@ from ledger.cdr import Leg
 from ledger.errors import StoreError
 from ledger.partner_references import UNKNOWN_ORIGIN
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.rating.schedule.met_conditions import PriceError
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.call_prices import CallPricer, PriceError
+from ledgerd.settlement.calls.call_prices import CallPricer
 from ledgerd.settlement.calls.call_quality import add_quality
 from ledgerd.settlement.calls.duplicates import Repeats
 from ledgerd.settlement.calls.leftover_pairs import pair_across_agreements, pair_repeats

@@ -8,6 +8,8 @@ from typing import Final, NamedTuple
 
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.periods import Calendar
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
+from ledgerd.rating.schedule.store import Schedule
 from ledgerd.settlement.messages.account_messages import BillingTerms
 from ledgerd.settlement.messages.rate_notices import SentNotice
 from ledgerd.settlement.messages.terms import PREFIX_DIGITS_MAX, PriceConditions, PriceRow
@@ -69,6 +71,13 @@ class ReportedPrice(NamedTuple):
     """The price in 10^-4 of the currency."""
 
 
+class AgreedDeck(NamedTuple):
+    """A rate deck of an agreement, with its notices applied."""
+
+    rows: Sequence[PriceRow]
+    conditions: PriceConditions | None
+
+
 @dataclass(frozen=True, slots=True)
 class PartnerTerms:
     """The terms of an agreement with a partner, and the prices that the partner reported."""
@@ -100,6 +109,23 @@ class PartnerTerms:
     """The rate notices of both carriers. The valid ones are applied to ``ours`` and ``theirs``."""
     shifts: Sequence[AppliedShift] = field(default=(), compare=False)
     """Of both carriers, the earliest first."""
+    products: Mapping[Tariff, AgreedDeck] = field(default_factory=dict)
+    """The decks of other products than the default one."""
+    schedule: Schedule | None = None
+    """For an account that is based on our records alone, its rates. It then has no decks."""
+
+    @property
+    def decks(self) -> dict[Tariff, AgreedDeck]:
+        """Return the decks of all products and both directions."""
+        default = {
+            Tariff(self.partner, INCOMING): AgreedDeck(self.ours, self.conditions_ours),
+            Tariff(self.partner, OUTGOING): AgreedDeck(self.theirs, self.conditions_theirs),
+        }
+        return {tariff: deck for tariff, deck in {**default, **self.products}.items() if deck.rows}
+
+    def currency_of(self, direction: str | None) -> str:
+        """Return the currency of the calls in one direction."""
+        return self.currency if direction == INCOMING else self.their_currency or self.currency
 
     @property
     def start_ms(self) -> int:
@@ -109,6 +135,11 @@ class PartnerTerms:
     @property
     def digits(self) -> int:
         """Return how many digits of a called number are needed to price a call."""
-        longest = max((len(row.prefix) for rows in (self.ours, self.theirs) for row in rows), default=PREFIX_DIGITS_MAX)
-        has_conditions = self.conditions_ours is not None or self.conditions_theirs is not None
+        if self.schedule is not None:
+            lengths = {length for upload in self.schedule.uploads for length in upload.lengths}
+            has_conditions = any(upload.terms.conditions.names for upload in self.schedule.uploads)
+        else:
+            lengths = {len(row.prefix) for deck in self.decks.values() for row in deck.rows}
+            has_conditions = any(deck.conditions is not None for deck in self.decks.values())
+        longest = max(lengths, default=PREFIX_DIGITS_MAX)
         return max(longest, self.least_digits, AREA_DIGITS if has_conditions else 0)

@@ -17,8 +17,9 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import Days, format_period, period_of
+from ledgerd.rating.schedule.met_conditions import PriceError
 from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.call_prices import CallPricer, PriceError
+from ledgerd.settlement.calls.call_prices import CallPricer
 from ledgerd.settlement.calls.live_matching import INCOMING, OUTGOING
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.messages.rate_notices import SentNotice, rates_at

@@ -18,8 +18,10 @@ from msgspec.structs import astuple, replace
 from ledger.codec import U32, Bytes32, TimeMs, Wire
 from ledger.util.time_units import DAY_MS
 from ledgerd.rating.decks.price_conditions import FALLBACK_CONDITIONS
+from ledgerd.rating.rate_layers import FOREVER_MS, Layer, visible_spans
+from ledgerd.rating.schedule.changes import charging_of, classify
 from ledgerd.settlement.messages.account_messages import Actor
-from ledgerd.settlement.messages.terms import PRICE_ROWS_MAX, ConditionalPriceRow, PriceRow
+from ledgerd.settlement.messages.terms import PRICE_ROWS_MAX, ConditionalPriceRow, PriceRow, rate_of
 
 ChangeKind = Literal["increase", "decrease", "new", "removed"]
 _NEEDS_NOTICE: Final = frozenset({"increase", "removed"})
@@ -161,14 +163,12 @@ def _overlap(rows: Sequence[PriceRow]) -> bool:
 
 def _splice(old: Sequence[PriceRow], new: Sequence[PriceRow], start_ms: int) -> list[PriceRow]:
     """Return the old rates until the first new one takes effect, and then the new ones."""
-    switch_ms = max(start_ms, new[0].from_ms) if new else start_ms
-    rows = [replace(row, until_ms=min(_end_of(row), switch_ms)) for row in old if row.from_ms < switch_ms]
-    for row in (row for row in new if _end_of(row) > max(switch_ms, row.from_ms)):
-        from_ms = max(row.from_ms, switch_ms)
+    rows = list[PriceRow]()
+    for span in visible_spans([Layer(start_ms, is_complete=True, rows=new), Layer(0, is_complete=True, rows=old)]):
         # Most rows of a complete deck are unchanged, and must not double its size.
-        if rows and rows[-1].until_ms == from_ms and astuple(rows[-1])[3:] == astuple(row)[3:]:
-            from_ms = rows.pop().from_ms
-        rows.append(replace(row, from_ms=from_ms))
+        is_continued = rows and rows[-1].until_ms == span.from_ms and astuple(rows[-1])[3:] == astuple(span.row)[3:]
+        from_ms = rows.pop().from_ms if is_continued else span.from_ms
+        rows.append(replace(span.row, from_ms=from_ms, until_ms=None if span.until_ms == FOREVER_MS else span.until_ms))
     return rows
 
 
@@ -189,41 +189,8 @@ def _changes_of(
                 next((row for row in rows if row.from_ms <= time_ms < _end_of(row)), None)
                 for rows in (old_rows, new_rows)
             )
-            tariffs = _tariff_of(old), _tariff_of(new)
+            tariffs = [None if row is None else charging_of(rate_of(row)) for row in (old, new)]
             if tariffs != last and tariffs[0] != tariffs[1] and (time_ms, old, new) not in reported:
                 reported.add((time_ms, old, new))
-                yield RateChange(prefix, condition, time_ms, _kind_of(*tariffs), old, new)
+                yield RateChange(prefix, condition, time_ms, classify(*tariffs), old, new)
             last = tariffs
-
-
-class _Tariff(NamedTuple):
-    """The values of a row that determine the charge for a call."""
-
-    rate: int
-    first_rate: int
-    fee: int
-    least: int
-    minimum_s: int
-    increment_s: int
-
-
-def _tariff_of(row: PriceRow | None) -> _Tariff | None:
-    if row is None:
-        return None
-    first_rate, least = (row.first_rate, row.least) if isinstance(row, ConditionalPriceRow) else (row.rate, 0)
-    return _Tariff(row.rate, first_rate, row.fee, least, row.minimum_s, row.increment_s)
-
-
-def _kind_of(old: _Tariff | None, new: _Tariff | None) -> ChangeKind:
-    """Classify a change. It is a decrease only if no call can cost more, whatever its duration."""
-    if old is None or new is None:
-        return "new" if old is None else "removed"
-    is_billed_no_longer = (
-        new.minimum_s <= old.minimum_s
-        and (old.minimum_s - new.minimum_s) % new.increment_s == 0
-        and old.increment_s % new.increment_s == 0
-    )
-    # With a shorter minimum, the rest of the old minimum is billed at the ordinary rate.
-    rate_max = old.rate if new.minimum_s == old.minimum_s else min(old.rate, old.first_rate)
-    is_cheaper = new.rate <= rate_max and new.first_rate <= old.first_rate and new.fee <= old.fee
-    return "decrease" if is_billed_no_longer and is_cheaper and new.least <= old.least else "increase"

@@ -24,6 +24,7 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.rating.decks.price_conditions import CALLERS_FROM, ORIGIN, REGIONS, PriceListConditions, region_codes
 from ledgerd.rating.decks.price_list_reader import FOREVER_MS
 from ledgerd.rating.periods import EPOCH, format_day
+from ledgerd.rating.schedule.rates import Rate
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -137,6 +138,26 @@ def price_list_digest(rows: Sequence[PriceRow], conditions: PriceConditions | No
     """Return the digest of a price list. Its rows must be in the order of ``price_rows_for_terms``."""
     data = _DECK + encode(list(rows)) if conditions is None else _CONDITIONAL + encode([conditions, list(rows)])
     return PriceListDigest(sha256(data).digest(), len(rows))
+
+
+def rate_of(row: PriceRow) -> Rate:
+    """Convert a row of terms to the form by which calls are priced."""
+    conditional = row if isinstance(row, ConditionalPriceRow) else None
+    return Rate(
+        prefix=row.prefix,
+        condition=conditional.condition if conditional else "",
+        from_ms=row.from_ms,
+        until_ms=FOREVER_MS if row.until_ms is None else row.until_ms,
+        rate=row.rate,
+        first_rate=conditional.first_rate if conditional else None,
+        fee=row.fee,
+        least=conditional.least if conditional else 0,
+        minimum_s=row.minimum_s,
+        increment_s=row.increment_s,
+        grace_s=0,
+        included_s=0,
+        destination=row.destination,
+    )
 
 
 def conditions_from_terms(conditions: PriceConditions, rows: Sequence[PriceRow]) -> PriceListConditions:

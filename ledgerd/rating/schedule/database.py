@@ -1,0 +1,80 @@
+"""The SQLite file of a rate schedule. A deck that is not yet applied has a file of the same form.
+
+    step          every upload, and every undoing of one, in order
+    current_code  the rows of each prefix in the latest deck of a series, and since which upload they are the same
+    earlier_code  the rows that the decks from ``first_upload`` to ``last_upload`` had
+    line_page     where an upload's file has the rows of some consecutive prefixes
+
+A series is the complete decks of one tariff, or its amendments, and has the number of its first upload. A deck stores
+only the prefixes in which it differs from the previous one of its series. What a deck listed never changes, so a reader
+needs no transaction.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Final
+
+from ledger.errors import StoreDamaged, StoreError, StoreFull, StoreLocked, StoreVersion
+from ledger.storage.durable_files import store_error_of
+
+FORMAT_VERSION: Final = 1
+LOCK_WAIT_S: Final = 120.0
+_SCHEMA: Final = f"""BEGIN;
+CREATE TABLE step (revision INTEGER PRIMARY KEY, upload TEXT, checksum INTEGER);
+CREATE TABLE current_code (series INTEGER, prefix TEXT, first_upload INTEGER, stated TEXT, checksum INTEGER,
+    PRIMARY KEY (series, prefix)) WITHOUT ROWID;
+CREATE TABLE earlier_code (series INTEGER, prefix TEXT, first_upload INTEGER, stated TEXT, checksum INTEGER,
+    last_upload INTEGER);
+CREATE INDEX earlier_prefix ON earlier_code (series, prefix, last_upload);
+CREATE TABLE line_page (upload INTEGER, first_prefix TEXT, lines BLOB, PRIMARY KEY (upload, first_prefix));
+CREATE VIEW code AS SELECT *, {2**62} AS last_upload FROM current_code UNION ALL SELECT * FROM earlier_code;
+PRAGMA user_version = {FORMAT_VERSION};
+COMMIT"""
+
+
+def damaged(path: Path) -> StoreDamaged:
+    """Return the error for a schedule that cannot be read."""
+    what = "the rate schedule is missing, damaged or out of date"
+    return StoreDamaged(what, where=str(path), hint="Restore the directory from a backup")
+
+
+def create_database(path: Path) -> None:
+    """Create an empty file that only its owner can read, in place of any other. Raises StoreError."""
+    try:
+        os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600))
+    except OSError as error:
+        raise store_error_of(error, path) from None
+    with _connect(path) as db:
+        db.executescript(_SCHEMA)
+
+
+@contextmanager
+def open_database(path: Path) -> Iterator[sqlite3.Connection]:
+    """Yield a connection; an unfinished transaction is rolled back. Raises StoreError in place of SQLite's errors."""
+    with _connect(path) as db:
+        (version,) = db.execute("PRAGMA user_version").fetchone()
+        if not version:
+            raise damaged(path)
+        if version != FORMAT_VERSION:
+            raise StoreVersion("unsupported rate schedule format", str(path), expected=FORMAT_VERSION, actual=version)
+        yield db
+
+
+@contextmanager
+def _connect(path: Path) -> Iterator[sqlite3.Connection]:
+    address = f"{path.absolute().as_uri()}?mode=rw"
+    try:
+        with closing(sqlite3.connect(address, uri=True, timeout=LOCK_WAIT_S, isolation_level=None)) as db:
+            yield db
+    except sqlite3.Error as error:
+        # Python itself reports text that is not UTF-8, without a code.
+        code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF
+        if code in {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB} or not path.exists():
+            raise damaged(path) from None
+        kind = {sqlite3.SQLITE_FULL: StoreFull, sqlite3.SQLITE_BUSY: StoreLocked}.get(code, StoreError)
+        raise kind(f"cannot use the rate schedule: {error}", where=str(path)) from None

@@ -1,0 +1,72 @@
+"""What a rate schedule consists of: tariffs, the decks that were uploaded for them, and their rates."""
+
+from __future__ import annotations
+
+from typing import Final, Literal, NamedTuple
+
+import msgspec
+
+from ledgerd.rating.decks.rate_table import RateTerms
+
+INCOMING: Final = "incoming"
+OUTGOING: Final = "outgoing"
+Mode = Literal["amend", "replace"]
+
+
+class Tariff(NamedTuple):
+    """The calls that one series of rate decks prices."""
+
+    partner: str
+    direction: str
+    """We charge for incoming calls, and the partner charges for outgoing ones."""
+    product: str = ""
+    """Empty for the partner's default product."""
+
+
+class Rate(msgspec.Struct, frozen=True, gc=False):
+    """The price of calls to a prefix for some time. Amounts are in 10^-8 of the currency."""
+
+    prefix: str
+    condition: str
+    """The calls that have this price (see ``price_conditions``); empty: those that meet no other condition."""
+    from_ms: int
+    until_ms: int
+    rate: int | None
+    """Per minute. None: the prefix is blocked, so no shorter prefix prices its calls either."""
+    first_rate: int | None
+    """Per minute of the minimum duration; None: as ``rate``."""
+    fee: int
+    least: int
+    """The minimum charge for a call."""
+    minimum_s: int
+    increment_s: int
+    grace_s: int
+    """Shorter calls are free."""
+    included_s: int
+    """Deducted from the duration of each call."""
+    destination: str
+    upload: int = 0
+    """The number of the upload that set this rate."""
+    index: int = 0
+    """Its position among that upload's rows for the prefix."""
+
+
+class Upload(msgspec.Struct, frozen=True, kw_only=True):
+    """A rate deck that was applied to a tariff."""
+
+    number: int
+    tariff: Tariff
+    mode: Mode
+    from_ms: int
+    """The deck changes nothing before this time."""
+    terms: RateTerms
+    lengths: tuple[int, ...]
+    """The lengths that its prefixes have."""
+    rates: int
+    last_change_ms: int = 0
+    """When its last dated row takes effect."""
+    file: str = ""
+    actor: str = ""
+    time_ms: int = 0
+    undone_ms: int | None = None
+    undone_by: str = ""

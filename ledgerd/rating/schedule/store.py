@@ -1,0 +1,139 @@
+"""A rate schedule on disk: applies decks to it, and undoes them.
+
+Source: docs/settle/rates.md, "How decks combine".
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from ledger.errors import ConfigError
+from ledger.texts import Setting
+from ledgerd.rating.decks.rate_table import RateTerms
+from ledgerd.rating.schedule.database import create_database, damaged, open_database
+from ledgerd.rating.schedule.deck_files import STAGED, DeckFile, Series, checksum_of
+from ledgerd.rating.schedule.rates import Mode, Tariff, Upload
+from ledgerd.rating.schedule.stored_rates import StoredDeck, StoredRates
+
+
+@dataclass(frozen=True)
+class Schedule:
+    """A schedule as it was after some steps."""
+
+    path: Path
+    steps: Sequence[Upload] = ()
+    """Each upload when it was made, and again when it was undone."""
+
+    @cached_property
+    def uploads(self) -> list[Upload]:
+        """All uploads in the order in which they were made, including those that were undone."""
+        return list({step.number: step for step in self.steps}.values())
+
+    def tariffs(self) -> list[Tariff]:
+        """Return the tariffs that have rates."""
+        return sorted({upload.tariff for upload in self.uploads if upload.undone_ms is None})
+
+    def rates(self, tariff: Tariff) -> StoredRates:
+        """Return the rates of a tariff; there may be none."""
+        uploads = [upload for upload in self.uploads if upload.tariff == tariff and upload.undone_ms is None]
+        return StoredRates([StoredDeck(upload, self.series_of(upload), upload.number) for upload in uploads])
+
+    def series_of(self, upload: Upload) -> Series:
+        """Return the series in which an upload is, or would be, stored."""
+        alike = (other for other in self.uploads if (other.tariff, other.mode) == (upload.tariff, upload.mode))
+        return Series(self.path, next(alike, upload).number)
+
+    def draft_upload(self, tariff: Tariff, mode: Mode, file: DeckFile, terms: RateTerms) -> Upload:
+        """Describe a deck as the next upload."""
+        return Upload(
+            number=len(self.uploads) + 1,
+            tariff=tariff,
+            mode=mode,
+            from_ms=file.from_ms,
+            terms=terms,
+            lengths=file.lengths,
+            rates=file.rates,
+            last_change_ms=file.last_change_ms,
+        )
+
+
+class ScheduleStore:
+    """The file of a schedule. Any thread can use it, and so can several processes. All methods raise StoreError."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def create(self) -> None:
+        """Create an empty schedule."""
+        create_database(self.path)
+
+    def read(self) -> Schedule:
+        """Return the schedule as it is now."""
+        with open_database(self.path) as db:
+            return self._read(db)
+
+    def apply(self, decks: Sequence[tuple[Upload, DeckFile]]) -> list[Upload]:
+        """Store a few decks durably, all or none; return their uploads with the numbers that they were given."""
+        stored = []
+        with open_database(self.path) as db:
+            for index, (_, file) in enumerate(decks):
+                db.execute(f"ATTACH ? AS deck{index}", [f"{file.path.absolute().as_uri()}?mode=ro"])
+            _begin(db)
+            for index, (draft, _) in enumerate(decks):
+                schedule = self._read(db)
+                upload = replace(draft, number=len(schedule.uploads) + 1)
+                _store_differences(db, f"deck{index}", schedule.series_of(upload).number, upload.number)
+                _add_step(db, upload)
+                stored.append(upload)
+            db.execute("COMMIT")
+        return stored
+
+    def undo(self, number: int, *, actor: str, time_ms: int) -> Upload:
+        """Make the rates what they would be without an upload. Raises ConfigError."""
+        where = Setting("upload", option="UPLOAD")
+        with open_database(self.path) as db:
+            _begin(db)
+            upload = next((upload for upload in self._read(db).uploads if upload.number == number), None)
+            if upload is None:
+                raise ConfigError("no such upload", where=where, actual=number)
+            if upload.undone_ms is not None:
+                raise ConfigError("this upload has already been undone", where=where, actual=number)
+            undone = replace(upload, undone_ms=time_ms, undone_by=actor)
+            _add_step(db, undone)
+            db.execute("COMMIT")
+        return undone
+
+    def _read(self, db: sqlite3.Connection) -> Schedule:
+        rows = db.execute("SELECT upload, checksum FROM main.step ORDER BY revision").fetchall()
+        if any(checksum != checksum_of(str(text)) for text, checksum in rows):
+            raise damaged(self.path)
+        return Schedule(self.path, [msgspec.json.decode(text, type=Upload) for text, _ in rows])
+
+
+def _begin(db: sqlite3.Connection) -> None:
+    # EXTRA also syncs the deletion of the rollback journal, which is the moment of the commit.
+    db.executescript("PRAGMA main.synchronous = EXTRA; BEGIN IMMEDIATE")
+
+
+def _add_step(db: sqlite3.Connection, upload: Upload) -> None:
+    text = msgspec.json.encode(upload).decode()
+    db.execute("INSERT INTO main.step (upload, checksum) VALUES (?, ?)", [text, checksum_of(text)])
+
+
+def _store_differences(db: sqlite3.Connection, deck: str, series: int, upload: int) -> None:
+    """Make an attached deck the latest of its series. The cost does not depend on the earlier decks."""
+    outdated = f"""FROM main.current_code AS old WHERE series = {series} AND NOT EXISTS
+        (SELECT 1 FROM {deck}.current_code AS new
+            WHERE new.series = {STAGED} AND new.prefix = old.prefix AND new.stated = old.stated)"""
+    db.execute(f"INSERT INTO main.earlier_code SELECT *, {upload - 1} {outdated}")
+    db.execute(f"DELETE {outdated}")
+    db.execute(f"""INSERT OR IGNORE INTO main.current_code
+        SELECT {series}, prefix, {upload}, stated, checksum FROM {deck}.current_code""")
+    db.execute(f"INSERT INTO main.line_page SELECT {upload}, first_prefix, lines FROM {deck}.line_page")
