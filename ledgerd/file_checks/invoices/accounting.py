@@ -110,12 +110,18 @@ class _Ledger:
             for number, line in enumerate(_charges(block.lines), 1)
         }
         tables: defaultdict[int, list[Block]] = defaultdict(list)
+        line_taxes: list[Block] = []
         for block in blocks:
-            if block.is_copy or block.is_optional:
+            if block.is_optional and _is_tax_restated(block, blocks):
+                line_taxes.append(block)
+            elif block.is_copy or block.is_optional:
                 self._enter(self._entry([block], is_counted=False))
             elif _charges(block.lines):
                 tables[block.table].append(block)
         self._enter_main(tables.pop(0))
+        for block in line_taxes:
+            self._enter(self._entry([block]))
+            self._call_sums.add(self._by_kind[CALLS] + _sum(block.lines))
         for table in sorted(tables.values(), key=_detail, reverse=True):
             self._enter_table(table)
 
@@ -254,6 +260,18 @@ class _Ledger:
         for entry in entries:
             self._enter(entry)
         self._subtotals.add(sum(entry.amount for entry in entries if entry.is_counted))
+
+
+def _is_tax_restated(tax: Block, blocks: Sequence[Block]) -> bool:
+    """Return whether a summary or a total has the main table with the tax in its column, which no line charges."""
+    main = [line for block in blocks if block.table == 0 and block is not tax for line in _charges(block.lines)]
+    if tax.table != 0 or any(line.kind == TAX for line in main):
+        return False
+    printed = [line for block in blocks if not block.is_optional for line in block.lines]
+    has_tax_line = any(line.kind == TAX for line in printed)
+    gross = _sum(main) + _sum(tax.lines)
+    candidates = _charges(printed) if has_tax_line else printed
+    return any(is_equal(line.amount, gross, len(main)) for line in candidates)
 
 
 # -- the grand total ---------------------------------------------------------------------------------------------------

@@ -53,6 +53,7 @@ _TIME_BAND: Final = re.compile(r"peak|\bday|evening|night|weekend")
 _BAND_WORDS: Final = re.compile(r"(?:off ?)?peak|\bday(?:time)?|evening|night|weekend")
 _FEES: Final = re.compile(r"set[ -]?up|connect|flagfall|verbindungs(?:geb|entg)|tablissement|scatt", re.IGNORECASE)
 _OPERATOR: Final = re.compile(r"(\+| - )")
+_WITH_TAX: Final = re.compile(r"\b(?:in[ck]l?\w*(?: (?:vat|tax|gst|mwst|ust|btw|iva)|$)|gross|brutto|ttc)")
 _NOT_NET: Final = re.compile(r"\b(?:in[ck]l\w*|gross|brutto\w*|ttc)\b")
 
 
@@ -136,6 +137,11 @@ class InvoiceColumns:
             and self._share(column, re.compile(r"[.,][0-9]{1,2}\b|[.,][0-9]{4}|\b0[.,][0-9]|[€$£]").search)
             and (self.is_named("amount", column) or not any(column in named for named in self._named.values()))
         ]
+
+    def find_gross_amounts(self) -> int | None:
+        """Return the column whose name and figures show the amounts with tax, if there is one."""
+        named = (column for column in self._free() if _WITH_TAX.search(split_column_name(self.names[column])))
+        return next((column for column in named if self._has_tax(self.chosen["amount"], column)), None)
 
     def has_figures(self, column: int) -> bool:
         """Return whether the items have amounts, counts or durations in a column."""

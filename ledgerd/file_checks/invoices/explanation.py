@@ -263,6 +263,12 @@ def _cost(rate: Fraction, seconds: Fraction | int) -> Fraction:
     return rate * Fraction(seconds) / Fraction(_UNITS)
 
 
+def connection_fees(calls: CallSums) -> int:
+    """Return what calls cost in addition to their minutes."""
+    rate = Fraction(calls.worth, calls.billed or 1)
+    return max(round(_average_fee(calls, rate) * calls.calls), 0)
+
+
 def _average_fee(our_calls: CallSums, rate: Fraction) -> Fraction:
     """Return the average cost of a call in addition to its minutes, in 10^-4 of the currency.
 

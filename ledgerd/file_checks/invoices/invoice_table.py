@@ -55,12 +55,28 @@ class InvoiceLine(NamedTuple):
     """As ``Row.part``."""
     is_doubtful: bool = False
     """Nothing on the line shows for certain whether it is for calls."""
+    is_fee: bool = False
+    """It has only the connection fees of calls, whose minutes are on other lines."""
 
     @property
     def label(self) -> str:
         """Return what the line is for: its name, number and days."""
         days = " to ".join(dict.fromkeys(map(str, self.days or ())))
         return ", ".join(filter(None, (self.name or self.prefixes, self.party, days))) or f"line {self.number}"
+
+
+def as_fee_line(line: InvoiceLine, text: str, quantity: int | None) -> InvoiceLine | None:
+    """Return a line without a duration as one for connection fees; None if its text does not suggest that."""
+    if not line_kinds.names_connection_fee(text):
+        return None
+    is_placed = bool(line.prefixes or parse_destination_name(line.name).countries)
+    is_certain = is_placed or (line.calls or 0) > 1 or line_kinds.is_fee_per_call(text)
+    is_repeated = (quantity or 0) > 1
+    fee = line._replace(is_fee=True, seconds=None, rate=None, calls=line.calls or quantity)
+    if is_certain or is_repeated:
+        return fee._replace(kind=CALLS, is_doubtful=not is_certain)
+    # A single set-up fee is for a service. A connection fee may be that too, or the sum for all calls.
+    return fee._replace(kind=OTHER, is_doubtful=bool(line.amount) and not re.search("set.?up", text, re.IGNORECASE))
 
 
 class InvoiceTable:
@@ -149,11 +165,8 @@ class InvoiceTable:
     def tax_column_line(self) -> InvoiceLine | None:
         """Return the sum of a column of tax as a line; None if there is no such column."""
         items = [at for at, cells in enumerate(self._cells) if not any(map(line_kinds.is_total, cells))]
-        for column, name in enumerate(self.names):
-            if line_kinds.kind_by_words(name) != line_kinds.TAX or column in self.columns.chosen.values():
-                continue
-            figures = self.columns.numbers(column)
-            taxed = [at for at in items if figures[at] and "%" not in self._cells[at][column]]
+        for name, figures in self._tax_columns():
+            taxed = [at for at in items if figures[at]]
             if taxed:
                 row, tax = self._rows[taxed[-1]], sum((figures[at] or Decimal(0) for at in taxed), Decimal(0))
                 return InvoiceLine(
@@ -169,6 +182,16 @@ class InvoiceTable:
                     part=row.part,
                 )
         return None
+
+    def _tax_columns(self) -> Iterator[tuple[str, list[Decimal | None]]]:
+        """Yield the tax of each row: what a column of gross amounts adds, or else a column that is named as tax."""
+        if (gross_column := self.columns.find_gross_amounts()) is not None:
+            pairs = zip(self.columns.numbers(gross_column), self.columns.amounts(), strict=True)
+            yield "Tax", [gross - net if gross and net else None for gross, net in pairs]
+        for column, name in enumerate(self.names):
+            if line_kinds.kind_by_words(name) == line_kinds.TAX and column not in self.columns.chosen.values():
+                rows = zip(self.columns.numbers(column), self._cells, strict=True)
+                yield name, [None if "%" in cells[column] else tax for tax, cells in rows]
 
     def damaged_cells(self) -> list[tuple[str, int]]:
         """Return the figures with a stray letter, such as ``12.3O``, each with the number of its row."""
@@ -329,12 +352,23 @@ class InvoiceTable:
         is_usage = line.seconds or line.calls or line_kinds.mentions_calls(line.name)
         if country and is_usage and not kind and not parse_destination_name(line.name).countries:
             line = line._replace(name=f"{country} {line.name}".strip())
+        fee = self._as_fee(line, text)
+        line = fee or line
         for texts, chosen in ((self._choices.exclude_lines, OTHER), (self._choices.include_lines, CALLS)):
             if any(part.lower() in line.label.lower() for part in texts):
-                return line._replace(kind=chosen)
+                return line._replace(kind=chosen, is_doubtful=False)
+        if fee and kind in {"", OTHER}:
+            return fee
         kind, is_doubtful = (kind, False) if kind else self._kind_by_figures(line, text)
         is_doubtful |= kind == CALLS and bool(line.amount) and line_kinds.may_be_inbound(text)
         return line._replace(kind=kind, is_doubtful=is_doubtful)
+
+    def _as_fee(self, line: InvoiceLine, text: str) -> InvoiceLine | None:
+        # A column of quantities is read as minutes, but counts calls in such a line.
+        quantity, rest_s = divmod(line.seconds or 0, 60)
+        if self._has_minutes(line) or rest_s or line_kinds.kind_by_words(text):
+            return None
+        return as_fee_line(line, text, int(quantity) or None)
 
     def _kind_by_cells(self, cells: Sequence[str]) -> str:
         """Return the kind that a column of units or directions states, if it is not outbound calls."""

@@ -29,9 +29,10 @@ from ledgerd.file_checks.invoices.explanation import (
     round_reasons,
     usage_lines,
 )
+from ledgerd.file_checks.invoices.fee_lines import explain_fees, group_usage_and_fees
 from ledgerd.file_checks.invoices.invoice_file import NAMED_MAX, UNKNOWN_LINE, InvoiceFile
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine, InvoiceTable
-from ledgerd.file_checks.invoices.line_groups import LineGroup, group_lines
+from ledgerd.file_checks.invoices.line_groups import LineGroup
 from ledgerd.file_checks.invoices.line_kinds import CALLS, CHARGE_KINDS, OTHER_CURRENCY
 from ledgerd.file_checks.invoices.period_choice import OTHER_PERIOD_HINT, HourSums, choose_period, span_of
 from ledgerd.file_checks.invoices.totals import reconcile
@@ -158,9 +159,10 @@ class LineCheck:
             hint = OTHER_PERIOD_HINT
             raise InputError("no calls in the invoice period", our_file, period, span_of(hours), hint)
         calls, self._listed = sum_calls(files, lines, self.zone, document.name), self._read_listed_prices()
-        self._groups = group_lines(lines, calls, filter(None, self._listed))
+        destinations = list(filter(None, self._listed))
+        self._groups, self._fee_groups = group_usage_and_fees(lines, calls, destinations)
         if self._table and self._drop_unlikely_counts(self._table) | self._choose_minutes(self._table, calls):
-            self._groups = group_lines(self._read_lines(document.name), calls, filter(None, self._listed))
+            self._groups, self._fee_groups = group_usage_and_fees(self._read_lines(document.name), calls, destinations)
         self.pairs = [(LineSums.from_lines(usage_lines(group.lines)), group.sums(self._base)) for group in self._groups]
         invoiced_pairs = [(billed, ours) for billed, ours in self.pairs if billed.lines]
         self.style: InvoiceStyle = find_style(invoiced_pairs, Fraction(self.invoice.step_s), self.invoice.places)
@@ -308,6 +310,7 @@ class LineCheck:
     def explain(self) -> list[CheckedLines]:
         """Return each group of lines with the reasons for its difference, the largest first."""
         checked = [self._explain_group(group, self._listed) for group in self._groups]
+        checked += map(self._explain_fee_group, self._fee_groups)
         checked = sorted((one for one in checked if one.lines or one.calls_ours), key=lambda one: -abs(one.difference))
         amount = self.amount - sum(one.amount for one in checked)
         amount_ours = self.amount_ours - sum(one.amount_ours for one in checked)
@@ -354,6 +357,26 @@ class LineCheck:
             amount_ours=price,
             reasons=tuple(round_reasons(reasons, amount - price, places)),
             call_keys=tuple((call.side, call.key) for call in group.calls),
+        )
+
+    def _explain_fee_group(self, group: LineGroup) -> CheckedLines:
+        """Return lines for fees. Their calls are listed with the lines for the minutes."""
+        places = self.style.decimals
+        amount = round_amount(sum(line.amount for line in group.lines), places)
+        our_fees = round_amount(group.sums("ours").price, places)
+        reasons = [explain_fees(group.lines, group.sums(self._base), places)]
+        if self._base == "theirs":
+            reasons += _explain_calls(group)
+        return CheckedLines(
+            lines=tuple(group.lines),
+            name=shorten_list([line.label for line in group.lines], " / "),
+            calls=None,
+            calls_ours=0,
+            seconds=None,
+            seconds_ours=0,
+            amount=amount,
+            amount_ours=our_fees,
+            reasons=tuple(round_reasons(reasons, amount - our_fees, places)),
         )
 
     def __enter__(self) -> Self:

@@ -97,6 +97,30 @@ _STILL_TAX: Final = _words(r"(?:vat|tax|gst|mwst|ust|tva|iva|btw)[\W\d]*(?:on|au
 _NUMBERS: Final = _words(r"numbers?|rufnummern?|numéros?|números?")
 _OUTBOUND: Final = _words(r"calls?|minutes?|outbound|outgoing|termination")
 _FREEPHONE: Final = _words(r"toll[ -]?free|free ?(?:phone|call)|0?80[08]|uifn|itfs")
+_FEE: Final = _words(
+    r"(?:connect(?:ion)?|set[ -]?up|per[ -]call)[ -](?:fee|charge|cost)s?|"
+    r"call (?:set[ -]?ups?|connections?)(?! (?:fee|charge|cost))|"
+    r"(?:fee|charge)s? per call|flag ?falls?|verbindungsaufbau\w*|verbindungsgebühr\w*|starttarief|"
+    r"(?:frais|coût) (?:de connexion|d.établissement)|mise en relation|establecimientos? de llamadas?|"
+    r"scatt[oi] alla risposta"
+)
+_PER_CALL: Final = _words(r"calls?|flag ?falls?|verbindungsaufbau\w*|starttarief|relation|llamadas?|risposta")
+_ONE_OFF: Final = _words(r"one[ -]?(?:off|time)|trunks?|lines?|circuits?|ports?|account|einmalig\w*")
+
+
+def names_connection_fee(text: str) -> bool:
+    """Return whether a line may be for a fee on each call, and not for connecting a line or a number."""
+    return bool(_FEE.search(text)) and not _ONE_OFF.search(text) and not names_numbers(text)
+
+
+def is_fee_per_call(text: str) -> bool:
+    """Return whether the name of a connection fee says that it is for calls."""
+    return bool(_PER_CALL.search(text))
+
+
+def without_fee_words(name: str) -> str:
+    """Return the destination in the name of a connection fee."""
+    return _FEE.sub("", name).strip(" ,:-()")
 
 
 def is_total(name: str) -> bool:

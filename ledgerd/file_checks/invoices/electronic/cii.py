@@ -6,6 +6,7 @@ from decimal import Decimal
 from typing import Final
 
 from ledgerd.file_checks.invoices.electronic.contents import (
+    CORRECTED_INVOICE_TYPE,
     CREDIT_NOTE_TYPES,
     Adjustment,
     Days,
@@ -37,6 +38,8 @@ def read_cii(root: Field) -> ElectronicInvoice:
         syntax="CII",
         number=root.text("ExchangedDocument/ID"),
         is_credit_note=root.text("ExchangedDocument/TypeCode") in CREDIT_NOTE_TYPES,
+        is_correction=root.text("ExchangedDocument/TypeCode") == CORRECTED_INVOICE_TYPE,
+        refers_to=tuple(earlier.text("IssuerAssignedID") for earlier in settlement.all("InvoiceReferencedDocument")),
         currency=currency,
         days=_read_days(settlement),
         items=tuple(

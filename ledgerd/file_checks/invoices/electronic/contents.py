@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 CREDIT_NOTE_TYPES: Final = frozenset({"81", "83", "261", "262", "296", "308", "381", "396", "420", "458", "532"})
 """The codes in UNTDID 1001 of documents whose positive amounts are owed to the buyer."""
+CORRECTED_INVOICE_TYPE: Final = "384"
 Days = tuple[date, date]
 """The first and the last day, both included."""
 
@@ -66,6 +67,9 @@ class ElectronicInvoice(NamedTuple):
     """``UBL`` or ``CII``."""
     number: str
     is_credit_note: bool
+    is_correction: bool
+    refers_to: tuple[str, ...]
+    """The numbers of earlier invoices (BT-25)."""
     currency: str
     days: Days | None
     items: tuple[Item, ...]

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from ledger.errors import InputError
 from ledger.texts import Text
 from ledgerd.file_checks.invoices.electronic.contents import ElectronicInvoice
+from ledgerd.file_checks.invoices.electronic.corrections import apply_corrections
 from ledgerd.file_checks.invoices.electronic.files import read_electronic_invoice
 from ledgerd.file_checks.invoices.electronic.lines import SECONDS_PER_UNIT, read_lines
 from ledgerd.file_checks.invoices.invoice_file import PRINTED_TOTAL, line_kind_guesses, require_calls
@@ -29,6 +30,8 @@ class ElectronicDocuments(NamedTuple):
 
     name: str
     invoices: tuple[ElectronicInvoice, ...]
+    guesses: tuple[Guess, ...] = ()
+    """About the documents that a correction replaces."""
 
 
 def read_electronic_documents(files: Files) -> ElectronicDocuments | None:
@@ -45,9 +48,8 @@ def read_electronic_documents(files: Files) -> ElectronicDocuments | None:
     if others := [file for file, invoice in found.items() if invoice is None]:
         hint = "If it is a printed copy, leave it out. Otherwise check it separately"
         raise InputError("this file cannot be checked together with an electronic invoice", str(others[0]), hint=hint)
-    # The same invoice may be given as XML and within a PDF.
-    by_number = {(invoice.is_credit_note, invoice.number or invoice.file): invoice for invoice in reversed(invoices)}
-    return ElectronicDocuments(invoices[0].file, tuple(reversed(by_number.values())))
+    counted, guesses = apply_corrections(invoices)
+    return ElectronicDocuments(counted[0].file, tuple(counted), tuple(guesses))
 
 
 class ElectronicInvoiceFile:
@@ -101,6 +103,7 @@ class ElectronicInvoiceFile:
 
     def guesses(self, lines: Sequence[InvoiceLine], _reconciliation: InvoiceReconciliation) -> Iterator[Guess]:
         """Yield the doubts about the kinds of lines, and about totals that do not add up exactly."""
+        yield from self._documents.guesses
         yield from line_kind_guesses(lines, self.name)
         advice = Text("ask the supplier for a corrected invoice")
         for invoice in self._documents.invoices:

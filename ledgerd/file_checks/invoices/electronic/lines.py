@@ -8,7 +8,7 @@ from typing import Final
 
 from ledgerd.file_checks.invoices import line_kinds
 from ledgerd.file_checks.invoices.electronic.contents import ElectronicInvoice, Item
-from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
+from ledgerd.file_checks.invoices.invoice_table import InvoiceLine, as_fee_line
 from ledgerd.file_checks.invoices.line_kinds import BALANCE, CALLS, INBOUND, MESSAGES, OTHER, TAX, TOTAL
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.destination_names import parse_destination_name
@@ -17,6 +17,7 @@ from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
 SECONDS_PER_UNIT: Final = {"SEC": 1, "MIN": 60, "HUR": 3_600}
 """The units of time in UN/ECE Recommendation 20 in which calls are billed."""
 _HOURS: Final = "HUR"
+_CALL: Final = "C0"
 
 
 def read_lines(invoice: ElectronicInvoice, choices: Choices) -> list[InvoiceLine]:
@@ -26,11 +27,22 @@ def read_lines(invoice: ElectronicInvoice, choices: Choices) -> list[InvoiceLine
     lines = [
         _item_line(item, invoice, choices, is_beside_minutes=_subject(item) in timed_subjects) for item in invoice.items
     ]
+    # A price per call for a destination that also has minutes is its connection fee, whatever it is called.
+    timed_destinations = {_destination(line) for line in lines if line.seconds and _names_country(line.name)}
+    lines = [
+        line._replace(is_fee=True) if line.calls and _destination(line) in timed_destinations else line
+        for line in lines
+    ]
     for kind, name, amount in _closing_lines(invoice):
         if amount or kind == TOTAL:
             lines.append(_line(kind, name, amount, invoice.currency))
     return [
-        line._replace(number=number, amount=sign * line.amount, seconds=line.seconds and sign * line.seconds)
+        line._replace(
+            number=number,
+            amount=sign * line.amount,
+            seconds=line.seconds and sign * line.seconds,
+            calls=line.calls and sign * line.calls,
+        )
         for number, line in enumerate(lines, 1)
     ]
 
@@ -55,6 +67,10 @@ def _item_line(item: Item, invoice: ElectronicInvoice, choices: Choices, *, is_b
     line = _line(kind, name, item.amount, invoice.currency)._replace(is_doubtful=is_doubtful)
     if item.quantity is not None and item.unit in SECONDS_PER_UNIT:
         line = line._replace(seconds=item.quantity * SECONDS_PER_UNIT[item.unit], rate=_rate_per_minute(item))
+    elif not line_kinds.kind_by_words(f"{item.name} | {item.description}"):
+        count = None if item.quantity is None else int(item.quantity)
+        line = line._replace(calls=count if item.unit == _CALL else None)
+        line = as_fee_line(line, f"{item.name} | {item.description}", count) or line
     if item.days != invoice.days:
         line = line._replace(days=item.days)
     for texts, chosen in ((choices.exclude_lines, OTHER), (choices.include_lines, CALLS)):
@@ -76,7 +92,7 @@ def _classify(item: Item, choices: Choices, *, is_beside_minutes: bool) -> tuple
         return kind, False
     names_calls = line_kinds.mentions_calls(text) or _names_country(item.name)
     may_be_inbound = bool(item.amount) and line_kinds.may_be_inbound(text)
-    if item.unit in SECONDS_PER_UNIT and item.unit != _HOURS:
+    if item.unit in {*SECONDS_PER_UNIT, _CALL} - {_HOURS}:
         # Support and recordings are billed by the minute too.
         return CALLS, may_be_inbound or (bool(kind) and not names_calls)
     if kind or line_kinds.mentions_credit(item.name) or line_kinds.names_numbers(item.name):
@@ -120,6 +136,11 @@ def _line(kind: str, name: str, amount: Decimal, currency: str) -> InvoiceLine:
 
 def _subject(item: Item) -> str:
     return item.name.lower().partition(" ")[0]
+
+
+def _destination(line: InvoiceLine) -> tuple[frozenset[str], bool]:
+    name = parse_destination_name(line.name)
+    return frozenset(name.countries), name.is_mobile
 
 
 def _names_country(text: str) -> bool:

@@ -7,6 +7,7 @@ from decimal import Decimal
 from typing import Final
 
 from ledgerd.file_checks.invoices.electronic.contents import (
+    CORRECTED_INVOICE_TYPE,
     CREDIT_NOTE_TYPES,
     Adjustment,
     ElectronicInvoice,
@@ -28,6 +29,8 @@ def read_ubl(root: Field) -> ElectronicInvoice:
         syntax="UBL",
         number=root.text("ID"),
         is_credit_note=kind == "CreditNote" or root.text("InvoiceTypeCode") in CREDIT_NOTE_TYPES,
+        is_correction=root.text("InvoiceTypeCode") == CORRECTED_INVOICE_TYPE,
+        refers_to=tuple(earlier.text("ID") for earlier in root.all("BillingReference/InvoiceDocumentReference")),
         currency=currency,
         days=root.days("InvoicePeriod/StartDate", "InvoicePeriod/EndDate"),
         items=tuple(item for line in root.all(f"{kind}Line") for item in _read_items(line, kind)),

@@ -82,3 +82,47 @@ def test_a_pdf_that_expands_beyond_the_memory_limit_is_refused(tmp_path):
     (tmp_path / "invoice.pdf").write_bytes(b"%PDF-1.4\n" + body + b"trailer\n<</Root 1 0 R>>\n%%EOF")
     with pytest.raises(InputError, match=r"needs too much memory \(expected at most 100 MiB"):
         read_invoice(tmp_path / "invoice.pdf", 100)
+
+
+def corrected(write, lines, number, refers_to):
+    """Return a document of type 384."""
+    ubl_reference = f"<a:InvoiceDocumentReference><b:ID>{refers_to}</b:ID></a:InvoiceDocumentReference>"
+    ubl_head = f"<b:InvoiceTypeCode>384</b:InvoiceTypeCode><a:BillingReference>{ubl_reference}</a:BillingReference>"
+    cii_id = f"<ram:IssuerAssignedID>{refers_to}</ram:IssuerAssignedID>"
+    cii_head = f"<ram:InvoiceReferencedDocument>{cii_id}</ram:InvoiceReferencedDocument>"
+    text = write(lines).replace("ID>17<", f"ID>{number}<").replace(">380<", ">384<")
+    return text.replace("<b:IssueDate", f"{ubl_head}<b:IssueDate").replace(
+        "<ram:InvoiceCur", f"{cii_head}<ram:InvoiceCur"
+    )
+
+
+SPAIN = Line("Spain Fixed", "15", "MIN", "0.10", "1.50")
+RESTATED = (*LINES[:3], SPAIN, LINES[4])
+
+
+@pytest.mark.parametrize(
+    ("correction", "amount", "is_provisional"),
+    [
+        pytest.param(corrected(ubl, RESTATED, 18, 17), "19.50", False, id="ubl"),
+        pytest.param(corrected(cii, RESTATED, 18, 17), "19.50", False, id="cii"),
+        pytest.param(corrected(ubl, RESTATED, 17, ""), "19.50", False, id="same number"),
+        pytest.param(corrected(ubl, RESTATED, 18, ""), "19.50", True, id="no reference"),
+        pytest.param(corrected(ubl, RESTATED[1:], 18, 17), "15.00", True, id="fewer lines"),
+        pytest.param(
+            corrected(ubl, [LINES[3]._replace(quantity="-15", amount="-1.80"), SPAIN], 18, 17),
+            "19.50",
+            False,
+            id="difference",
+        ),
+    ],
+)
+def test_a_corrected_invoice_is_not_charged_twice(check, correction, amount, is_provisional):
+    result, notes = check(ubl(), correction)
+    assert (result["amount"], result["provisional"]) == (amount, is_provisional), notes
+
+
+def test_conflicting_versions_are_refused(check):
+    with pytest.raises(InputError, match="different totals"):
+        check(ubl(), ubl(RESTATED))
+    with pytest.raises(InputError, match="correct the same invoice"):
+        check(ubl(), corrected(ubl, RESTATED, 18, 17), corrected(ubl, LINES, 19, 17))
