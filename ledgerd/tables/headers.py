@@ -23,6 +23,7 @@ NAMES_MIN: Final = 2
 _SEPARATOR: Final = re.compile(r'"?sep=(.)"?[,;\t]*', re.IGNORECASE)
 """Matches the line that tells Excel the delimiter, ``sep=;``, also as Excel saves it."""
 _LETTER: Final = re.compile(r"[^\W\d_]")
+_NAME_WITH_HOURS: Final = re.compile(r"[A-Za-z -]{3,}\(?[0-9]+:[0-9]+ ?- ?[0-9]+:[0-9]+\)?")
 _DIGIT: Final = re.compile(r"[0-9]")
 
 
@@ -39,7 +40,8 @@ class HeadRow(NamedTuple):
 
     def count_values(self) -> int:
         """Return the number of cells with more digits than letters, as no column name has."""
-        return sum(len(_DIGIT.findall(cell)) > len(_LETTER.findall(cell)) for cell in self.cells)
+        cells = (cell for cell in self.cells if not _NAME_WITH_HOURS.fullmatch(cell))
+        return sum(len(_DIGIT.findall(cell)) > len(_LETTER.findall(cell)) for cell in cells)
 
 
 class Layout(NamedTuple):

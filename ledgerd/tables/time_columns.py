@@ -7,7 +7,7 @@ minutes and seconds, and ``dates`` parses what remains: a few hundred distinct t
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
@@ -190,19 +190,6 @@ def find_date_orders(texts: Iterable[str], given: str = "") -> dict[str, list[da
         if YEAR_FIRST in days and is_likely:
             days = {YEAR_FIRST: days[YEAR_FIRST]} | days
     return days
-
-
-def mixed_time_sql(texts: Sequence[str], where: str, order: str = "") -> Callable[[str], str]:
-    """Return a function that makes the SQL of a time from the SQL of its text, for a column in any mix of formats.
-
-    texts: every distinct cell. order: the user's order of dates. Raises AmbiguousDateError.
-    """
-    cells = dict.fromkeys(text.strip(" ") for text in texts)
-    orders = find_date_orders(cells, order)
-    if len(orders) > 1:
-        raise AmbiguousDateError(where, next(text for text in cells if len(find_date_orders([text])) > 1), orders)
-    moments = {text: read_time(text, next(iter(orders), DAY_FIRST)) for text in cells}
-    return lambda text: lookup_sql(f"trim({text})", {cell: time and time.ms for cell, time in moments.items()})
 
 
 # -- SQL -------------------------------------------------------------------------------------------------------------

@@ -28,7 +28,53 @@ def column_names_option(file: str) -> Any:
 
 
 @dataclass(frozen=True)
-class FileOptions:
+class DeckOptions:
+    """Options that answer the questions that a rate deck leaves open."""
+
+    HELP_SECTION: ClassVar[str] = "Reading the rate deck"
+
+    price_columns: Annotated[list[str] | None, column_names_option("the rate decks")] = None
+    dates: Annotated[
+        str, typer.Option(help="How to read dates such as 10/12/26: day-first, month-first or year-first.")
+    ] = ""
+    country: Annotated[str, typer.Option(help="Country in which the numbers were dialled, e.g. 44 or GB, or none.")] = (
+        ""
+    )
+    increment: Annotated[
+        str,
+        typer.Option(metavar="FIRST/NEXT", help="Billing increment if the rate deck does not specify one, e.g. 60/60."),
+    ] = ""
+    rate_unit: Annotated[
+        str,
+        typer.Option(help="Unit of the rates: minute, second or increment. For rates in cents, use e.g. cents/minute."),
+    ] = ""
+    prefix_increment: Annotated[
+        list[str] | None,
+        typer.Option(metavar="PREFIX=FIRST/NEXT", help="Billing increment of all codes with a prefix, e.g. 52=60/60."),
+    ] = None
+    deck_timezone: Annotated[str, typer.Option(help="Time zone of the rate deck's dates and peak hours.")] = ""
+    peak_hours: Annotated[str, typer.Option(help="When peak rates apply, e.g. 'Mon-Fri 07:00-19:00'.")] = ""
+    deck_prefix: Annotated[
+        str, typer.Option(metavar="DIGITS", help="Tech prefix to remove from the rate deck's codes, or none.")
+    ] = ""
+    confirm_note: Annotated[
+        list[str] | None,
+        typer.Option(metavar="KEY", help="Accept how a note or column was read. The question about it shows its key."),
+    ] = None
+
+    def given(self, **more: Any) -> dict[str, Any]:
+        """Return the options that were given, as fields of ``Choices``. Raises ConfigError."""
+        given = {name: value for name, value in (vars(self) | more).items() if not name.endswith("profile")}
+        values = {name: value for name, value in given.items() if value not in (None, "", ())}
+        for name, value in values.items():
+            if isinstance(value, list):
+                is_columns = name.endswith("columns")
+                values[name] = parse_column_names(value, str(Setting(name))) if is_columns else tuple(value)
+        return values
+
+
+@dataclass(frozen=True)
+class FileOptions(DeckOptions):
     """Options that say how to read files of calls, and how much two records of the same call may differ."""
 
     HELP_SECTION: ClassVar[str] = "Reading, matching and rating"
@@ -60,19 +106,12 @@ class FileOptions:
     columns: Annotated[list[str] | None, column_names_option("both call files")] = None
     ours_columns: Annotated[list[str] | None, column_names_option("our file")] = None
     theirs_columns: Annotated[list[str] | None, column_names_option("their file")] = None
-    price_columns: Annotated[list[str] | None, column_names_option("the rate decks")] = None
     timezone: Annotated[str, typer.Option(help="Time zone for timestamps without one, e.g. Europe/Vienna.")] = ""
     theirs_timezone: Annotated[str, typer.Option(help="Time zone of their file, if different.")] = ""
-    dates: Annotated[
-        str, typer.Option(help="How to read dates such as 10/12/26: day-first, month-first or year-first.")
-    ] = ""
     duration_unit: Annotated[
         str, typer.Option(help="Unit of our durations, e.g. seconds, minutes or milliseconds.")
     ] = ""
     theirs_duration_unit: Annotated[str, typer.Option(help="Unit of their durations.")] = ""
-    country: Annotated[str, typer.Option(help="Country in which the numbers were dialled, e.g. 44 or GB, or none.")] = (
-        ""
-    )
     strip_prefix: Annotated[
         list[str] | None, typer.Option(metavar="DIGITS", help="Tech prefix to remove from called numbers, or none.")
     ] = None
@@ -89,14 +128,6 @@ class FileOptions:
     ] = ""
     currency: Annotated[
         str, typer.Option(help="Currency to use, if the rate deck has several or does not specify one.")
-    ] = ""
-    increment: Annotated[
-        str,
-        typer.Option(metavar="FIRST/NEXT", help="Billing increment if the rate deck does not specify one, e.g. 60/60."),
-    ] = ""
-    rate_unit: Annotated[
-        str,
-        typer.Option(help="Unit of the rates: minute, second or increment. For rates in cents, use e.g. cents/minute."),
     ] = ""
     call_rounding: Annotated[
         str,
@@ -118,13 +149,7 @@ class FileOptions:
 
     def to_choices(self, **more: Any) -> Choices:
         """Return the options as choices. more: the fields for a command's own options. Raises ConfigError."""
-        given = {name: value for name, value in (vars(self) | more).items() if not name.endswith("profile")}
-        values = {name: value for name, value in given.items() if value not in (None, "", ())}
-        for name, value in values.items():
-            if isinstance(value, list):
-                is_columns = name.endswith("columns")
-                values[name] = parse_column_names(value, str(Setting(name))) if is_columns else tuple(value)
-        return self._read_profile().with_options(values).checked()
+        return self._read_profile().with_options(self.given(**more)).checked()
 
     def resolve_period(self, period: str) -> str:
         """Return a period with dates in place of ``today`` and ``yesterday``, in the time zone of our file."""

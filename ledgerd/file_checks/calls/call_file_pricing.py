@@ -23,7 +23,7 @@ from ledgerd.file_checks.calls.doubts import find_doubts
 from ledgerd.file_checks.calls.numbering import country_of
 from ledgerd.file_checks.calls.time_zones import ZONE_MS_MAX, zone_guesses
 from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE, SECONDS, Totals
-from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.file_checks.verdict.progress import report_progress
 from ledgerd.file_checks.verdict.reconciliation import (
     CALL_KINDS,
@@ -37,8 +37,10 @@ from ledgerd.file_checks.verdict.reconciliation import (
     Reconciliation,
 )
 from ledgerd.rating.call_matching import remove_duplicates
-from ledgerd.rating.decks.price_conditions import CURRENCY_TIME_ZONES, HOURS, PriceListConditions, condition_name_sql
-from ledgerd.rating.decks.price_list import PriceList, load_price_list
+from ledgerd.rating.decks.deck_choices import NONE
+from ledgerd.rating.decks.price_conditions import HOURS, PriceListConditions, condition_name_sql
+from ledgerd.rating.decks.price_list import PriceList, read_deck
+from ledgerd.rating.decks.price_table import create_price_list_table
 from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.decks.sql_rating import price_calls
 from ledgerd.runtime.count_format import format_count
@@ -173,17 +175,15 @@ class PricedFiles:
         if isinstance(table := as_file_list(price_list)[0], RateTable):
             self._agreed_conditions = table.terms().conditions
             return table.load(self.db)
+        choices = self.choices
+        if NONE in choices.strip_prefix and not choices.deck_prefix:
+            # Numbers that keep their tech prefix match only codes that keep it too.
+            choices = add_options(choices, {"deck_prefix": NONE})
+        folder = self.new_temporary_folder("price_list")
         with columns_of_role("price"):
-            return load_price_list(
-                self.db,
-                price_list,
-                self.new_temporary_folder("price_list"),
-                columns=self.choices.price_columns,
-                currency=self.choices.currency,
-                dates=self.choices.dates,
-                time_range=ours.time_range,
-                terms=self.choices.deck_terms(),
-            )
+            deck = read_deck(self.db, price_list, folder, choices, time_range=ours.time_range)
+        create_price_list_table(self.db)
+        return deck
 
     def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:
         """Make the last choices among columns; return the SQL of further values to read from each file, by name."""
@@ -197,10 +197,7 @@ class PricedFiles:
 
     def _price(self) -> None:
         deck, is_by_lrn = self.price_list, self._choose_rated_number()
-        zone = self.choices.timezone or CURRENCY_TIME_ZONES.get(deck.currency, "UTC")
-        self.conditions = self._agreed_conditions or PriceListConditions(
-            deck.conditions, deck.region, zone, self.choices.holiday
-        )
+        self.conditions = self._agreed_conditions or deck.price_conditions(self.choices.holiday, self.choices.timezone)
         condition = condition_name_sql(self.db, self.conditions)
         # A number without its country code would be rated as one of another country.
         dialled = "CASE WHEN NOT is_national THEN number END"

@@ -12,7 +12,8 @@ from itertools import islice
 from statistics import fmean
 from typing import Final, NamedTuple
 
-from ledgerd.file_checks.verdict.choices import NONE, Choices
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.rating.decks.deck_choices import NONE
 from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX, LAST_DIGITS, DialPlan, national_lengths
 

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, columns_of_role
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
+from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.increments import COMMON_INCREMENTS
 from ledgerd.rating.decks.price_conditions import country_code_sql, local_time_sql
 from ledgerd.rating.decks.price_list_reader import PriceListReader
@@ -218,8 +219,8 @@ def _load_prefixes(files: PricedFiles, cells: Sequence[str], where: str) -> list
                 "CREATE TABLE price_list_text AS SELECT unnest(string_split(?, chr(10))) AS c0, '1' AS c1",
                 ["\n".join(cells)],
             )
-            PriceListReader(db, sheet, {"prefix": [0], "rate": [1]}, "").load_rows()
-            pairs = db.execute("SELECT line, prefix FROM price_list_row").fetchall()
+            PriceListReader(db, sheet, {"prefix": [0], "rate": [1]}, choices=DeckChoices()).load_rows()
+            pairs = db.execute("SELECT line, prefix FROM deck_row").fetchall()
     files.db.execute(
         """CREATE OR REPLACE TEMP TABLE invoiced_prefix AS
         SELECT unnest(string_split($1, chr(10))) AS cell, unnest(string_split($2, ',')) AS prefix""",

@@ -14,13 +14,10 @@ import msgspec
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.cdr.platforms.local_times import parse_zone
-from ledgerd.rating.decks.increments import parse_increment_option, parse_rate_unit_option, parse_rounding_option
-from ledgerd.rating.decks.price_list_reader import DeckTerms
+from ledgerd.rating.decks.deck_choices import NONE, DeckChoices, parse_country
 from ledgerd.rating.periods import parse_holiday, parse_period
 from ledgerd.tables.guesses import OptionValue
 
-NONE: Final = "none"
-"""As ``country`` or ``strip_prefix``: take the numbers as they are written."""
 ALLOWED_VALUES: Final[Mapping[str, tuple[str, ...]]] = {
     "dates": ("day-first", "month-first", "year-first"),
     "direction": ("outbound", "inbound", "all"),
@@ -53,25 +50,22 @@ class CallFileChoices(NamedTuple):
     duration_unit: str
 
 
-class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """How to read call files, rate decks and an invoice. ``ledger-settle invoice --help`` describes each option."""
 
     # Column names by field, such as ``called``.
-    columns: dict[str, str] = {}
-    ours_columns: dict[str, str] = {}
-    theirs_columns: dict[str, str] = {}
-    price_columns: dict[str, str] = {}
-    invoice_columns: dict[str, str] = {}
+    columns: dict[str, str] = msgspec.field(default_factory=dict)
+    ours_columns: dict[str, str] = msgspec.field(default_factory=dict)
+    theirs_columns: dict[str, str] = msgspec.field(default_factory=dict)
+    invoice_columns: dict[str, str] = msgspec.field(default_factory=dict)
 
     # Times and durations.
     timezone: str = ""
     theirs_timezone: str = ""
-    dates: str = ""
     duration_unit: str = ""
     theirs_duration_unit: str = ""
 
     # Numbers.
-    country: str = ""
     strip_prefix: tuple[str, ...] = ()
     rate_by: str = ""
 
@@ -79,13 +73,6 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
     where: tuple[str, ...] = ()
     direction: str = ""
     period: str = ""
-
-    # Rate decks.
-    currency: str = ""
-    holiday: tuple[str, ...] = ()
-    increment: str = ""
-    rate_unit: str = ""
-    call_rounding: str = ""
 
     # Invoices.
     invoice_timezone: str = ""
@@ -103,14 +90,6 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
             return CallFileChoices(self.columns | self.ours_columns, self.timezone, self.duration_unit)
         zone = self.theirs_timezone or self.timezone
         return CallFileChoices(self.columns | self.theirs_columns, zone, self.theirs_duration_unit)
-
-    def deck_terms(self) -> DeckTerms:
-        """Return the terms that the user states for the rate deck. Raises ConfigError."""
-        return DeckTerms(
-            parse_increment_option(self.increment) if self.increment else None,
-            parse_rate_unit_option(self.rate_unit) if self.rate_unit else None,
-            parse_rounding_option(self.call_rounding) if self.call_rounding else None,
-        )
 
     def checked(self) -> Choices:
         """Return the choices in their standard spelling. Raises ConfigError for an invalid one."""
@@ -135,7 +114,7 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
         for end in self.period.split("..", 1) if self.period else ():
             parse_period(end, Setting("period"))
         holidays = tuple(parse_holiday(day, Setting("holiday")) for day in self.holiday)
-        return msgspec.structs.replace(self, country=_parse_country(self.country), holiday=holidays)
+        return msgspec.structs.replace(self, country=parse_country(self.country), holiday=holidays)
 
 
 class Condition(NamedTuple):
@@ -155,19 +134,6 @@ def parse_condition(text: str) -> Condition:
             "invalid condition", where=Setting("where"), expected="COLUMN=VALUE, e.g. trunk=alpha", actual=text
         )
     return Condition(column.removesuffix("!").strip(), value.strip(), column.endswith("!"))
-
-
-def _parse_country(text: str) -> str:
-    """Return the calling code for ``44``, ``+44`` or ``GB``. Raises ConfigError."""
-    if text in {"", NONE}:
-        return text
-    from phonenumbers import COUNTRY_CODE_TO_REGION_CODE, country_code_for_region
-
-    digits = text.removeprefix("+")
-    code = int(digits) if re.fullmatch("[0-9]{1,3}", digits) else country_code_for_region(text.upper())
-    if code not in COUNTRY_CODE_TO_REGION_CODE:
-        raise ConfigError("unknown country", where=Setting("country"), expected="a calling code, e.g. 44", actual=text)
-    return str(code)
 
 
 def add_options(choices: Choices, options: Mapping[str, OptionValue]) -> Choices:

@@ -8,7 +8,8 @@ from zoneinfo import available_timezones
 
 from msgspec import Struct
 
-from ledgerd.file_checks.verdict.choices import ALLOWED_VALUES, NONE
+from ledgerd.file_checks.verdict.choices import ALLOWED_VALUES
+from ledgerd.rating.decks.deck_choices import NONE
 from ledgerd.rating.decks.destination_names import country_names
 
 ROLE_NAMES: Final = {"invoice": "Invoice", "ours": "Your calls", "price": "Rate deck", "theirs": "Supplier's calls"}
@@ -29,7 +30,7 @@ FIELDS: Final = {
         "prefix": "Prefix", "rate": "Rate", "destination": "Destination", "country": "Country code",
         "fee": "Connection fee", "minimum": "Minimum duration", "increment": "Increment", "valid_from": "Valid from",
         "valid_to": "Valid to", "minimum_charge": "Minimum charge", "surcharge": "Surcharge", "currency": "Currency",
-        "included": "Included seconds",
+        "included": "Included seconds", "grace": "Grace period", "from_time": "Effective time", "status": "Status",
     },
     "theirs": _CALL_FIELDS | {"charge": "Charge", "billed": "Billed duration"},
 }  # fmt: skip
@@ -44,7 +45,7 @@ class Control(Struct):
     """The file with which it is shown."""
     label: str
     kind: str = "select"
-    """Or ``list`` (comma-separated), ``seconds``, ``period``, ``conditions``."""
+    """Or ``text``, ``list`` (comma-separated), ``seconds``, ``period``, ``conditions``."""
     values: list[tuple[str, str]] = []
     """Of a drop-down list, each with its label."""
     example: str = ""
@@ -96,6 +97,11 @@ def page_controls() -> list[Control]:
         Control("increment", "price", "Default increment", values=increments),
         Control("rate_unit", "price", "Rate unit", values=rate_units),
         Control("call_rounding", "price", "Rounding per call", values=roundings),
+        Control("prefix_increment", "price", "Increments by prefix", "list", example="e.g. 52=60/60, 220=60/1"),
+        Control("deck_timezone", "price", "Deck time zone", values=zones),
+        Control("peak_hours", "price", "Peak hours", "text", example="e.g. Mon-Fri 07:00-19:00"),
+        Control("deck_prefix", "price", "Tech prefix in the deck", "text", example="e.g. 9901"),
+        Control("confirm_note", "price", "Confirmed notes", "list"),
         Control("rate_by", "price", "Rate by", values=rate_by),
         Control("holiday", "price", "Public holidays", "list", example="e.g. 2026-12-25"),
         Control("theirs_timezone", "theirs", "Supplier's time zone", values=zones),

@@ -9,11 +9,12 @@ from ledgerd.tables.column_names import ColumnVocabulary, name_patterns, parse_c
 _NO_PRICE: Final = r"fee|increment|interval|setup|connect\w*|date|minimum|code|prefix|name|surcharge"
 _NO_RATE: Final = (
     rf"{_NO_PRICE}|buy\w*|next|new|effective|disconnect\w*|plan|id|group|center|class|type|change|country|area|currency|"
-    r"initial|previous|old|inter|intra|interstate|intrastate|indeter\w*|eea|eer|eu|europe|row|invalid|call|rounding|sms|"
+    r"initial|previous|prev|prior|former|old|valid|inter|intra|interstate|intrastate|indeter\w*|eea|eer|eu|europe|row|invalid|call|rounding|sms|"
     r"base (?:call )?cost"
 )
 _NO_PREFIX: Final = r"orig\w*|source|caller|a|tech|strip|add|prepend|name"
-_NO_SECONDS: Final = r"rate|rates|price|cost|charge|fee|pence|cents?|buy\w*|new|date|id|decimals"
+_NO_SECONDS: Final = r"free|rate|rates|price|cost|charge|fee|pence|cents?|buy\w*|new|date|id|decimals"
+NEW_WORDS: Final = r"(?:new|revised|updated|neuer?|nouveau|nuev[oa])"
 _REGION: Final = r"(?:eea|eer|eu|europe)\b"
 _OUTSIDE: Final = "non|not|outside|extra|ex|out of"
 
@@ -26,7 +27,7 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             areacodes citycode citycodes destinationcode destinationcodes breakout breakouts breakoutcode npanxx
             npanxxx nxx lrnprefix lrn dialpattern destinationprefix destinationprefixes digits numberingplan vorwahl
             indicatif prefixe prefijo prefisso prefixo prefiks код префикс destination dest
-        country: countrycode countrycodes countrydialcode cc npa country landesvorwahl
+        country: countrycode countrycodes countrydialcode countryprefix cc npa country landesvorwahl
         destination: destination destinationname dest destinations description name zone zonename region route
             routename country countryname areaname area operator ziel zielname destino destinazione bestemming
             kierunek направление
@@ -42,19 +43,19 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             connectioncost connectcost connectionprice percall pricepercall costpercall ratepercall feepercall
             chargepercall fixedfee fixedcharge initialcharge verbindungsgebuehr verbindungspreis
             verbindungsentgelt fraisdeconnexion fraisdetablissement establecimiento costeestablecimiento
-            starttarief scatto scattoallarisposta costoallarisposta costoncall taxadeconexao tarifadeconexao
+            ppc starttarief scatto scattoallarisposta costoallarisposta costoncall taxadeconexao tarifadeconexao
             öppningsavgift startavgift oppstartspris opkaldsafgift opłatazapołączenie establecimientodellamada
         minimum: minimums minimum minimumseconds minimumsec minimumduration minimumtime rateminimum minduration
             mintime initialincrement initialinterval initialperiod firstincrement firstinterval firstperiod
             interval1 intervalone intervalfirst initblock initialblock mininc mindur mcd minimumcallduration
-            firststep firstpulse initialpulse mindestdauer durataminima duration
+            firststep firstpulse initialpulse mindestdauer durataminima duration minimal
         increment: increments increment incrementseconds incrementsec nextincrement nextinterval nextperiod
             interval2 intervaltwo intervaln subsequentincrement subsequentinterval additionalincrement
             billingincrement billingincrements billingunit billing interval intervals rounding roundrules step pulse
             billingblock inc incdur rateincrement recurringincrement chargeperiod billingcycle cycle takt
-            taktung incremento palier cadence тарификация 计费周期
+            taktung incremento palier cadence resolution тарификация 计费周期
         grace: grace gracetime graceperiod graceseconds ratenochargetime nochargetime
-        included: includedseconds includedsec includeseconds includedtime
+        included: includedseconds includedsec includeseconds includedtime inclusiveseconds inclusivetime
         decimals: roundingdecimals roundingprecision decimals decimalplaces precision
         unit: rateunit priceunit rateper priceper per unit units
         valid_from: effectivefrom effective effectivedate effectivedatetime effectivestart validfrom validity
@@ -62,6 +63,9 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             gultigab valablede
         valid_to: effectiveto effectiveuntil effectiveend validto validuntil validtill stopdate end enddate
             endson to todate until expiry expires expirydate expirationdate discontinuedate gueltigbis gultigbis
+        from_time: effectivetime efftime starttime fromtime validfromtime activationtime time uhrzeit
+        to_time: endtime expirytime expirationtime totime validtotime
+        timezone: timezone tz zeitzone utcoffset gmtoffset
         surcharge: surcharge surchargeperminute surchargepermin originsurcharge toeslag aufschlag
         minimum_charge: minimumcharge mincharge minimumprice minprice minimumcallcharge mincallcharge
             minimumcost mincost minimumcallcost mincallcost minimumcallprice minimumfee minimalcallcost
@@ -72,6 +76,7 @@ DECK_COLUMNS: Final = ColumnVocabulary(
         next_minimum: nextinitialincrement newinitialincrement
         next_increment: nextrecurringincrement newrecurringincrement
         status: change changes changetype ratechange action status state rejectcalls blocked forbidden enabled active
+            changeindicator indicator ratechanges ratestatus codestatus codechange changestatus
             discontinued availability direction
         origin: origin originname origingroup originzone originregion origination callerorigin source category
             network comment comments remarks note notes
@@ -97,6 +102,9 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             r"(?:usd|eur|gbp|chf) (?:per )?(?:min|s|sec)\b",
             rf"{_NO_RATE}|rate unit|price unit",
         ),
+        "next_rate": name_patterns(rf"{NEW_WORDS} (?:\w+ )?(?:rate|price|cost|tarif|preis|prix|precio)", _NO_PRICE),
+        "valid_from": name_patterns(r"eff(?:ective)? (?:date|from)|valid from", r"end|to|until|old|previous"),
+        "from_time": name_patterns(r"eff(?:ective)? time\b", r"end|zone|date"),
         "minimum": name_patterns(
             r"(?:min\w*|initial|init|first|1st) (?:\w+ )?(?:dur|time|sec|inc|interval|period|block|pulse|step|bill)",
             _NO_SECONDS,

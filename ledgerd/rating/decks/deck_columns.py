@@ -34,11 +34,16 @@ _MONEY_OR_MISTAKE: Final = re.compile(rf"{_MONEY.pattern}|[0-9OoIl]+[.,][0-9OoIl
 _DECIMAL: Final = re.compile(r"[.,](?:[0-9]{2}|[1-9])")
 _PREFIXES: Final = re.compile(r"[+'(]?[0-9][0-9 ,;/|()+-]*(?:\.0)?|[0-9]+ to [0-9]+")
 _DATE: Final = re.compile(r"[0-9]{1,4}([./-])(?:[0-9]{1,2}|[A-Za-z]{3})\1[0-9]{2,4}(?:[ T].*)?")
+_CLOCK: Final = re.compile(r"[0-9]{1,2}:[0-9]{2}(?!.*[0-9]{4})")
+_TIME_OF_DAY: Final = re.compile(rf"{_CLOCK.pattern}.*|[0-9]{{1,2}}[.h]?[0-9]{{2}}|0\.[0-9]+")
 NOT_CHARGED: Final = re.compile(
     r"\b(?:buy\w*|old|prev\w*|former|last|change\w*|diff\w*|delta|margin|markup|vat|tax|asr|acd|pdd|sms|weight|pvt|"
     r"internal|lat\w*|lon\w*)\b"
 )
 """Names of amounts that are not part of a call's charge."""
+FREE_SECONDS: Final = re.compile(
+    r"\b(?:free|frei|gratu?i|grace|inclu|allowance|bonus|un(?:billed|charged)|no[nt]? (?:bill|charg))"
+)
 NOT_SECONDS: Final = re.compile(r"\b(?:id|priority|weight|tier|level|capacity|channels|length|quality|buy\w*)\b")
 
 
@@ -90,6 +95,7 @@ class DeckColumns:
         self._choose_increments()
         self._choose_fee()
         self._choose_date()
+        self._choose_time()
         self._fill("currency", lambda cell: bool(CURRENCY.fullmatch(cell)) or cell in CURRENCY_SIGNS)
         self._fill("destination", lambda cell: sum(map(str.isalpha, cell)) > 1)
 
@@ -127,12 +133,24 @@ class DeckColumns:
         self._keep(
             "destination", lambda column: self._share(column, _PREFIXES.fullmatch) < 1 / 2 and self._cells[column]
         )
-        self._keep("rate", lambda column: self._share(column, _MONEY.fullmatch))
-        for field in (*_CONDITION_FIELDS, "surcharge", "next_rate", "minimum_charge"):
+        # A notice that only closes codes may have no figure at all.
+        has_status = "status" in self.candidates
+        rates = [column for column in self.candidates.get("rate", ()) if self._share(column, _MONEY.fullmatch)]
+        self._keep("rate", lambda column: column in rates or (has_status and not rates and not self._cells[column]))
+        self._keep("next_rate", lambda column: self._share(column, _MONEY_OR_MISTAKE.fullmatch))
+        for field in (*_CONDITION_FIELDS, "surcharge", "minimum_charge"):
             self._keep(field, lambda column: self._share(column, _MONEY_OR_MISTAKE.fullmatch) >= FITTING_SHARE)
         for field in ("minimum", "increment", "grace", "unit"):
             self._keep(field, lambda column: self._share(column, parse_durations))
         self._keep("country", lambda column: self._share(column, re.compile(r"\+?[0-9]{1,4}(\.0+)?").fullmatch) == 1)
+        self._keep("valid_from", lambda column: self._share(column, _CLOCK.match) < FITTING_SHARE)
+        for date, time in (("valid_from", "from_time"), ("valid_to", "to_time")):
+            dated = [column for column in self.candidates.get(time, ()) if self._share(column, _DATE.fullmatch)]
+            if dated and date not in self._given:
+                self.candidates.setdefault(date, dated)
+            self._keep(time, lambda column: self._share(column, _TIME_OF_DAY.fullmatch))
+            if date not in self.candidates:
+                self.candidates.pop(time, None)
         # "Price/min" is a rate, and not a minimum.
         self._keep("minimum_charge", lambda column: [column] != self.candidates.get("rate", [])[:1])
 
@@ -140,6 +158,7 @@ class DeckColumns:
 
     def _choose_prefix(self) -> None:
         if "prefix" in self.candidates:
+            self.candidates["prefix"].sort(key=lambda column: column in self.candidates.get("country", ()))
             return
         columns = [column for column in self._unclaimed(_PREFIXES.fullmatch) if self._may_have_prefixes(column)]
         columns.sort(key=lambda column: (-round(self._agreement(column), 1), -len(set(self._cells[column]))))
@@ -241,6 +260,7 @@ class DeckColumns:
             and not self._share(column, _DECIMAL.search)
             and self._share(column, _is_not_zero) > 1 / 2
             and not NOT_SECONDS.search(split_column_name(self._names[column]))
+            and not FREE_SECONDS.search(split_column_name(self._names[column]))
         ]
         # A column of ones may be a flag, and a minimum is at least as long as the increment.
         columns.sort(key=lambda column: -sum(sum(parse_durations(cell) or ()) for cell in self._cells[column]))
@@ -261,6 +281,14 @@ class DeckColumns:
             self.candidates["valid_from"] = columns[:1]
         elif columns:
             self._doubt(columns[0], "is not an effective date", {"valid_from": self._names[columns[0]]})
+
+    def _choose_time(self) -> None:
+        """Take times of day beside a column of dates for their time, whatever they are called."""
+        for date, time in (("valid_from", "from_time"), ("valid_to", "to_time")):
+            if date in self.candidates and time not in self.candidates and time not in self._given:
+                beside = self.candidates[date][0] + 1
+                if beside in self._unclaimed(_CLOCK.match):
+                    self.candidates[time] = [beside]
 
     def _doubt(self, column: int, assumed: str, other: Mapping[str, str]) -> None:
         name = self._names[column]

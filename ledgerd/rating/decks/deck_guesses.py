@@ -9,7 +9,11 @@ from typing import TYPE_CHECKING, Final
 
 from ledger.texts import Setting, Text
 from ledgerd.rating.decks.deck_columns import NO_COLUMN, ColumnDoubt
+from ledgerd.rating.decks.deck_questions import note_key, note_question
 from ledgerd.rating.decks.increments import PER_MINUTE, PER_SECOND, RateUnit, find_stated_increments
+from ledgerd.rating.decks.peak_hours import USUAL_PEAK_HOURS, find_peak_hours, mentions_band_hours
+from ledgerd.rating.decks.price_conditions import HOURS
+from ledgerd.rating.decks.zone_names import describe_zone
 from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
 from ledgerd.tables.amounts import find_currency
 from ledgerd.tables.guesses import Alternative, Guess
@@ -17,12 +21,14 @@ from ledgerd.tables.guesses import Alternative, Guess
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-    from ledgerd.rating.decks.price_list_reader import DeckTerms, PriceListReader
+    from ledgerd.rating.decks.price_list_reader import PriceListReader
 
 INCREMENT: Final = "increment"
 STATED_INCREMENT: Final = "increment in the title"
 CALL_ROUNDING: Final = "rounding per call"
 RATE_UNIT: Final = "rate unit"
+PEAK_HOURS: Final = "peak hours"
+DECK_ZONE: Final = "rate deck time zone"
 DECK_COLUMN: Final = "rate deck column"
 """The subjects of the guesses."""
 USUAL_RATES: Final = (5 * 10 ** (RATE_PLACES - 4), 5 * 10 ** (RATE_PLACES - 1))
@@ -57,6 +63,9 @@ def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt]) -> It
         name = reader.column_name("surcharge")
         assumed = f"column {name} is a surcharge per minute for callers from other regions"
         doubts = [*doubts, ColumnDoubt(assumed, {"fee": name}, {"surcharge": name})]
+    if later := reader.undated_next_rate:
+        assumed = f"column {later} does not apply yet, because it has no date"
+        doubts = [*doubts, ColumnDoubt(assumed, {"rate": later}, {"next_rate": NO_COLUMN})]
     for doubt in doubts:
         field, name = list(doubt.other.items())[-1]
         other = "it is not" if name == NO_COLUMN else f"the {field.replace('_', ' ')} is in {name}"
@@ -80,11 +89,11 @@ def rounding_guesses(reader: PriceListReader, decimals: Sequence[int]) -> Iterat
         )
 
 
-def term_guesses(db: DuckDBPyConnection, reader: PriceListReader, terms: DeckTerms, currency: str) -> Iterator[Guess]:
-    """Yield the guesses about increments and units in the table ``price_list_row``."""
+def increment_guesses(db: DuckDBPyConnection, reader: PriceListReader, part: int) -> Iterator[Guess]:
+    """Yield a guess if rows of a file in the table ``deck_row`` have no increment."""
     file = Path(reader.sheet.name).name
-    rows, without, median = db.execute("""SELECT count(*), count(*) FILTER (NOT has_increment),
-        median(rate) FILTER (rate > 0) FROM price_list_row WHERE NOT is_blocked""").fetchone() or (0, 0, None)
+    ((rows, without),) = db.execute(f"""SELECT count(*), count(*) FILTER (NOT has_increment) FROM deck_row
+        WHERE action = 'rate' AND part = {part}""").fetchall()
     stated = sorted({increment for line in reader.sheet.above for increment in find_stated_increments(line)})
     if without and stated and stated != [PER_SECOND]:
         # A title may apply to only some destinations.
@@ -102,11 +111,27 @@ def term_guesses(db: DuckDBPyConnection, reader: PriceListReader, terms: DeckTer
             (Alternative("they are billed per minute", {"increment": str(PER_MINUTE)}),),
             confirm={"increment": str(PER_SECOND)},
         )
-    if terms.unit is not None or median is None:
+    elif without:
+        for text in (text for text, _ in reader.stated.sentences if find_stated_increments(text) == {PER_SECOND}):
+            reader.stated.record(text, "rows without an increment are billed per second")
+
+
+def unit_guesses(
+    db: DuckDBPyConnection, reader: PriceListReader, part: int, *, currency: str, note: str
+) -> Iterator[Guess]:
+    """Yield a guess if the unit of a file's rates is in doubt. note: the sentence that states it, if any."""
+    file = Path(reader.sheet.name).name
+    ((median,),) = db.execute(f"SELECT median(rate) FROM deck_row WHERE rate > 0 AND part = {part}").fetchall()
+    if median is None:
         return
     reading = f"the rates in {file} are read as {currency or 'whole units of the currency'} per minute"
     low, high = USUAL_RATES
-    if reader.unit == RateUnit() and currency in _LARGE_CURRENCIES and not low <= median < high:
+    if note:
+        yield _stated_unit_guess(reader, note, median)
+    elif reader.is_ppm_a_price and reader.unit == RateUnit():
+        other = Alternative("ppm means pence per minute", {"rate_unit": "cents"})
+        yield Guess(RATE_UNIT, reading, (other,), confirm={"rate_unit": "minute"})
+    elif part == 0 and reader.unit == RateUnit() and currency in _LARGE_CURRENCIES and not low <= median < high:
         text, unit = ("they are in cents", "cents") if median >= high else ("they are per second", "second")
         yield Guess(RATE_UNIT, reading, (Alternative(text, {"rate_unit": unit}),), confirm={"rate_unit": "minute"})
     elif reader.unit == RateUnit() and _may_be_per_increment(reader):
@@ -114,10 +139,57 @@ def term_guesses(db: DuckDBPyConnection, reader: PriceListReader, terms: DeckTer
         yield Guess(RATE_UNIT, reading, (other,), confirm={"rate_unit": "minute"})
     elif re.search(r"hour|stunde|heure|\b10+\b", reader.column_name("rate"), re.IGNORECASE):
         advice = Text("convert them to per-minute rates", Text(", or confirm with ", Setting("rate_unit", "minute")))
-        yield Guess(RATE_UNIT, f"{reading}, although their column is named {reader.column_name('rate')}", advice=advice)
+        reading += f", although their column is named {reader.column_name('rate')}"
+        yield Guess(RATE_UNIT, reading, confirm={"rate_unit": "minute"}, advice=advice)
 
 
 def _may_be_per_increment(reader: PriceListReader) -> bool:
     """Return whether a deck has a billing unit beside a rate that does not say for how long it pays."""
     has_unit = _BILLING_UNIT.search(reader.column_name("increment"))
     return bool(has_unit) and "min" not in reader.column_name("rate").lower()
+
+
+def _stated_unit_guess(reader: PriceListReader, note: str, median: float) -> Guess:
+    """Return the guess for a unit from free text. It is settled only if the figures make no sense without it."""
+    unit, (low, high) = reader.unit, USUAL_RATES
+    reader.stated.record(note, f"rates are read {unit}")
+    reading = f'the rates in {Path(reader.sheet.name).name} are read {unit}, following the note "{note[:160]}"'
+    median_as_written = median * (100 if unit.is_in_cents else 1) * (unit.seconds or 60) / 60
+    if low <= median < high and not low <= median_as_written < high:
+        return Guess(RATE_UNIT, reading, evidence="they would otherwise be implausible")
+    other = Alternative("they are whole currency units per minute", {"rate_unit": "minute"})
+    return Guess(RATE_UNIT, reading, (other,), confirm={"confirm_note": (note_key(note),)})
+
+
+def time_guesses(reader: PriceListReader) -> Iterator[Guess]:
+    """Yield the guesses about when rates apply: the zone, the peak hours, and dates and statuses that are not used."""
+    stated, validity, file = reader.stated, reader.validity, Path(reader.sheet.name).name
+    has_bands = not set(HOURS).isdisjoint(reader.conditions)
+    unapplied = list[str]()
+    if has_bands or validity.effective_ms or reader.column_name("valid_from") or reader.column_name("valid_to"):
+        if validity.zone in stated.zones:
+            stated.record(stated.zones[validity.zone], f"times are in {describe_zone(validity.zone)}")
+        unapplied += [text for zone, text in stated.zones.items() if zone != validity.zone]
+        for text in [] if validity.zone else stated.unknown_zones()[:1]:
+            reading = f'{file} names a time zone in "{text[:160]}" that is not recognised, so dates are read as UTC'
+            advice = Text("specify it with ", Setting("deck_timezone"))
+            yield Guess(DECK_ZONE, reading, confirm={"deck_timezone": "UTC"}, advice=advice)
+    if has_bands:
+        hours = reader.peak_hours
+        if hours is None:
+            reading = f"the peak hours of {file} are unknown, and are assumed to be {USUAL_PEAK_HOURS}"
+            other = Alternative("they are 7:00 to 19:00", {"peak_hours": "07:00-19:00"})
+            yield Guess(PEAK_HOURS, reading, (other,), confirm={"peak_hours": "08:00-18:00"})
+        elif hours in stated.peak_hours:
+            stated.record(stated.peak_hours[hours], f"peak rates apply {hours}")
+        mentions = (text for text, _ in stated.sentences if mentions_band_hours(text))
+        unapplied += [text for text in mentions if hours is None or find_peak_hours(text) != hours]
+    if validity.has_undated_rows:
+        unapplied += list(stated.dates.values())[1 if validity.effective_ms else 0 :]
+        later = [text for date, text in stated.increase_dates.items() if date not in stated.dates]
+        unapplied += later[1 if reader.column_name("status") else 0 :]
+    for text in dict.fromkeys(unapplied):
+        stated.record(text, "not applied")
+        yield note_question(f'{file} contains the note "{text[:160]}", which is not applied', text)
+    for status in validity.unknown_statuses():
+        yield note_question(f'{file}: rows with the status "{status[:40]}" are read as ordinary rates', status)

@@ -43,6 +43,10 @@ class RateUnit(NamedTuple):
     """The duration that a rate pays for; 0: one billing increment."""
     is_in_cents: bool = False
 
+    def __str__(self) -> str:
+        time = {60: "per minute", 0: "per increment"}.get(self.seconds, f"per {self.seconds} s")
+        return f"in cents {time}" if self.is_in_cents else time
+
 
 class CallRounding(NamedTuple):
     """How the charge of each call is rounded."""
@@ -87,7 +91,7 @@ _STATED_INCREMENT: Final = re.compile(r"(?<![0-9/+.:])([0-9]{1,3}) ?s?(?:/|\+) ?
 _BILLING_WORDS: Final = re.compile(r"bill|increment|interval|round|takt|pulse|factur|tarifi|charg|step", re.IGNORECASE)
 _STATED_WORDS: Final = re.compile(
     r"(?:per|by the)[ -](second|minute) (?:billing|increments?)|(?:billed|billing:?) (?:per|by the) (second|minute)|"
-    r"rounded (?:up )?to (?:the |a )?(?:next |nearest )?(?:full |whole )?(minute)",
+    r"charged (?:per|by the) (second)|rounded (?:up )?to (?:the |a )?(?:next |nearest )?(?:full |whole )?(minute)",
     re.IGNORECASE,
 )
 _STATED_DURATION: Final = re.compile(

@@ -12,6 +12,8 @@ from functools import cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.texts import Setting, Text
+from ledgerd.rating.decks.peak_hours import USUAL_PEAK_HOURS, PeakHours
+from ledgerd.rating.decks.zone_names import describe_zone
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -50,8 +52,6 @@ CURRENCY_TIME_ZONES: Final = {
     "CZK": "Europe/Prague",
 }
 """The time zone for prices by the hour, by currency, if the user names none."""
-DAY_HOURS: Final = (8, 18)
-"""Begin and end of the condition ``day``, Monday to Friday, in local time of the carrier."""
 _EEA_CODES: Final = (
     "30 31 32 33 34 351 352 353 354 356 357 358 359 36 370 371 372 385 386 39 40 420 421 423 43 45 46 47 48 49"
 )
@@ -80,6 +80,7 @@ class PriceListConditions(NamedTuple):
     """Days with weekend prices, as 2026-12-25."""
     codes: tuple[str, ...] = ()
     """First digits of telephone numbers in the region; none: the usual ones of ``region``."""
+    peak: PeakHours = USUAL_PEAK_HOURS
 
 
 def region_codes(region: str) -> tuple[str, ...]:
@@ -99,7 +100,7 @@ def condition_name_sql(db: DuckDBPyConnection, conditions: PriceListConditions, 
     if names & set(JURISDICTION):
         return _jurisdiction_condition_sql(db, called)
     if names & set(HOURS):
-        return _hour_condition_sql(conditions.zone, conditions.holidays)
+        return _hour_condition_sql(conditions.zone, conditions.holidays, conditions.peak)
     return _caller_prefix_condition_sql(db, conditions.names) if names else ""
 
 
@@ -125,9 +126,8 @@ def describe_conditions(conditions: PriceListConditions) -> str | Text:
     if names & set(JURISDICTION):
         return "rates depend on the US states of the calling and called numbers"
     if names & set(HOURS):
-        first, last = DAY_HOURS
         days = ", ".join(conditions.holidays) or Text("none", Text("; specify them with ", Setting("holiday")))
-        hours = f"daytime is Monday to Friday, {first}:00 to {last}:00 in {conditions.zone}"
+        hours = f"daytime is {conditions.peak} in {describe_zone(conditions.zone)}"
         return Text(f"rates depend on the time of day: {hours}; holidays: ", days)
     return "rates depend on the prefix of the caller's number" if names else ""
 
@@ -196,14 +196,14 @@ def states_by_area_code() -> dict[str, str]:
     return {area: found.get(area, short.get(name, name)) for area, name in areas.items()}
 
 
-def _hour_condition_sql(zone: str, holidays: tuple[str, ...]) -> str:
+def _hour_condition_sql(zone: str, holidays: tuple[str, ...], peak: PeakHours) -> str:
     """Return an SQL expression for the hour of the answer: its value is ``day``, ``evening`` or ``weekend``."""
     local = f"make_timestamp(({local_time_sql('answer_ms', zone)}) * 1000)"
     days = ", ".join(f"DATE '{day}'" for day in holidays)
     is_holiday = f"OR CAST({local} AS DATE) IN ({days})" if holidays else ""
-    first, last = DAY_HOURS
-    return f"""CASE WHEN isodow({local}) > 5 {is_holiday} THEN 'weekend'
-        WHEN hour({local}) >= {first} AND hour({local}) < {last} THEN 'day' ELSE 'evening' END"""
+    return f"""CASE WHEN isodow({local}) NOT IN {list(peak.days)} {is_holiday} THEN 'weekend'
+        WHEN hour({local}) * 60 + minute({local}) BETWEEN {peak.start_minute} AND {peak.end_minute - 1} THEN 'day'
+        ELSE 'evening' END"""
 
 
 def local_time_sql(milliseconds: str, zone: str) -> str:

@@ -1,6 +1,7 @@
-"""Loads price lists of carriers into the SQL table ``price_list``.
+"""Reads rate decks, for the file checks, the rate schedule and agreements alike.
 
-The table has a row for each prefix, period of validity and condition:
+``read_deck`` leaves the rows of the files (see ``deck_rows``). ``load_price_list`` also creates the table
+``price_list``, which has a row for each prefix, period of validity and condition:
 
     prefix, length          digits in international format, and their number
     from_ms, until_ms       period of validity; a later price ends the earlier one
@@ -25,34 +26,45 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
-from ledgerd.rating.decks.column_names import DECK_COLUMNS
+from ledgerd.rating.decks.code_forms import CodeForms
+from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_columns import DeckColumns
+from ledgerd.rating.decks.deck_database import open_deck
 from ledgerd.rating.decks.deck_guesses import (
     CALL_ROUNDING,
     STATED_INCREMENT,
     column_guesses,
+    increment_guesses,
     is_rated_by_lrn,
     rounding_guesses,
     stated_currency,
-    term_guesses,
+    time_guesses,
+    unit_guesses,
 )
-from ledgerd.rating.decks.increments import CallRounding, find_stated_rounding
-from ledgerd.rating.decks.price_conditions import CALLERS_FROM, ORIGIN, find_eea_or_europe
-from ledgerd.rating.decks.price_list_reader import NO_TERMS, DeckTerms, PriceListReader
+from ledgerd.rating.decks.deck_rows import check_rows
+from ledgerd.rating.decks.increments import CallRounding
+from ledgerd.rating.decks.peak_hours import USUAL_PEAK_HOURS, PeakHours
+from ledgerd.rating.decks.price_conditions import (
+    CALLERS_FROM,
+    CURRENCY_TIME_ZONES,
+    HOURS,
+    ORIGIN,
+    PriceListConditions,
+    find_eea_or_europe,
+)
+from ledgerd.rating.decks.price_list_reader import PriceListReader
+from ledgerd.rating.decks.price_table import create_price_list_table
+from ledgerd.rating.decks.stated_terms import AMENDMENT, NoteReading
 from ledgerd.rating.decks.unused_terms import UnusedTerms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.tables.column_names import split_column_name
 from ledgerd.tables.file_reading import FileReading
-from ledgerd.tables.guesses import with_advice
-from ledgerd.tables.table_file import Files, TableFile, as_file_list, open_table
+from ledgerd.tables.guesses import Guess, with_advice
+from ledgerd.tables.table_file import Files, TableFile, as_file_list
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-    from ledgerd.tables.guesses import Guess
-
-ROWS_NAMED_MAX: Final = 5
-"""Number of lines that an error message names."""
 SAMPLE_ROWS: Final = 500
 """Number of rows by which the columns are recognised."""
 _AMOUNT: Final = re.compile(r"[^0-9A-Za-z]{0,3}[0-9]+[.,][0-9]+[^0-9A-Za-z]{0,3}(?:[A-Z]{3})?")
@@ -84,6 +96,11 @@ class PriceList:
         stated_rounding: the rounding that the list itself states, if any.
         has_rounding_column: a column says that calls are rounded, but it is not applied.
         unapplied: for a list that goes into an agreement, its terms that an agreement would not apply.
+        scope: ``amendment`` or ``full`` if the last file states which it is.
+        scope_evidence: the sentence that states it.
+        effective_ms: the time that the last file's text states for rows without a date; 0 if there is none.
+        zone: of dates and peak hours; empty if neither the deck nor the user states it.
+        note_readings: the free text of the files, with the effect of each sentence.
     """
 
     currency: str
@@ -102,75 +119,127 @@ class PriceList:
     stated_rounding: CallRounding | None = None
     has_rounding_column: bool = False
     unapplied: tuple[str, ...] = ()
+    scope: str = ""
+    scope_evidence: str = ""
+    effective_ms: int = 0
+    zone: str = ""
+    peak_hours: PeakHours = USUAL_PEAK_HOURS
+    note_readings: tuple[NoteReading, ...] = ()
+
+    @property
+    def questions(self) -> tuple[Guess, ...]:
+        """Return the guesses that neither the deck nor the user has settled."""
+        return tuple(guess for guess in self.guesses if not guess.evidence)
+
+    def price_conditions(self, holidays: tuple[str, ...], default_zone: str = "") -> PriceListConditions:
+        """Return the conditions on which the rates depend. default_zone: for a deck that states none."""
+        zone = self.zone or default_zone or CURRENCY_TIME_ZONES.get(self.currency, "UTC")
+        return PriceListConditions(self.conditions, self.region, zone, holidays, peak=self.peak_hours)
 
 
-def load_price_list(
+def read_deck(
     db: DuckDBPyConnection,
     files: Files,
     folder: Path,
-    *,
-    columns: dict[str, str],
-    currency: str = "",
-    dates: str = "",
+    choices: DeckChoices,
     time_range: Callable[[], tuple[int, int]] | None = None,
-    terms: DeckTerms | None = None,
 ) -> PriceList:
-    """Read price lists into the table ``price_list``. Prices of a later file replace those of earlier ones.
+    """Read rate decks into the table ``deck_row``. Raises ConfigError.
 
-    time_range: returns the times of the first and the last call, in milliseconds. terms: what the user states; None
-    for a list that goes into an agreement, whose guesses become notes or unapplied terms. Raises ConfigError.
+    time_range: returns the times of the first and the last call to be rated, in milliseconds.
     """
-    decks = [
-        _load_deck(
-            db,
-            open_table(file, DECK_COLUMNS, folder, columns.values()),
-            number,
-            columns,
-            _ReaderOptions(dates, time_range, terms or NO_TERMS),
-        )
-        for number, file in enumerate(as_file_list(files))
-    ]
+    terms, decks = choices.deck_terms(), list[_Deck]()
+    for number, file in enumerate(as_file_list(files)):
+        sheet = open_deck(file, folder, choices.price_columns.values())
+        decks.append(_load_deck(db, sheet, number, choices=choices, time_range=time_range))
     readers = [deck.reader for deck in decks]
-    sheets = [reader.sheet for reader in readers]
-    chosen = _choose_currency(db, readers, currency.upper())
-    if len(sheets) > 1:
-        _delete_replaced_prices(db)
-    _check_prices(db, sheets)
-    guesses = [guess for deck in decks for guess in deck.guesses]
-    guesses += term_guesses(db, readers[0], terms or NO_TERMS, chosen)
-    notes = [*_create_price_list_table(db), *(note for deck in decks for note in deck.notes)]
-    lengths, has_more_terms, has_grace, has_included = db.execute("""SELECT list(DISTINCT length ORDER BY length DESC),
-        bool_or(first_rate <> rate OR least IS NOT NULL), bool_or(grace_s > 0), bool_or(included_s > 0)
-        FROM price_list""").fetchall()[0]
-    conditions = tuple(dict.fromkeys(name for reader in readers for name in reader.conditions))
-    stated = next(filter(None, (find_stated_rounding(line) for sheet in sheets for line in sheet.above)), None)
-    is_by_lrn, unapplied = any(map(is_rated_by_lrn, readers)), list[str]()
-    if terms is None:
-        unused = [guess for deck in decks for guess in deck.unused]
-        unused += [guess for guess in guesses if guess.subject == STATED_INCREMENT]
-        notes += [guess.statement() for guess in guesses if guess not in unused and guess.subject != CALL_ROUNDING]
-        unsupported = {"rating by LRN": is_by_lrn, "a grace period": has_grace, "included seconds": has_included}
-        unapplied = [f"agreements do not support {term}" for term, is_stated in unsupported.items() if is_stated]
-        unapplied += [*(guess.reading for guess in unused), *(_note_shared_callers(db) if conditions else ())]
-    elif terms.increment and not any(reader.uses_default_increment for reader in readers):
+    currency = _choose_currency(db, readers, choices.currency.upper())
+    notes = [*check_rows(db, [reader.sheet.name for reader in readers]), *(n for deck in decks for n in deck.notes)]
+    guesses = list[Guess]()
+    for number, deck in enumerate(decks):
+        guesses += [*deck.guesses, *increment_guesses(db, deck.reader, number)]
+        if terms.unit is None:
+            guesses += unit_guesses(db, deck.reader, number, currency=currency, note=deck.unit_note)
+    confirmations = [{"confirm_note": (key,)} for key in choices.confirm_note]
+    guesses = [guess for guess in guesses if guess.confirm not in confirmations]
+    if terms.increment and not any(reader.uses_default_increment for reader in readers):
         notes.append(Text(Setting("increment"), " is ignored because the rate deck specifies its own increments"))
-    return PriceList(
-        currency=chosen,
-        lengths=tuple(lengths),
+    lengths, has_more_terms, has_grace, has_included = db.execute("""SELECT list(DISTINCT length(prefix)),
+        bool_or(first_rate <> rate OR least IS NOT NULL), bool_or(grace_s > 0), bool_or(included_s > 0)
+        FROM deck_row""").fetchall()[0]
+    conditions = tuple(dict.fromkeys(name for reader in readers for name in reader.conditions))
+    stated_rounding = _read_rounding(readers, terms.rounding)
+    scope, scope_evidence = _read_scope(readers[-1])
+    price_list = PriceList(
+        currency=currency,
+        lengths=tuple(sorted(lengths, reverse=True)),
         notes=tuple(notes),
         read=tuple(deck.reading.sentence() for deck in decks),
         conditions=conditions,
         region="" if set(ORIGIN).isdisjoint(conditions) else find_eea_or_europe(" ".join(r.region for r in readers)),
         has_more_terms=bool(has_more_terms),
         guesses=tuple(guesses),
-        is_by_lrn=is_by_lrn,
+        is_by_lrn=any(map(is_rated_by_lrn, readers)),
         has_grace=bool(has_grace),
         has_included=bool(has_included),
-        rounding=(terms and terms.rounding) or stated or CallRounding(),
+        rounding=terms.rounding or stated_rounding or CallRounding(),
         readings=tuple(deck.reading for deck in decks),
-        stated_rounding=stated,
+        stated_rounding=stated_rounding,
         has_rounding_column=any(guess.subject == CALL_ROUNDING for guess in guesses),
-        unapplied=tuple(unapplied),
+        scope=scope,
+        scope_evidence=scope_evidence,
+        effective_ms=readers[-1].validity.effective_ms,
+        zone=next(filter(None, (reader.validity.zone for reader in readers)), ""),
+        peak_hours=next(filter(None, (reader.peak_hours for reader in readers)), USUAL_PEAK_HOURS),
+        note_readings=tuple(note for reader in readers for note in reader.stated.readings()),
+    )
+    unused = [guess for deck in decks for guess in deck.unused]
+    return replace(price_list, unapplied=_find_unapplied(db, price_list, unused))
+
+
+def load_price_list(
+    db: DuckDBPyConnection, files: Files, folder: Path, choices: DeckChoices | None = None
+) -> PriceList:
+    """Read the decks of an agreement into the table ``price_list``. Guesses become notes. Raises ConfigError."""
+    deck = read_deck(db, files, folder, choices or DeckChoices())
+    create_price_list_table(db)
+    noted = (guess for guess in deck.guesses if guess.reading not in deck.unapplied and guess.subject != CALL_ROUNDING)
+    return replace(deck, notes=(*deck.notes, *(guess.statement() for guess in noted)))
+
+
+def _read_rounding(readers: Sequence[PriceListReader], given: CallRounding | None) -> CallRounding | None:
+    """Return the first rounding that the files state."""
+    for reader in readers:
+        for rounding, text in reader.stated.roundings.items():
+            effect = f"each call is rounded {'up ' * rounding.is_up}to {rounding.places} decimals"
+            reader.stated.record(text, effect if given in {None, rounding} else "overridden by the specified rounding")
+            return rounding
+    return None
+
+
+def _read_scope(reader: PriceListReader) -> tuple[str, str]:
+    """Return whether a file states that it is an amendment or a full deck, and in which sentence."""
+    if len(reader.stated.scopes) != 1:
+        return "", ""
+    ((scope, text),) = reader.stated.scopes.items()
+    reader.stated.record(text, f"the file is {'an amendment' if scope == AMENDMENT else 'a full deck'}")
+    return scope, text
+
+
+def _find_unapplied(db: DuckDBPyConnection, deck: PriceList, unused: Sequence[Guess]) -> tuple[str, ...]:
+    """Return the terms of a deck that an agreement would not apply. unused: the guesses about unused figures."""
+    unsupported = {
+        "rating by LRN": deck.is_by_lrn,
+        "a grace period": deck.has_grace,
+        "included seconds": deck.has_included,
+        f"peak hours other than {USUAL_PEAK_HOURS}": (
+            deck.peak_hours != USUAL_PEAK_HOURS and not set(HOURS).isdisjoint(deck.conditions)
+        ),
+    }
+    return (
+        *(f"agreements do not support {term}" for term, is_stated in unsupported.items() if is_stated),
+        *(guess.reading for guess in deck.guesses if guess in unused or guess.subject == STATED_INCREMENT),
+        *(_note_shared_callers(db) if deck.conditions else ()),
     )
 
 
@@ -178,21 +247,13 @@ def _note_shared_callers(db: DuckDBPyConnection) -> list[str]:
     """Return a note if two rates of a prefix list the same callers: an agreement does not prefer the shorter list."""
     shared = db.execute(f"""SELECT prefix, code FROM (
             SELECT prefix, from_ms, condition, unnest(regexp_extract_all(condition, '[0-9]+')) AS code
-            FROM price_list WHERE starts_with(condition, '{CALLERS_FROM}'))
+            FROM deck_row WHERE starts_with(condition, '{CALLERS_FROM}'))
         GROUP BY prefix, from_ms, code HAVING count(DISTINCT condition) > 1 ORDER BY ALL LIMIT 1""").fetchall()
     return [
         f"prefix {prefix} has several rates for callers from {code}, so its rate in an agreement is ambiguous; "
         f"list {code} under only one of them"
         for prefix, code in shared
     ]
-
-
-class _ReaderOptions(NamedTuple):
-    """The last arguments of ``PriceListReader``."""
-
-    dates: str
-    time_range: Callable[[], tuple[int, int]] | None
-    terms: DeckTerms
 
 
 class _Deck(NamedTuple):
@@ -204,45 +265,52 @@ class _Deck(NamedTuple):
     notes: list[str | Text]
     unused: list[Guess]
     """The guesses about figures that may be terms, and are not applied."""
+    unit_note: str
 
 
 def _load_deck(
     db: DuckDBPyConnection,
     sheet: TableFile,
     number: int,
-    user_columns: dict[str, str],
-    options: _ReaderOptions,
+    *,
+    choices: DeckChoices,
+    time_range: Callable[[], tuple[int, int]] | None,
 ) -> _Deck:
-    """Add a file to the table ``price_list_row``."""
+    """Add a file to the table ``deck_row``."""
     sample = db.execute(f"FROM {sheet.rows_sql()} LIMIT {SAMPLE_ROWS}").fetchall()
     rows = [[(cell or "").strip() for cell in row] for row in sample if any(row)]
     if not rows:
         raise InputError("the rate deck contains no rates", where=sheet.name, expected="rows with a prefix and a rate")
     # Notes say nothing about the column in which they stand.
     rows = [row for row in rows if sum(map(bool, row)) > 1] or rows
-    # Terms apply whether they stand above the table or below it.
-    sheet = replace(sheet, above=(*sheet.above, *sheet.read_footnotes()))
-    columns = DeckColumns(sheet.names, rows, user_columns, sheet.name)
+    columns = DeckColumns(sheet.names, rows, choices.price_columns, sheet.name)
     used = sorted({column for candidates in columns.candidates.values() for column in candidates})
     cells = ", ".join(f"c{column}" for column in used)
     db.execute(f"CREATE TABLE price_list_text AS SELECT {cells} FROM {sheet.rows_sql()}")
-    reader = PriceListReader(db, sheet, columns.candidates, *options)
+    reader = PriceListReader(db, sheet, columns.candidates, choices=choices, time_range=time_range)
     reader.load_rows(number)
     counted, row_notes = _account_for_rows(db, reader, number, used)
     remarks = (*sheet.describe_parts(), counted)
     reading = FileReading("price", Path(sheet.name).name, sheet.names, reader.describe_columns(), remarks)
-    decimals = [] if options.terms.rounding else reader.rounding_decimals()
+    decimals = [] if choices.call_rounding else reader.rounding_decimals()
+    times, unit_note = list(time_guesses(reader)), reader.unit_note()
     db.execute("DROP TABLE price_list_text")
-    unused, accounted = UnusedTerms(reader, user_columns), reader.used_columns() | columns.doubted
+    # The figures in a note below the table are not codes.
+    db.execute("DELETE FROM deck_row WHERE action = 'rate' AND coalesce(rate_text, '') = ''")
+    codes = CodeForms(db, number, reading.file, choices).convert()
+    for prefix, increment in choices.deck_terms().prefix_increments:
+        db.execute(f"""UPDATE deck_row SET minimum_s = {increment.minimum_s}, increment_s = {increment.step_s},
+            has_increment = TRUE WHERE part = {number} AND starts_with(prefix, '{prefix}')""")
+    unused, accounted = UnusedTerms(reader, choices), reader.used_columns() | columns.doubted
     doubts = dict(unused.column_guesses(rows, accounted))
     notes: list[str | Text] = [*row_notes, *_notes_on_unused_columns(sheet, rows, accounted | doubts.keys())]
-    terms = db.execute(f"SELECT DISTINCT minimum_s, increment_s, grace_s FROM price_list_row WHERE part = {number}")
+    terms = db.execute(f"SELECT DISTINCT minimum_s, increment_s, grace_s FROM deck_row WHERE part = {number}")
     seconds = {value for row in terms.fetchall() for value in row}
     claimed = {found[0] for field, found in columns.candidates.items() if field not in {"origin", "status"}}
     comments = unused.read_comments(db, rows, claimed | columns.doubted | doubts.keys())
     figures = [*doubts.values(), *unused.note_guesses(seconds, comments)]
-    guesses = [*column_guesses(reader, columns.doubts), *figures, *rounding_guesses(reader, decimals)]
-    return _Deck(reader, reading, guesses, notes, figures)
+    guesses = [*column_guesses(reader, columns.doubts), *figures, *rounding_guesses(reader, decimals), *times, *codes]
+    return _Deck(reader, reading, guesses=guesses, notes=notes, unused=figures, unit_note=unit_note)
 
 
 def _account_for_rows(
@@ -251,9 +319,10 @@ def _account_for_rows(
     """Return what became of the rows of a file, and notes on those that lack their prefix or their rate."""
     text = f"concat({', '.join(f'c{column}' for column in columns)})"
     rows = db.execute(f"""
-        WITH read AS (SELECT line, bool_or(rate IS NOT NULL) AS has_rate, bool_or(is_blocked) AS is_blocked
-            FROM price_list_row WHERE part = {number} GROUP BY line)
-        SELECT CASE WHEN has_rate THEN 'with a rate' WHEN is_blocked THEN 'blocked'
+        WITH read AS (SELECT line, bool_or(rate IS NOT NULL) AS has_rate, bool_or(action = 'block') AS is_blocked,
+                bool_or(action = 'close') AS is_closed
+            FROM deck_row WHERE part = {number} GROUP BY line)
+        SELECT CASE WHEN is_closed THEN 'closed' WHEN is_blocked THEN 'blocked' WHEN has_rate THEN 'with a rate'
                 WHEN line IS NULL THEN 'without a prefix' ELSE 'without a rate' END,
             count(*), min(price_list_text.rowid) + {reader.sheet.head_lines + 1}
         FROM price_list_text LEFT JOIN read ON line = price_list_text.rowid + {reader.sheet.head_lines + 1}
@@ -290,13 +359,20 @@ def _choose_currency(db: DuckDBPyConnection, readers: Sequence[PriceListReader],
 
     Raises ConfigError if the user has to choose, or has named a currency that the list does not have.
     """
+    currencies, in_text = set[str](), dict[int, str]()
     for number, reader in enumerate(readers):
-        if stated := stated_currency(reader.currency_texts, wanted):
-            # A file with a column of currencies needs no other statement.
-            db.execute(f"""UPDATE price_list_row SET currency = '{stated}' WHERE part = {number} AND NOT EXISTS
-                (FROM price_list_row WHERE part = {number} AND regexp_full_match(currency, '[A-Z]{{3}}'))""")
-    rows = db.execute("SELECT DISTINCT currency FROM price_list_row WHERE currency <> '' ORDER BY 1").fetchall()
-    known, where = [currency for (currency,) in rows], readers[0].sheet.name
+        query = f"SELECT DISTINCT currency FROM deck_row WHERE part = {number} AND currency <> ''"
+        in_rows = [currency for (currency,) in db.execute(query).fetchall()]
+        stated = stated_currency(reader.currency_texts, wanted)
+        # A file with a column of currencies needs no other statement.
+        if stated and not any(re.fullmatch("[A-Z]{3}", currency) for currency in in_rows):
+            in_text[number] = stated
+            for text in (text for text, _ in reader.stated.sentences if text in reader.currency_texts):
+                if stated_currency([text], wanted) == stated:
+                    reader.stated.record(text, f"rates are in {stated}")
+        else:
+            currencies.update(in_rows)
+    known, where = sorted({*currencies, *in_text.values()}), readers[0].sheet.name
     if len(known) > 1 and not wanted:
         hint = Text("Choose one: ", Setting("currency", known[0]), otherwise="Keep only one currency in the file")
         raise InputError("the rate deck contains several currencies", where=where, actual=", ".join(known), hint=hint)
@@ -310,74 +386,7 @@ def _choose_currency(db: DuckDBPyConnection, readers: Sequence[PriceListReader],
             hint=hint,
         )
     if len(known) > 1:
-        db.execute("DELETE FROM price_list_row WHERE currency <> ?", [wanted])
+        for number, stated in in_text.items():
+            db.execute("UPDATE deck_row SET currency = ? WHERE part = ?", [stated, number])
+        db.execute("DELETE FROM deck_row WHERE currency <> ?", [wanted])
     return wanted or next(iter(known), "")
-
-
-def _delete_replaced_prices(db: DuckDBPyConnection) -> None:
-    """Delete the prices that a later file replaces."""
-    db.execute("""DELETE FROM price_list_row old USING price_list_row new
-        WHERE new.part > old.part AND new.prefix = old.prefix
-            AND new.condition = old.condition AND new.from_ms <= old.from_ms""")
-
-
-def _check_prices(db: DuckDBPyConnection, sheets: Sequence[TableFile]) -> None:
-    """Raise InputError for unreadable prices, and if two prices of a prefix are valid from the same time."""
-    bad = db.execute("""SELECT line, rate_text, part FROM price_list_row
-        WHERE rate IS NULL AND rate_text <> '' AND NOT is_blocked OR rate < 0 ORDER BY part, line LIMIT 1""").fetchone()
-    if bad is not None:
-        where = f"{sheets[bad[2]].name}, line {bad[0]}"
-        raise InputError("invalid price", where=where, expected="e.g. 0.0042", actual=bad[1])
-    db.execute("DELETE FROM price_list_row WHERE rate IS NULL AND NOT is_blocked OR until_ms <= from_ms")
-    if db.execute("SELECT count(*) FROM price_list_row").fetchone() == (0,):
-        raise InputError(
-            "the rate deck contains no rates", where=sheets[0].name, expected="rows with a prefix and a rate"
-        )
-    if _is_unique(db, "prefix, from_ms, condition"):
-        return
-    twice = db.execute("""
-        SELECT prefix, list(line ORDER BY line), list(DISTINCT rate_text), part FROM price_list_row
-        GROUP BY prefix, from_ms, condition, part
-        HAVING count(DISTINCT (rate, fee, minimum_s, increment_s, grace_s, included_s, first_rate, least)) > 1
-        ORDER BY min(line) LIMIT 1""").fetchone()
-    if twice is not None:
-        lines = ", ".join(map(str, twice[1][:ROWS_NAMED_MAX]))
-        raise InputError(
-            f"prefix {twice[0]} has two rates with the same effective date",
-            where=f"{sheets[twice[3]].name}, lines {lines}",
-            actual=" and ".join(map(str, twice[2][:ROWS_NAMED_MAX])),
-            hint="Remove one, or add an effective date to the newer one",
-        )
-
-
-def _is_unique(db: DuckDBPyConnection, columns: str) -> bool:
-    """Return whether all rows differ in ``columns``."""
-    found = db.execute(f"SELECT count(*) = count(DISTINCT hash({columns})) FROM price_list_row").fetchone()
-    return found == (True,)
-
-
-def _create_price_list_table(db: DuckDBPyConnection) -> tuple[str, ...]:
-    """Create the table ``price_list`` from ``price_list_row``; return a note if rows repeat others."""
-    spans = """
-        WITH once AS (SELECT DISTINCT ON (prefix, condition, from_ms) * FROM price_list_row
-            ORDER BY prefix, condition, from_ms, part DESC, line),
-        spans AS (
-            SELECT *, lead(from_ms, 1, until_ms) OVER (PARTITION BY prefix, condition ORDER BY from_ms) AS next_ms
-            FROM once
-        )
-    """
-    is_simple = _is_unique(db, "prefix, condition")
-    if is_simple:
-        spans = "WITH spans AS (SELECT *, until_ms AS next_ms FROM price_list_row)"
-    db.execute(f"""
-        CREATE TABLE price_list AS {spans}
-        SELECT prefix, CAST(length(prefix) AS INTEGER) AS length, from_ms, least(until_ms, next_ms) AS until_ms,
-            rate, fee, minimum_s, increment_s, coalesce(trim(destination), '') AS destination,
-            first_rate, least, condition, grace_s, included_s
-        FROM spans WHERE least(until_ms, next_ms) > from_ms
-    """)
-    if is_simple:
-        return ()
-    (repeated,) = db.execute("""SELECT count(*) - count(DISTINCT (prefix, condition, from_ms, part))
-        FROM price_list_row""").fetchone() or (0,)
-    return (f"{repeated:,} duplicate rows in the rate deck are ignored",) if repeated else ()

@@ -1,7 +1,7 @@
 """Reads the rows of a price list, whatever its columns are called.
 
-The result is the SQL table ``price_list_row``, with a row for each prefix, price and condition (see
-``price_conditions``). The rate is null if calls to the prefix are blocked.
+The result is the SQL table ``deck_row``, with a row for each prefix, price and condition (see
+``price_conditions`` and ``deck_rows``).
 """
 
 from __future__ import annotations
@@ -11,16 +11,16 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
-from ledger.util.time_units import DAY_MS
+from ledgerd.rating.decks.column_names import NEW_WORDS
+from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.increments import (
     PER_SECOND,
-    CallRounding,
-    Increment,
     RateUnit,
     find_stated_unit,
     parse_durations,
     read_increment,
 )
+from ledgerd.rating.decks.peak_hours import find_peak_hours
 from ledgerd.rating.decks.prefix_ranges import expand_range
 from ledgerd.rating.decks.price_conditions import (
     CALLERS_FROM,
@@ -29,6 +29,8 @@ from ledgerd.rating.decks.price_conditions import (
     FALLBACK_CONDITIONS,
     country_code_sql,
 )
+from ledgerd.rating.decks.row_validity import DateOptions, RowValidity
+from ledgerd.rating.decks.stated_terms import StatedTerms
 from ledgerd.rating.decks.thousands_separators import single_prefix_pattern
 from ledgerd.rating.money import RATE_PLACES
 from ledgerd.tables.amount_grammar import find_unit_letters
@@ -36,7 +38,6 @@ from ledgerd.tables.amount_sql import amount_sql
 from ledgerd.tables.amounts import CURRENCY_SIGNS
 from ledgerd.tables.column_names import column_hint, normalize_column_name, split_column_name
 from ledgerd.tables.file_reading import ColumnReading
-from ledgerd.tables.time_columns import MONTH_FIRST, NO_TIME, AmbiguousDateError, mixed_time_sql
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -44,19 +45,15 @@ if TYPE_CHECKING:
     from ledgerd.tables.table_file import TableFile
 
 FOREVER_MS: Final = 2**62
-DATES_MAX: Final = 10_000
-"""Number of different dates that are read to detect their format."""
 TERMS_MAX: Final = 1_000
 """Maximum number of different combinations of increment and unit in a deck."""
-_DATELESS: Final = "CAST(0 AS BIGINT)"
+PENCE_MIN: Final = 0.5
+"""In a column named ppm, a median from this on is pence per minute, and a lower one a price per minute."""
 
 _CENT_CELL: Final = re.compile(r"[0-9.,]+ ?(?:c|ct|cts|cents?|p|pence|¢)", re.IGNORECASE)
 _FIRST_RATE: Final = re.compile(r"initial|first|(?:price|rate)1(?![0-9])")
 """Finds the name of a rate that applies only to the minimum duration."""
-_IMMEDIATE_WORDS: Final = "asap|now|immediate.*|current|sofort"
-"""What decks write instead of an effective date."""
-_DELETED: Final = "delet.*|remov.*|discontinu.*|withdrawn|closed|expired|inactive|disabled|inbound"
-_BLOCKED: Final = "block.*|barred|suspend.*|not available|unavailable|no route|reject.*"
+_PPM: Final = re.compile(r"\bpp[mc]\b", re.IGNORECASE)
 _ORIGIN: Final = r"\b(from|origin[a-z]*|callers?|cli)\b.{0,12}\b"
 _FROM: Final = (
     ("no_number", r"\b(invalid|without|missing|unknown|no)( valid| a)* (cli|a.?number|number|caller|origin)\b"),
@@ -64,31 +61,13 @@ _FROM: Final = (
     ("inside", rf"{_ORIGIN}(europe|eea|eer|eu)\b"),
 )
 """The condition of a price, and the words of a row that show it."""
-_STATES_UNIT: Final = re.compile(
-    r"\b(?:rates?|prices?|preise?|tarif\w*|prix|precios?|charges) (?:\w+ ){0,3}"
-    r"(?:in|en|are|per|pro|par|por)\b(?!.*bill)|"
-    r"\b(?:pence|cents?) ?(?:per|/)",
-    re.IGNORECASE,
-)
-"""Finds a line above the table that states the unit of the rates, and not how calls are billed."""
+_STATES_CURRENCY: Final = re.compile(r"\bcurrency\b|\b(?:rates|prices) (?:\w+ ){0,2}in\b", re.IGNORECASE)
 _IN_MINUTES: Final = re.compile(r"\((?:in )?min\w*\.?\)|\bminutes\b", re.IGNORECASE)
 _SINGLE_TERMS: Final = frozenset({"fee", "minimum_charge", "included"})
 _DESCRIBED_FIELDS: Final = (
     "country", "destination", "fee", "minimum_charge", "minimum", "increment", "grace", "included", "surcharge",
-    "valid_from", "valid_to", "status",
+    "valid_from", "from_time", "valid_to", "to_time", "timezone", "status",
 )  # fmt: skip
-
-
-class DeckTerms(NamedTuple):
-    """The terms that the user states for a rate deck; None: as the deck says."""
-
-    increment: Increment | None = None
-    """For rows without one."""
-    unit: RateUnit | None = None
-    rounding: CallRounding | None = None
-
-
-NO_TERMS: Final = DeckTerms()
 
 
 class PriceColumns(NamedTuple):
@@ -114,6 +93,8 @@ class PriceListReader:
         currency_texts: the texts that may name the currency of the rates, the most reliable first.
         conditions: all conditions that prices have, such as ``weekend``.
         region: words of the list that name the region of callers.
+        undated_next_rate: the name of a column of later rates that is not applied, because nothing dates it.
+        is_ppm_a_price: the rates are headed ppm, but are too low to be pence.
         has_surcharge: prices for callers from other regions include a surcharge.
     """
 
@@ -122,9 +103,9 @@ class PriceListReader:
         db: DuckDBPyConnection,
         sheet: TableFile,
         candidates: dict[str, list[int]],
-        dates: str,
+        *,
+        choices: DeckChoices,
         time_range: Callable[[], tuple[int, int]] | None = None,
-        terms: DeckTerms = NO_TERMS,
     ) -> None:
         """Prepare to read the table ``price_list_text``.
 
@@ -133,9 +114,14 @@ class PriceListReader:
         """
         self._db = db
         self.sheet = sheet
-        self._dates = dates
-        self._time_range = time_range
         self._found = candidates
+        terms = choices.deck_terms()
+        self.stated = StatedTerms(sheet)
+        dates = DateOptions(choices.dates, terms.zone, time_range)
+        self.validity = RowValidity(db, sheet, candidates, stated=self.stated, options=dates)
+        self.undated_next_rate = ""
+        in_name = find_peak_hours(self.column_name("day"))
+        self.peak_hours = in_name or terms.peak_hours or next(iter(self.stated.peak_hours), None)
         self._unit_letters: dict[int, str] = {}
         self.has_surcharge = False
         self._constants = self._find_constant_columns()
@@ -143,10 +129,13 @@ class PriceListReader:
         self._given_unit = terms.unit
         self.increment = terms.increment
         self._prices = self._find_prices()
+        self.is_ppm_a_price = self._is_ppm_a_price()
         self.unit = self._unit_of(self._prices[0].rate)
         rate = self._prices[0].rate
         first_cell = self._sample_cells(candidates[rate][0])[:1]
-        self.currency_texts = [self.column_name(rate), *first_cell, " ".join(sheet.names), " ".join(sheet.above)]
+        texts = [self.column_name(rate), *first_cell, " ".join(sheet.names)]
+        labelled = [text for text, _ in self.stated.sentences if _STATES_CURRENCY.search(text)]
+        self.currency_texts = [*map(self._without_ppm, texts), *labelled, " ".join(sheet.above)]
         self.uses_default_increment = False
         rows = [] if any(price.condition for price in self._prices) else self._row_conditions()
         self._has_row_conditions = bool(rows)
@@ -196,16 +185,33 @@ class PriceListReader:
             found["rate"] = current
             if _FIRST_RATE.search(normalize_column_name(self.column_name("rate"))):
                 return [PriceColumns("rate")]
-            if "valid_from" not in found:
-                # Without a date, nothing says when the other price applies.
+            if "valid_from" not in found and not self._has_new_rate():
+                self.undated_next_rate = self.column_name("next_rate")
                 del found["next_rate"]
                 return [PriceColumns("rate")]
-            later = PriceColumns("next_rate", "", "next_fee", "next_minimum", "next_increment", is_next=True)
+            fee = "next_fee" if "next_fee" in found else "fee"
+            later = PriceColumns("next_rate", fee=fee, minimum="next_minimum", increment="next_increment", is_next=True)
             return [PriceColumns("rate"), later]
         if "surcharge" in found and any(re.search("[1-9]", cell) for cell in self._sample_cells(found["surcharge"][0])):
             self.has_surcharge = True
             return [PriceColumns("rate"), PriceColumns("rate", "outside"), PriceColumns("rate", "no_number")]
         return [PriceColumns("rate")]
+
+    def _has_new_rate(self) -> bool:
+        """Return whether the later rate is called new, so that it applies even in a row without a date."""
+        return bool(re.search(NEW_WORDS, self.column_name("next_rate"), re.IGNORECASE))
+
+    def _is_ppm_a_price(self) -> bool:
+        rate = self._prices[0].rate
+        if not _PPM.search(self.column_name(rate)):
+            return False
+        if self._given_unit:
+            return not self._given_unit.is_in_cents
+        query = f"SELECT median(nullif({self._price_sql(rate)}, 0)) < {PENCE_MIN} FROM price_list_text"
+        return self._db.execute(query).fetchone() == (True,)
+
+    def _without_ppm(self, name: str) -> str:
+        return _PPM.sub("per minute", name) if self.is_ppm_a_price else name
 
     def rounding_decimals(self) -> list[int]:
         """Return the different numbers of decimals to which rows say that a call's charge is rounded."""
@@ -221,7 +227,7 @@ class PriceListReader:
     # -- rows ---------------------------------------------------------------------------------------------------------
 
     def load_rows(self, number: int = 0) -> None:
-        """Add the list to the table ``price_list_row``, a row for each prefix. Raises InputError.
+        """Add the list to the table ``deck_row``, a row for each prefix. Raises InputError.
 
         number: index among several lists.
         """
@@ -229,12 +235,12 @@ class PriceListReader:
         self._expand_ranges()
         for price in self._prices:
             query = self._rows_sql(price, number)
-            is_first = self._db.execute(
-                "SELECT count(*) FROM duckdb_tables() WHERE table_name = 'price_list_row'"
-            ).fetchone()
-            self._db.execute(
-                f"CREATE TABLE price_list_row AS {query}" if is_first == (0,) else f"INSERT INTO price_list_row {query}"
-            )
+            self._db.execute(f"CREATE TABLE IF NOT EXISTS deck_row AS {query} LIMIT 0; INSERT INTO deck_row {query}")
+        # The price in a row that closes a code applied until then.
+        closing = f"part = {number} AND action = 'close' AND rate IS NOT NULL AND until_ms > 0"
+        self._db.execute(f"""INSERT INTO deck_row
+                SELECT * REPLACE ('prior' AS action, 0 AS from_ms, from_ms AS until_ms) FROM deck_row WHERE {closing};
+            UPDATE deck_row SET rate = NULL, first_rate = NULL WHERE {closing}""")
 
     def _codes_sql(self, more: str = "") -> str:
         """Return a query with a row for each prefix or range: ``line``, ``first``, ``last``, and ``more``."""
@@ -284,15 +290,16 @@ class PriceListReader:
         first_rate = self._amount_sql(price.rate) if self._has_first_rate() else "CAST(NULL AS BIGINT)"
         if self._has_first_rate():
             rate = self._amount_sql("next_rate")
-        is_deleted, is_blocked = self._is_deleted_and_blocked_sql()
-        from_ms, until_ms = self._validity_sql(price, is_deleted)
-        cells = f"""{self._column_sql("destination")} AS destination, {self._currency_sql()} AS currency,
-            trim({self._column_sql(price.rate)}) AS rate_text, {is_blocked} AS is_blocked,
-            CASE WHEN {is_blocked} THEN NULL ELSE {rate} END AS unit_rate, {first_rate} AS first_unit_rate,
+            first_rate = f"nullif({first_rate}, {rate})" if self.unit.seconds else first_rate
+        action, from_ms, until_ms = self._validity_sql(price, number)
+        cells = f"""coalesce(trim({self._column_sql("destination")}), '') AS destination,
+            {self._currency_sql()} AS currency, trim({self._column_sql(price.rate)}) AS rate_text, {action} AS action,
+            CASE WHEN action <> 'block' THEN {rate} END AS unit_rate, {first_rate} AS first_unit_rate,
             {self._amount_sql(price.fee)} AS fee, {self._minimum_charge_sql()} AS least,
             coalesce(try_cast({self._column_sql("included")} AS INTEGER), 0) AS included_s,
             {self._terms_sql(price)} AS terms,
-            {from_ms} AS from_ms, {until_ms} AS until_ms, {self._condition_sql(price)} AS condition"""
+            CAST({from_ms} AS BIGINT) AS from_ms, CAST({until_ms} AS BIGINT) AS until_ms,
+            {self._condition_sql(price)} AS condition"""
         per_minute = "(CAST({0} AS HUGEINT) * 120 + terms[{1}]) // (2 * terms[{1}])"
         return f"""
             SELECT * EXCLUDE (first, last, prefixes, terms, unit_rate, first_unit_rate),
@@ -418,8 +425,8 @@ class PriceListReader:
 
     def _unit_of(self, fact: str) -> RateUnit:
         """Return the unit of a field's amounts: as given, or as its name, its cells or the text above the table say."""
-        stated = detect_rate_unit(self.column_name(fact), self._sample_cells(self._found[fact][0]))
-        above = find_stated_unit(" ".join(filter(_STATES_UNIT.search, self.sheet.above)))
+        stated = detect_rate_unit(self._without_ppm(self.column_name(fact)), self._sample_cells(self._found[fact][0]))
+        above = next(iter(self.stated.units), RateUnit())
         currencies = self._sample_cells(self._found["currency"][0])[:1] if "currency" in self._found else []
         is_pence = any(cell == "GBp" or find_stated_unit(cell).is_in_cents for cell in currencies)
         is_rate = "fee" not in fact and fact != "minimum_charge"
@@ -427,6 +434,12 @@ class PriceListReader:
             return self._given_unit if is_rate else RateUnit(60, stated.is_in_cents or self._given_unit.is_in_cents)
         seconds = stated.seconds if stated.seconds != 60 or "min" in self.column_name(fact).lower() else above.seconds
         return RateUnit(seconds, stated.is_in_cents or above.is_in_cents or is_pence)
+
+    def unit_note(self) -> str:
+        """Return the sentence that gave the rates a unit which their column does not show; empty if there is none."""
+        rate = self._prices[0].rate
+        shown = detect_rate_unit(self._without_ppm(self.column_name(rate)), self._sample_cells(self._found[rate][0]))
+        return "" if self._given_unit or shown == self.unit else next(iter(self.stated.units.values()), "")
 
     def describe_columns(self) -> tuple[ColumnReading, ...]:
         """Return which columns were read, and in which units."""
@@ -436,12 +449,15 @@ class PriceListReader:
             time = {60: "per minute", 0: "per increment"}.get(seconds, f"per {seconds} s")
             time = f"per {self.column_name('unit')}" if "unit" in self._found and not self._given_unit else time
             which = f" {CONDITION_WORDS[price.condition]}" if price.condition else " later" if price.is_next else ""
+            if self._prices[-1].is_next and self._has_new_rate():
+                which = "" if price.is_next else " before the change"
             unit = f"in cents {time}" if is_in_cents else time
             columns.append(ColumnReading(price.rate, f"rate{which}", self.column_name(price.rate), unit))
         if self._has_first_rate():
             columns.append(ColumnReading("next_rate", "rate after the minimum duration", self.column_name("next_rate")))
+        formats = dict.fromkeys(("valid_from", "valid_to"), self.validity.describe_zone())
         columns += [
-            ColumnReading(fact, fact.replace("_", " "), self.column_name(fact))
+            ColumnReading(fact, fact.replace("_", " "), self.column_name(fact), formats.get(fact, ""))
             for fact in _DESCRIBED_FIELDS
             if fact in self._found
         ]
@@ -568,73 +584,30 @@ class PriceListReader:
         ]
         return f"lower(concat_ws(' ', '', {', '.join(texts)}))" if texts else "''"
 
-    def _is_deleted_and_blocked_sql(self) -> tuple[str, str]:
-        """Return two SQL conditions: a price was deleted from the list, and calls to the prefix are blocked."""
-        deleted, blocked = ["FALSE"], ["FALSE"]
-        for place in self._found.get("status", ()):
-            text, name = f"lower(trim(c{place}))", split_column_name(self.sheet.names[place])
-            if re.search("reject|block|forbid", name):
-                blocked.append(f"coalesce({text} IN ('true', 'yes', 't', 'y', '1'), FALSE)")
-            elif "discontinu" in name:
-                deleted.append(f"coalesce({text} IN ('true', 'yes', 't', 'y', '1'), FALSE)")
-            elif re.search("enabled|active", name):
-                deleted.append(f"coalesce({text} IN ('false', 'no', 'f', 'n', '0'), FALSE)")
-            deleted.append(f"coalesce(regexp_full_match({text}, '{_DELETED}'), FALSE)")
-            blocked.append(f"coalesce(regexp_full_match({text}, '{_BLOCKED}'), FALSE)")
-        return f"({' OR '.join(deleted)})", f"({' OR '.join(blocked)})"
+    def _validity_sql(self, price: PriceColumns, number: int) -> tuple[str, str, str]:
+        """Return the SQL of a price's action, and of its start and end, which may refer to ``action``.
 
-    def _validity_sql(self, price: PriceColumns, is_deleted: str) -> tuple[str, str]:
-        """Return the SQL of the first and the last time at which a price is valid."""
-        from_ms, until_ms = self._date_sql("valid_from", _DATELESS), self._date_sql("valid_to", str(FOREVER_MS))
-        if is_deleted != "(FALSE)":
-            # The date of a deleted price is the day on which it ends.
-            from_ms, until_ms = (
-                f"CASE WHEN {is_deleted} THEN 0 ELSE {from_ms} END",
-                f"CASE WHEN {is_deleted} THEN {from_ms} ELSE {until_ms} END",
-            )
-        if not any(each.is_next for each in self._prices):
-            return from_ms, until_ms
-        has_next = f"{self._amount_sql('next_rate')} IS NOT NULL AND {from_ms} > 0"
-        if price.is_next:
-            return from_ms, f"CASE WHEN {has_next} THEN {until_ms} ELSE 0 END"
-        return (
-            f"CASE WHEN {has_next} THEN 0 ELSE {from_ms} END",
-            f"CASE WHEN {has_next} THEN {from_ms} ELSE {until_ms} END",
-        )
-
-    def _date_sql(self, fact: str, unknown: str) -> str:
-        if fact not in self._found:
-            return unknown
-        place = self._found[fact][0]
-        rows = self._db.execute(
-            f"SELECT DISTINCT c{place} FROM price_list_text WHERE c{place} IS NOT NULL LIMIT {DATES_MAX}"
-        ).fetchall()
-        where = f"{self.sheet.name}, column {self.sheet.names[place]}"
-        time = self._date_parser([row[0] for row in rows], where)(f"trim(c{place})")
-        bad = self._db.execute(f"""SELECT rowid, c{place} FROM price_list_text WHERE {time} IS NULL
-            AND NOT regexp_full_match(trim(c{place}), '|{NO_TIME}|{_IMMEDIATE_WORDS}', 'i') LIMIT 1""").fetchone()
-        if bad is not None:
-            line = bad[0] + self.sheet.head_lines + 1
-            raise InputError("invalid date", where=f"{where}, line {line}", expected="e.g. 2026-12-31", actual=bad[1])
-        if fact == "valid_to":
-            # The price is still valid on the last day.
-            time = f"{time} + CASE WHEN contains(c{place}, ':') THEN 0 ELSE {DAY_MS} END"
-        return f"coalesce({time}, {unknown})"
-
-    def _date_parser(self, texts: list[str], where: str) -> Callable[[str], str]:
-        """Return a function that converts the SQL of a text to the SQL of its date, in the format of ``texts``.
-
-        The texts may not show whether the day or the month comes first. In a list with prices by US state, the month
-        does. If all dates are before or after the calls in both cases, the order does not matter. Otherwise, raises
-        AmbiguousDateError.
+        A price that does not apply ends at 0.
         """
-        try:
-            return mixed_time_sql(texts, where, self._dates)
-        except AmbiguousDateError as error:
-            is_american = "intrastate" in self._found
-            if not is_american and (self._time_range is None or not error.is_outside_period(*self._time_range())):
-                raise
-            return mixed_time_sql(texts, where, MONTH_FIRST)
+        validity, has_two_rates = self.validity, self._prices[-1].is_next
+        is_closed, is_blocked = validity.is_closed_sql(), validity.is_blocked_sql()
+        # The date in a title matters once there is an earlier rate, in this file or in another.
+        stated_ms = validity.effective_ms
+        start = f"coalesce({validity.start_sql}, {stated_ms if number or has_two_rates else 0})"
+        action = f"CASE WHEN {is_closed} THEN 'close' WHEN {is_blocked} THEN 'block' ELSE 'rate' END"
+        closing = f"coalesce({validity.end_sql}, {validity.start_sql}, {stated_ms})"
+        from_ms = f"CASE WHEN action = 'close' THEN {closing} ELSE {start} END"
+        until_ms = f"coalesce(CASE WHEN action <> 'close' THEN {validity.end_sql} END, {FOREVER_MS})"
+        if has_two_rates:
+            has_next = f"{self._amount_sql('next_rate')} IS NOT NULL AND ({start} > 0 OR {self._has_new_rate()})"
+            changes = f"({has_next} OR {is_blocked}) AND NOT {is_closed}"
+            if price.is_next:
+                until_ms = f"CASE WHEN {changes} THEN {until_ms} ELSE 0 END"
+            else:
+                action = f"CASE WHEN {changes} THEN 'prior' ELSE {action} END"
+                from_ms = f"CASE WHEN action = 'prior' THEN 0 ELSE {from_ms} END"
+                until_ms = f"CASE WHEN action = 'prior' THEN {start} ELSE {until_ms} END"
+        return action, from_ms, f"CASE WHEN {validity.is_inbound_sql()} THEN 0 ELSE {until_ms} END"
 
 
 def detect_rate_unit(name: str, cells: Sequence[str]) -> RateUnit:

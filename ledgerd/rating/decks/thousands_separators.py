@@ -51,7 +51,7 @@ def _are_single_prefixes(
     parts = {cell: cell.split(separator) for cell in cells}
     # In a list, no prefix occurs twice, begins with a 0, or has no country's code.
     often = Counter(part for each in parts.values() for part in set(each))
-    no_prefixes = {part for part in often if often[part] > 1 or (is_international and not _has_country_code(part))}
+    no_prefixes = {part for part in often if often[part] > 1 or (is_international and not has_country_code(part))}
     no_lists = [cell for cell, each in parts.items() if each[1][0] == "0" or not no_prefixes.isdisjoint(each)]
     if bool(no_lists) != has_lists:
         return not has_lists
@@ -67,7 +67,8 @@ def _are_single_prefixes(
     )
 
 
-def _has_country_code(prefix: str) -> bool:
+def has_country_code(prefix: str) -> bool:
+    """Return whether digits begin with a country's calling code."""
     from phonenumbers import COUNTRY_CODE_TO_REGION_CODE as KNOWN
 
     return any(int(prefix[:length]) in KNOWN for length in (1, 2, 3))

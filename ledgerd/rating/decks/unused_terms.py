@@ -6,14 +6,15 @@ They are not interpreted. Any amount, percentage or duration that may apply to c
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from ledger.texts import Text
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
+from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_columns import (
     FITTING_SHARE,
+    FREE_SECONDS,
     NO_COLUMN,
     NOT_CHARGED,
     NOT_SECONDS,
@@ -21,25 +22,25 @@ from ledgerd.rating.decks.deck_columns import (
     is_unnamed,
 )
 from ledgerd.rating.decks.deck_guesses import DECK_COLUMN
+from ledgerd.rating.decks.deck_questions import note_key, note_question
 from ledgerd.rating.decks.increments import (
     find_stated_increments,
     find_stated_rounding,
     find_stated_seconds,
     parse_durations,
 )
-from ledgerd.rating.decks.side_notes import CELL_CHARACTERS_MAX, read_side_notes
+from ledgerd.rating.decks.side_notes import CELL_CHARACTERS_MAX
+from ledgerd.rating.decks.stated_terms import split_sentences
 from ledgerd.tables.amounts import CURRENCY
 from ledgerd.tables.column_names import guess_columns, split_column_name
-from ledgerd.tables.guesses import Alternative, Guess, settings_text
+from ledgerd.tables.guesses import Alternative, Guess
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
     from ledgerd.rating.decks.price_list_reader import PriceListReader
 
-DECK_NOTE: Final = "rate deck note"
-"""The subject of the guesses about titles and notes."""
-QUOTED_MAX: Final = 3
+QUOTED_MAX: Final = 5
 """Number of sentences that are quoted."""
 COMMENT_COLUMNS_MAX: Final = 20
 COMMENTS_MAX: Final = 2_000
@@ -47,7 +48,11 @@ COMMENTS_MAX: Final = 2_000
 NAMED_SECONDS_MIN: Final = 6
 """Smaller numbers in a column with an unknown name are bands or levels, and not seconds."""
 
-_SENTENCE_END: Final = re.compile(r"(?<=[\w%)]{2}[.;!])\s+(?=[A-Z][a-z ])")
+_UNLISTED: Final = re.compile(
+    r"\b(?:destinations?|codes?|prefix\w*|numbers?)\b.{0,20}\bnot (?:\w+ )?(?:listed|quoted|shown|included|covered)|"
+    r"\bunlisted\b|\bdefault rate\b",
+    re.IGNORECASE,
+)
 _SMALL: Final = r"(?<![0-9.,])(?=[0.,]*[1-9])[0-9](?:[.,][0-9]{1,6})?(?![0-9]|[.,][0-9])"
 """An amount from 10 on is not one for each call."""
 _UNIT: Final = rf"(?:{CURRENCY.pattern}|[€$£]|euros?\b)"
@@ -80,7 +85,7 @@ _IDENTIFIER_NAME: Final = re.compile(
     r"rank|order|digits|len|ref\w*|plan|active|enabled|flag|is|days?|routes?|trunks?|profile|vendor|carrier)\b"
 )
 """Names of numbers that identify or classify a row."""
-_TIME_NAME: Final = re.compile(r"\b(?:free|grace|sec|secs|seconds|s)\b")
+_TIME_NAME: Final = re.compile(r"\b(?:sec|secs|seconds|s)\b")
 _TERM_WORDS: Final = re.compile(
     r"\b(?:fees?|set[ -]?up|connect\w*|flagfall|(?:per|each|every|a) call|minim\w*|min\.? charge)\b|gebühr|mindest",
     re.IGNORECASE,
@@ -88,6 +93,11 @@ _TERM_WORDS: Final = re.compile(
 _EXCLUDING_TAX: Final = re.compile(r"\b(?:ex\w*|before|without|net of|zzgl|ohne|hors) (?:vat|tax|gst|mwst|ust|tva)\b")
 _BARE_INCREMENT: Final = re.compile(r"(?:^|[,(] ?)[0-9]{1,3} ?[/+] ?[0-9]{1,2}(?:$|[,)])")
 _NOT_BILLING: Final = re.compile(r"\b(?:acd|pdd|aloc|average|time-?out|ring\w*|old|previous\w*|was)\b", re.IGNORECASE)
+_MEANINGS: Final = {
+    "fee": {"fee": "they are a connection fee"},
+    "grace": {"included": "they are deducted from every call", "grace": "they are a grace period"},
+}
+"""The fields that an unused column of amounts or of seconds may be."""
 
 
 class Note(NamedTuple):
@@ -103,9 +113,9 @@ class Note(NamedTuple):
 class UnusedTerms:
     """The figures of one deck that do not enter the prices of calls."""
 
-    def __init__(self, reader: PriceListReader, given: Collection[str]) -> None:
-        """Prepare the search. given: the fields whose column, or lack of one, the user has stated."""
-        self._reader, self._given, self._file = reader, given, Path(reader.sheet.name).name
+    def __init__(self, reader: PriceListReader, choices: DeckChoices) -> None:
+        self._reader, self._file = reader, Path(reader.sheet.name).name
+        self._given, self._confirmed = choices.price_columns, choices.confirm_note
 
     def read_comments(
         self, db: DuckDBPyConnection, rows: Sequence[Sequence[str]], used: Collection[int]
@@ -132,19 +142,20 @@ class UnusedTerms:
 
     def note_guesses(self, seconds: Collection[int], comments: Iterable[Note]) -> list[Guess]:
         """Return doubts about the deck's texts. seconds: the minimums, increments and grace periods of the rows."""
-        sheet, doubts = self._reader.sheet, dict[str, Guess]()
-        # A label and its value may be in two cells.
-        lines = (Note(re.sub(r"(?<![0-9])[,;\t]+ ?", ", ", line)) for line in sheet.above)
-        for note in (*lines, *comments, *(Note(text, where) for where, text in read_side_notes(sheet))):
-            for text in (part.strip('" ') for part in _SENTENCE_END.split(note.text)):
-                find_field = self._field_of_aside if note.where else self._field_of_sentence
-                field = find_field(text, note.seconds or seconds)
-                if field and field not in self._given:
-                    quoted = f'"{text[:160]}" {note.where}'.rstrip()
-                    reading = f"{self._file} contains the note {quoted}, which is not applied"
-                    doubts[text] = self._doubt(DECK_NOTE, reading, field)
-                if len(doubts) == QUOTED_MAX:
-                    return list(doubts.values())
+        stated, doubts = self._reader.stated, dict[str, Guess]()
+        notes = [Note(text, where) for text, where in stated.sentences]
+        notes += [note._replace(text=text) for note in comments for text in split_sentences(note.text)]
+        for text, where, own_seconds in notes:
+            field = (self._field_of_aside if where else self._field_of_sentence)(text, own_seconds or seconds)
+            if field == "fee" and _UNLISTED.search(text) and not _TERM_WORDS.search(text):
+                stated.record(text, "not applied: calls to unlisted destinations are reported as having no rate")
+            elif field:
+                stated.record(text, "not applied")
+                if field not in self._given and note_key(text) not in self._confirmed:
+                    quoted = f'"{text[:160]}" {where}'.rstrip()
+                    doubts[text] = note_question(f"{self._file} contains the note {quoted}, which is not applied", text)
+            if len(doubts) == QUOTED_MAX:
+                break
         return list(doubts.values())
 
     def _field_of_aside(self, text: str, seconds: Collection[int]) -> str:
@@ -170,7 +181,8 @@ class UnusedTerms:
             return "" if stated.issubset(seconds) else "grace"
         stated |= {part for increment in find_stated_increments(text) for part in increment[:2]}
         # The increment of rows that have none is a guess of its own.
-        return "" if self._reader.uses_default_increment or stated.issubset(seconds) else "minimum"
+        is_guessed = self._reader.uses_default_increment and self._reader.increment is None
+        return "" if is_guessed or stated.issubset(seconds) else "minimum"
 
     def column_guesses(self, rows: Sequence[Sequence[str]], used: Collection[int]) -> Iterator[tuple[int, Guess]]:
         """Yield the columns of figures that may be terms, each with a doubt. used: those that are accounted for."""
@@ -179,6 +191,7 @@ class UnusedTerms:
         rates = {*known.get("rate", ()), *known.get("next_rate", ())} - set(known.get("fee", ()))
         for column, name in enumerate(names):
             cells = [row[column] for row in rows if re.search("[1-9]", row[column])]
+            confirm = {"confirm_note": (note_key(name),)}
             is_numeric = cells and sum(map(bool, map(_FIGURE.fullmatch, cells))) >= FITTING_SHARE * len(cells)
             # Further columns of rates are guesses of their own, but one figure for all destinations is no rate.
             is_rate = column in rates and (len(set(cells)) > 1 or len(rows) == 1 or "rate" in self._given)
@@ -187,19 +200,19 @@ class UnusedTerms:
                 reading = f"{self._file}: the values in {name}, such as {cells[0]}, are not applied"
                 options = {"price_columns": {"minimum": NO_COLUMN, "increment": name}}
                 other = Alternative("they are the billing increment", options)
-                yield column, Guess(DECK_COLUMN, reading, (other,), confirm=self._confirmation("minimum"))
+                yield column, Guess(DECK_COLUMN, reading, (other,), confirm=confirm)
             elif not field and is_numeric and column not in used and not is_rate and self._is_unexplained(rows, column):
                 reading = f"{self._file}: the values in {name}, such as {cells[0]}, are not applied"
-                yield column, self._doubt(DECK_COLUMN, reading, "fee")
+                yield column, note_question(reading, name, DECK_COLUMN)
             if not field or field in self._given:
                 continue
             reading = f"{self._file}: the values in {name}, such as {cells[0]}, are not applied"
             if field == "surcharge" or self._reader.column_name(field):
-                yield column, self._doubt(DECK_COLUMN, reading, field)
+                yield column, note_question(reading, name, DECK_COLUMN)
             else:
-                what = "a connection fee" if field == "fee" else "a grace period"
-                other = Alternative(f"they are {what}", {"price_columns": {field: name}})
-                yield column, Guess(DECK_COLUMN, reading, (other,), confirm=self._confirmation(field))
+                meanings = _MEANINGS[field].items()
+                others = tuple(Alternative(words, {"price_columns": {term: name}}) for term, words in meanings)
+                yield column, Guess(DECK_COLUMN, reading, others, confirm=confirm)
 
     def _is_unexplained(self, rows: Sequence[Sequence[str]], column: int) -> bool:
         """Return whether nothing shows that a named column of figures is irrelevant, and nobody has confirmed it.
@@ -241,17 +254,6 @@ class UnusedTerms:
         }
         return is_usual and max(others, default=0) >= (2 if is_unnamed(name) else NAMED_SECONDS_MIN)
 
-    def _confirmation(self, field: str) -> Mapping[str, dict[str, str]]:
-        # Naming one of these two columns ends the search for the other.
-        fields = ("minimum", "increment") if field == "minimum" else (field,)
-        return {"price_columns": {name: self._reader.column_name(name) or NO_COLUMN for name in fields}}
-
-    def _doubt(self, subject: str, reading: str, field: str) -> Guess:
-        confirm = self._confirmation(field)
-        or_confirm = Text(", or confirm with ", *settings_text(confirm).parts)
-        advice = Text("if this affects your calls, edit the deck accordingly", or_confirm)
-        return Guess(subject, reading, confirm=confirm, advice=advice)
-
 
 def _seconds_in(cells: Iterable[str | None]) -> set[int]:
     return {value for cell in cells for value in parse_durations(cell or "") or ()}
@@ -273,6 +275,8 @@ def _field_of_column(name: str, cells: Sequence[str]) -> str:
         return ""
     if (_ADJUSTMENT.search(words) and not _MONEY_NAME.search(words)) or "%" in name + cells[0]:
         return "surcharge"
+    if FREE_SECONDS.search(words) and all(map(parse_durations, cells)):
+        return "grace"
     if _MONEY_NAME.search(words) or any(map(_AMOUNT.search, cells)):
         return "fee"
     return "grace" if _TIME_NAME.search(words) else ""

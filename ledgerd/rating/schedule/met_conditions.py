@@ -11,7 +11,6 @@ from zoneinfo import ZoneInfo
 from ledger.partner_references import NO_CALLER_NUMBER, UNKNOWN_ORIGIN
 from ledgerd.rating.decks.price_conditions import (
     CALLERS_FROM,
-    DAY_HOURS,
     FALLBACK_CONDITIONS,
     HOURS,
     JURISDICTION,
@@ -24,7 +23,6 @@ from ledgerd.rating.periods import is_known_zone
 
 NUMBER_DIGITS: Final = 11
 """Only the first digits of numbers are known. For price conditions, zeros fill them up to this length."""
-SATURDAY: Final = 5
 
 MetConditions = Callable[[str, int, int], Sequence[str]]
 """Returns the conditions that a call meets, the decisive one first, given its called digits, origin and answer time."""
@@ -77,9 +75,9 @@ def _hour_test(conditions: PriceListConditions) -> MetConditions:
         if zone is None:
             raise PriceError(f"unknown time zone {conditions.zone}")
         local = datetime.fromtimestamp(answer_ms // 1000, zone)
-        if local.weekday() >= SATURDAY or local.date().isoformat() in holidays:
+        if local.date().isoformat() in holidays:
             return _with_fallbacks("weekend")
-        return _with_fallbacks("day" if DAY_HOURS[0] <= local.hour < DAY_HOURS[1] else "evening")
+        return _with_fallbacks(conditions.peak.condition_at(local))
 
     return by_hour
 

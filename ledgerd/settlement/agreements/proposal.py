@@ -25,8 +25,9 @@ from ledger.state_entries import Day, DisputeRules, OverdueOutcome
 from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.increments import CallRounding
-from ledgerd.rating.decks.price_conditions import CURRENCY_TIME_ZONES, PriceListConditions, describe_conditions
+from ledgerd.rating.decks.price_conditions import describe_conditions
 from ledgerd.rating.decks.price_list import PriceList, load_price_list
 from ledgerd.rating.money import parse_amount
 from ledgerd.rating.periods import EPOCH, Calendar, is_known_zone, parse_holiday
@@ -172,15 +173,13 @@ def _read_deck(path: Path | None, currency: str, proposed: ProposedTerms) -> Dec
     if path is None:
         return Deck([], None, "", [])
     with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, duckdb.connect() as db:
-        deck = load_price_list(db, path, Path(folder), columns={}, currency=currency)
+        deck = load_price_list(db, path, Path(folder), DeckChoices(currency=currency))
         check_terms_apply(deck, path)
         has_conditions = bool(deck.conditions or deck.has_more_terms)
         rows = price_rows_for_terms(db, str(path), has_conditions=has_conditions)
     if not rows:
         raise ConfigError("the file contains no rates", where=str(path))
-    conditions = PriceListConditions(
-        deck.conditions, deck.region, zone or CURRENCY_TIME_ZONES.get(deck.currency, "UTC"), holidays
-    )
+    conditions = deck.price_conditions(holidays, zone)
     # An offer has none of the settings of the file checks, so their advice is left out.
     remarks = [*(Text(note).plain() for note in deck.notes), describe_conditions(conditions)]
     notes = [

@@ -266,7 +266,7 @@ def _read_rates(file: Path, terms: PartnerTerms, *, is_complete: bool) -> tuple[
     import duckdb
 
     with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, duckdb.connect() as db:
-        deck = load_price_list(db, file, Path(folder), columns={})
+        deck = load_price_list(db, file, Path(folder))
         if deck.currency not in {"", terms.currency}:
             raise ConfigError("wrong currency", where=str(file), expected=terms.currency, actual=deck.currency)
         check_terms_apply(deck, file)

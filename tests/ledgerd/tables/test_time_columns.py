@@ -11,9 +11,7 @@ import pytest
 from ledgerd.cdr.platforms.local_times import parse_time_in_format
 from ledgerd.tables.time_columns import (
     DAY_FIRST,
-    AmbiguousDateError,
     find_date_orders,
-    mixed_time_sql,
     time_column_sql,
 )
 from tests.ledgerd.tables.cells import SPELLED_TIME, TIME_SPELLINGS
@@ -87,19 +85,3 @@ def test_spreadsheet_days_are_rounded_as_the_agent_does(db):
 )
 def test_candidate_date_orders_are_inferred_from_the_cells(cells, given, orders):
     assert list(find_date_orders(cells, given)) == orders
-
-
-def test_column_with_mixed_date_formats_is_parsed_unless_ambiguous(db):
-    texts = [
-        "10.12.2026",
-        "2026-12-10T00:00:00Z",
-        "10-Dec-2026",
-        "2026-12-10",
-        "20261210",
-        "46366",
-        "December 10, 2026",
-    ]
-    query = f"SELECT DISTINCT {mixed_time_sql(texts, '')('c')} FROM (SELECT unnest(?) AS c)"
-    assert db.execute(query, [texts]).fetchall() == [(to_ms(datetime(2026, 12, 10, tzinfo=UTC)),)]
-    with pytest.raises(AmbiguousDateError, match="--dates day-first or --dates month-first"):
-        mixed_time_sql(["10/12/2026"], "")

@@ -55,11 +55,12 @@ function settingControl(setting, value, onChange, names) {
   const { kind, label, values, example: placeholder } = setting;
   if (kind === "period") return periodControl(setting, value, onChange);
   if (kind === "conditions") return conditionsControl(setting, value, onChange, names);
-  const parse = { select: String, seconds: Number, list: (text) => text.split(/[,;]/).map((item) => item.trim()).filter(Boolean) }[kind];
+  const parse = { select: String, text: String, seconds: Number, list: (text) => text.split(/[,;]/).map((item) => item.trim()).filter(Boolean) }[kind];
   const oninput = ({ target }) => onChange(target.value.trim() ? parse(target.value) : undefined);
   const control = {
     select: () => select([["", "Automatic"], ...values], value ?? "", { oninput }),
     seconds: () => h("input", { type: "number", min: 0, step: "any", value, placeholder, oninput }),
+    text: () => h("input", { value, placeholder, oninput }),
     list: () => h("input", { value: value?.join(", "), placeholder, oninput }),
   }[kind]();
   return h("label", null, label, control);

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from ledger.errors import ConfigError
 from ledgerd.file_checks.calls.call_file_pricing import rate_calls
 from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.increments import Increment, read_increment
 from ledgerd.rating.decks.prefix_ranges import expand_range
 from ledgerd.rating.decks.price_list import load_price_list
@@ -30,7 +31,7 @@ def rate(folder, deck, seconds=61, **options):
 def load(folder, deck, currency=""):
     (folder / "deck.csv").write_text(deck)
     with duckdb.connect() as db:
-        return load_price_list(db, folder / "deck.csv", folder, columns={}, currency=currency)
+        return load_price_list(db, folder / "deck.csv", folder, DeckChoices(currency=currency))
 
 
 def test_increments_are_parsed_in_all_common_notations():

@@ -10,6 +10,7 @@ import pytest
 from ledger.errors import ConfigError
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.price_list import load_price_list
 
 DAY = "2026-12-10"
@@ -127,7 +128,7 @@ def test_comma_in_a_prefix_is_read_as_digit_grouping_or_list_separator(
 ) -> None:
     (tmp_path / "deck.csv").write_text("prefix;rate\n" + "".join(f"{cell};0.01\n" for cell in cells))
     with duckdb.connect() as db:
-        load_price_list(db, tmp_path / "deck.csv", tmp_path, columns={})
+        load_price_list(db, tmp_path / "deck.csv", tmp_path)
         assert {row[0] for row in db.execute("SELECT prefix FROM price_list").fetchall()} == prefixes
 
 
@@ -146,7 +147,7 @@ def test_fees_by_their_names(fee: str, tmp_path: Path) -> None:
 def test_unused_terms_are_pointed_out(tmp_path: Path) -> None:
     (tmp_path / "deck.csv").write_text("prefix;rate;Was;Discount;Level;Step\n44;0.01;UK;5 off;1;1\n33;0.01;FR;0;2;1\n")
     with duckdb.connect() as db:
-        (note,) = load_price_list(db, tmp_path / "deck.csv", tmp_path, columns={}).unapplied
+        (note,) = load_price_list(db, tmp_path / "deck.csv", tmp_path).unapplied
     assert "the values in Discount, such as 5 off, are not applied" in str(note)
 
 
@@ -154,7 +155,7 @@ def load(tmp_path: Path, text: str, currency: str = "") -> str:
     file = tmp_path / "deck.csv"
     file.write_text(text)
     with duckdb.connect() as db:
-        return load_price_list(db, file, tmp_path, columns={}, currency=currency).currency
+        return load_price_list(db, file, tmp_path, DeckChoices(currency=currency)).currency
 
 
 def test_conflicting_rates_for_a_prefix_are_refused_with_their_lines(tmp_path: Path) -> None:

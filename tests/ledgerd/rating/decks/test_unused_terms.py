@@ -6,15 +6,16 @@ import duckdb
 import pytest
 import xlsxwriter
 
+from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.price_list import load_price_list
 
 DECK = "Prefix,Destination,Rate,Increment\n44,UK,0.01,1/1\n52,Mexico,0.02,30/6\n"
 
 
-def doubts(folder, deck, columns=None):
+def doubts(folder, deck, answers=None):
     (folder / "deck.csv").write_text(deck)
     with duckdb.connect() as db:
-        return load_price_list(db, folder / "deck.csv", folder, columns=columns or {}).guesses
+        return load_price_list(db, folder / "deck.csv", folder, DeckChoices(**answers or {})).guesses
 
 
 def with_column(name, cell):
@@ -54,7 +55,7 @@ def test_a_term_that_is_not_applied_is_quoted_until_it_is_confirmed(deck, quoted
     (guess,) = doubts(tmp_path, deck)
     assert quoted in guess.reading
     assert not guess.evidence
-    assert doubts(tmp_path, deck, guess.confirm["price_columns"]) == ()
+    assert doubts(tmp_path, deck, guess.confirm) == ()
 
 
 def test_other_figures_raise_no_doubt(tmp_path):
@@ -87,7 +88,7 @@ def test_a_comment_far_down_in_a_long_deck_is_found(tmp_path):
     assert '"Billed 60/60" in column Info' in guess.reading
 
 
-def workbook_doubts(folder, other_sheet, cell_note="", columns=None):
+def workbook_doubts(folder, other_sheet, cell_note="", answers=None):
     with xlsxwriter.Workbook(folder / "deck.xlsx") as book:
         for title, text in (("Rates", DECK + "33,France,0.01,1/1\n" * 9), ("Terms", other_sheet)):
             sheet = book.add_worksheet(title)
@@ -96,7 +97,7 @@ def workbook_doubts(folder, other_sheet, cell_note="", columns=None):
         if cell_note:
             book.worksheets()[0].write_comment("C2", cell_note)
     with duckdb.connect() as db:
-        return load_price_list(db, folder / "deck.xlsx", folder, columns=columns or {}).guesses
+        return load_price_list(db, folder / "deck.xlsx", folder, DeckChoices(**answers or {})).guesses
 
 
 @pytest.mark.parametrize(
@@ -112,7 +113,7 @@ def workbook_doubts(folder, other_sheet, cell_note="", columns=None):
 def test_a_term_elsewhere_in_a_workbook_is_quoted_until_it_is_confirmed(other_sheet, cell_note, quoted, tmp_path):
     (guess,) = workbook_doubts(tmp_path, other_sheet, cell_note)
     assert quoted in guess.reading
-    assert workbook_doubts(tmp_path, other_sheet, cell_note, guess.confirm["price_columns"]) == ()
+    assert workbook_doubts(tmp_path, other_sheet, cell_note, guess.confirm) == ()
 
 
 def test_other_sheets_without_new_terms_raise_no_doubt(tmp_path):

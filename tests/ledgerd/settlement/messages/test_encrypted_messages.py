@@ -156,7 +156,7 @@ def test_no_field_of_a_letter_has_room_for_a_telephone_number(tmp_path: Path) ->
     deck = tmp_path / "deck.csv"
     deck.write_text("prefix,rate,destination\n442071838750,0.01,one person\n")
     with duckdb.connect() as db:
-        load_price_list(db, deck, tmp_path, columns={})
+        load_price_list(db, deck, tmp_path)
         with pytest.raises(ConfigError, match="as long as a full telephone number"):
             price_rows_for_terms(db, "deck.csv")
     given = PriceConditions(["44"], "Europe/London", [])
@@ -170,7 +170,7 @@ def test_conditional_prices_survive_conversion_and_encryption(tmp_path: Path) ->
     deck = tmp_path / "deck.csv"
     deck.write_text("prefix,destination,rate EEA,rate non-EEA,minimum charge\n4915,Germany Mobile,0.02,0.25,0.01\n")
     with duckdb.connect() as db:
-        found = load_price_list(db, deck, tmp_path, columns={})
+        found = load_price_list(db, deck, tmp_path)
         rows = price_rows_for_terms(db, "deck.csv", has_conditions=True)
     given = conditions_for_terms(PriceListConditions(found.conditions, found.region, "Europe/Berlin", ("2026-12-25",)))
     assert rows == [
@@ -187,7 +187,7 @@ def test_conditional_prices_survive_conversion_and_encryption(tmp_path: Path) ->
     )
     deck.write_text('prefix,destination,rate,origin prefix\n4915,Germany Mobile,0.02,"4915,49151"\n')
     with duckdb.connect() as db:
-        load_price_list(db, deck, tmp_path, columns={})
+        load_price_list(db, deck, tmp_path)
         with pytest.raises(ConfigError, match="too many caller prefixes, or one that is too long"):
             price_rows_for_terms(db, "deck.csv", has_conditions=True)
 
@@ -196,7 +196,7 @@ def test_price_list_is_converted_to_rows_without_telephone_numbers(tmp_path: Pat
     deck = tmp_path / "deck.csv"
     deck.write_text("prefix,rate,destination,increment\n44,0.0042,UK 02071838750,30/6\n1,0.01,USA,60/1\n")
     with duckdb.connect() as db:
-        load_price_list(db, deck, tmp_path, columns={})
+        load_price_list(db, deck, tmp_path)
         rows = price_rows_for_terms(db, "deck.csv")
     assert rows == [
         PriceRow("1", 0, None, 1_000_000, 0, 60, 1, "USA"),
@@ -218,7 +218,7 @@ def test_a_blocked_prefix_never_gets_the_price_of_a_shorter_one(tmp_path: Path, 
     deck = tmp_path / "deck.csv"
     deck.write_text(f"prefix,rate,status\n44,0.01,\n447,0.03,\n{blocked}")
     with duckdb.connect() as db:
-        load_price_list(db, deck, tmp_path, columns={})
+        load_price_list(db, deck, tmp_path)
         if refusal:
             with pytest.raises(ConfigError, match=refusal):
                 price_rows_for_terms(db, "deck.csv")

@@ -1,0 +1,65 @@
+"""Opens a deck's file, and a database in which a deck of any accepted size is read within a fixed amount of memory."""
+
+from __future__ import annotations
+
+import re
+import tempfile
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from ledger.errors import InputError
+from ledgerd.rating.decks.column_names import DECK_COLUMNS
+from ledgerd.tables.files import rewrite_lines
+from ledgerd.tables.sparse_sheets import read_chunks
+from ledgerd.tables.table_file import TableFile, open_table, refuse_long_lines
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+DECK_ROWS_MAX: Final = 2_500_000
+MEMORY_MIB: Final = 500
+"""DuckDB's limit, beyond which it uses the disk."""
+_EMPTY_LINE: Final = re.compile(rb"\n\r?\n")
+
+
+@contextmanager
+def deck_database(folder: Path) -> Iterator[DuckDBPyConnection]:
+    """Yield a temporary database in a directory. Raises InputError if a query in the block runs out of memory."""
+    import duckdb
+
+    with (
+        tempfile.TemporaryDirectory(dir=folder) as own,
+        duckdb.connect(Path(own) / "scratch.duckdb", config={"memory_limit": f"{MEMORY_MIB}MiB", "threads": 2}) as db,
+        refuse_long_lines(),
+    ):
+        db.execute("SET TimeZone = 'UTC'; SET enable_progress_bar = false; PRAGMA disable_checkpoint_on_shutdown")
+        try:
+            yield db
+        except duckdb.OutOfMemoryException:
+            raise InputError("the rate deck is too large", hint="Split it into a deck and amendments") from None
+
+
+def open_deck(file: Path, folder: Path, user_columns: Collection[str]) -> TableFile:
+    """Open a deck as a table with a row for each line. Raises ConfigError, also if it has too many rows."""
+    sheet = open_table(file, DECK_COLUMNS, folder, user_columns)
+    lines, has_empty_lines, tail = -sheet.head_lines, False, b""
+    for part in (sheet, *sheet.others):
+        with part.path.open("rb") as stream:
+            for chunk in read_chunks(stream):
+                lines += chunk.count(b"\n")
+                if lines > DECK_ROWS_MAX:
+                    raise InputError("the rate deck has too many rows", str(file), f"at most {DECK_ROWS_MAX:,}")
+                has_empty_lines = has_empty_lines or bool(_EMPTY_LINE.search(tail + chunk))
+                tail = chunk[-2:]
+    if has_empty_lines:
+        # DuckDB skips empty lines, which would shift the numbers of the rows below them.
+        empty_row = f"{sheet.delimiter}\n".encode()
+        path = rewrite_lines(
+            sheet.path, folder, lambda rows: (row.rstrip(b"\r\n") + b"\n" if row.strip() else empty_row for row in rows)
+        )
+        sheet = replace(sheet, path=path)
+    # Terms apply whether they stand above the table or below it.
+    return replace(sheet, above=(*sheet.above, *sheet.read_footnotes()))
