@@ -171,9 +171,10 @@ def time_guesses(reader: PriceListReader) -> Iterator[Guess]:
             stated.record(stated.zones[validity.zone], f"times are in {describe_zone(validity.zone)}")
         unapplied += [text for zone, text in stated.zones.items() if zone != validity.zone]
         for text in [] if validity.zone else stated.unknown_zones()[:1]:
-            reading = f'{file} names a time zone in "{text[:160]}" that is not recognised, so dates are read as UTC'
+            zone = validity.applied_zone or "UTC"
+            reading = f'{file} names a time zone in "{text[:160]}" that is not recognised, so dates are in {zone}'
             advice = Text("specify it with ", Setting("deck_timezone"))
-            yield Guess(DECK_ZONE, reading, confirm={"deck_timezone": "UTC"}, advice=advice)
+            yield Guess(DECK_ZONE, reading, confirm={"deck_timezone": zone}, advice=advice)
     if has_bands:
         hours = reader.peak_hours
         if hours is None:

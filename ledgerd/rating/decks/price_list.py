@@ -54,6 +54,7 @@ from ledgerd.rating.decks.price_conditions import (
 )
 from ledgerd.rating.decks.price_list_reader import PriceListReader
 from ledgerd.rating.decks.price_table import create_price_list_table
+from ledgerd.rating.decks.row_validity import DateOptions
 from ledgerd.rating.decks.stated_terms import AMENDMENT, NoteReading
 from ledgerd.rating.decks.unused_terms import UnusedTerms
 from ledgerd.runtime.count_format import format_count
@@ -142,16 +143,20 @@ def read_deck(
     files: Files,
     folder: Path,
     choices: DeckChoices,
+    *,
     time_range: Callable[[], tuple[int, int]] | None = None,
+    default_zone: str = "",
 ) -> PriceList:
     """Read rate decks into the table ``deck_row``. Raises ConfigError.
 
     time_range: returns the times of the first and the last call to be rated, in milliseconds.
+    default_zone: of dates for which neither the deck nor the user states one; empty: UTC.
     """
     terms, decks = choices.deck_terms(), list[_Deck]()
+    dates = DateOptions(choices.dates, terms.zone, time_range, default_zone)
     for number, file in enumerate(as_file_list(files)):
         sheet = open_deck(file, folder, choices.price_columns.values())
-        decks.append(_load_deck(db, sheet, number, choices=choices, time_range=time_range))
+        decks.append(_load_deck(db, sheet, number, choices=choices, dates=dates))
     readers = [deck.reader for deck in decks]
     currency = _choose_currency(db, readers, choices.currency.upper())
     notes = [*check_rows(db, [reader.sheet.name for reader in readers]), *(n for deck in decks for n in deck.notes)]
@@ -274,7 +279,7 @@ def _load_deck(
     number: int,
     *,
     choices: DeckChoices,
-    time_range: Callable[[], tuple[int, int]] | None,
+    dates: DateOptions,
 ) -> _Deck:
     """Add a file to the table ``deck_row``."""
     sample = db.execute(f"FROM {sheet.rows_sql()} LIMIT {SAMPLE_ROWS}").fetchall()
@@ -287,7 +292,7 @@ def _load_deck(
     used = sorted({column for candidates in columns.candidates.values() for column in candidates})
     cells = ", ".join(f"c{column}" for column in used)
     db.execute(f"CREATE TABLE price_list_text AS SELECT {cells} FROM {sheet.rows_sql()}")
-    reader = PriceListReader(db, sheet, columns.candidates, choices=choices, time_range=time_range)
+    reader = PriceListReader(db, sheet, columns.candidates, choices=choices, dates=dates)
     reader.load_rows(number)
     counted, row_notes = _account_for_rows(db, reader, number, used)
     remarks = (*sheet.describe_parts(), counted)

@@ -7,7 +7,7 @@ The result is the SQL table ``deck_row``, with a row for each prefix, price and 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
@@ -105,20 +105,18 @@ class PriceListReader:
         candidates: dict[str, list[int]],
         *,
         choices: DeckChoices,
-        time_range: Callable[[], tuple[int, int]] | None = None,
+        dates: DateOptions | None = None,
     ) -> None:
         """Prepare to read the table ``price_list_text``.
 
-        candidates: for each field, such as ``rate``, its columns, the most likely first. time_range: returns when the
-        first and last call began.
+        candidates: for each field, such as ``rate``, its columns, the most likely first.
         """
         self._db = db
         self.sheet = sheet
         self._found = candidates
         terms = choices.deck_terms()
         self.stated = StatedTerms(sheet)
-        dates = DateOptions(choices.dates, terms.zone, time_range)
-        self.validity = RowValidity(db, sheet, candidates, stated=self.stated, options=dates)
+        self.validity = RowValidity(db, sheet, candidates, stated=self.stated, options=dates or DateOptions())
         self.undated_next_rate = ""
         in_name = find_peak_hours(self.column_name("day"))
         self.peak_hours = in_name or terms.peak_hours or next(iter(self.stated.peak_hours), None)

@@ -58,6 +58,8 @@ class DateOptions(NamedTuple):
     zone: str = ""
     time_range: Callable[[], tuple[int, int]] | None = None
     """Returns when the first and the last call began."""
+    default_zone: str = ""
+    """Applies if neither the deck nor the user states a zone; empty: UTC."""
 
 
 class RowValidity:
@@ -65,6 +67,7 @@ class RowValidity:
 
     Attributes:
         zone: of the times that name none; empty if neither the deck nor the user states it.
+        applied_zone: that zone, or else the default; empty: UTC.
     """
 
     def __init__(
@@ -80,6 +83,7 @@ class RowValidity:
         names = (sheet.names[columns[field][0]] for field in ("valid_from", "from_time", "day") if field in columns)
         in_names = next(filter(None, (find_zone(name.replace("_", " ")) for name in names)), "")
         self.zone = in_names or options.zone or next(iter(stated.zones), "")
+        self.applied_zone = self.zone or options.default_zone
 
     def _cell(self, field: str) -> str:
         return f"coalesce(trim(c{self._columns[field][0]}), '')" if field in self._columns else "''"
@@ -153,7 +157,7 @@ class RowValidity:
         moment = read_time(date, self._choose_order([date], self._sheet.name))
         if moment is None:
             return 0
-        time_ms = moment.utc_ms(self.zone)
+        time_ms = moment.utc_ms(self.applied_zone)
         self._stated.record(sentence, f"{rows} take effect on {format_utc(time_ms)[:16].replace('T', ' at ')} UTC")
         return time_ms
 
@@ -194,7 +198,7 @@ class RowValidity:
                 raise InputError("unknown time zone", line, "e.g. UTC+8 or Asia/Singapore", zone)
             if date_field == "valid_to":
                 moment = _end_of(moment)
-            times[text] = moment.utc_ms(find_zone(zone) or self.zone)
+            times[text] = moment.utc_ms(find_zone(zone) or self.applied_zone)
         return lookup_sql(key, times)
 
     def _choose_order(self, dates: Sequence[str], where: str) -> str:
@@ -215,7 +219,7 @@ class RowValidity:
 
     def describe_zone(self) -> str:
         """Return the zone of the dates, for the description of their column; empty if none is stated."""
-        return f"in {describe_zone(self.zone)}" if self.zone and "timezone" not in self._columns else ""
+        return f"in {describe_zone(self.applied_zone)}" if self.applied_zone and "timezone" not in self._columns else ""
 
 
 def _read_moment(date: str, clock: str, order: str) -> Moment | None:
