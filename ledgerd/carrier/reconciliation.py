@@ -16,6 +16,7 @@ Outcome = Literal[
     "unassigned",
     "waiting",
     "no_agreement",
+    "number_format",
     "unpriced",
     "duplicates",
     "corrected",
@@ -26,7 +27,17 @@ Outcome = Literal[
     "closed_chain",
 ]
 OUTCOMES: Final[tuple[Outcome, ...]] = get_args(Outcome)
-ItemKind = Literal["unassigned", "waiting", "no_agreement", "unreferenced", "dead_letters", "remainder"]
+ItemKind = Literal[
+    "unassigned",
+    "waiting",
+    "no_agreement",
+    "unreferenced",
+    "dead_letters",
+    "remainder",
+    "no_customer",
+    "no_supplier",
+    "number_format",
+]
 
 
 class Size(msgspec.Struct, frozen=True):
@@ -67,7 +78,7 @@ class ReconciledDay(msgspec.Struct, frozen=True):
 
 
 class Worth(msgspec.Struct, frozen=True):
-    """What calls would cost at the average price of the partner's priced calls."""
+    """What calls would cost: by their rates if these are known, or else at the average price of the partner's calls."""
 
     amount: str
     currency: str

@@ -1,26 +1,39 @@
-"""Reads and changes ``trunks.toml``, which says by which addresses and CDR fields each partner's calls are recognised.
+"""Reads and changes ``trunks.toml``, which has the declared trunks, and the addresses and fields assigned to partners.
 
-Source: docs/operate/service.md, "Assign trunks".
+Source: docs/operate/trunks.md, "Declare a trunk".
 """
 
 from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, cast
+
+import msgspec
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file, store_error_of
+from ledger.texts import Command, Setting, Text
 from ledgerd.agent.routing.trunks import Direction, Trunk, direction_of, table_of, trunks_in
 from ledgerd.carrier.directory import Carrier, locked
-from ledgerd.cdr.partner_references import ADDRESS_FIELD, INCOMING, parse_partners
+from ledgerd.cdr.partner_references import Partner, parse_partners
+from ledgerd.cdr.platforms.leg_direction import INCOMING
+from ledgerd.cdr.trunks.declarations import (
+    ADDRESS_FIELD,
+    TrunkDeclaration,
+    TrunkRule,
+    rules_of_assignments,
+    rules_of_declaration,
+)
+from ledgerd.cdr.trunks.specificity import find_tie
 from ledgerd.config.option_values import parse_tables
 from ledgerd.config.options import read_toml
 from ledgerd.runtime.toml_tables import toml_text
 from ledgerd.runtime.toml_writer import update_toml
 
 PARTNERS: Final = "partners"
+TRUNKS: Final = "trunks"
 _FIELD_AND_PATTERN: Final = re.compile(r"(?:(incoming|outgoing):)?([^=]+)=(.+)", re.DOTALL)
 
 
@@ -58,12 +71,79 @@ def direction_warnings(partner: str, trunks: Iterable[Trunk]) -> list[str]:
     ]
 
 
+def _read_document(carrier: Carrier) -> dict[str, Any]:
+    document = dict(read_toml(carrier.trunks)) if carrier.trunks.exists() else {}
+    if unknown := document.keys() - {PARTNERS, TRUNKS}:
+        where = f"{carrier.trunks}: {min(unknown)}"
+        raise ConfigError("unknown option", where=where, expected="[trunks.NAME] or [partners.NAME]")
+    return document
+
+
+def _write_section(carrier: Carrier, section: str, tables: Mapping[str, Any]) -> None:
+    document = {name: content for name, content in (_read_document(carrier) | {section: tables}).items() if content}
+    try:
+        text = toml_text(carrier.trunks.read_bytes(), str(carrier.trunks)) if carrier.trunks.exists() else ""
+        replace_file(carrier.trunks, update_toml(text, document).encode())
+    except OSError as error:
+        raise store_error_of(error, carrier.trunks) from None
+
+
+def read_declared_trunks(carrier: Carrier) -> dict[str, TrunkDeclaration]:
+    """Return the declared trunks by name. Raises ConfigError."""
+    where = f"{carrier.trunks}: {TRUNKS}"
+    tables = parse_tables(_read_document(carrier).get(TRUNKS, {}), where=where)
+    return {name: _parse_declaration(name, dict(table), f"{where}.{name}") for name, table in tables.items()}
+
+
+def _parse_declaration(name: str, table: dict[str, Any], where: str) -> TrunkDeclaration:
+    if isinstance(table.get(ADDRESS_FIELD), str):
+        table[ADDRESS_FIELD] = [table[ADDRESS_FIELD]]
+    try:
+        trunk = msgspec.convert(table, TrunkDeclaration)
+        rules_of_declaration(name, trunk)
+    except msgspec.ValidationError as error:
+        raise ConfigError(f"invalid trunk: {error}", where=where) from None
+    except ConfigError as error:
+        raise ConfigError.from_error(error, where=where) from None
+    return trunk
+
+
+def check_declaration(carrier: Carrier, name: str, trunk: TrunkDeclaration) -> None:
+    """Raise ConfigError if a trunk is invalid, or has the same conditions as one of another name."""
+    rules = rules_of_declaration(name, trunk)
+    declared = {other: each for other, each in read_declared_trunks(carrier).items() if other != name}
+    tables = {partner: table_of(trunks) for partner, trunks in read_trunks(carrier).items()}
+    _check_no_tie(rules, parse_partners(tables, declared))
+
+
+def _check_no_tie(rules: Iterable[TrunkRule], partners: Sequence[Partner]) -> None:
+    for rule in rules:
+        if (tied := find_tie(rule, (other for partner in partners for other in partner.trunks))) is not None:
+            hint = "Add a condition that tells them apart, such as a tech prefix or a port"
+            raise ConfigError(f"{tied.partner}'s trunk {tied.name} has the same conditions", hint=hint)
+
+
+def declare_trunk(carrier: Carrier, name: str, trunk: TrunkDeclaration, *, may_replace: bool = False) -> None:
+    """Store a trunk. Raises ConfigError, StoreError."""
+    with locked(carrier.path):
+        check_declaration(carrier, name, trunk)
+        tables = dict(_read_document(carrier).get(TRUNKS, {}))
+        if name in tables and not may_replace:
+            hint = Text("Choose another name", Text(", or use ", Command("--replace")))
+            raise ConfigError("a trunk with this name already exists", where=Setting("name", option="NAME"), hint=hint)
+        _write_section(carrier, TRUNKS, tables | {name: msgspec.to_builtins(trunk)})
+
+
+def delete_trunks(carrier: Carrier, names: Collection[str]) -> None:
+    """Delete declared trunks. Raises ConfigError, StoreError."""
+    with locked(carrier.path):
+        tables = _read_document(carrier).get(TRUNKS, {})
+        _write_section(carrier, TRUNKS, {name: table for name, table in tables.items() if name not in names})
+
+
 def read_trunks(carrier: Carrier) -> dict[str, list[Trunk]]:
-    """Return the trunks of each partner. Raises ConfigError."""
-    document = read_toml(carrier.trunks) if carrier.trunks.exists() else {}
-    if unknown := document.keys() - {PARTNERS}:
-        raise ConfigError("unknown option", where=f"{carrier.trunks}: {min(unknown)}", expected="[partners.NAME]")
-    tables = parse_tables(document.get(PARTNERS, {}), where=f"{carrier.trunks}: {PARTNERS}")
+    """Return the assigned trunks of each partner. Raises ConfigError."""
+    tables = parse_tables(_read_document(carrier).get(PARTNERS, {}), where=f"{carrier.trunks}: {PARTNERS}")
     try:
         parse_partners(tables)
     except ConfigError as error:
@@ -79,16 +159,12 @@ def write_trunks(carrier: Carrier, partner: str, trunks: Iterable[Trunk], *, kee
         table = table_of([*(present.get(partner, []) if keep else []), *trunks])
         partners = dict(read_toml(carrier.trunks)[PARTNERS]) if present else {}
         if table:
-            parse_partners({partner: table})
+            _check_no_tie(rules_of_assignments(partner, table), parse_partners({}, read_declared_trunks(carrier)))
             _check_not_assigned(partner, table, present)
             partners[partner] = table
         else:
             partners.pop(partner, None)
-        try:
-            text = toml_text(carrier.trunks.read_bytes(), str(carrier.trunks)) if carrier.trunks.exists() else ""
-            replace_file(carrier.trunks, update_toml(text, {PARTNERS: partners} if partners else {}).encode())
-        except OSError as error:
-            raise store_error_of(error, carrier.trunks) from None
+        _write_section(carrier, PARTNERS, partners)
 
 
 def _check_not_assigned(partner: str, table: Mapping[str, Any], present: Mapping[str, list[Trunk]]) -> None:

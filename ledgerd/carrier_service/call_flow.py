@@ -18,6 +18,8 @@ from ledger.util.time_units import DAY_MS, MINUTE_MS, QUARTER_HOUR_MS
 from ledgerd.agent import call_counts
 from ledgerd.agent.call_counts import CallCount
 from ledgerd.agent.routing.held_calls import HeldGroup
+from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSideGroup
+from ledgerd.agent.routing.quotes import Quote
 from ledgerd.agent.routing.table import HOLD_MS, RoutingTable
 from ledgerd.carrier.reconciliation import OUTCOMES, ItemKind, Outcome, ReconciledDay, Size
 from ledgerd.carrier_service.dead_calls import DeadCall
@@ -63,6 +65,7 @@ class CallFlow(NamedTuple):
     """The partners on closed chains."""
     record_window_ms: int = HOLD_MS
     """The longest time after its end for which a chain accepts a call."""
+    open_sides: Sequence[OpenSideGroup] = ()
 
 
 class Missing(NamedTuple):
@@ -77,6 +80,10 @@ class Missing(NamedTuple):
     """They have only just been delivered."""
     spool: str = ""
     """The directory that has them, if they are dead letters."""
+    other_partner: str = ""
+    """The partner at their other side, whose account has them."""
+    price: Quote | None = None
+    """As in ``OpenSide``."""
 
 
 @dataclass(slots=True)
@@ -113,11 +120,11 @@ def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Missing]]:
             days[count.day].entered += _size_of(count)
         elif count.outcome in _ROUTER_OUTCOMES:
             days[count.day].outcomes[_ROUTER_OUTCOMES[count.outcome]] += _size_of(count)
-    for group in flow.held:
-        outcome, size = _outcome_of_held(flow.table, group), Size(group.calls, group.seconds)
-        days[group.slot_ms // DAY_MS].outcomes[outcome] += size
+    for outcome, slot_ms, partner, size in _held_calls(flow):
+        days[slot_ms // DAY_MS].outcomes[outcome] += size
         if outcome in ("unassigned", "waiting", "no_agreement"):
-            missing.append(Missing(outcome, group.waits_for, group.slot_ms, group.slot_ms + QUARTER_HOUR_MS, size))
+            missing.append(Missing(outcome, partner, slot_ms, slot_ms + QUARTER_HOUR_MS, size))
+    missing += map(_missing_side, flow.open_sides)
     for call in flow.dead:
         if not call.is_routed:
             days[call.time_ms // DAY_MS].entered += call.size
@@ -148,11 +155,38 @@ def _size_of(count: CallCount) -> Size:
     return Size(count.calls, count.seconds)
 
 
-def _outcome_of_held(table: RoutingTable, group: HeldGroup) -> Outcome:
-    if group.waits_for in {"", table.carrier}:
-        return "own_customers" if group.waits_for else "unassigned"
-    destination = table.destinations.get(group.waits_for)
-    return "waiting" if destination is None or destination.covers(group.slot_ms) else "no_agreement"
+def _held_calls(flow: CallFlow) -> Iterator[tuple[Outcome, int, str, Size]]:
+    """Yield the outcome, the quarter of an hour, the partner and the size of the held calls."""
+    sizes = defaultdict[tuple[int, str], Size](Size)
+    for group in flow.held:
+        sizes[group.slot_ms, group.waits_for] += Size(group.calls, group.seconds)
+    for side in flow.open_sides:
+        if side.problem == NUMBER_FORMAT:
+            sizes[side.slot_ms, side.partner] -= Size(side.calls, side.seconds)
+            yield NUMBER_FORMAT, side.slot_ms, side.partner, Size(side.calls, side.seconds)
+    for (slot_ms, partner), size in sizes.items():
+        if size:
+            yield _outcome_of_held(flow.table, partner, slot_ms), slot_ms, partner, size
+
+
+def _missing_side(side: OpenSideGroup) -> Missing:
+    is_partner_known = side.problem == NUMBER_FORMAT
+    return Missing(
+        kind=side.problem,
+        partner=side.partner if is_partner_known else "",
+        from_ms=side.slot_ms,
+        until_ms=side.slot_ms + QUARTER_HOUR_MS,
+        size=Size(side.calls, side.seconds),
+        other_partner="" if is_partner_known else side.partner,
+        price=Quote(side.units, side.currency) if side.currency else None,
+    )
+
+
+def _outcome_of_held(table: RoutingTable, waits_for: str, slot_ms: int) -> Outcome:
+    if waits_for in {"", table.carrier}:
+        return "own_customers" if waits_for else "unassigned"
+    destination = table.destinations.get(waits_for)
+    return "waiting" if destination is None or destination.covers(slot_ms) else "no_agreement"
 
 
 def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:

@@ -25,7 +25,7 @@ from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import table_of, trunks_in
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys
 from ledgerd.carrier.mail_outbox import MailOutbox
-from ledgerd.carrier.trunks_file import read_trunks
+from ledgerd.carrier.trunks_file import read_declared_trunks, read_trunks
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.energy_profile import EnergyProfile
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
@@ -97,7 +97,13 @@ def read_routing(carrier: Carrier, platform: AgentConfig) -> RoutingTable:
         trunks[partner] = [*trunks.get(partner, []), *trunks_in(table)]
     tables = {partner: table_of(own) for partner, own in trunks.items()}
     leg = Leg[platform.leg.upper()]
-    return RoutingTable(carrier.name, tables, keeps_other_calls=bool(carrier.settings.other_calls), leg=leg)
+    return RoutingTable(
+        carrier.name,
+        tables,
+        keeps_other_calls=bool(carrier.settings.other_calls),
+        leg=leg,
+        declared=read_declared_trunks(carrier),
+    )
 
 
 def node_options(options: Mapping[str, Any], file: Path) -> dict[str, Any]:

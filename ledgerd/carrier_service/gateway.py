@@ -19,16 +19,12 @@ from msgspec.structs import replace
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from yarl import URL
 
-from ledger.errors import ConfigError, FieldError
+from ledger.errors import FieldError
 from ledgerd.agent.agent import Agent
 from ledgerd.agent.http_api import AgentHttpApi
-from ledgerd.agent.routing.held_calls import UNASSIGNED
-from ledgerd.agent.routing.seen_trunks import PartnerTrunks, TrunkList
-from ledgerd.agent.routing.trunks import trunks_in
 from ledgerd.agent.routing.withdrawn_calls import Release
 from ledgerd.carrier.reconciliation import Reconciliation
 from ledgerd.carrier.service_status import ServiceStatus
-from ledgerd.carrier.trunks_file import write_trunks
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.erasure_requests import ERASURE_ROUTES, add_erasure_requests
 from ledgerd.carrier_service.extensions import api_routes
@@ -42,6 +38,7 @@ from ledgerd.carrier_service.reconcile import Scope, reconcile
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.carrier_service.status import collect_metrics, service_status
 from ledgerd.carrier_service.transit_routes import TRANSIT_ROUTES
+from ledgerd.carrier_service.trunks.routes import TRUNK_ROUTES
 from ledgerd.http.access import BODY_MEMORY, BodyMemory, host_check_middleware, read_body
 from ledgerd.http.errors import NotFound, ServiceDown, Unauthorized
 from ledgerd.http.json_responses import json_response, problem_middleware, raw_response
@@ -53,21 +50,6 @@ from ledgerd.schemas.types import Count, JsonObject, MemberName
 BODY_BYTES_MAX: Final = 1024 * 1024
 _OPEN_PATH: Final = re.compile(r"(?:/chains/[^/]+)?(?:/|/healthz|/explorer/.+)?")
 """Matches the paths that need no token: the files of web pages, and health checks."""
-
-
-class HeldCalls(msgspec.Struct):
-    """The numbers of calls that have not been passed to a chain."""
-
-    unassigned: int
-    """Calls on trunks that are not assigned to a partner."""
-    waiting: dict[str, int]
-    """Calls that are waiting for a chain or an agreement, by partner."""
-
-
-class Trunks(TrunkList, frozen=True):
-    """The assigned trunks by partner, the trunks seen in recent calls, and the held calls."""
-
-    held: HeldCalls
 
 
 class ServiceHealth(msgspec.Struct):
@@ -160,42 +142,6 @@ async def get_metrics(request: web.Request) -> web.Response:
     return web.Response(body=body, headers={hdrs.CONTENT_TYPE: CONTENT_TYPE_LATEST})
 
 
-async def get_trunks(request: web.Request) -> Trunks:
-    """Return the assigned trunks, those seen in recent calls, and how many calls are held."""
-    service = request.app[SERVICE]
-    service.tokens.require(request, "settle-read")
-    seen, counts, waiting = await service.read_router(
-        lambda router: (router.seen_trunks(), router.held.counts(), router.held.waiting())
-    )
-    held = HeldCalls(counts[UNASSIGNED], {partner: each.calls for partner, each in waiting.items()})
-    assigned = {partner: trunks_in(table) for partner, table in service.trunks.tables.items()}
-    return Trunks(assigned=assigned, seen=seen, held=held)
-
-
-async def put_trunks(request: web.Request) -> Trunks:
-    """Replace the trunks of a partner."""
-    service, partner = request.app[SERVICE], request.match_info["partner"]
-    service.tokens.require(request, "settle")
-    body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
-    try:
-        trunks = msgspec.json.decode(body, type=PartnerTrunks).trunks
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise FieldError(f"invalid request: {error}", where="body") from None
-    known = {
-        service.carrier.name,
-        *service.trunks.tables,
-        *(name for each in service.chain_facts() for name in each.partners),
-    }
-    if partner not in known:
-        raise NotFound("no such partner", where="partner", expected=" | ".join(sorted(known)), actual=partner)
-    try:
-        await asyncio.to_thread(write_trunks, service.carrier, partner, trunks)
-        service.reload_trunks()
-    except ConfigError as error:
-        raise FieldError.from_error(error) from None
-    return await get_trunks(request)
-
-
 async def _add_slash(request: web.Request) -> web.StreamResponse:
     raise web.HTTPFound(f"{_runner_of(request).chain.name}/")
 
@@ -281,18 +227,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         ],
         errors=[401, 503],
     ),
-    Route("GET", "/v1/trunks", get_trunks, "getTrunks", "List trunks", roles=["settle-read"], errors=[503]),
-    Route(
-        "PUT",
-        "/v1/trunks/{partner}",
-        put_trunks,
-        "putTrunks",
-        "Replace a partner's trunks",
-        parameters=[Parameter("partner", MemberName, "The partner's name.")],
-        body=Content(PartnerTrunks, example={"trunks": [{"field": "address", "value": "203.0.113.7"}]}),
-        roles=["settle"],
-        errors=[404, 503],
-    ),
+    *TRUNK_ROUTES,
     OVERVIEW_ROUTE,
     *MONEY_ROUTES,
     *INVITATION_ROUTES,

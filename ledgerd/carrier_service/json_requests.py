@@ -16,9 +16,9 @@ BODY_BYTES_MAX: Final = 4096
 T = TypeVar("T")
 
 
-async def read_json(request: web.Request, kind: type[T]) -> T:
+async def read_json(request: web.Request, kind: type[T], *, bytes_max: int = BODY_BYTES_MAX) -> T:
     """Return the body of a request. Raises FieldError."""
-    body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
+    body = await read_body(request, content_type="application/json", bytes_max=bytes_max)
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

@@ -78,7 +78,7 @@ def _actor(token: str, person: str) -> str:
 
 def _known_partners(request: web.Request) -> list[str]:
     service = request.app[SERVICE]
-    names = {*service.trunks.tables, *(name for chain in service.chain_facts() for name in chain.partners)}
+    names = {*service.trunks.owners, *(name for chain in service.chain_facts() for name in chain.partners)}
     names |= {period.partner for period in request.app[MONEY].books.read().periods}
     return sorted(names - {service.carrier.name})
 

@@ -17,11 +17,27 @@ from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import DAYS_MAX, Calendar, format_day, format_period
 from ledgerd.settlement.statements.own_calls import OwnCalls
 
+NAMED_PARTNERS_MAX: Final = 3
 _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "unassigned": (
         "{size} on unassigned trunks",
         "Assign each trunk to its partner, and your customers' trunks to {carrier} (“Not a partner”)",
         "ledgerctl trunks list",
+    ),
+    "no_customer": (
+        "{size} sent to {others} with no known customer",
+        "Declare the trunk that they came from, for its partner or as your own (“Not a partner”)",
+        "ledgerctl trunks propose",
+    ),
+    "no_supplier": (
+        "{size} received from {others} with no known supplier",
+        "Declare the trunk that they were sent to, for its partner or as your own (“Not a partner”)",
+        "ledgerctl trunks propose",
+    ),
+    "number_format": (
+        "{size}{with_partner} to numbers whose country is in doubt",
+        "Set the trunk's number format, and its tech prefix if it has one",
+        "ledgerctl trunks propose",
     ),
     "waiting": ("{size}{with_partner} not yet in the account", "Retry in a few minutes", "ledgerctl doctor"),
     "no_agreement": (
@@ -61,23 +77,27 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
 def make_open_items(
     missing: Sequence[Missing], priced: Sequence[OwnCalls], carrier: str, zones: Mapping[str, str]
 ) -> list[OpenItem]:
-    """Return one item for each kind and partner, the longest duration first.
+    """Return one item for each kind, partner and currency, the longest duration first.
 
     priced: the calls to estimate from. zones: the billing time zone of each partner that has had an agreement.
     """
-    groups = defaultdict[tuple[ItemKind, str, bool], list[Missing]](list)
+    groups = defaultdict[tuple[ItemKind, str, bool, str], list[Missing]](list)
     for calls in missing:
-        groups[calls.kind, calls.partner, calls.size.calls < 0].append(calls)
+        groups[calls.kind, calls.partner, calls.size.calls < 0, calls.price.currency if calls.price else ""].append(
+            calls
+        )
     items = []
-    for (kind, partner, is_surplus), group in groups.items():
+    for (kind, partner, is_surplus, currency), group in groups.items():
         size = sum((calls.size for calls in group), Size())
         # The span of a dead letter ends with its call's setup or, if that is unreadable, with its arrival.
         first_ms = min(calls.until_ms - 1 if calls.spool else calls.from_ms or calls.until_ms for calls in group)
         calendar = Calendar(((0, zones.get(partner, "UTC")),))
         first_day, last_day = calendar.day_of(first_ms), calendar.day_of(max(calls.until_ms for calls in group) - 1)
+        others = sorted({calls.other_partner for calls in group})
         values = {
             "size": size,
             "carrier": carrier,
+            "others": ", ".join(others) if len(others) <= NAMED_PARTNERS_MAX else f"{len(others)} partners",
             "spool": shlex.quote(group[0].spool),
             "partner": partner,
             "with_partner": f" with {partner}" * bool(partner),
@@ -89,7 +109,11 @@ def make_open_items(
         is_first = kind == "no_agreement" and partner not in zones
         wording = _WORDING["surplus" if is_surplus else "first_agreement" if is_first else kind]
         text, remedy, command = (part.format(**values) for part in wording)
-        worth = _estimate(size, [calls for calls in priced if partner in {"", calls.partner}])
+        worth = (
+            Worth(format_total(sum(calls.price.units for calls in group if calls.price)), currency)
+            if currency
+            else _estimate(size, [calls for calls in priced if partner in {"", calls.partner}])
+        )
         items.append(OpenItem(kind, partner, size, first_ms, worth, text, remedy, command))
     return sorted(items, key=lambda item: (-item.size.seconds, item.kind, item.partner))
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import Protocol
 
 from ledger.partner_references import caller_prefix
+from ledgerd.agent.routing.quotes import Quote, QuotedCall
+from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.rating.schedule.met_conditions import PriceError
 from ledgerd.rating.schedule.pricer import charge_for
 from ledgerd.rating.schedule.rates import Tariff
@@ -16,50 +18,30 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.calls.call_prices import account_rates, account_tariffs
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 
-if TYPE_CHECKING:
-    from ledgerd.carrier_service.service import CarrierService
-
 _Account = list[PartnerTerms]
 
 
-class QuotedCall(NamedTuple):
-    """An answered call to price."""
+class ChainHost(Protocol):
+    """The part of a carrier's service that has the accounts."""
 
-    partner: str
-    direction: str
-    product: str
-    called: str
-    """In international form, with or without the plus."""
-    caller: str
-    """With a plus if it is in international form; may be empty."""
-    answer_ms: int
-    talk_ms: int
+    chains: dict[str, ChainRunner]
 
 
-class Quote(NamedTuple):
-    """What a call would cost."""
-
-    units: int
-    """In 10^-4 of the currency."""
-    currency: str
-    destination: str
-
-
-def list_tariffs(service: CarrierService) -> list[Tariff]:
+def list_tariffs(service: ChainHost) -> list[Tariff]:
     """Return every partner's tariffs that have rates."""
     partners = {partner for runner in list(service.chains.values()) for partner in runner.partners}
     accounts = (account for partner in partners for account in _accounts_with(service, partner).values())
     return sorted({tariff for account in accounts for tariff in account_tariffs(account)})
 
 
-def rates_of(service: CarrierService, tariff: Tariff, time_ms: int | None = None) -> TariffRates:
+def rates_of(service: ChainHost, tariff: Tariff, time_ms: int | None = None) -> TariffRates:
     """Return the rates of a tariff, in the account that takes the partner's calls at a time; by default, now."""
     accounts = _accounts_with(service, tariff.partner)
     start_ms = _start_of_account(accounts, now_ms() if time_ms is None else time_ms)
     return account_rates(accounts.get(start_ms, []), tariff)
 
 
-def quote_calls(service: CarrierService, calls: Sequence[QuotedCall]) -> list[Quote | None]:
+def quote_calls(service: ChainHost, calls: Sequence[QuotedCall]) -> list[Quote | None]:
     """Return what each call would cost; None if it would have no price. Raises StoreError."""
     accounts = {partner: _accounts_with(service, partner) for partner in {call.partner for call in calls}}
     groups = defaultdict[tuple[Tariff, int], list[QuotedCall]](list)
@@ -84,7 +66,7 @@ def _quote(rates: TariffRates, calls: Sequence[QuotedCall]) -> dict[QuotedCall, 
     return quotes
 
 
-def _accounts_with(service: CarrierService, partner: str) -> dict[int, _Account]:
+def _accounts_with(service: ChainHost, partner: str) -> dict[int, _Account]:
     """Return a partner's accounts by their start. It has two if it joined after being added by name."""
     runners = [runner for runner in list(service.chains.values()) if partner in runner.partners]
     accounts = (follower.terms_with(partner) for runner in runners if (follower := runner.settlement.follower))

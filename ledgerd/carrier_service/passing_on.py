@@ -24,8 +24,11 @@ from ledgerd.agent.routing.withdrawn_calls import Fate, Release, WithdrawnCall
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.cdr.builder import private_fields
 from ledgerd.cdr.call_routes import CallRoute, decode_routes, talk_seconds
+from ledgerd.cdr.numbers import DIGITS_MIN
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.sensitive_calls import is_reduced
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.number_formats import dial_string
 from ledgerd.runtime.clock import now_ms
 
 
@@ -78,7 +81,14 @@ class _NewPartners:
         """Return whether a call has the times, parties and identifiers of a record."""
         own = private_fields(call, self.agent.profile.region)
         has_times = (call.setup_ms, talk_seconds(call)) == (withdrawn.setup_ms, -(-withdrawn.talk_ms // 1000))
-        return has_times and all(own[name].encode("utf-8", "surrogatepass") == value for name, value in fields.items())
+        # A trunk may have given a party another prefix or country, but not other last digits.
+        recorded = {name: value.decode("utf-8", "surrogatepass") for name, value in fields.items()}
+        spellings = (call.caller, call.callee, call.request_uri, CallSides.of_call(call).dialled)
+        endings = {dial_string(text)[-DIGITS_MIN:] for text in spellings}
+        return has_times and all(
+            own[name] == value or (name in {"caller", "callee"} and value[-DIGITS_MIN:] in endings - {""})
+            for name, value in recorded.items()
+        )
 
     def _route(self, withdrawn: WithdrawnCall, call: SourceCall, documents: Documents, held: RoutedCall | None) -> Fate:
         table, time_ms = self.router.table, now_ms()
@@ -86,8 +96,9 @@ class _NewPartners:
         stored = decode_routes(self.agent.vault.routes_of([withdrawn.record_key]).get(withdrawn.record_key, ""))
         ends = next((route for route in stored if route.partner == self.partner), CallRoute(self.partner)).ends
         partners = [route.partner for route in routes]
-        end_of = partial(table.references.direction_by_trunks, address=call.source_address, raw=call.raw)
-        new = next((name for name in partners if name != self.partner and end_of(name) in ends), "")
+        new = next(
+            (each.partner for each in routes if each.partner != self.partner and each.trunk_direction in ends), ""
+        )
         chain = table.destinations[new].chain_at(call.setup_ms) if new in table.destinations else ""
         if chain == self.chain:
             return "same_chain"

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from ledgerd.agent.http_api import AgentHttpApi
 from ledgerd.agent.intake.watches import Watches
+from ledgerd.agent.routing.quotes import PriceCalls
 from ledgerd.agent.routing.router import Router, RouterSettings
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.backup.files_to_copy import BackupParts
@@ -35,7 +36,7 @@ class RunningIntake(NamedTuple):
 
 @asynccontextmanager
 async def running_intake(
-    carrier: Carrier, config: AgentConfig, table: RoutingTable, tokens: Sequence[Token]
+    carrier: Carrier, config: AgentConfig, table: RoutingTable, tokens: Sequence[Token], *, price_calls: PriceCalls
 ) -> AsyncIterator[RunningIntake]:
     """Accept and route CDRs while the context is open. Raises ConfigError or StoreError."""
     adapters, where = Adapters(config.sources), f"{carrier.settings_file}: agent_listen"
@@ -48,6 +49,7 @@ async def running_intake(
         times=read_join_timeouts(config.sources, config.incomplete_call_timeout_s),
         sensitive=parse_sensitive(config.sensitive, config.region),
         reserve_bytes=config.reserve_mib * MIB,
+        price_calls=price_calls,
     )
     router = Router(settings, table)
     async with AsyncExitStack() as stack:

@@ -22,8 +22,10 @@ from ledgerd.carrier_service.call_flow import PASSING_MS, CallFlow, ChainCalls, 
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall
 from ledgerd.carrier_service.open_items import make_open_items
+from ledgerd.carrier_service.partner_rates import list_tariffs
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
 
@@ -32,6 +34,7 @@ SYNC_WAIT_S: Final = 2.0
 DELIVERY_MS: Final = round(2_000 * COLLECT_MAX_S)
 """How long a delivered call may take until its agent knows its age."""
 DAYS_MAX: Final = 62
+_UNKNOWN_SIDES: Final = {"no_customer": INCOMING, "no_supplier": OUTGOING}
 _Time = Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
 
 
@@ -65,19 +68,29 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     if (router := service.router).backlog >= READ_DOCUMENTS + router.unjoined_document_count:
         missing.append(Missing("waiting", "", 0, time_ms, Size(router.backlog)))
     missing = [calls for calls in missing if _is_within(calls, scope.partner, from_ms, until_ms)]
+    if scope.partner and any(calls.other_partner for calls in missing):
+        missing = await asyncio.to_thread(_without_impossible_sides, service, scope.partner, missing)
     priced = [calls for chain in chains for calls in chain.settled if scope.partner in {"", calls.partner}]
-    unmatched = await service.read_router(Router.unmatched_trunks)
+    unmatched = [
+        (partner, format_trunk(trunk)) for partner, trunk in await service.read_router(Router.unmatched_trunks)
+    ]
+    unmatched += await service.read_router(Router.unmatched_declared_trunks)
     followers = filter(None, (runner.settlement.follower for runner in runners))
     zones = {partner: zone for follower in followers for partner, zone in follower.billing_zones().items()}
     return Reconciliation(
         days=rows,
         items=make_open_items(missing, priced, service.carrier.name, zones),
         unmatched_trunks=[
-            UnmatchedTrunk(partner, format_trunk(trunk))
-            for partner, trunk in unmatched
-            if scope.partner in {"", partner}
+            UnmatchedTrunk(partner, trunk) for partner, trunk in unmatched if scope.partner in {"", partner}
         ],
     )
+
+
+def _without_impossible_sides(service: CarrierService, partner: str, missing: list[Missing]) -> list[Missing]:
+    """Leave out the calls that a partner's account has already, or for whose unknown side it has no rates. Blocks."""
+    directions = {tariff.direction for tariff in list_tariffs(service) if tariff.partner == partner}
+    impossible = {kind for kind, side in _UNKNOWN_SIDES.items() if directions and side not in directions}
+    return [calls for calls in missing if calls.other_partner != partner and calls.kind not in impossible]
 
 
 def _is_within(calls: Missing, partner: str, from_ms: int, until_ms: int) -> bool:
@@ -97,8 +110,19 @@ def _read_flow(
     dead: list[DeadCall] = [
         call for spool in spools for call in service.dead_calls.find(spool, router.adapters.by_kind, table)
     ]
-    counts, held = router.held.count_by_day(days, first_held_day)
-    return CallFlow(table, counts, (), held, dead, (), days, router.held.counted_since_ms, now_ms())
+    counts, held, open_sides = router.held.count_by_day(days, first_held_day)
+    return CallFlow(
+        table=table,
+        router=counts,
+        changing=(),
+        held=held,
+        dead=dead,
+        chains=(),
+        days=days,
+        counted_since_ms=router.held.counted_since_ms,
+        now_ms=now_ms(),
+        open_sides=open_sides,
+    )
 
 
 async def count_chain(runner: ChainRunner, days: Days) -> ChainCalls:

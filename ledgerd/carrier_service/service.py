@@ -11,6 +11,7 @@ import os
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
@@ -28,6 +29,7 @@ from ledgerd.carrier_service.closing_notice import announce_closing
 from ledgerd.carrier_service.dead_calls import DeadCallFinder
 from ledgerd.carrier_service.destinations import ChainFacts, destinations_of
 from ledgerd.carrier_service.own_partners import found_own_chain
+from ledgerd.carrier_service.partner_rates import quote_calls
 from ledgerd.carrier_service.platform import RunningIntake, running_intake
 from ledgerd.config.options import Address, AgentConfig
 from ledgerd.http.access import Tokens
@@ -236,7 +238,9 @@ class CarrierService:
         self.platform, self.trunks = fresh, trunks
 
     async def _open_intake(self, platform: AgentConfig) -> None:
-        intake = running_intake(self.carrier, platform, self.trunks, self.tokens_in_force)
+        intake = running_intake(
+            self.carrier, platform, self.trunks, self.tokens_in_force, price_calls=partial(quote_calls, self)
+        )
         self.intake = await self._intake_stack.enter_async_context(intake)
         self.routes_changed.set()
 
@@ -281,7 +285,11 @@ class CarrierService:
         destinations = destinations_of(facts, self.carrier.name, self.carrier.settings.other_calls)
         agents = {name: runner.agent.add_documents for name, runner in self.chains.items() if runner.agent is not None}
         present = self.router.table
-        if (present.tables, present.destinations, self.router.chains) != (self.trunks.tables, destinations, agents):
+        if (present.assignments, present.destinations, self.router.chains) != (
+            self.trunks.assignments,
+            destinations,
+            agents,
+        ):
             self.router.set_routes(replace(self.trunks, destinations=destinations), agents)
 
 

@@ -40,6 +40,7 @@ async def service_status(service: CarrierService) -> ServiceStatus:
     counts, waiting, unassigned_end_ms = await service.read_router(
         lambda router: (router.held.counts(), router.held.waiting(), router.held.earliest_unassigned_end_ms())
     )
+    in_doubt = await service.read_router(lambda router: router.held.partners_with_numbers_in_doubt()) if waiting else ()
     carrier, facts = service.carrier, list(service.chain_facts())
     time_ms, windows_ms = now_ms(), {name: runner.record_window_ms for name, runner in service.chains.items()}
     chains = [_chain_status(runner) for runner in service.chains.values() if runner.chain.name not in service.closed]
@@ -67,7 +68,9 @@ async def service_status(service: CarrierService) -> ServiceStatus:
         is_running = any(each.name == chain.name and each.state == "running" for each in chains)
         if is_running and (keys := service.chains[chain.name].link_keys).held_partners & {partner}:
             return "no link keys" if partner in keys.lost else "catching up"
-        # A running chain gets all calls except those that no agreement covers.
+        if is_running and partner in in_doubt:
+            return "number format"
+        # A running chain gets all other calls except those that no agreement covers.
         return "no agreement" if is_running and partner != carrier.name else "not running"
 
     def left_ms(partner: str, end_ms: int) -> int:
@@ -88,7 +91,7 @@ async def service_status(service: CarrierService) -> ServiceStatus:
         without_trunks=sorted(
             name
             for name, chain in chosen.items()
-            if name not in {*service.trunks.tables, carrier.name} and (not chain.is_shared or name in chain.agreements)
+            if name not in {*service.trunks.owners, carrier.name} and (not chain.is_shared or name in chain.agreements)
         ),
         problems=problems,
         unassigned_left_ms=None if unassigned_end_ms is None else unassigned_end_ms + shortest_ms - time_ms,

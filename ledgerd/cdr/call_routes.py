@@ -10,10 +10,15 @@ from functools import lru_cache
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from ledger.cdr import Leg
-from ledgerd.cdr.partner_references import INCOMING, OUTGOING, PartnerReferences
+from ledgerd.cdr.numbers import DIGITS_MIN
+from ledgerd.cdr.partner_references import PartnerReferences
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.matching import MatchedTrunk
 
 FROM_PARTNER: Final = "partner"
 TO_PARTNER: Final = "own"
@@ -29,7 +34,7 @@ class CallRoute(msgspec.Struct, frozen=True, array_like=True, gc=False):
     trunk_direction: str | None = None
     """INCOMING or OUTGOING by the partner's trunks, empty if they show neither; None if the leg decides."""
     trunk: str = ""
-    """The assigned address, network or pattern that the call matched; empty if it is unknown."""
+    """The name of the trunk, or the address or pattern of an assigned one; empty if it is unknown."""
     product: str = ""
     """The trunk's product, which selects the rates; empty for the partner's default product."""
 
@@ -54,27 +59,61 @@ class RoutingSlip(msgspec.Struct, frozen=True, array_like=True, gc=False):
     seconds: int = 0
     counted_for: tuple[str, ...] = ()
     """The partners for which the call is counted as delivered. Set only on the first document of an answered call."""
+    called: tuple[str, ...] = ()
+    """For each route, the called number as its trunk understood it; empty to take it from the CDR."""
+    caller: str = ""
+    """The same for the caller's number."""
+
+    def apply_numbers(self, private: list[bytes], route: int) -> None:
+        """Put the numbers of one of its routes into a record's private fields, which begin with caller and callee."""
+        for place, number in enumerate((self.caller, *self.called[route : route + 1])):
+            if number:
+                private[place] = number.encode()
 
 
-def decide_route(linking: PartnerReferences, partner: str, address: str, raw: str) -> CallRoute:
-    """Return the route of a call with a partner by the present trunks. address: where it came from. raw: its CDR."""
-    trunk = linking.partner_trunk_of(partner, address, raw)
-    if linking.is_to_partner(partner, address, raw):
-        return CallRoute(partner, TO_PARTNER, OUTGOING, trunk)
-    source = FROM_PARTNER if linking.is_from_partner(partner, address, raw) else ""
-    return CallRoute(partner, source, linking.trunk_direction(partner, address, raw), trunk)
+def route_over(trunk: MatchedTrunk, linking: PartnerReferences) -> CallRoute:
+    """Return the route of a call over a trunk."""
+    source = "" if not trunk.is_certain else FROM_PARTNER if trunk.side == INCOMING else TO_PARTNER
+    return CallRoute(
+        partner=trunk.rule.partner,
+        source=source,
+        trunk_direction=trunk.shown_side if linking.do_trunks_decide or source == TO_PARTNER else None,
+        trunk=trunk.rule.name,
+        product=trunk.rule.product,
+    )
 
 
-def decide_routes(linking: PartnerReferences, call: SourceCall, partners: Sequence[str]) -> tuple[CallRoute, ...]:
+def decide_routes(linking: PartnerReferences, sides: CallSides, partners: Sequence[str]) -> tuple[CallRoute, ...]:
     """Return the route with each partner of a call. partners: the one at its other end, or those at both ends."""
-    routes = tuple(decide_route(linking, partner, call.source_address, call.raw) for partner in partners)
-    # The CDR of a leg to a partner has that partner's address in place of the caller's.
-    if len(routes) < 2 or routes[0].source == TO_PARTNER:
-        return routes
-    first, onward = routes
+    matched, routes = linking.match(sides), []
+    for partner in partners:
+        if (trunk := matched.of_partner(partner)) is not None:
+            routes.append(route_over(trunk, linking))
+        elif partner in linking.partners_at(sides.address(INCOMING)):
+            # A sensitive call has kept only this address.
+            routes.append(CallRoute(partner, FROM_PARTNER, INCOMING))
+        else:
+            routes.append(CallRoute(partner, trunk_direction="" if linking.do_trunks_decide else None))
+    if len(routes) < 2:
+        return tuple(routes)
     return (
-        CallRoute(first.partner, FROM_PARTNER, INCOMING, first.trunk),
-        CallRoute(onward.partner, TO_PARTNER, OUTGOING, onward.trunk),
+        replace(routes[0], source=FROM_PARTNER, trunk_direction=INCOMING),
+        replace(routes[1], source=TO_PARTNER, trunk_direction=OUTGOING),
+    )
+
+
+def slip_for_corrected(encoded: bytes, document: bytes, corrected: bytes) -> bytes:
+    """Return the slip of a document that an operator has edited, without the numbers that were changed."""
+    if not encoded or document == corrected:
+        return encoded
+
+    def unless_changed(number: str) -> str:
+        ending = number[-DIGITS_MIN:].encode()
+        return number if corrected.count(ending) >= document.count(ending) else ""
+
+    slip = decode_slip(encoded)
+    return encode_slip(
+        replace(slip, called=tuple(map(unless_changed, slip.called)), caller=unless_changed(slip.caller))
     )
 
 

@@ -39,6 +39,10 @@ PREFIX_DIGITS_MAX: Final = 8
 """Maximum length of a carrier's technical prefix."""
 PREFIXED_DIGITS_MIN: Final = 10
 """Minimum length of a number after such a prefix. Shorter ones would be found in many account names by chance."""
+NATIONAL_DIGITS_MAX: Final = 10
+"""Longer numbers without a leading zero usually begin with a country code."""
+USUAL_LENGTHS_MAX: Final = 4
+"""In a numbering plan with more lengths than this, such as Germany's, nearly any number is a valid fixed line."""
 TEXT_MAX: Final = 512
 """Maximum length of a number or address. Longer texts stay as they are."""
 
@@ -321,17 +325,53 @@ def _parse_national(digits: str, region: str) -> str:
     number = _parse_with_library(digits, region)
     if number is None:
         return ""
-    if library.is_valid_number(number):
+    is_valid = library.is_valid_number(number)
+    if is_valid and not is_valid_by_chance(digits, _format_e164(number)):
         return _format_e164(number)
     international = _parse_with_library("+" + digits, region)
     if international is not None and library.is_valid_number(international):
         return _format_e164(international)
+    if is_valid:
+        # Its country is unknown if it also has the length of a foreign number.
+        return "" if international is not None and library.is_possible_number(international) else _format_e164(number)
     # The library does not know this number range. With the national prefix, it is a telephone number nevertheless.
     metadata = library.PhoneMetadata.metadata_for_region(region)
     prefix = (metadata and metadata.national_prefix) or ""
     is_dialled = digits.startswith("00") or (prefix and digits.startswith(prefix))
     reason = library.is_possible_number_with_reason(number)
     return _format_e164(number) if is_dialled and reason == library.ValidationResult.IS_POSSIBLE else ""
+
+
+def is_valid_by_chance(digits: str, number: str) -> bool:
+    """Return whether long digits are a valid national number only because their country allows almost any length.
+
+    number: the digits as a national number, in international form.
+    """
+    import phonenumbers as library
+
+    if len(digits) <= NATIONAL_DIGITS_MAX or digits[0] == "0" or number[1:] == digits or not number.endswith(digits):
+        return False
+    code = int(number.removesuffix(digits) or 0)
+    plan = library.PhoneMetadata.metadata_for_region(library.region_code_for_country_code(code))
+    lengths = plan.general_desc.possible_length if plan and plan.general_desc else ()
+    is_mobile = library.number_type(library.PhoneNumber(code, int(digits))) == library.PhoneNumberType.MOBILE
+    return len(lengths) > USUAL_LENGTHS_MAX and not is_mobile
+
+
+def other_reading(party: str, region: str) -> tuple[str, str] | None:
+    """Return digits by which a platform may have written a number, and what else they may have been taken for.
+
+    In Germany, 4532123456 is either +4532123456 or +494532123456. None if there is no such pair.
+    """
+    from phonenumbers import country_code_for_region
+
+    if not region or not _E164.fullmatch(party):
+        return None
+    home = f"+{country_code_for_region(region)}"
+    if party.startswith(home):
+        return party.removeprefix(home), "+" + party.removeprefix(home)
+    national = _parse_with_library(party[1:], region)
+    return None if national is None else (party[1:], _format_e164(national))
 
 
 def _is_short_number(digits: str, region: str) -> bool:

@@ -21,11 +21,13 @@ from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.cdr.emergency import is_emergency_call
 from ledgerd.cdr.numbers import normalize_party
-from ledgerd.cdr.partner_references import PartnerReferences, announcement_id, is_outgoing_leg
+from ledgerd.cdr.partner_references import PartnerReferences, announcement_id
 from ledgerd.cdr.platforms.base import Adapter, decode_or_none
 from ledgerd.cdr.platforms.fields import UNSET, decode_object
 from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, SourcePart
+from ledgerd.cdr.trunks.call_numbers import NumberReader
+from ledgerd.cdr.trunks.call_sides import CallSides, is_outgoing_leg
 
 PRICE_STEP_MS: Final = 900_000
 """Prices change at full hours of local time, and time zones differ from UTC by multiples of a quarter of an hour."""
@@ -76,9 +78,18 @@ class SensitiveCallDetector:
         if MARKING_FIELD.decode() in source.raw and is_marked(parse_fields(source.raw)):
             return True
         call = source if isinstance(source, SourceCall) else source.call
-        return call is not None and (
-            call.is_sensitive or any(map(self.is_listed_party, {call.caller, call.callee, call.request_uri} - {""}))
-        )
+        return call is not None and (call.is_sensitive or any(map(self.is_listed_party, self._parties_of(call))))
+
+    def _parties_of(self, call: SourceCall) -> set[str]:
+        """Return the caller and the callee as the CDR has them, and under each reading that their trunks allow."""
+        parties = {call.caller, call.callee, call.request_uri}
+        if self.linking is not None and (self.parties or self.prefixes):
+            sides, reader = CallSides.of_call(call), NumberReader(self.region)
+            matched = self.linking.match(sides)
+            parties.add(reader.read_caller(call.caller, matched))
+            for called in reader.read_called(sides, matched, call.caller).values():
+                parties.update([called.number, *(reading.number for reading in called.readings)])
+        return parties - {""}
 
     def remove_parties(self, source: S, *, marks_call: bool = True) -> S:
         """Return a sensitive call without caller and callee; ``raw`` becomes a document that ``read_reduced`` reads.
@@ -118,7 +129,7 @@ class SensitiveCallDetector:
             callee="",
             request_uri="urn:service:sos" if is_emergency else "",
             # A partner's address identifies no person, and shows the direction of the call.
-            source_address=call.source_address if linking and linking.partner_at(call.source_address) else "",
+            source_address=call.source_address if linking and linking.partners_at(call.source_address) else "",
             partner=partner,
             raw="",
             is_sensitive=True,

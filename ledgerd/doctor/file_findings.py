@@ -16,7 +16,7 @@ from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledgerd.bookkeeping.books import BooksFile
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.own_chains import read_own_partner
-from ledgerd.carrier.trunks_file import read_trunks
+from ledgerd.carrier.trunks_file import read_declared_trunks, read_trunks
 from ledgerd.config.options import load_agent_config
 from ledgerd.doctor.findings import Finding, bad, warn
 from ledgerd.http.certificates import read_certificate
@@ -68,7 +68,7 @@ def _checks_of_carrier(carrier: Carrier) -> _Checks:
         carrier.tls_certificate: partial(read_certificate, carrier.tls_certificate, carrier.tls_key),
         carrier.tokens: partial(read_tokens, carrier.tokens),
         carrier.admin_token: partial(_check_token, carrier.admin_token, carrier.tokens),
-        carrier.trunks: partial(read_trunks, carrier),
+        carrier.trunks: lambda: (read_trunks(carrier), read_declared_trunks(carrier)),
         carrier.books: BooksFile(carrier.books).read,
         carrier.agent_config: partial(_watch_names, carrier),
         carrier.spool / "FORMAT": partial(_check_spool_format, carrier.spool / "FORMAT"),

@@ -33,6 +33,7 @@ CONCURRENT_CHAINS_MAX: Final = 8
 _WAITING_ADVICE: Final = {
     "no chain": "Invite {0} (ledgerctl invite {0}), or assign its trunks to the right partner",
     "not running": "The calls will be delivered as soon as the chain is running again",
+    "number format": "Run ledgerctl trunks propose, and set the number format of {0}'s trunk",
     "no agreement": "Propose or accept an agreement with {0} whose first day covers these calls",
     "catching up": "The calls will be delivered as soon as the chain has received a new block from {0}",
     "no link keys": "The calls will be delivered as soon as you have recovered the link keys",

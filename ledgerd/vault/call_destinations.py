@@ -29,8 +29,10 @@ from ledger.partner_references import (
     secret_for_references,
 )
 from ledger.util.time_units import DAY_MS, MINUTE_MS
-from ledgerd.cdr.call_routes import FROM_PARTNER, TO_PARTNER, CallRoute, decide_route, decode_routes, encode_routes
-from ledgerd.cdr.partner_references import INCOMING, PartnerReferences, announcement_id
+from ledgerd.cdr.call_routes import FROM_PARTNER, TO_PARTNER, CallRoute, decode_routes, encode_routes, route_over
+from ledgerd.cdr.partner_references import PartnerReferences, announcement_id
+from ledgerd.cdr.platforms.leg_direction import INCOMING
+from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.vault.vault import Vault
 
 CALLS_MAX: Final = 1_000
@@ -182,7 +184,7 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
             elif route is None and (route := _first_route(fields, linking, partner, query.settled.get(key.hex()))):
                 decided[key] = encode_routes((*decode_routes(stored[key]), route))
         if route is None:
-            found.append(replace(called, is_unassigned=True, trunk_direction=linking.trunk_direction(partner, "", "")))
+            found.append(replace(called, is_unassigned=True, trunk_direction="" if linking.do_trunks_decide else None))
         else:
             routed = replace(called, source=route.source, trunk=route.trunk, trunk_direction=route.trunk_direction)
             found.append(replace(routed, product=route.product))
@@ -191,16 +193,10 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
     return CallDestinations(found)
 
 
-def _address_and_cdr(fields: dict[str, bytes]) -> tuple[str, str]:
-    address, raw = (fields.get(name, b"").decode("utf-8", "replace") for name in ("addresses", "raw"))
-    return address, raw
-
-
 def _present_route(fields: dict[str, bytes], linking: PartnerReferences, partner: str) -> CallRoute | None:
     """Return the route of a call by the present trunks; None if it matches none of the partner's."""
-    address, raw = _address_and_cdr(fields)
-    route = decide_route(linking, partner, address, raw)
-    return route if route.source or route.trunk or linking.is_with_partner(partner, address, raw) else None
+    trunk = linking.match(CallSides.of_record(fields)).of_partner(partner)
+    return None if trunk is None else route_over(trunk, linking)
 
 
 def _first_route(
@@ -217,14 +213,17 @@ def _recognise(
     called: CallDestination, fields: dict[str, bytes], linking: PartnerReferences, stored: CallRoute
 ) -> tuple[CallDestination, CallRoute | None]:
     """Return a destination with what the present trunks say about its call, and the route that they give it."""
-    (address, raw), route = _address_and_cdr(fields), _present_route(fields, linking, stored.partner)
-    is_recognised = route is not None and linking.find_partners(address, raw).first == stored.partner
-    is_elsewhere = route is None and linking.is_with_another(stored.ends, address, raw)
+    sides, route = CallSides.of_record(fields), _present_route(fields, linking, stored.partner)
+    is_recognised = route is not None and linking.find_partners(sides).first == stored.partner
+    is_elsewhere = route is None and any(
+        trunk.shown_side in stored.ends and not trunk.rivals for trunk in linking.match(sides).trunks
+    )
     return replace(called, is_recognised=is_recognised, is_elsewhere=is_elsewhere, is_erased="raw" not in fields), route
 
 
 def _with_call_hashes(called: CallDestination, fields: dict[str, bytes], key: bytes) -> CallDestination:
-    call_id, (_, raw) = fields.get("call_id", b"").decode("utf-8", "surrogatepass"), _address_and_cdr(fields)
+    call_id = fields.get("call_id", b"").decode("utf-8", "surrogatepass")
+    raw = fields.get("raw", b"").decode("utf-8", "replace")
     (tokens,) = compute_reference_tokens(key, [ReferencedCall(0, call_id, "", announcement_id(raw))])
     return replace(called, call=tokens.call.hex(), announced=tokens.announced.hex())
 

@@ -8,11 +8,11 @@ in the vault's calls.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 from typing import Final
+from urllib.parse import unquote_to_bytes
 
 from ledger.errors import StoreError
-from ledgerd.cdr.numbers import national_forms
+from ledgerd.cdr.numbers import national_forms, other_reading
 from ledgerd.vault.vault import NumberedRecord, Vault
 from ledgerd.vault.vault_files import MonthRange
 
@@ -38,9 +38,19 @@ def stored_spellings(vault: Vault, party: str, region: str, *, is_exact: bool = 
     return [each for each in dict.fromkeys(found) if vault.erasure.has_data_of(each, is_exact=is_exact)] or [party]
 
 
-def calls_of_spellings(vault: Vault, parties: Sequence[str], months: MonthRange) -> list[NumberedRecord]:
-    """Return the records of all spellings of a party in these months, the latest first."""
-    calls = {one.number: one for party in parties for one in vault.calls_of(party, months)}
+def calls_of_party(vault: Vault, party: str, region: str, months: MonthRange) -> list[NumberedRecord]:
+    """Return the records of a party in these months, under all its spellings and either reading; the latest first."""
+    spellings = stored_spellings(vault, party, region)
+    calls = {record.number: record for spelling in spellings for record in vault.calls_of(spelling, months)}
+    if (other := other_reading(party, region)) is not None:
+        digits, read_as = other
+        # That reading may be another person's number, so the CDR must have the digits without any prefix.
+        written = re.compile(rf"(?<![0-9+]){digits}(?![0-9])".encode())
+        for record in vault.calls_of(read_as, months):
+            view = vault.private_view(record.record_key, record.number)
+            raw = view.fields.get("raw") if view is not None else None
+            if raw is not None and written.search(unquote_to_bytes(raw.value)):
+                calls[record.number] = record
     return [calls[number] for number in sorted(calls, reverse=True)]
 
 

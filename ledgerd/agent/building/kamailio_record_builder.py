@@ -21,7 +21,7 @@ from ledger.partner_references import ORIGIN_SINCE
 from ledger.rules.record_flags import flags_of
 from ledgerd.agent.building.build_results import BuiltRecord, content_hash_input, national_number_warning
 from ledgerd.cdr.builder import CarrierProfile
-from ledgerd.cdr.call_routes import CallRoute, decide_route, decode_slip, encode_routes
+from ledgerd.cdr.call_routes import CallRoute, decide_routes, decode_slip, encode_routes
 from ledgerd.cdr.kamailio_records import DraftRecord, make_drafter
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION, PartnerReferences
 from ledgerd.cdr.platforms.base import Adapter, decode_or_none
@@ -30,6 +30,7 @@ from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
 from ledgerd.cdr.platforms.kamailio.cdr_fields import Field
 from ledgerd.cdr.platforms.kamailio.extra_fields import add_extra_fields
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.vault.compression import compress_each
 from ledgerd.vault.keyed_hashes import KeyedHashes
 from ledgerd.vault.record_rows import EncodedEntry
@@ -141,15 +142,19 @@ class KamailioRecordBuilder:
 def _routes_unless_transit(
     linking: PartnerReferences, private: list[bytes], slip: bytes | None
 ) -> tuple[CallRoute, ...] | None:
-    """Return the route of a call, if it has a partner; None if it may have two."""
+    """Return the route of a call, if it has a partner; None if it may have two.
+
+    The numbers in ``private`` are replaced with those of the slip.
+    """
     if slip:
-        routes = decode_slip(slip).routes
-        return routes if len(routes) < 2 else None
-    address, raw = private[5].decode(), private[6].decode()
-    first, onward, is_ambiguous = linking.find_partners(address, raw)
+        routed = decode_slip(slip)
+        routed.apply_numbers(private, 0)
+        return routed.routes if len(routed.routes) < 2 else None
+    sides = CallSides(private[5].decode(), private[6].decode())
+    first, onward, is_ambiguous = linking.find_partners(sides)
     if onward or is_ambiguous:
         return None
-    return (decide_route(linking, first, address, raw),) if first else ()
+    return decide_routes(linking, sides, [first]) if first else ()
 
 
 def _flag_names(data: bytes) -> list[str]:

@@ -37,7 +37,7 @@ from ledgerd.agent.building.pending_documents import DocumentRole, PendingDocume
 from ledgerd.agent.building.transit_calls import route_by_present_trunks, split_transit_call
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.builder import CarrierProfile, encoded_private_fields, fit_protocol_version, make_record
-from ledgerd.cdr.call_routes import CallRoute, decode_slip, encode_routes
+from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_slip, encode_routes
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourcePart, decode_call, merge_key
@@ -220,9 +220,12 @@ class RecordBuilder:
         legs = [self._without_parties((call, bare)) if call.is_sensitive else (call, bare) for call, bare, _ in calls]
         profiles = [self._profile_of(call) for call, _ in legs]
         linking, transit_places, stored = self._profile.linking, list[int](), [""] * len(calls)
+        values = [encoded_private_fields(call, self._profile.region) for call, _ in legs]
         if linking is not None and self._chain.rules.version >= LINKS_SINCE_VERSION:
-            for place, ((call, bare), (_, _, slip)) in enumerate(zip(legs[:], calls, strict=True)):
-                routed, routes = (call, decode_slip(slip).routes) if slip else route_by_present_trunks(call, linking)
+            for place, ((call, bare), (_, _, encoded)) in enumerate(zip(legs[:], calls, strict=True)):
+                slip = decode_slip(encoded) if encoded else RoutingSlip(())
+                routed, routes = (call, slip.routes) if encoded else route_by_present_trunks(call, linking)
+                slip.apply_numbers(values[place], 0)
                 first, onward = split_transit_call(routed, routes, profiles[place].leg)
                 legs[place], stored[place] = (first, bare), _stored_routes(routes[:1])
                 if onward is not None and call.stream is None:
@@ -230,23 +233,26 @@ class RecordBuilder:
                     legs.append((onward, bare))
                     profiles.append(replace(profiles[place], energy=None))
                     stored.append(_stored_routes(routes[1:]))
-        records, made = self._draft_legs(legs, profiles, stored)
+                    values.append(list(values[place]))
+                    slip.apply_numbers(values[-1], 1)
+        records, made = self._draft_legs(legs, profiles, stored, values)
         for place, onward_record in zip(transit_places, made[len(calls) :], strict=True):
             made[place].onward = onward_record
         return records, made[: len(calls)]
 
     def _draft_legs(
-        self, calls: Sequence[tuple[SourceCall, SourceCall]], profiles: Sequence[CarrierProfile], routes: Sequence[str]
+        self,
+        calls: Sequence[tuple[SourceCall, SourceCall]],
+        profiles: Sequence[CarrierProfile],
+        routes: Sequence[str],
+        values: list[list[bytes]],
     ) -> tuple[list[CallRecord], list[BuiltRecord]]:
-        """Return one record and one build result for each call.
+        """Return one record and one build result for each call. values: the private fields of each.
 
         Each step is done for all calls before the next step, which takes a third less time than one call after the
         other.
         """
         names = self._names
-        values = [
-            encoded_private_fields(call, profile.region) for (call, _), profile in zip(calls, profiles, strict=True)
-        ]
         # Generated at once, because asking the system for random bytes for each record takes as long as its encryption.
         parts = encode_private_parts(values, secrets.token_bytes(SALTS_BYTES * len(calls)))
         known_as = call_commitments(

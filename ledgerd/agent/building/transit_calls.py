@@ -17,6 +17,7 @@ from ledger.cdr import Leg
 from ledgerd.cdr.call_routes import CallRoute, decide_routes
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.call_sides import CallSides
 
 AMBIGUOUS_PARTNERS: Final = (
     "the call matches two partners and is linked only to the first: set the incoming and outgoing options"
@@ -28,7 +29,7 @@ def route_by_present_trunks(call: SourceCall, linking: PartnerReferences) -> tup
     found = linking.partners_of(call)
     if found.is_ambiguous:
         call = replace(call, notes=(*call.notes, AMBIGUOUS_PARTNERS))
-    return call, decide_routes(linking, call, [name for name in found[:2] if name])
+    return call, decide_routes(linking, CallSides.of_call(call), [name for name in found[:2] if name])
 
 
 def split_transit_call(call: SourceCall, routes: Sequence[CallRoute], leg: Leg) -> tuple[SourceCall, SourceCall | None]:

@@ -30,6 +30,7 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import store_error_of, sync_directory, write_all
+from ledgerd.cdr.call_routes import slip_for_corrected
 from ledgerd.cdr.platforms.base import DocumentKind
 
 ID_BYTES: Final = 8
@@ -240,7 +241,8 @@ class DeadLetterQueue:
             if place.retry is not None:
                 letter = self.get(id_)
                 mended = place.retry if place.retry.has_document else letter
-                found.append(Retry(id_, letter.kind, mended.data, place.offset, letter.slip.encode()))
+                slip = slip_for_corrected(letter.slip.encode(), letter.data, mended.data)
+                found.append(Retry(id_, letter.kind, mended.data, place.offset, slip))
         return found
 
     def mark_retried(self, retries: Sequence[Retry], time_ms: int) -> None:

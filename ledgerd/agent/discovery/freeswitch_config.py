@@ -14,7 +14,7 @@ from typing import Final
 from ledger.errors import ConfigError
 from ledgerd.agent.discovery.freeswitch_files import FreeswitchFiles, is_true
 from ledgerd.agent.discovery.source import CallSource
-from ledgerd.cdr.partner_references import is_outgoing_leg
+from ledgerd.cdr.trunks.call_sides import is_outgoing_leg
 
 CDR_MODULES: Final = {"json_cdr": ("freeswitch", "*.cdr.json"), "xml_cdr": ("freeswitch-xml", "*.cdr.xml")}
 """The modules that write a document for each leg, with the agent's name of the format and the pattern of the files."""

@@ -19,9 +19,12 @@ from ledger.errors import StoreDamaged
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.agent import call_counts
 from ledgerd.agent.call_counts import CallCount, CountChanges, select_call_counts
+from ledgerd.agent.routing import open_sides
+from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSide, OpenSideGroup, save_open_sides, select_open_sides
 from ledgerd.agent.routing.table import Delivery
 from ledgerd.agent.spool.frames import attach_slip
 from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_routes, encode_routes, encode_slip
+from ledgerd.cdr.trunks.format_evidence import FormatEvidence
 from ledgerd.runtime.clock import now_ms
 from ledgerd.vault.vault import Vault
 
@@ -37,6 +40,7 @@ AMBIGUOUS: Final = "ambiguous"
 DAMAGED: Final = 0
 """The kind of a held call's document if it cannot be decrypted."""
 READ_CALLS: Final = 1_000
+SAMPLED_PER_PROBLEM: Final = 20
 
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS held_call (
@@ -104,14 +108,23 @@ class RoutedCall:
     """Its deliveries in this step."""
     reading: bytes = b""
     """The parsed form of its only document, as in ``Frame``, so that a chain's agent need not parse it again."""
+    called: dict[str, str] = field(default_factory=dict)
+    """With ``caller``, its numbers for the routing slips, by partner."""
+    caller: str = ""
+    open_sides: Sequence[OpenSide] = ()
+    is_attempt: bool = False
 
     def documents_for(self, delivery: Delivery) -> Documents:
         """Return its documents as a chain's spool stores them, each with a routing slip."""
         partners = [route.partner for route in delivery.routes if route.partner in delivery.partners and self.seconds]
-        slip = RoutingSlip(delivery.routes, self.setup_ms, self.seconds, tuple(partners))
+        called = tuple([self.called.get(route.partner, "") for route in delivery.routes])
+        slip = RoutingSlip(
+            delivery.routes, self.setup_ms, self.seconds, tuple(partners), called=called, caller=self.caller
+        )
         stored = [attach_slip(*self.documents[0], encode_slip(slip))]
         if len(self.documents) > 1:
-            stored += [attach_slip(*other, encode_slip(RoutingSlip(delivery.routes))) for other in self.documents[1:]]
+            uncounted = encode_slip(RoutingSlip(delivery.routes, called=called, caller=self.caller))
+            stored += [attach_slip(*other, uncounted) for other in self.documents[1:]]
         return stored
 
     def mark_sent(self, delivery: Delivery) -> None:
@@ -131,7 +144,7 @@ class RoutedCall:
             return WAITING
         if self.sent - {carrier}:
             return DELIVERED
-        return UNASSIGNED if self.is_open else OTHER
+        return UNASSIGNED if self.is_open and not self.is_attempt else OTHER
 
 
 class WaitingCalls(NamedTuple):
@@ -159,6 +172,14 @@ class HeldGroup(NamedTuple):
     seconds: int
 
 
+class DailyCounts(NamedTuple):
+    """The router's part of the reconciliation."""
+
+    counts: list[CallCount]
+    held: list[HeldGroup]
+    open_sides: list[OpenSideGroup]
+
+
 class HeldCalls:
     """The held calls in a vault's database. Methods raise StoreError."""
 
@@ -170,6 +191,9 @@ class HeldCalls:
                 db.execute(statement)
             if db.execute("SELECT 1 FROM pragma_table_info('held_call') WHERE name = 'routes'").fetchone() is None:
                 for statement in _SINCE_1_1:
+                    db.execute(statement)
+            if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'open_side'").fetchone() is None:
+                for statement in open_sides.SCHEMA:
                     db.execute(statement)
             db.execute("INSERT OR IGNORE INTO routing VALUES ('counted since', ?)", (now_ms(),))
             query = "SELECT value FROM routing WHERE name = 'counted since'"
@@ -191,6 +215,7 @@ class HeldCalls:
                 changes[call.counted_as] -= 1
                 if is_held:
                     db.execute(_UPDATE, (*_changing_columns(call, state), call.number))
+                    save_open_sides(db, call.number, call.open_sides, setup_ms=call.setup_ms, seconds=call.seconds)
                 else:
                     db.execute("DELETE FROM held_call WHERE number = ?", (call.number,))
             elif is_held and not self._insert(db, call, state):
@@ -228,9 +253,10 @@ class HeldCalls:
         data = msgspec.msgpack.encode(call.documents)
         name = self._vault.content_hash(b"held/" + data)
         body = self._vault.encrypt_with_member_secret(data, name)
-        return bool(
-            db.execute(_INSERT, (*_changing_columns(call, state), name, call.taken_ms, call.end_ms, body)).rowcount
-        )
+        inserted = db.execute(_INSERT, (*_changing_columns(call, state), name, call.taken_ms, call.end_ms, body))
+        if inserted.rowcount and inserted.lastrowid and call.open_sides:
+            save_open_sides(db, inserted.lastrowid, call.open_sides, setup_ms=call.setup_ms, seconds=call.seconds)
+        return bool(inserted.rowcount)
 
     def read(self, after: int) -> list[RoutedCall]:
         """Return the next held calls whose numbers are above ``after``."""
@@ -247,6 +273,24 @@ class HeldCalls:
             rows = db.execute(query, (after, READ_CALLS)).fetchall()
         ready = [(number,) for number, names, *times in rows if any(is_ready(name, *times) for name in names.split())]
         return self._select("number = ?", ready), rows[-1][0] if rows else None
+
+    def read_sample(self) -> list[RoutedCall]:
+        """Return the latest held calls, some earlier ones, and some with each problem of each partner."""
+        query = """WITH span AS (
+                SELECT (SELECT min(number) FROM held_call) AS first, max(number) AS last FROM held_call
+            )
+            SELECT number FROM (SELECT number FROM held_call ORDER BY number DESC LIMIT :count)
+            UNION SELECT (SELECT min(number) FROM held_call WHERE number >= first + (last - first) * value / :count)
+                FROM span, json_each(:steps)
+            UNION SELECT call FROM (
+                SELECT call, row_number() OVER (PARTITION BY problem, partner ORDER BY call DESC) AS place
+                FROM open_side
+            ) WHERE place <= :each
+            ORDER BY 1 DESC"""
+        values = {"count": READ_CALLS, "steps": str(list(range(READ_CALLS))), "each": SAMPLED_PER_PROBLEM}
+        with self._vault.read_connection() as db:
+            numbers = db.execute(query, values).fetchall()
+        return self._select("number = ?", numbers)
 
     def read_delivered(self, partner: str, setups_ms: Collection[int]) -> list[RoutedCall]:
         """Return the held calls that a partner has, and that were set up at one of some times."""
@@ -361,7 +405,7 @@ class HeldCalls:
         """Return whether any call has arrived."""
         return any(self.counts().values())
 
-    def count_by_day(self, days: tuple[int, int], first_held_day: int) -> tuple[list[CallCount], list[HeldGroup]]:
+    def count_by_day(self, days: tuple[int, int], first_held_day: int) -> DailyCounts:
         """Return the counts of some days, and the answered calls that wait for a partner or have none, at one moment.
 
         first_held_day: the held calls of earlier days are left out.
@@ -373,7 +417,9 @@ class HeldCalls:
         with self._vault.read_connection() as db:
             counts = select_call_counts(db, *days)
             rows = db.execute(query, (first_held_day * DAY_MS, (days[1] + 1) * DAY_MS)).fetchall()
-        return counts, [HeldGroup(slot, name, *size) for slot, names, *size in rows for name in names.split() or [""]]
+            sides = select_open_sides(db, first_held_day * DAY_MS, (days[1] + 1) * DAY_MS)
+        held = [HeldGroup(slot, name, *size) for slot, names, *size in rows for name in names.split() or [""]]
+        return DailyCounts(counts, held, sides)
 
     def waiting(self) -> dict[str, WaitingCalls]:
         """Return the calls that wait for each partner."""
@@ -388,9 +434,29 @@ class HeldCalls:
                 found[name] = WaitingCalls(before.calls + count, min(before.oldest_end_ms, end_ms))
         return found
 
+    def partners_with_numbers_in_doubt(self) -> set[str]:
+        """Return the partners for which calls wait because of their numbers."""
+        with self._vault.read_connection() as db:
+            rows = db.execute("SELECT DISTINCT partner FROM open_side WHERE problem = ?", (NUMBER_FORMAT,))
+            return {partner for (partner,) in rows}
+
+    def read_evidence(self) -> FormatEvidence:
+        """Return what earlier calls have shown of the trunks' number formats."""
+        with self._vault.read_connection() as db:
+            row = db.execute("SELECT value FROM routing WHERE name = 'number formats'").fetchone()
+        return FormatEvidence(row and msgspec.json.decode(row[0], type=dict[str, dict[str, int]]))
+
+    def save_evidence(self, db: sqlite3.Connection, evidence: FormatEvidence) -> None:
+        """Store the evidence of number formats, in the open transaction of ``db``."""
+        if evidence.counts:
+            db.execute(
+                "INSERT OR REPLACE INTO routing VALUES ('number formats', ?)", (msgspec.json.encode(evidence.counts),)
+            )
+
     def earliest_unassigned_end_ms(self) -> int | None:
-        """Return the earliest end of a call that has no partner's trunk; None if there is no such call."""
-        query = f"SELECT min(end_ms) FROM held_call WHERE state = '{UNASSIGNED}'"  # noqa: S608 - as in its index
+        """Return the earliest end of a call without a partner, or with only a supplier; None if there is none."""
+        query = f"""SELECT min(end_ms) FROM (SELECT min(end_ms) AS end_ms FROM held_call WHERE state = '{UNASSIGNED}'
+            UNION SELECT min(setup_ms) FROM open_side WHERE problem = 'no_customer')"""  # noqa: S608 - as in its index
         with self._vault.read_connection() as db:
             end_ms: int | None = db.execute(query).fetchone()[0]
         return end_ms

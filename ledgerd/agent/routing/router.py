@@ -25,6 +25,7 @@ from ledger.errors import LedgerError, StoreError
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
 from ledgerd.agent.routing.held_calls import Documents, HeldCalls, RoutedCall
+from ledgerd.agent.routing.quotes import PriceCalls, without_rates
 from ledgerd.agent.routing.seen_trunks import SeenTrunk, SeenTrunks
 from ledgerd.agent.routing.sorter import CallSorter, SortedCalls
 from ledgerd.agent.routing.table import HOLD_MS, RoutingTable
@@ -36,6 +37,7 @@ from ledgerd.cdr.emergency import documents_with, emergency_search_texts
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
+from ledgerd.cdr.trunks.call_numbers import NumberReader
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.commit_pace import CommitPace
 from ledgerd.runtime.spool_files import SpoolPosition
@@ -72,6 +74,7 @@ class RouterSettings:
     sensitive: SensitiveCallDetector = NO_LIST
     reserve_bytes: int = RESERVE_BYTES
     now_ms: Callable[[], int] = now_ms
+    price_calls: PriceCalls = without_rates
 
 
 class Router(SpoolService):
@@ -82,6 +85,7 @@ class Router(SpoolService):
         chains: stores calls in the spool of each running chain, by name.
         held: the calls that are held, and the counts of all.
         sorter: reads documents as calls.
+        numbers: reads the numbers of calls, and learns the formats of their trunks.
         stepping: while it is locked, no call is routed.
     """
 
@@ -100,6 +104,7 @@ class Router(SpoolService):
         self._settings = settings
         self.held, self._seen = HeldCalls(self.vault, table.carrier), SeenTrunks(self.vault)
         self.sorter = CallSorter(settings.adapters.by_kind, self._waiting, settings.times)
+        self.numbers = NumberReader(settings.sensitive.region, self.held.read_evidence())
         self._position = self._spool.cursor
         self._oldest_ms: int | None = None
         self._examine_after: int | None = None
@@ -172,8 +177,14 @@ class Router(SpoolService):
             for seen in self._seen.read()
         ]
 
+    def unmatched_declared_trunks(self) -> list[tuple[str, str]]:
+        """Return the partner and name of each declared trunk that no recent call has matched. Blocks."""
+        table = self.table
+        declared = {(trunk.partner, name) for name, trunk in table.declared.items() if trunk.partner != table.carrier}
+        return sorted(declared - self._seen.matched()) if declared and self.held.has_routed() else []
+
     def unmatched_trunks(self) -> list[tuple[str, Trunk]]:
-        """Return each trunk of a partner that no recent call has matched; none before the first call.
+        """Return each assigned trunk of a partner that no recent call has matched; none before the first call.
 
         Blocks; raises StoreError.
         """
@@ -226,7 +237,7 @@ class Router(SpoolService):
 
     async def step(self) -> bool:
         """Route the next documents and held calls; return whether there was anything to do. Raises StoreError."""
-        result, chains = SortedCalls(self.table, self._settings.now_ms()), self.chains
+        result, chains = SortedCalls(self.table, self._settings.now_ms(), self.numbers), self.chains
         arrived = self._spool.end.sequence
         end, examined = await self._in_thread(partial(self._sort, result))
         self._is_behind = end.sequence < arrived or examined is not None or result.has_more_due
@@ -242,18 +253,25 @@ class Router(SpoolService):
         self._oldest_ms = batch.frames[0].time_ms if batch.frames else None
         self.sorter.sort_new(batch, result)
         self._begin_examination(result.table)
+        examined = self._sort_held(result)
+        result.finish(self._settings.price_calls)
+        return batch.end, examined
+
+    def _sort_held(self, result: SortedCalls) -> int | None:
         if self._examine_after is None:
-            return batch.end, None
+            return None
         if self._examines_all:
             calls = self.held.read(self._examine_after)
             last = calls[-1].number if calls else None
         else:
             calls, last = self.held.read_ready(self._examine_after, partial(result.table.accepts, now_ms=result.now_ms))
         self.sorter.sort_held(calls, result)
-        return batch.end, last
+        return last
 
     def _begin_examination(self, table: RoutingTable) -> None:
-        """Examine the held calls from the first one on, if the table has changed or it is time."""
+        """Examine the held calls from the first one on, if the table or the evidence has changed, or it is time."""
+        if self.numbers.evidence.has_news:
+            self.numbers.evidence.has_news, self._examine_due_ms = False, 0
         is_unchanged = table is self._examined_table
         if is_unchanged and (self._examine_after is not None or steady_ms() < self._examine_due_ms):
             return
@@ -286,6 +304,7 @@ class Router(SpoolService):
         def save(db: sqlite3.Connection) -> None:
             nonlocal change
             self.held.save(db, result.calls, result.now_ms, result.ambiguous)
+            self.held.save_evidence(db, self.numbers.evidence)
             self._seen.add(db, Counter(result.trunks), result.now_ms)
             self._seen.mark_matched(db, result.routes, result.now_ms)
             if result.changes_parts:

@@ -17,7 +17,10 @@ from ledger.errors import LedgerError
 from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls, document_role
 from ledgerd.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
 from ledgerd.agent.dead_letters.queue import DeadLetter
+from ledgerd.agent.routing.examination import ReadCall, Verdict, judge_calls
 from ledgerd.agent.routing.held_calls import DAMAGED, Documents, RoutedCall
+from ledgerd.agent.routing.open_sides import NUMBER_FORMAT
+from ledgerd.agent.routing.quotes import PriceCalls
 from ledgerd.agent.routing.table import Delivery, RoutingTable
 from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
 from ledgerd.agent.spool.spool import Batch
@@ -25,6 +28,7 @@ from ledgerd.cdr.call_routes import CallRoute, talk_seconds
 from ledgerd.cdr.platforms.base import TIME_MS_MAX, Adapter
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, decode_call, encode_call, merge_key
 from ledgerd.cdr.sensitive_calls import parse_stored
+from ledgerd.cdr.trunks.call_numbers import NumberReader
 
 CALLS_DUE: Final = 1_000
 """The most calls whose parts are joined in one step."""
@@ -36,6 +40,7 @@ class SortedCalls:
 
     table: RoutingTable
     now_ms: int
+    numbers: NumberReader
     calls: list[RoutedCall] = field(default_factory=list)
     deliveries: dict[str, list[tuple[RoutedCall, Delivery]]] = field(default_factory=dict)
     """For each chain, the calls to send to it."""
@@ -51,6 +56,7 @@ class SortedCalls:
     postponed: list[tuple[int, int]] = field(default_factory=list)
     has_more_due: bool = False
     """Whether more calls may be ready to be joined than one step takes."""
+    _read: list[tuple[RoutedCall, ReadCall]] = field(default_factory=list)
 
     @property
     def changes_parts(self) -> bool:
@@ -58,16 +64,41 @@ class SortedCalls:
         return bool(self.parts or self.finished or self.removed or self.postponed)
 
     def add(self, routed: RoutedCall, call: SourceCall) -> None:
-        """Route a new or a held call."""
+        """Find the route of a new or a held call. ``finish`` acts on it."""
         trunks = trunks_of_call(call)
         route = self.table.route(call, trunks, self.now_ms, routed.sent, routed.routes if routed.number else ())
         self.routes.update(route.routes)
-        is_unchanged = route.is_open and not route.deliveries and route.waits_for == routed.waits_for
         if not routed.number:
             self.trunks += trunks
-            self.ambiguous += route.is_ambiguous
-        elif is_unchanged and routed.setup_ms and route.routes == routed.routes:
+            self.ambiguous += route.matched.is_ambiguous
+        self._read.append((routed, ReadCall.of(call, route, self.numbers)))
+
+    def finish(self, price_calls: PriceCalls) -> None:
+        """Decide which of the added calls to deliver, and which to hold."""
+        verdicts = judge_calls([read for _, read in self._read], price_calls, self.now_ms)
+        for (routed, read), verdict in zip(self._read, verdicts, strict=True):
+            self._act_on(routed, read, verdict)
+
+    def _act_on(self, routed: RoutedCall, read: ReadCall, verdict: Verdict) -> None:
+        call, route = read.call, read.route
+        if verdict.open_sides:
+            # A number matters once the partner's account can take the call.
+            due = {partner for delivery in route.deliveries for partner in delivery.partners}
+            routed.open_sides = [
+                side for side in verdict.open_sides if side.problem != NUMBER_FORMAT or side.partner in due
+            ]
+            route = route.held_for({side.partner for side in routed.open_sides if side.problem == NUMBER_FORMAT})
+        is_unchanged = route.is_open and not route.deliveries and route.waits_for == routed.waits_for
+        may_have_open_side = routed.seconds and route.routes
+        if (
+            routed.number
+            and is_unchanged
+            and routed.setup_ms
+            and route.routes == routed.routes
+            and not may_have_open_side
+        ):
             return
+        routed.called, routed.caller, routed.is_attempt = verdict.called, read.caller, call.is_attempt
         routed.setup_ms, routed.seconds = call.setup_ms or call.end_ms, talk_seconds(call)
         routed.routes, routed.waits_for, routed.is_open = route.routes, route.waits_for, route.is_open
         self.calls.append(routed)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from typing import Any, ClassVar, Final, NamedTuple
 
 import msgspec
 
@@ -16,16 +16,13 @@ from ledger.cdr import Leg
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.cdr.call_routes import CallRoute, decide_routes
-from ledgerd.cdr.partner_references import (
-    ADDRESS_FIELD,
-    INCOMING,
-    OUTGOING,
-    CallPartners,
-    PartnerReferences,
-    parse_partners,
-)
+from ledgerd.cdr.partner_references import CallPartners, PartnerReferences, parse_partners
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TrunkDeclaration
+from ledgerd.cdr.trunks.matching import MatchedTrunks
 
 HOLD_MS: Final = 35 * DAY_MS
 """How long a call is held for a trunk that is not assigned: as long as a chain accepts it by default."""
@@ -47,32 +44,21 @@ class ChainReferences(PartnerReferences):
     everyone: PartnerReferences
     sole_partner: str = ""
     members: frozenset[str] = frozenset()
+    do_trunks_decide: ClassVar[bool] = True
 
     def partners_of(self, call: SourceCall) -> CallPartners:
         """Return the partners on this chain at the ends of a call."""
         return CallPartners(self.sole_partner) if self.sole_partner else self._on_chain(self.everyone.partners_of(call))
 
-    def find_partners(self, address: str, raw: str) -> CallPartners:
+    def find_partners(self, sides: CallSides) -> CallPartners:
         """Return the partners on this chain at the ends of a call."""
         if self.sole_partner:
             return CallPartners(self.sole_partner)
-        return self._on_chain(self.everyone.find_partners(address, raw))
+        return self._on_chain(self.everyone.find_partners(sides))
 
-    def is_with_partner(self, member_id: str, address: str, raw: str) -> bool:
-        """Return whether the trunks show a partner at either end of a call, whichever chain has the call."""
-        return self.everyone.is_with_partner(member_id, address, raw)
-
-    def is_with_another(self, ends: Collection[str], address: str, raw: str) -> bool:
-        """Return whether the trunks show some carrier at one end of a call, whichever chain it is on."""
-        return self.everyone.is_with_another(ends, address, raw)
-
-    def is_from_partner(self, member_id: str, address: str, raw: str) -> bool:
-        """Return whether a call came from a partner. The other end of a transit call may show this."""
-        return self.everyone.is_from_partner(member_id, address, raw)
-
-    def trunk_direction(self, member_id: str, address: str, raw: str) -> str | None:
-        """Return the direction of a call with a partner by the trunks; empty if they show none."""
-        return self.everyone.direction_by_trunks(member_id, address, raw)
+    def match(self, sides: CallSides) -> MatchedTrunks:
+        """Return the trunks of a call, whichever chains their partners are on."""
+        return self.everyone.match(sides)
 
     def _on_chain(self, found: CallPartners) -> CallPartners:
         members = self.members or {partner.member_id for partner in self.partners}
@@ -123,12 +109,23 @@ class Route(NamedTuple):
     deliveries: tuple[Delivery, ...]
     routes: tuple[CallRoute, ...]
     """With each partner."""
+    directions: tuple[str, ...]
+    """Of each route."""
     waits_for: frozenset[str]
     """The partners whose chain is not running, or who have no agreement that covers the call."""
     is_open: bool
     """Whether assigning another trunk may give the call a further partner."""
-    is_ambiguous: bool = False
-    """Whether a second partner matches, but it is unknown which end each is at. Only the first gets the call."""
+    matched: MatchedTrunks
+    unknown_side: str
+    """INCOMING or OUTGOING if the call has a partner at one side, and nobody at this one; otherwise empty."""
+
+    def held_for(self, partners: Collection[str]) -> Route:
+        """Return the route without its deliveries to some partners."""
+        held = [each for each in self.deliveries if any(partner in partners for partner in each.partners)]
+        return self._replace(
+            deliveries=tuple(each for each in self.deliveries if each not in held),
+            waits_for=self.waits_for.union(*(each.partners for each in held)),
+        )
 
 
 @dataclass(frozen=True)
@@ -144,6 +141,7 @@ class RoutingTable:
         destinations: by partner; a partner whose chain is not running has none.
         keeps_other_calls: whether calls without a partner go to a chain, which may not be running.
         leg: of calls whose CDR names none.
+        declared: the declared trunks, by name.
     """
 
     carrier: str
@@ -151,6 +149,7 @@ class RoutingTable:
     destinations: Mapping[str, Destination] = field(default_factory=dict)
     keeps_other_calls: bool = False
     leg: Leg = Leg.ORIGINATING
+    declared: Mapping[str, TrunkDeclaration] = field(default_factory=dict)
     references: PartnerReferences = field(init=False, compare=False)
     _directions: ChainReferences = field(init=False, compare=False)
     _owners: dict[Trunk, str] = field(init=False, compare=False, default_factory=dict)
@@ -159,8 +158,10 @@ class RoutingTable:
 
     def __post_init__(self) -> None:
         """Parse the tables. Raises ConfigError."""
-        # The first partner that matches a field gets the call, so the carrier's own trunks come last.
-        partners = sorted(parse_partners(self.tables), key=lambda partner: partner.member_id == self.carrier)
+        # Where a field does not say which side it describes, the first match counts, so the carrier's own come last.
+        partners = sorted(
+            parse_partners(self.tables, self.declared), key=lambda partner: partner.member_id == self.carrier
+        )
         everyone = PartnerReferences(tuple(partners), (), carrier=self.carrier)
         object.__setattr__(self, "references", everyone)
         object.__setattr__(self, "_directions", ChainReferences(everyone.partners, (), everyone=everyone))
@@ -170,20 +171,26 @@ class RoutingTable:
     @property
     def assignments(self) -> bytes:
         """A value that changes whenever a call may get other partners."""
-        return msgspec.json.encode(self.tables)
+        return msgspec.json.encode([self.tables, self.declared])
+
+    @property
+    def owners(self) -> set[str]:
+        """The partners that have a trunk, and the carrier itself if it has one."""
+        return {partner.member_id for partner in self.references.partners}
 
     def owner_of(self, trunk: Trunk) -> str:
         """Return the partner, or the carrier itself, that a trunk of a call is assigned to; empty if there is none."""
         if trunk.field == ADDRESS_FIELD:
-            return self.references.partner_at(trunk.value)
+            rules = self.references.matcher.rules_at(trunk.value)
+            return next((rule.partner for rule in rules if rule.direction in {"", trunk.direction}), "")
         if (owner := self._owners.get(trunk)) is None:
             if len(self._owners) >= _CACHED_TRUNKS_MAX:
                 self._owners.clear()
             path = tuple(trunk.field.split("."))
             owners = (
-                partner.member_id
-                for partner in self.references.partners
-                for each in partner.fields
+                rule.partner
+                for rule in self.references.matcher.rules
+                for each in rule.fields
                 if each.path == path and each.pattern.match(_example_of(trunk.value))
             )
             owner = self._owners[trunk] = next(owners, "")
@@ -206,12 +213,11 @@ class RoutingTable:
 
         trunks: from ``trunks_of_call``. sent: the partners that already have it. earlier: the routes of a held call.
         """
-        if sent or earlier:
+        if sent or earlier or call.is_sensitive:
             return self._decide(call, trunks, now_ms, sent, earlier)
         # Most calls come over a few trunks, and are decided alike as long as the same agreements cover them.
         times = bisect_right(self._cover_limits, call.setup_ms), now_ms - call.end_ms >= AGREEMENT_WAIT_MS
-        evidence = self.references.evidence_of(call.source_address, call.raw)
-        kind = evidence, times, call.partner, call.is_sensitive, *trunks
+        kind = self.references.match(CallSides.of_call(call)), times, call.partner, call.leg, *trunks
         if (route := self._routes.get(kind)) is None:
             if len(self._routes) >= _CACHED_TRUNKS_MAX:
                 self._routes.clear()
@@ -226,14 +232,16 @@ class RoutingTable:
         sent: Collection[str],
         earlier: Sequence[CallRoute],
     ) -> Route:
-        found = self.references.partners_of(call)
-        ends = [name for name in found[:2] if name]
-        decided = decide_routes(self._directions, call, ends)
+        sides, leg = CallSides.of_call(call), self.leg if call.leg is None else call.leg
+        matched = self.references.match(sides)
+        untied = dict.fromkeys(trunk.rule.partner for trunk in matched.trunks if not trunk.rivals)
+        ends = list(filter(None, self.references.partners_of(call)[:2]) if call.partner else untied)
+        decided = decide_routes(self._directions, sides, ends)
         if earlier:
-            decided = _with_earlier_routes(decided, earlier, sent, self.leg if call.leg is None else call.leg)
+            decided = _with_earlier_routes(decided, earlier, sent, leg)
         routes = tuple(route for route in decided if route.partner != self.carrier)
         partners = [route.partner for route in routes]
-        if not partners and not sent and self.keeps_other_calls:
+        if not partners and not sent and self.keeps_other_calls and not call.is_attempt:
             partners = [self.carrier]
         by_chain: dict[str, list[str]] = {}
         for partner in partners:
@@ -247,8 +255,18 @@ class RoutingTable:
             elif new:
                 own_routes = tuple(route for route in routes if route.partner in members)
                 deliveries.append(self._delivery(chain, own_routes, new, sent, call.setup_ms))
-        is_open = len(ends) < 2 and not call.is_sensitive and (not ends or self._has_unassigned_end(trunks))
-        return Route(tuple(deliveries), routes, frozenset(waits_for), is_open, found.is_ambiguous)
+        unassigned = set() if call.is_sensitive or len(ends) == 2 else self._unassigned_sides(call, matched, trunks)
+        directions = tuple(route.direction(leg) for route in routes)
+        unknown = unassigned - {"", *directions} if len(decided) == len(routes) == 1 else ()
+        return Route(
+            deliveries=tuple(deliveries),
+            routes=routes,
+            directions=directions,
+            waits_for=frozenset(waits_for),
+            is_open=bool(unassigned) or not (ends or call.is_sensitive),
+            matched=matched,
+            unknown_side=min(unknown, default=""),
+        )
 
     def _delivery(
         self, chain: str, routes: tuple[CallRoute, ...], new: tuple[str, ...], sent: Collection[str], setup_ms: int
@@ -263,9 +281,14 @@ class RoutingTable:
         )
         return Delivery(chain, routes, new, unreferenced, is_recorded=has_first and len(new) == 1)
 
-    def _has_unassigned_end(self, trunks: Sequence[Trunk]) -> bool:
-        assigned = {trunk.direction for trunk in trunks if self.owner_of(trunk)} - {""}
-        return any(trunk.direction not in assigned and not self.owner_of(trunk) for trunk in trunks)
+    def _unassigned_sides(self, call: SourceCall, matched: MatchedTrunks, trunks: Sequence[Trunk]) -> set[str]:
+        """Return the sides at which the CDR names a trunk that is nobody's, or at which trunks tie."""
+        known = {trunk.side for trunk in matched.trunks} | ({INCOMING} if call.is_attempt else set())
+        matched_fields = {".".join(each.path) for trunk in matched.trunks for each in trunk.rule.fields}
+        has_side = all(trunk.side for trunk in matched.trunks)
+        known |= {trunk.direction for trunk in trunks if trunk.field in matched_fields and not has_side}
+        named = {trunk.direction for trunk in trunks if trunk.direction or not self.owner_of(trunk)}
+        return (named - (known - {""})) | {trunk.side for trunk in matched.trunks if trunk.rivals}
 
 
 def _with_earlier_routes(

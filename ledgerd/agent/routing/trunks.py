@@ -14,10 +14,11 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta
 
-from ledgerd.cdr.partner_references import ADDRESS_FIELD, INCOMING, OUTGOING, TRUNK_CHARACTERS_MAX, parse_call_documents
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, far_end_direction, leg_direction
 from ledgerd.cdr.platforms.leg_direction import Direction as Direction  # noqa: PLC0414 - part of this module's interface
-from ledgerd.cdr.platforms.leg_direction import far_end_direction, leg_direction
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.call_sides import parse_call_documents
+from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TRUNK_CHARACTERS_MAX
 
 _TRUNK_FIELD: Final = re.compile(
     r"(?!.*(?:header|sip_[a-z]{0,2}h_|\.))(?:.*(?:trunk|gateway|carrier|realm|remote.address|DeviceName).*|(?:dst)?channel)",

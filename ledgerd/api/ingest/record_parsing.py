@@ -23,9 +23,9 @@ from ledgerd.api.record_intake import IncomingRecord
 from ledgerd.cdr.builder import CarrierProfile, build_record, fresh_salts
 from ledgerd.cdr.call_routes import FROM_PARTNER, TO_PARTNER, CallRoute, encode_routes
 from ledgerd.cdr.joining import with_second_identity
-from ledgerd.cdr.partner_references import INCOMING
 from ledgerd.cdr.platforms.base import can_encode_utf8
 from ledgerd.cdr.platforms.kamailio import adapter as kamailio
+from ledgerd.cdr.platforms.leg_direction import INCOMING
 from ledgerd.cdr.platforms.masked_errors import mask_values
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.record_checks import EndsInFuture, TooLate, check_valid

@@ -20,7 +20,7 @@ from ledgerd.api.ingest.record_parsing import private_part_view
 from ledgerd.api.records.filters import TIME_MS_MAX
 from ledgerd.api.records.private_search import CALLS_MAX, parse_search
 from ledgerd.vault.key_files import month_of
-from ledgerd.vault.stored_spellings import calls_of_spellings, stored_spellings
+from ledgerd.vault.stored_spellings import calls_of_party
 from ledgerd.vault.vault import NumberedRecord, Vault
 
 RESPONSE_CALLS_MAX: Final = 50
@@ -44,10 +44,7 @@ def find_calls(vault: Vault, region: str, body: bytes) -> bytes:
     search = parse_search(document, region)
     months = month_of(search.from_ms), month_of(min(search.until_ms, TIME_MS_MAX))
     if search.party:
-        calls, next_cursor = (
-            _records_of_party(vault, stored_spellings(vault, search.party, region), months, after),
-            None,
-        )
+        calls, next_cursor = _records_after(calls_of_party(vault, search.party, region, months), after), None
     else:
         before = _parse_cursor(after)
         indexed = vault.records_with_call_id(search.call_id)
@@ -86,11 +83,9 @@ def _encode_response(calls: Sequence[dict[str, object]], after: str | None) -> b
     return msgspec.json.encode({"calls": calls, "has_more": after is not None, "after": after})
 
 
-def _records_of_party(
-    vault: Vault, parties: Sequence[str], months: tuple[str, str], after: object
-) -> list[RecordWithCursor]:
-    """Return the records of a caller or callee, the last stored first. parties: all spellings of its number."""
-    calls = [(record.record_key.hex(), record) for record in calls_of_spellings(vault, parties, months)]
+def _records_after(records: Sequence[NumberedRecord], after: object) -> list[RecordWithCursor]:
+    """Return the records of a caller or callee that follow a cursor."""
+    calls = [(record.record_key.hex(), record) for record in records]
     if after is None:
         return calls
     names = [name for name, _ in calls]

@@ -35,7 +35,7 @@ from ledgerd.http.errors import NotConfigured
 from ledgerd.runtime.spelling import check_names
 from ledgerd.schemas.records import FindRequest, OwnRecords
 from ledgerd.vault.key_files import month_of
-from ledgerd.vault.stored_spellings import calls_of_spellings, stored_spellings
+from ledgerd.vault.stored_spellings import calls_of_party
 from ledgerd.vault.vault import NumberedRecord, Vault
 from ledgerd.vault.void_transactions import read_setup_time
 
@@ -165,8 +165,7 @@ class _SearchRun:
     def _positions_of_party(self, search: RecordSearch) -> Iterator[tuple[bytes, int]]:
         """Yield the positions of a phone number's records on the ledger, the last stored first."""
         months = month_of(search.from_ms), month_of(min(search.until_ms, TIME_MS_MAX))
-        parties = stored_spellings(self._vault, search.party, self._region)
-        return self._record_places_of(calls_of_spellings(self._vault, parties, months))
+        return self._record_places_of(calls_of_party(self._vault, search.party, self._region, months))
 
     def _record_places_of(self, calls: list[NumberedRecord]) -> Iterator[tuple[bytes, int]]:
         """Yield the positions of calls on the ledger; calls that are not there yet are left out."""

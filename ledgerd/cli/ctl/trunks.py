@@ -5,37 +5,54 @@ Source: docs/operate/service.md, "Assign trunks".
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
+import msgspec
 import typer
 
 from ledger.errors import ConfigError
+from ledger.texts import Setting
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.trunks_file import direction_warnings, format_trunk, parse_trunk, read_trunks, write_trunks
+from ledgerd.carrier.trunk_views import TrunkPreview, TrunkProposals
+from ledgerd.carrier.trunks_file import (
+    check_declaration,
+    declare_trunk,
+    delete_trunks,
+    direction_warnings,
+    format_trunk,
+    parse_trunk,
+    read_declared_trunks,
+    read_trunks,
+    write_trunks,
+)
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
+from ledgerd.cli.ctl.trunk_output import print_declared, print_preview, print_proposals
+from ledgerd.remote import Client
 from ledgerd.runtime.file_owner import keep_owner
 
-trunks_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Show and assign the trunks of your partners.")
+trunks_app = typer.Typer(
+    cls=CommandGroup, no_args_is_help=True, help="Show, declare and assign the trunks of your partners."
+)
 
 SHOWN = 30
 Partner = Annotated[
     str, typer.Argument(help="Partner name. Use your own name for trunks that do not belong to a partner.")
 ]
+_FORMAT_HELP = "international, 00, 011, or national:COUNTRY, e.g. national:DE. [default: inferred from the traffic]"
 _TRUNKS_HELP = "An address or network, FIELD=PATTERN, incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN."
 
 
 @trunks_app.command("list")
 def list_trunks(home: Home = None, as_json: Json = False) -> None:
-    """List the assigned trunks, and those that the running service has seen in recent calls.
+    """List your trunks, and those that the running service has seen in recent calls.
 
     Example: ledgerctl trunks list
     """
-    from ledgerd.remote import Client
-
     carrier = Carrier.open(home)
     found = Client(carrier.api_url, carrier.read_admin_token()).get("/v1/trunks")
     if as_json:
@@ -46,8 +63,12 @@ def list_trunks(home: Home = None, as_json: Json = False) -> None:
         for partner, trunks in found["assigned"].items()
         for trunk in trunks
     ]
-    print_rows(assigned, empty="no trunks are assigned")
-    print_line("")
+    if declared := msgspec.convert(found.get("declared", {}), dict[str, TrunkDeclaration]):
+        print_declared(declared)
+        print_line("")
+    if assigned or not declared:
+        print_rows(assigned, empty="no trunks are assigned")
+        print_line("")
     seen = [
         {
             "seen in calls": format_trunk(Trunk(trunk["field"], trunk["value"], trunk["direction"])),
@@ -63,10 +84,87 @@ def list_trunks(home: Home = None, as_json: Json = False) -> None:
 
 
 @trunks_app.command()
+def propose(home: Home = None, as_json: Json = False) -> None:
+    """Propose trunks for the held calls, with the tech prefix and number format that their traffic shows.
+
+    Example: ledgerctl trunks propose
+    """
+    carrier = Carrier.open(home)
+    found = Client(carrier.api_url, carrier.read_admin_token()).get("/v1/trunk-proposals")
+    if as_json:
+        print_json(found)
+    else:
+        print_proposals(msgspec.convert(found, TrunkProposals))
+
+
+@trunks_app.command()
+def add(
+    name: Annotated[str, typer.Argument(help="A name for the trunk.")],
+    *,
+    partner: Annotated[str, typer.Option(metavar="NAME", help="The partner, or your own name if the trunk has none.")],
+    direction: Annotated[
+        Literal["incoming", "outgoing", "both"], typer.Option(help="Incoming calls come from the partner.")
+    ] = "both",
+    product: Annotated[
+        str, typer.Option(metavar="NAME", help="The product whose rates apply. [default: the default product]")
+    ] = "",
+    address: Annotated[
+        list[str] | None, typer.Option(metavar="NETWORK", help="An IP address or network. May be repeated.")
+    ] = None,
+    port: Annotated[int | None, typer.Option(metavar="NUMBER", help="The partner's SIP port. [default: any]")] = None,
+    tech_prefix: Annotated[
+        str, typer.Option(metavar="PREFIX", help="What precedes the called number, e.g. 9901.")
+    ] = "",
+    field: Annotated[
+        list[str] | None, typer.Option(metavar="NAME=PATTERN", help="A pattern for a CDR field. May be repeated.")
+    ] = None,
+    number_format: Annotated[str, typer.Option(metavar="FORMAT", help=_FORMAT_HELP)] = "",
+    replace: Annotated[bool, typer.Option("--replace", help="Replace a trunk of the same name.")] = False,
+    preview: Annotated[
+        bool, typer.Option("--preview", help="Only show what the trunk would do with recent calls.")
+    ] = False,
+    home: Home = None,
+) -> None:
+    """Declare a trunk, all of whose conditions must hold. Calls that are held for it are delivered too.
+
+    Example: ledgerctl trunks add beta-in --partner beta --direction incoming --address 203.0.113.7 --tech-prefix 9901
+    """
+    carrier = Carrier.open(home)
+    patterns = {key: pattern for key, _, pattern in (text.partition("=") for text in field or ())}
+    if len(patterns) < len(field or ()):
+        raise ConfigError(
+            "each field can have only one pattern", where=Setting("field"), hint="Declare a trunk for each"
+        )
+    trunk = TrunkDeclaration(
+        partner=partner,
+        direction="" if direction == "both" else direction,
+        product=product,
+        address=address or [],
+        port=port or 0,
+        tech_prefix=tech_prefix,
+        fields=patterns,
+        number_format=number_format,
+    )
+    if preview:
+        check_declaration(carrier, name, trunk)
+        client, body = Client(carrier.api_url, carrier.read_admin_token()), msgspec.json.encode(trunk)
+        found = client.post(f"/v1/declared-trunks/{name}/preview", body, content_type="application/json")
+        print_preview(msgspec.convert(found, TrunkPreview))
+        return
+    former = read_declared_trunks(carrier).get(name)
+    with keep_owner(carrier.path):
+        declare_trunk(carrier, name, trunk, may_replace=replace)
+    print_declared({name: trunk})
+    if former is not None and former != trunk:
+        _warn_of_earlier_calls(carrier, former.partner)
+    _warn_of_unknown_partner(carrier, partner)
+
+
+@trunks_app.command()
 def assign(
     partner: Partner, trunks: Annotated[list[str], typer.Argument(help=_TRUNKS_HELP)], home: Home = None
 ) -> None:
-    """Add trunks to a partner. Calls that have already arrived on them are delivered too.
+    """Assign addresses or field patterns to a partner. Calls that are held for them are delivered too.
 
     Example: ledgerctl trunks assign beta 203.0.113.0/24 'outgoing:dstchannel=PJSIP/beta-*'
     """
@@ -82,16 +180,16 @@ def assign(
     if partner != carrier.name:
         for warning in direction_warnings(partner, parsed):
             typer.echo(escape_unprintable(warning), err=True)
-    if partner != carrier.name and not any(
-        chain.name == partner or chain.read_settings().shared for chain in carrier.chains()
-    ):
-        typer.echo(f"There is no chain with {partner} yet; its calls are queued until there is one", err=True)
+    _warn_of_unknown_partner(carrier, partner)
 
 
 @trunks_app.command()
 def remove(
     partner: Partner,
-    trunks: Annotated[list[str] | None, typer.Argument(help=f"{_TRUNKS_HELP} [default: all]")] = None,
+    trunks: Annotated[
+        list[str] | None,
+        typer.Argument(help="A declared trunk's name, or an assigned address or pattern. [default: all]"),
+    ] = None,
     home: Home = None,
 ) -> None:
     """Remove trunks from a partner. Calls that were already delivered stay on its chain.
@@ -100,14 +198,15 @@ def remove(
     """
     carrier = Carrier.open(home)
     assigned = read_trunks(carrier)
-    if partner not in assigned:
+    declared = [name for name, trunk in read_declared_trunks(carrier).items() if trunk.partner == partner]
+    if partner not in assigned and not declared:
         raise ConfigError("no trunks are assigned to this partner", where="PARTNER", actual=partner)
-    present = assigned[partner]
-    named = [parse_trunk(text) for text in trunks] if trunks else present
+    present = assigned.get(partner, [])
+    named = [parse_trunk(text) for text in trunks if text not in declared] if trunks else present
     # A trunk that was written into the file may lack the direction that the command adds.
     unwanted = [trunk if trunk in present else Trunk(trunk.field, trunk.value) for trunk in named]
     if missing := [trunk for trunk in unwanted if trunk not in present]:
-        expected = " | ".join(map(format_trunk, present))
+        expected = " | ".join([*declared, *map(format_trunk, present)])
         raise ConfigError(
             f"this trunk is not assigned to {partner}",
             where="TRUNKS",
@@ -116,8 +215,16 @@ def remove(
         )
     with keep_owner(carrier.path):
         write_trunks(carrier, partner, [trunk for trunk in present if trunk not in unwanted])
+        delete_trunks(carrier, [name for name in declared if not trunks or name in trunks])
     _print_trunks(carrier, partner)
     _warn_of_earlier_calls(carrier, partner)
+
+
+def _warn_of_unknown_partner(carrier: Carrier, partner: str) -> None:
+    names = {partner, f"{partner}-own"}
+    is_known = any(chain.name in names or chain.read_settings().shared for chain in carrier.chains())
+    if partner != carrier.name and not is_known:
+        typer.echo(f"{partner} is not a partner yet; its calls are held until you add or invite it", err=True)
 
 
 def _warn_of_earlier_calls(carrier: Carrier, former: str) -> None:
@@ -133,5 +240,6 @@ def _warn_of_earlier_calls(carrier: Carrier, former: str) -> None:
 
 
 def _print_trunks(carrier: Carrier, partner: str) -> None:
-    trunks = ", ".join(map(format_trunk, read_trunks(carrier).get(partner, [])))
+    declared = [name for name, trunk in read_declared_trunks(carrier).items() if trunk.partner == partner]
+    trunks = ", ".join([*declared, *map(format_trunk, read_trunks(carrier).get(partner, []))])
     print_line(escape_unprintable(f"{partner}: {trunks or 'no trunks'}"))

@@ -16,6 +16,7 @@ const REFRESH_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 30_000;
 const WAITING_REASONS = {
   "no chain": "there is no chain with this partner", "not running": "the chain is not running", "no agreement": "no agreement covers them",
+  "number format": "the country of their numbers is in doubt",
   "catching up": "the chain is catching up", "no link keys": "the agreement's keys are missing",
 };
 

@@ -11,11 +11,13 @@ import { itemList } from "./todo.js";
 /** @type {Record<string, string>} */
 const OUTCOMES = {
   billed: "Billed", to_be_billed: "To be billed", own_customers: "Own customers", unassigned: "Unassigned trunks", waiting: "Waiting",
-  no_agreement: "No agreement", unpriced: "Unpriced", duplicates: "Duplicates", corrected: "Withdrawn, corrected or shifted", erased: "Erased",
+  no_agreement: "No agreement", number_format: "Number in doubt", unpriced: "Unpriced", duplicates: "Duplicates", corrected: "Withdrawn, corrected or shifted", erased: "Erased",
   expired: "Expired", dead_letters: "Dead letters", discarded: "Discarded", closed_chain: "On a closed chain",
 };
 /** @type {Record<string, string>} */
-const KINDS = { unassigned: "Trunks", no_agreement: "Agreement", unreferenced: "Not billed", dead_letters: "Rejected", remainder: "Remainder" };
+const KINDS = { unassigned: "Trunks", no_customer: "No customer", no_supplier: "No supplier", number_format: "Number format", no_agreement: "Agreement", unreferenced: "Not billed", dead_letters: "Rejected", remainder: "Remainder" };
+/** @type {Record<string, string>} */
+const WORTH = { no_customer: "They cost you", no_supplier: "They are billed at", number_format: "In doubt: up to" };
 const DAY_MS = 86_400_000;
 const URGENT_MS = 14 * DAY_MS;
 
@@ -26,7 +28,8 @@ const URGENT_MS = 14 * DAY_MS;
  * @param {string} serviceRoot the URL of the start page
  */
 export function remedyLink(kind, chainRoot, serviceRoot) {
-  if (kind === "unassigned") return [`${serviceRoot}#/trunks`, "Assign"];
+  if (["unassigned", "no_customer", "no_supplier"].includes(kind)) return [`${serviceRoot}#/trunks`, "Assign"];
+  if (kind === "number_format") return [`${serviceRoot}#/trunks`, "Answer"];
   if (kind === "no_agreement") return [`${chainRoot}#/settlement/agreements`, "Propose"];
   return kind === "unreferenced" ? [`${chainRoot}#/settlement/corrections`, "Correct"] : [];
 }
@@ -46,7 +49,7 @@ export function reconciliationTasks({ items, unmatched_trunks: trunks }, status)
     const [href, action] = item.partner && !chain ? [] : remedyLink(item.kind, `chains/${chain?.name}/`, "");
     const leftMs = item.kind === "unassigned" ? status.unassigned_left_ms : status.waiting[item.partner]?.window_left_ms;
     const expiry = typeof leftMs !== "number" || !["unassigned", "no_agreement", "waiting"].includes(item.kind) ? "" : ` The oldest expires in ${f.plural(Math.max(0, Math.floor(leftMs / DAY_MS)), "day")}.`;
-    const worth = item.worth ? `Worth about ${money(item.worth.amount, item.worth.currency)}.` : "The value is unknown.";
+    const worth = item.worth ? `${WORTH[item.kind] ?? "Worth about"} ${money(item.worth.amount, item.worth.currency)}.` : "The value is unknown.";
     const remedy = item.kind === "waiting" ? "The chain with this partner is missing or not running" : item.remedy;
     return {
       kind: KINDS[item.kind] ?? "Waiting", title: capitalised(item.text), href, action, isUrgent: !expiry || leftMs < URGENT_MS,

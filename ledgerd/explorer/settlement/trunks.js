@@ -4,6 +4,7 @@ import { ApiError, fetchJson, serviceUrl } from "../lib/api.js";
 import { field, muted, pageHeading } from "../lib/components.js";
 import { ask, h, notify, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { declaredTrunks } from "./declared_trunks.js";
 import { readOnlyNote, select, signingForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { capitalised, listing, section, tag } from "./parts.js";
@@ -44,6 +45,15 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
   const notice = h("div", { role: "status" });
   const filter = h("input", { type: "search", "aria-label": "Filter trunks", placeholder: "Filter", oninput: () => draw() });
   let state = await fetchJson(path);
+  // Only a carrier's service has declared trunks.
+  const declared = state.declared && declaredTrunks({ owners, own, mayEdit, readDeclared: () => state.declared, onChanged });
+
+  async function onChanged(done, former) {
+    state = await fetchJson(path);
+    draw();
+    setContent(status, done);
+    setContent(notice, former ? earlierCallsBanner(former, own) : null);
+  }
 
   /** Replace a partner's trunks with `edit(trunks)`; return whether that succeeded. */
   async function change(partner, edit, done) {
@@ -93,6 +103,7 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
   }
 
   function draw() {
+    declared?.refresh().catch((error) => setContent(notice, h("p", { class: "banner warn" }, errorText(error))));
     const removeButton = (partner, trunk) => mayEdit && h("button", { type: "button", class: "plain", "aria-label": `Remove ${trunk.value}`, onclick: () => remove(partner, trunk) }, "Remove");
     const directionCell = (partner, trunk) => (partner !== own && lacksDirection(trunk) ? tag("outgoing assumed", "warn-tag") : trunk.direction || "both");
     setContent(summary, explanation(state.held));
@@ -102,8 +113,8 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
   }
 
   draw();
-  setContent(page, pageHeading("Trunks"), summary, status, notice, section("Seen in recent calls", h("span", null, filter), seen), section("Assigned", null, assigned),
-    mayEdit ? trunkForm(owners, assign) : readOnlyNote());
+  setContent(page, pageHeading("Trunks"), summary, status, notice, declared?.sections, section("Seen in recent calls", h("span", null, filter), seen), section("Assigned", null, assigned),
+    !mayEdit ? readOnlyNote() : declared ? null : trunkForm(owners, assign));
 }
 
 /** Say what becomes of the calls on a trunk that was assigned to `former`. */

@@ -8,8 +8,11 @@ from ledger.partner_references import ReferenceSecret
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.agent.routing.table import ALWAYS, ChainReferences, Destination, RoutingTable
 from ledgerd.carrier_service.destinations import ChainFacts, cover_of_agreements, destinations_of
+from ledgerd.cdr.call_routes import FROM_PARTNER
 from ledgerd.cdr.partner_references import CallPartners
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.call_sides import CallSides
+from tests.ledgerd.cdr.trunks.kit import route_with
 
 AGREED = {"beta": ALWAYS}
 PRIVATE = ChainFacts("beta", False, {"beta"}, 1, AGREED, is_ready=True)
@@ -46,12 +49,12 @@ def test_a_chain_knows_only_its_own_partners_but_the_right_direction():
     # Worker processes get it pickled.
     club = pickle.loads(pickle.dumps(ChainReferences(everyone.partners[1:], (), everyone=everyone)))
     raw = '{"call":[{"trunk":"gamma","dst_ip":"192.0.2.2"}],"reports":["..."]}'
-    assert everyone.find_partners("", raw) == CallPartners("gamma", "beta")
-    assert club.find_partners("", raw) == CallPartners("gamma")
-    assert club.is_from_partner("gamma", "", raw)
-    assert club.find_partners("192.0.2.2", '{"trunk":"gamma"}') == CallPartners("gamma")
-    assert not club.is_from_partner("gamma", "192.0.2.2", '{"trunk":"gamma"}')
-    assert club.find_partners("192.0.2.4", '{"trunk":"gamma"}') == CallPartners("delta", "gamma")
+    assert everyone.find_partners(CallSides("", raw)) == CallPartners("gamma", "beta")
+    assert club.find_partners(CallSides("", raw)) == CallPartners("gamma")
+    assert route_with(club, "gamma", "", raw).source == FROM_PARTNER
+    assert club.find_partners(CallSides("192.0.2.2", '{"trunk":"gamma"}')) == CallPartners("gamma")
+    assert route_with(club, "gamma", "192.0.2.2", '{"trunk":"gamma"}').source != FROM_PARTNER
+    assert club.find_partners(CallSides("192.0.2.4", '{"trunk":"gamma"}')) == CallPartners("delta", "gamma")
     assert club.partners_of(
         SourceCall(platform="kamailio", call_id="sensitive", raw="", partner="beta>gamma")
     ) == CallPartners("gamma")

@@ -32,17 +32,20 @@ from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import CallToBuild, ChainRules, RecordBuilder
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.builder import CarrierProfile
+from ledgerd.cdr.call_routes import FROM_PARTNER, TO_PARTNER
 from ledgerd.cdr.partner_references import PartnerReferences, announcement_id, parse_partners
 from ledgerd.cdr.platforms.asterisk.adapter import COLUMNS, make_asterisk
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
+from ledgerd.cdr.trunks.call_sides import CallSides
 from tests.ledgerd.agent.agent_kit import GENESIS, NOW_MS, SECRET, cdr
 from tests.ledgerd.cdr.documents import split_documents
 from tests.ledgerd.cdr.kit import FIRST_DAY, SHARED, linking
 from tests.ledgerd.cdr.platforms.full_call import CALL
 from tests.ledgerd.cdr.platforms.mapping.kit import SMALL
+from tests.ledgerd.cdr.trunks.kit import route_with
 
 FIXTURES = Path(__file__).parents[1] / "fixtures"
 
@@ -252,10 +255,10 @@ def test_linking_preserves_stream_and_conference_records(tmp_path: Path) -> None
 )
 def test_a_partner_is_found_in_a_call_of_several_documents(raw: str) -> None:
     references = linking("bora", {"incoming": {"trunk": "beta-*"}})
-    assert references.find_partners("", raw).first == "bora"
-    assert references.is_from_partner("bora", "", raw)
-    assert references.partner_trunk_of("bora", "", raw) == "beta-*"
-    assert references.find_partners("", '{"call":[{}],"reports":[{"trunk":"beta-1"}]}').first == ""
+    assert references.find_partners(CallSides("", raw)).first == "bora"
+    assert route_with(references, "bora", "", raw).source == FROM_PARTNER
+    assert route_with(references, "bora", "", raw).trunk == "beta-*"
+    assert references.find_partners(CallSides("", '{"call":[{}],"reports":[{"trunk":"beta-1"}]}')).first == ""
 
 
 def test_partner_is_matched_by_nested_and_numeric_fields() -> None:
@@ -329,5 +332,5 @@ def test_only_the_freeswitch_b_leg_counts_as_sent_to_the_partner(name: str) -> N
     adapter = Adapters({}).by_name["freeswitch-xml" if name.endswith("xml") else "freeswitch"]
     leg = adapter.parse((Path(__file__).parents[1] / "fixtures" / "freeswitch" / name).read_bytes())
     references = PartnerReferences(parse_partners({"bora": {"address": leg.source_address}}), ())
-    assert references.is_to_partner("bora", leg.source_address, leg.raw) == name.startswith("b")
-    assert not references.is_to_partner("cora", leg.source_address, leg.raw)
+    assert (route_with(references, "bora", leg.source_address, leg.raw).source == TO_PARTNER) == name.startswith("b")
+    assert route_with(references, "cora", leg.source_address, leg.raw).source != TO_PARTNER

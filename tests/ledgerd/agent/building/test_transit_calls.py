@@ -18,6 +18,7 @@ from ledgerd.cdr.partner_references import CallPartners, PartnerReferences, pars
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
+from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.vault.call_destinations import DestinationQuery, find_destinations
 from tests.ledgerd.agent.agent_kit import GENESIS, MEMBER, NOW_MS, SECRET, World, cdr, opened
 
@@ -116,4 +117,4 @@ def test_a_sensitive_call_keeps_both_partners(tmp_path):
     ids=["hairpin", "own", "trunks", "one trunk", "asterisk", "mixed", "default", "overlap", "no direction"],
 )
 def test_partners_at_both_ends(tables, address, fields, expected):
-    assert linking(tables).find_partners(address, json.dumps(fields)) == expected
+    assert linking(tables).find_partners(CallSides(address, json.dumps(fields))) == expected

@@ -12,10 +12,13 @@ from ledger.cdr import Leg
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import Trunk, table_of, trunks_of_call
 from ledgerd.carrier.trunks_file import parse_trunk
+from ledgerd.cdr.call_routes import FROM_PARTNER, TO_PARTNER
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
+from ledgerd.cdr.trunks.call_sides import CallSides
+from tests.ledgerd.cdr.trunks.kit import route_with
 
 FIXTURES = Path(__file__).parents[2] / "fixtures" / "freeswitch-1.10.12"
 BETA, GAMMA = "192.0.2.21", "192.0.2.99"
@@ -55,9 +58,9 @@ def references_of(trunk: str) -> PartnerReferences:
 
 def assert_direction(call: SourceCall, trunk: str, direction: str) -> None:
     references, asked = references_of(trunk), ("beta", call.source_address, call.raw)
-    assert references.direction_by_trunks(*asked) == direction
-    assert references.is_from_partner(*asked) == (direction == "incoming")
-    assert references.is_to_partner(*asked) == (direction == "outgoing")
+    assert references.match(CallSides.of_call(call)).of_partner("beta").shown_side == direction
+    assert (route_with(references, *asked).source == FROM_PARTNER) == (direction == "incoming")
+    assert (route_with(references, *asked).source == TO_PARTNER) == (direction == "outgoing")
 
 
 @pytest.mark.parametrize(("name", "direction"), DIRECTIONS.items())
@@ -118,5 +121,7 @@ def test_partners_field_wins_only_over_the_carriers_own_address(source, target, 
 def test_sensitive_call_keeps_its_direction(name, direction):
     references = references_of(BETA)
     call = SensitiveCallDetector(linking=references).remove_parties(call_of(name))
-    is_incoming = references.is_from_partner("beta", call.source_address, call.raw) or call.leg is Leg.TERMINATING
+    is_incoming = (
+        route_with(references, "beta", call.source_address, call.raw).source == FROM_PARTNER
+    ) or call.leg is Leg.TERMINATING
     assert (call.partner, is_incoming) == ("beta", direction == "incoming")

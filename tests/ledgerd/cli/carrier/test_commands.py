@@ -8,9 +8,11 @@ from typer.testing import CliRunner
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.trunks_file import parse_trunk
 from ledgerd.carrier_service.chain_settings import read_platform, read_routing
+from ledgerd.cdr.call_routes import FROM_PARTNER
 from ledgerd.cli.carrier.pairing import finish
 from ledgerd.cli.ledgerctl import app
 from tests.carrier_kit import two_carriers
+from tests.ledgerd.cdr.trunks.kit import route_with
 
 
 def run(command, home):
@@ -73,7 +75,7 @@ def test_an_assumed_direction_is_stated_with_the_command_that_changes_it(tmp_pat
 
     def is_incoming():
         references = read_routing(chain.carrier, read_platform(chain.carrier)).references
-        return references.is_from_partner("beta", "", '{"trunk": "beta 1"}')
+        return route_with(references, "beta", "", '{"trunk": "beta 1"}').source == FROM_PARTNER
 
     finish(chain, "beta", [parse_trunk("trunk=beta *")], tmp_path / "offline.pem", "ledgerctl join")
     warning = capsys.readouterr().err

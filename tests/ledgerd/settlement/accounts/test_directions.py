@@ -18,6 +18,7 @@ import pytest
 from ledger.errors import ConfigError
 from ledgerd.agent.routing.table import ChainReferences
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
+from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.settlement.accounts.views import DOUBT_KINDS, Gap, Payment
 from ledgerd.settlement.calls.account_calls import read_gaps
@@ -81,7 +82,7 @@ class Traffic:
                 for number, call in self.calls.items()
                 if (one.name, number) not in self._recorded
                 and call not in missing.get(one.name, ())
-                and one.agent.is_with_partner(one.partner, "", self._cdr(one, number))
+                and one.agent.match(CallSides("", self._cdr(one, number))).of_partner(one.partner)
             ]
             self._recorded.update((one.name, cdr.called) for cdr in cdrs)
             if cdrs:

@@ -1,0 +1,102 @@
+"""Examines both sides of calls: their trunks and numbers, and the prices that decide whether a doubt matters.
+
+Source: docs/operate/trunks.md, "Calls that need a decision".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSide
+from ledgerd.agent.routing.quotes import PriceCalls, Quote, QuotedCall
+from ledgerd.agent.routing.table import AGREEMENT_WAIT_MS, Route
+from ledgerd.cdr.call_routes import CallRoute, talk_seconds
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.call_numbers import CalledNumber, NumberReader
+from ledgerd.cdr.trunks.call_sides import CallSides
+
+
+class ReadCall(NamedTuple):
+    """A call with its route, and its numbers as its trunks understand them."""
+
+    call: SourceCall
+    route: Route
+    called: dict[str, CalledNumber]
+    """By side."""
+    caller: str
+
+    @classmethod
+    def of(cls, call: SourceCall, route: Route, numbers: NumberReader) -> ReadCall:
+        """Read the numbers of a call. Those of a sensitive call must not be passed on."""
+        if call.is_sensitive or not route.routes:
+            return cls(call, route, dict.fromkeys((INCOMING, OUTGOING), CalledNumber()), "")
+        called = numbers.read_called(CallSides.of_call(call), route.matched, call.caller)
+        return cls(call, route, called, numbers.read_caller(call.caller, route.matched))
+
+    def sides(self) -> list[tuple[CallRoute, str, CalledNumber]]:
+        """Return the route, the direction and the called number with each partner."""
+        pairs = zip(self.route.routes, self.route.directions, strict=True)
+        return [(route, direction, self.called[direction]) for route, direction in pairs]
+
+    def to_price(self, route: CallRoute, direction: str) -> list[QuotedCall]:
+        """Return the call with one partner, under each reading of its number."""
+        call, called = self.call, self.called[direction]
+        numbers = [called.number] if called.number else [reading.number for reading in called.readings]
+        return [
+            QuotedCall(
+                partner=route.partner,
+                direction=direction,
+                product=route.product,
+                called=number,
+                caller=self.caller,
+                answer_ms=call.answer_ms,
+                talk_ms=call.end_ms - call.answer_ms,
+            )
+            for number in numbers
+        ]
+
+
+class Verdict(NamedTuple):
+    """The numbers to record a call with, and what keeps it out of an account."""
+
+    called: dict[str, str]
+    """By partner; empty to take the number from the CDR."""
+    open_sides: list[OpenSide]
+
+
+def judge_calls(calls: Sequence[ReadCall], price_calls: PriceCalls, now_ms: int) -> list[Verdict]:
+    """Return the verdict on each call. Only calls with an open side are priced, all at once."""
+    wanted = [
+        priced
+        for read in calls
+        if talk_seconds(read.call)
+        for route, direction, called in read.sides()
+        if called.is_in_doubt or read.route.unknown_side
+        for priced in read.to_price(route, direction)
+    ]
+    prices = dict(zip(wanted, price_calls(wanted), strict=True)) if wanted else {}
+    return [_judge(read, prices, now_ms) for read in calls]
+
+
+def _judge(read: ReadCall, prices: dict[QuotedCall, Quote | None], now_ms: int) -> Verdict:
+    verdict, is_answered = Verdict({}, []), talk_seconds(read.call) > 0
+    for route, direction, called in read.sides():
+        verdict.called[route.partner] = called.number or next((reading.number for reading in called.readings), "")
+        if not is_answered or not (called.is_in_doubt or read.route.unknown_side):
+            continue
+        possible = [prices[each] for each in read.to_price(route, direction)]
+        dearest = max(filter(None, possible), default=None)
+        amounts = {None if quote is None else quote.units for quote in possible}
+        has_one_price = len(possible) > 1 and len(amounts) == 1 and None not in amounts
+        if called.is_in_doubt and not has_one_price:
+            # Just before it expires, the call is recorded without a country, and so without a price.
+            verdict.called[route.partner] = called.digits
+            if now_ms - read.call.end_ms < AGREEMENT_WAIT_MS:
+                verdict.open_sides.append(OpenSide(NUMBER_FORMAT, route.partner, dearest))
+        if read.route.unknown_side == INCOMING:
+            verdict.open_sides.append(OpenSide("no_customer", route.partner, dearest))
+        elif read.route.unknown_side == OUTGOING:
+            verdict.open_sides.append(OpenSide("no_supplier", route.partner, dearest))
+    return verdict

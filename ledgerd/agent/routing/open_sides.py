@@ -1,0 +1,71 @@
+"""The sides of held, answered calls that need a person's decision, with the money at stake.
+
+Source: docs/operate/trunks.md, "Calls that need a decision".
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from typing import Final, Literal, NamedTuple
+
+from ledger.util.time_units import QUARTER_HOUR_MS
+from ledgerd.agent.routing.quotes import Quote
+
+Problem = Literal["no_customer", "no_supplier", "number_format"]
+NUMBER_FORMAT: Final = "number_format"
+
+SCHEMA: Final = (
+    """CREATE TABLE open_side (
+        call INTEGER NOT NULL,          -- its number in held_call
+        setup_ms INTEGER NOT NULL,
+        seconds INTEGER NOT NULL,
+        problem TEXT NOT NULL,
+        partner TEXT NOT NULL,
+        units INTEGER NOT NULL,
+        currency TEXT NOT NULL,
+        PRIMARY KEY (call, problem, partner)
+    ) WITHOUT ROWID""",
+    """CREATE TRIGGER held_call_deleted AFTER DELETE ON held_call
+        BEGIN DELETE FROM open_side WHERE call = old.number; END""",
+)
+
+
+class OpenSide(NamedTuple):
+    """A side of a call that is in no account."""
+
+    problem: Problem
+    partner: str
+    """The one whose number is in doubt; otherwise the one at the call's known side."""
+    price: Quote | None = None
+    """With that partner; of a number in doubt, under its dearest reading."""
+
+
+class OpenSideGroup(NamedTuple):
+    """The open sides of a quarter of an hour that have the same problem and partner."""
+
+    slot_ms: int
+    problem: Problem
+    partner: str
+    currency: str
+    """Empty if they have no price."""
+    calls: int
+    seconds: int
+    units: int
+
+
+def save_open_sides(
+    db: sqlite3.Connection, call: int, sides: Sequence[OpenSide], *, setup_ms: int, seconds: int
+) -> None:
+    """Replace the open sides of a held call, in the open transaction of ``db``."""
+    db.execute("DELETE FROM open_side WHERE call = ?", (call,))
+    rows = [(call, setup_ms, seconds, side.problem, side.partner, *(side.price or Quote(0, ""))[:2]) for side in sides]
+    db.executemany("INSERT INTO open_side VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
+
+
+def select_open_sides(db: sqlite3.Connection, from_ms: int, until_ms: int) -> list[OpenSideGroup]:
+    """Return the open sides of the calls that were set up within a span of time."""
+    query = """SELECT setup_ms / :slot * :slot AS slot, problem, partner, currency, count(*), sum(seconds), sum(units)
+        FROM open_side WHERE setup_ms >= :from AND setup_ms < :until GROUP BY slot, problem, partner, currency"""
+    rows = db.execute(query, {"slot": QUARTER_HOUR_MS, "from": from_ms, "until": until_ms})
+    return [OpenSideGroup(*row) for row in rows]

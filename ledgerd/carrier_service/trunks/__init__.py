@@ -1,0 +1,1 @@
+"""The routes that list, propose, preview and store trunks."""

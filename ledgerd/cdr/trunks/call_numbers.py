@@ -1,0 +1,235 @@
+"""Reads the called number at each side of a call, by the trunk at that side. It never guesses a country.
+
+Source: docs/operate/trunks.md, "Number formats".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from os.path import commonprefix
+from typing import Final, NamedTuple
+from zlib import crc32
+
+from ledgerd.cdr.numbers import DIGITS_MIN, PREFIXED_DIGITS_MIN, find_callee
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.declarations import TrunkRule
+from ledgerd.cdr.trunks.format_evidence import FormatEvidence
+from ledgerd.cdr.trunks.matching import MatchedTrunks
+from ledgerd.cdr.trunks.number_formats import (
+    EXIT_CODES,
+    IMPOSSIBLE,
+    INTERNATIONAL,
+    POSSIBLE,
+    SEPARATED_PREFIX,
+    VALID,
+    Reading,
+    dial_string,
+    find_readings,
+    fit_of,
+    international_number,
+    region_of,
+    remove_prefix,
+)
+
+_NO_TRUNK: Final = TrunkRule("", "")
+SURPLUS_DIGITS: Final = 3
+"""A number that is too long by fewer digits than this may be of a new range, or have an extension."""
+
+
+class CalledNumber(NamedTuple):
+    """The called number at one side of a call."""
+
+    dialled: str = ""
+    """As it is in the CDR; empty if the side has no telephone number."""
+    digits: str = ""
+    """``dialled`` without the tech prefix."""
+    number: str = ""
+    """In international form; empty if it is in doubt."""
+    readings: Sequence[Reading] = ()
+    """What a number in doubt may be, the likeliest first."""
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether there is a number, but not exactly one reading of it."""
+        return bool(self.digits) and not self.number
+
+
+class _Side(NamedTuple):
+    """A trunk in one direction."""
+
+    rule: TrunkRule
+    direction: str
+
+    def evidence_key(self, digits: str) -> str:
+        """Return the key for its numbers that begin alike. An assigned trunk's name may be personal data."""
+        lead, rule = next((code for code in (*EXIT_CODES, "0") if digits.startswith(code)), ""), self.rule
+        return f"{rule.partner} {crc32(rule.name.encode()) & 0xFFFF} {self.direction} {lead}" if rule.partner else ""
+
+
+class NumberReader:
+    """Reads numbers, and learns the format of trunks that declare none."""
+
+    def __init__(self, region: str, evidence: FormatEvidence | None = None) -> None:
+        """region: the platform's country; empty if it is unknown."""
+        self.region, self.evidence = region, evidence or FormatEvidence()
+
+    def read_called(self, sides: CallSides, matched: MatchedTrunks, caller: str = "") -> dict[str, CalledNumber]:
+        """Return the called number at INCOMING and at OUTGOING."""
+        inward, outward = _rule_at(matched, INCOMING), _rule_at(matched, OUTGOING)
+        received, sent = _as_declared(sides.called(INCOMING), inward), _as_declared(sides.called(OUTGOING), outward)
+        if sent.dialled == received.dialled and not outward.tech_prefix and _describes_numbers(inward):
+            # The CDR has only the number that was received, or it was passed on unchanged.
+            sent = received
+        elif sent.dialled == received.dialled and not _describes_numbers(inward):
+            received = sent
+        elif not _describes_numbers(outward) and self._adds_nothing(sides, received, sent):
+            sent = CalledNumber()
+        if not received.number:
+            received = self._infer(received, sent, _Side(inward, INCOMING), caller)
+        if not sent.number:
+            sent = self._infer(sent, received, _Side(outward, OUTGOING), caller)
+        if sent.number and not received.number:
+            received = self._infer(received, sent, _Side(inward, INCOMING), caller)
+        received, sent = _unless_prefixed(received, sent, inward), _unless_prefixed(sent, received, outward)
+        # The caller chooses the To header, so it counts only if the call was sent to that number.
+        is_trusted = bool(sides.dialled) or (received.is_in_doubt and _ends_alike(received, sent))
+        is_sent_elsewhere = bool(sent.number) or (sent.is_in_doubt and not _ends_alike(received, sent))
+        if not received.digits or (is_sent_elsewhere and not is_trusted):
+            received = sent._replace(dialled=received.dialled or sent.dialled)
+        return {INCOMING: received, OUTGOING: sent if sent.digits else received}
+
+    def read_caller(self, caller: str, matched: MatchedTrunks) -> str:
+        """Return the caller's number in international form; empty if it has no plausible reading.
+
+        Callers are often in another format than called numbers, so the trunk's format only decides between equal fits.
+        """
+        digits = dial_string(caller)
+        if digits.startswith("+"):
+            return international_number(digits, INTERNATIONAL)
+        if not digits or not matched.trunks:
+            return ""
+        rule, side = matched.trunks[0].rule, matched.trunks[0].side or OUTGOING
+        usual = rule.number_format or self.evidence.usual_format(_Side(rule, side).evidence_key(digits))
+        readings = find_readings(digits, [usual.partition(":")[2], self.region])
+        best = [each for each in readings if each.fit == readings[0].fit and each.fit >= POSSIBLE]
+        if len(best) == 1 and best[0].fit == VALID:
+            return best[0].number
+        by_trunk = international_number(digits, usual) if usual else ""
+        return by_trunk if any(each.number == by_trunk for each in best) else ""
+
+    def _adds_nothing(self, sides: CallSides, received: CalledNumber, sent: CalledNumber) -> bool:
+        """Return whether the Request-URI is an account name, an IMSI, or the dialled number after a prefix."""
+        are_read = received.number and sent.number
+        if not received.digits or (received.number == sent.number if are_read else _ends_alike(received, sent)):
+            return False
+        asked = f"sip:{received.number or received.digits}@"
+        return find_callee(asked, sides.request_uri, self.region) == asked
+
+    def _infer(self, called: CalledNumber, other: CalledNumber, side: _Side, caller: str) -> CalledNumber:
+        """Read a number that is in no declared format. other: the call's other side."""
+        if not called.digits:
+            return called
+        trunk = side.evidence_key(called.digits)
+        usual = self.evidence.usual_format(trunk)
+        regions = [self.region, usual.partition(":")[2], region_of(other.number)]
+        readings = find_readings(called.digits, dict.fromkeys(regions))
+        if confirmed := [each for each in readings if each.number == other.number]:
+            return self._accept(called, confirmed[0], trunk)
+        readings = find_readings(called.digits, dict.fromkeys(regions[:2]))
+        best_fit = readings[0].fit if readings else IMPOSSIBLE
+        if best_fit < VALID and not side.rule.is_declared and (number := _behind_prefix(called, other)):
+            return called._replace(number=number)
+        readings = _with_callers_country(readings, called.digits, caller)
+        plausible = _plausible_readings(readings, international_number(called.digits, usual) if usual else "")
+        if len(plausible) > 1:
+            return called._replace(readings=plausible)
+        if plausible and plausible == [each for each in readings if each.fit == VALID]:
+            return self._accept(called, plausible[0], trunk)
+        if plausible and (plausible[0].number_format == usual or _shows_format(called.digits, plausible[0])):
+            return called._replace(number=plausible[0].number)
+        return called._replace(readings=readings)
+
+    def _accept(self, called: CalledNumber, reading: Reading, trunk: str) -> CalledNumber:
+        if trunk:
+            self.evidence.add(trunk, reading.number_format)
+        return called._replace(number=reading.number, readings=())
+
+
+def _rule_at(matched: MatchedTrunks, side: str) -> TrunkRule:
+    trunk = matched.at(side)
+    return _NO_TRUNK if trunk is None or trunk.rivals else trunk.rule
+
+
+def _describes_numbers(rule: TrunkRule) -> bool:
+    return bool(rule.tech_prefix or rule.number_format)
+
+
+def _as_declared(candidates: Sequence[str], rule: TrunkRule) -> CalledNumber:
+    """Remove the tech prefix, and read the number if it has a plus or is in the trunk's format."""
+    for dialled in candidates:
+        rest = remove_prefix(dialled, rule.tech_prefix, rule.number_format) if rule.tech_prefix else dialled
+        bare = SEPARATED_PREFIX.sub("", rest or "")
+        digits = rest if rest and rule.is_declared else bare
+        if len(bare) >= DIGITS_MIN and bare.removeprefix("+").isdecimal():
+            has_format = rule.number_format or digits.startswith("+")
+            return CalledNumber(dialled, digits, international_number(digits, rule.number_format) if has_format else "")
+    return CalledNumber()
+
+
+def _unless_prefixed(called: CalledNumber, other: CalledNumber, rule: TrunkRule) -> CalledNumber:
+    """Put a number in doubt if it has a tech prefix that its declared trunk lacks: it may be another partner's call."""
+    if not rule.is_declared or not called.number:
+        return called
+    digits = called.number.removeprefix("+")
+    is_longer_than_other = 0 < len(other.number) < len(called.number) and _ends_alike(called, other)
+    if is_longer_than_other:
+        is_prefixed = digits.endswith(other.number[1:]) or fit_of(digits) < fit_of(other.number[1:])
+    else:
+        is_prefixed = len(digits) >= PREFIXED_DIGITS_MIN + SURPLUS_DIGITS and _has_surplus_digits(digits)
+    return called._replace(number="") if is_prefixed else called
+
+
+def _has_surplus_digits(digits: str) -> bool:
+    """Return whether digits are much too long for the country that they begin with, and end with a valid number."""
+    is_too_long = all(fit_of(digits[: len(digits) - dropped]) == IMPOSSIBLE for dropped in range(SURPLUS_DIGITS))
+    starts = range(1, len(digits) - PREFIXED_DIGITS_MIN + 1)
+    return is_too_long and any(fit_of(digits[start:]) == VALID for start in starts)
+
+
+def _ends_alike(one: CalledNumber, other: CalledNumber) -> bool:
+    return one.digits[-DIGITS_MIN:] == other.digits[-DIGITS_MIN:]
+
+
+def _behind_prefix(called: CalledNumber, other: CalledNumber) -> str:
+    """Return the number behind an undeclared tech prefix, if the call's other side shows it; else an empty text."""
+    if other.digits == called.digits or not _ends_alike(called, other):
+        return ""
+    shared = commonprefix([called.digits[::-1], (other.number or other.digits)[::-1]])[::-1]  # noqa: RUF071 - not paths
+    if other.number:
+        # A national number lacks the plus and a country code of up to three digits.
+        return other.number if len(other.number) - len(shared) <= len("+999") else ""
+    is_number = len(shared) >= PREFIXED_DIGITS_MIN and shared.isdecimal() and fit_of(shared) == VALID
+    return f"+{shared}" if is_number else ""
+
+
+def _with_callers_country(readings: list[Reading], digits: str, caller: str) -> list[Reading]:
+    """Add the reading as a valid national number of the caller's country, if there is one."""
+    number = dial_string(caller)
+    region = region_of(number) if number.startswith("+") else ""
+    known = {each.number for each in readings}
+    further = [each for each in find_readings(digits, [region]) if each.fit == VALID and each.number not in known]
+    return sorted([*readings, *further], key=lambda each: -each.fit)
+
+
+def _plausible_readings(readings: Sequence[Reading], by_traffic: str) -> list[Reading]:
+    """Return the readings that remain. by_traffic: the number in the trunk's usual format, if it has one."""
+    possible = [each for each in readings if each.fit >= POSSIBLE or each.number_format == "00"]
+    best = [each for each in possible if each.fit == possible[0].fit]
+    usual = [each for each in possible if each.number == by_traffic]
+    return usual if usual and usual[0] in best else usual + best
+
+
+def _shows_format(digits: str, reading: Reading) -> bool:
+    """Return whether the digits show the format of a number whose range is unknown."""
+    return digits.startswith("0") or (reading.number_format == INTERNATIONAL and len(digits) > PREFIXED_DIGITS_MIN)

@@ -1,0 +1,129 @@
+"""What a CDR says about the incoming and the outgoing side of its call: address, port, called number and fields."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from typing import Final, NamedTuple
+from urllib.parse import unquote
+
+from ledgerd.cdr.joining import call_documents
+from ledgerd.cdr.numbers import DIGITS_MIN
+from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction, may_be_outgoing_leg
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.number_formats import dial_string
+
+_SENT_TO: Final = re.compile(r'"dst_ip"\s*:\s*"([0-9A-Fa-f.:]+)"', re.ASCII)
+_DIAL_STRINGS: Final = re.compile(r"[0-9#*+]{7,}")
+_PORT_FIELDS: Final = {INCOMING: ("src_port",), OUTGOING: ("dst_port",)}
+_FAR_END_PORT: Final = ("variables", "sip_network_port")
+
+
+class CallSides(NamedTuple):
+    """The parts of a call that its trunks are recognised by. They are named as in ``SourceCall``."""
+
+    source_address: str
+    raw: str
+    callee: str = ""
+    request_uri: str = ""
+    is_attempt: bool = False
+    is_recorded: bool = False
+    """``callee`` is from a record, and may lack the prefix with which the CDR has it."""
+
+    @classmethod
+    def of_call(cls, call: SourceCall) -> CallSides:
+        """Return the sides of a parsed call."""
+        return cls(call.source_address, call.raw, call.callee, call.request_uri, call.is_attempt)
+
+    @classmethod
+    def of_record(cls, fields: Mapping[str, bytes]) -> CallSides:
+        """Return the sides of a recorded call, given its private fields."""
+        address, raw, callee = (
+            fields.get(key, b"").decode("utf-8", "replace") for key in ("addresses", "raw", "callee")
+        )
+        sides = cls(address, raw, callee, is_recorded=True)
+        to, request_uri = sides.field(("to",)), sides.field(("ruri",))
+        return cls(address, raw, to, request_uri or "") if to else sides
+
+    def address(self, side: str) -> str:
+        """Return the IP address at a side; empty if it is unknown."""
+        if is_outgoing_leg(self.raw):
+            return self.source_address if side == OUTGOING else ""
+        return self.source_address if side == INCOMING else _address_sent_to(self.raw)
+
+    def port(self, side: str) -> str | None:
+        """Return the SIP port at a side; None if it is unknown."""
+        is_own_leg = leg_direction(parse_cdr(self.raw)) == side
+        return self.field(_PORT_FIELDS[side]) or (self.field(_FAR_END_PORT) if is_own_leg else None)
+
+    def field(self, path: Sequence[str]) -> str | None:
+        """Return the value of a CDR field, which may be nested; None if there is no such field."""
+        value: object = parse_cdr(self.raw)
+        for name in path:
+            if isinstance(value, list):
+                # A list of FreeSWITCH's call flows, of which the first is the latest.
+                value = value[0] if value else None
+            value = value.get(name) if isinstance(value, dict) else None
+        return str(value) if isinstance(value, str | int) else None
+
+    @property
+    def dialled(self) -> str:
+        """The number in the Request-URI as it was received, if the CDR has that besides the one that was sent on."""
+        return dial_string(self.field(("dialled",)) or "")
+
+    def called(self, side: str) -> list[str]:
+        """Return the dial strings that may have been used at a side, the likeliest first."""
+        if side == INCOMING and (dialled := self.dialled):
+            return [dialled]
+        callee, requested = dial_string(self.callee), dial_string(self.request_uri)
+        own_leg = leg_direction(parse_cdr(self.raw))
+        if self.is_recorded:
+            candidates = self._spellings_of(callee)
+        elif own_leg == side:
+            candidates = [requested, callee]
+        elif side == INCOMING:
+            candidates = [callee or requested]
+        elif requested and not own_leg:
+            candidates = [requested]
+        else:
+            # The number that was sent may be in any field, such as the arguments of Asterisk's Dial().
+            candidates = [callee, *self._spellings_of(callee)]
+        return list(filter(None, candidates))
+
+    def _spellings_of(self, number: str) -> list[str]:
+        """Return the dial strings in the CDR that end like a number."""
+        texts = _DIAL_STRINGS.findall(unquote(self.raw)) if number else []
+        return [text for text in texts if text.endswith(number[-DIGITS_MIN:])]
+
+
+@lru_cache(maxsize=1)  # Several questions about one call follow each other.
+def _address_sent_to(raw: str) -> str:
+    sent_to = None if raw.startswith("<") else _SENT_TO.search(raw)
+    return sent_to[1] if sent_to else ""
+
+
+@lru_cache(maxsize=1)
+def parse_call_documents(raw: str) -> Sequence[Mapping[str, object]]:
+    """Return the fields of each of a call's documents, without its quality reports."""
+    whole = parse_json_or_xml_cdr(raw)
+    if whole is not None and "call" not in whole:
+        return [whole]
+    return [parse_json_or_xml_cdr(text.decode()) or {} for text in call_documents(raw.encode("utf-8", "replace"))]
+
+
+@lru_cache(maxsize=1)
+def parse_cdr(raw: str) -> dict[str, object]:
+    """Return the fields of a call's documents. If several have a field, the first value that is not empty counts."""
+    first, *others = parse_call_documents(raw) or [{}]
+    fields = dict(first)
+    for parsed in others:
+        fields |= {name: value for name, value in parsed.items() if fields.get(name) in (None, "")}
+    return fields
+
+
+@lru_cache(maxsize=1)
+def is_outgoing_leg(raw: str) -> bool:
+    """Return whether a CDR describes only a leg that the platform placed. Its address is then the destination."""
+    return may_be_outgoing_leg(raw) and leg_direction(parse_cdr(raw)) == OUTGOING

@@ -1,0 +1,77 @@
+"""Detects the tech prefixes and number formats in a sample of dialled numbers, for a person to confirm.
+
+Source: docs/operate/trunks.md, "Start from your traffic".
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from ledgerd.cdr.numbers import PREFIX_DIGITS_MAX
+from ledgerd.cdr.trunks.number_formats import POSSIBLE, SEPARATED_PREFIX, VALID, find_readings, region_of
+
+PLANS_MAX: Final = 5
+PREFIXED_NUMBERS_MIN: Final = 3
+"""Fewer numbers than this may fit a prefix by accident."""
+_POINTS: Final = {POSSIBLE: 1, VALID: 3}
+_CONFIRMED_POINTS: Final = _POINTS[VALID] * PREFIXED_NUMBERS_MIN
+"""For a reading that the call's other side confirms, or whose prefix ends with a separator."""
+
+
+class DialPlan(NamedTuple):
+    """How some numbers were dialled."""
+
+    tech_prefix: str
+    number_format: str
+    """Empty if it is not evident."""
+
+
+def detect_plans(numbers: Mapping[str, str], regions: Sequence[str]) -> dict[DialPlan, list[str]]:
+    """Return the plans that explain dial strings, each with those that it explains. No two have the same prefix.
+
+    numbers: for each dial string, the international number at its call's other side; empty if that is unknown.
+    regions: the countries whose national formats are tried.
+    """
+    points = {dialled: _points_of(dialled, known, regions) for dialled, known in numbers.items()}
+    by_prefix: dict[str, tuple[str, list[str]]] = {}
+    for _ in range(PLANS_MAX):
+        totals = sum(points.values(), Counter[DialPlan]())
+        credible = [plan for plan, total in totals.items() if not plan.tech_prefix or total >= _CONFIRMED_POINTS]
+        if not credible:
+            break
+        best = max(credible, key=lambda plan: (totals[plan], -len(plan.tech_prefix)))
+        rivals = [plan for plan in credible if plan.tech_prefix == best.tech_prefix and totals[plan] == totals[best]]
+        explained = [dialled for dialled, own in points.items() if _explains(best, dialled, own)]
+        by_prefix.setdefault(best.tech_prefix, (best.number_format if len(rivals) == 1 else "", []))[1].extend(
+            explained
+        )
+        points = {
+            dialled: own - Counter({best: own[best]}) for dialled, own in points.items() if dialled not in explained
+        }
+    by_prefix.setdefault("", ("", []))[1].extend(points)
+    return {DialPlan(prefix, name): explained for prefix, (name, explained) in by_prefix.items() if explained}
+
+
+def _explains(plan: DialPlan, dialled: str, points: Counter[DialPlan]) -> bool:
+    if plan.tech_prefix:
+        return dialled.removeprefix("+").startswith(plan.tech_prefix)
+    return points[plan] > 0 and points[plan] == max(points.values())
+
+
+def _points_of(dialled: str, known: str, regions: Sequence[str]) -> Counter[DialPlan]:
+    separated = SEPARATED_PREFIX.match(dialled)
+    digits = dialled.removeprefix("+")
+    prefixes = (
+        [separated[0].removeprefix("+")] if separated else [digits[:size] for size in range(PREFIX_DIGITS_MAX + 1)]
+    )
+    points = Counter[DialPlan]()
+    for prefix in prefixes:
+        rest = digits.removeprefix(prefix) if prefix else dialled
+        for reading in find_readings(rest, [*regions, region_of(known)]):
+            is_confirmed = reading.number == known or (separated is not None and reading.fit == VALID)
+            points[DialPlan(prefix, reading.number_format)] = (
+                _CONFIRMED_POINTS if is_confirmed else _POINTS.get(reading.fit, 0)
+            )
+    return +points

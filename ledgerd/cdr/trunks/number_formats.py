@@ -1,0 +1,156 @@
+"""The ways in which a trunk may write telephone numbers, and how well a number fits each.
+
+Source: docs/operate/trunks.md, "Number formats".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import Final, NamedTuple
+from urllib.parse import unquote
+
+from ledgerd.cdr.numbers import CACHED_PARTIES, DIGITS_MIN, TEXT_MAX, is_valid_by_chance
+
+INTERNATIONAL: Final = "international"
+EXIT_CODES: Final = ("00", "011")
+"""Each is also the name of the format whose numbers begin with it."""
+NATIONAL: Final = "national:"
+"""Followed by a country, as in ``national:DE``."""
+IMPOSSIBLE, POSSIBLE, VALID = range(3)
+"""Fits: a number has a wrong length for its country, has the right length, is in a range that is known to be in use."""
+DIGITS_MAX: Final = 15
+"""The longest international number (ITU-T E.164)."""
+SEPARATED_PREFIX: Final = re.compile(r".*[#*]|.+(?=\+)")
+"""Matches a tech prefix whose end is marked."""
+
+_USER: Final = re.compile(r"(?:[^<]*<)?\s*(?:sips?:|tel:)?([^@;:<>]*)", re.IGNORECASE)
+_DIAL_STRING: Final = re.compile(rf"[0-9A-Za-z#*+]{{0,32}}[0-9]{{{DIGITS_MIN}}}")
+_SPACING: Final = re.compile(r"\(0\)|[ .()/-]")
+_NOT_A_DIAL_STRING: Final = re.compile(r";phone-context=|;ext=|^(?:sips?:)?[0-9]{1,3}(?:\.[0-9]{1,3}){3}(?![0-9.@])")
+
+
+class Reading(NamedTuple):
+    """A number as it is understood under one format."""
+
+    number_format: str
+    number: str
+    """In international form, with a plus."""
+    fit: int
+
+
+def normalize_format(text: str) -> str | None:
+    """Return the name of a number format in its usual spelling; None if there is no such format."""
+    name = text.strip().lower()
+    if not name.startswith(NATIONAL):
+        return name if name in {"", INTERNATIONAL, *EXIT_CODES} else None
+    from phonenumbers import SUPPORTED_REGIONS
+
+    region = name.removeprefix(NATIONAL).strip().upper()
+    return NATIONAL + region if region in SUPPORTED_REGIONS else None
+
+
+def dial_string(party: str) -> str:
+    """Return the number in a URI or field, with any tech prefix; empty for a name, extension or short number."""
+    user = _USER.match(party) if len(party) <= TEXT_MAX and not _NOT_A_DIAL_STRING.search(party) else None
+    text = _SPACING.sub("", unquote(user[1])) if user else ""
+    return text if _DIAL_STRING.fullmatch(text) else ""
+
+
+def remove_prefix(dialled: str, tech_prefix: str, number_format: str) -> str | None:
+    """Return a dial string without a tech prefix; None if it does not have that prefix."""
+    text = dialled.removeprefix("+")
+    if not text.startswith(tech_prefix):
+        return None
+    rest = text.removeprefix(tech_prefix).lstrip("#*")
+    # 7702 may be a tech prefix, but it also begins the mobile numbers of Kazakhstan.
+    is_whole_number = text.isdecimal() and fit_of(text) == VALID
+    if is_whole_number and dialled.startswith("+"):
+        return None
+    if is_whole_number:
+        reading = read_as(rest, number_format or INTERNATIONAL)
+        return rest if reading is not None and reading.fit == VALID else None
+    return rest
+
+
+@lru_cache(maxsize=CACHED_PARTIES)
+def fit_of(digits: str) -> int:
+    """Return how well digits that begin with a country code fit that country's numbering plan."""
+    import phonenumbers as library
+
+    code = country_code_of(digits)
+    national = digits.removeprefix(code)
+    if not code or not DIGITS_MIN <= len(digits) <= DIGITS_MAX:
+        return IMPOSSIBLE
+    number = library.PhoneNumber(int(code), int(national), italian_leading_zero=national.startswith("0"))
+    if library.is_valid_number(number):
+        return VALID
+    has_right_length = library.is_possible_number_with_reason(number) == library.ValidationResult.IS_POSSIBLE
+    return POSSIBLE if has_right_length else IMPOSSIBLE
+
+
+def country_code_of(digits: str) -> str:
+    """Return the country code that digits begin with; empty if there is none."""
+    from phonenumbers import COUNTRY_CODE_TO_REGION_CODE
+
+    codes = (digits[:length] for length in (1, 2, 3) if digits[:length].isdecimal() and digits[0] != "0")
+    return next((code for code in codes if int(code) in COUNTRY_CODE_TO_REGION_CODE), "")
+
+
+def region_of(number: str) -> str:
+    """Return the main country of an international number's code, such as ``US`` for +1; empty if there is none."""
+    from phonenumbers import SUPPORTED_REGIONS, region_code_for_country_code
+
+    region = region_code_for_country_code(int(country_code_of(number.removeprefix("+")) or 0))
+    return region if region in SUPPORTED_REGIONS else ""
+
+
+def international_number(dialled: str, number_format: str) -> str:
+    """Return a dial string as an international number; empty if it is not in the format.
+
+    The number need not be in any known range. A plus is understood in every format.
+    """
+    digits = dialled.removeprefix("+")
+    if not digits.isdecimal():
+        return ""
+    if not dialled.startswith("+") and number_format.startswith(NATIONAL):
+        digits = _complete_national(digits, number_format.removeprefix(NATIONAL))
+    elif not dialled.startswith("+") and number_format in EXIT_CODES:
+        digits = digits.removeprefix(number_format) if digits.startswith(number_format) else ""
+    return f"+{digits}" if DIGITS_MIN <= len(digits) <= DIGITS_MAX and not digits.startswith("0") else ""
+
+
+@lru_cache(maxsize=CACHED_PARTIES)
+def _complete_national(digits: str, region: str) -> str:
+    import phonenumbers as library
+
+    try:
+        number = library.parse(digits, region)
+    except library.NumberParseException:
+        # The library refuses a country code that it does not know.
+        return next((digits.removeprefix(code) for code in EXIT_CODES if digits.startswith(code)), "")
+    return library.format_number(number, library.PhoneNumberFormat.E164).removeprefix("+")
+
+
+def read_as(dialled: str, number_format: str) -> Reading | None:
+    """Return the reading of a dial string under a format; None if it is not in that format."""
+    number = international_number(dialled, number_format)
+    if not number:
+        return None
+    fit = fit_of(number[1:])
+    if fit == VALID and number_format.startswith(NATIONAL) and is_valid_by_chance(dialled, number):
+        fit = POSSIBLE
+    return Reading(number_format, number, fit)
+
+
+def find_readings(dialled: str, regions: Iterable[str]) -> list[Reading]:
+    """Return the different numbers that a dial string may stand for, the best fit first.
+
+    regions: the countries whose national format it may be in.
+    """
+    by_number: dict[str, Reading] = {}
+    for number_format in (INTERNATIONAL, *EXIT_CODES, *(NATIONAL + region for region in regions if region)):
+        if (reading := read_as(dialled, number_format)) is not None:
+            by_number.setdefault(reading.number, reading)
+    return sorted(by_number.values(), key=lambda reading: -reading.fit)

@@ -1,0 +1,80 @@
+// The declared trunks of a carrier's service, and the proposals and questions for its held calls.
+
+import { fetchJson } from "../lib/api.js";
+import { emptyCell } from "../lib/components.js";
+import { ask, h, notify, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { listing, section } from "./parts.js";
+import { errorText } from "./settlement_api.js";
+import { declarationForm, formatName, priceText, trunkPath } from "./trunk_form.js";
+
+const LISTED_TRUNKS = 50;
+
+/** @param {any} trunk */
+const conditionsOf = (trunk) => [...trunk.address ?? [], trunk.port && `port ${trunk.port}`, ...Object.entries(trunk.fields ?? {}).map((pair) => pair.join("="))].filter(Boolean).join(", ");
+/** @param {any} trunk */
+const trunkCells = (trunk) => [h("code", null, conditionsOf(trunk) || "any address"), trunk.direction ?? "both", trunk.tech_prefix ?? emptyCell(), formatName(trunk.number_format)];
+const TRUNK_COLUMNS = [["Conditions", "long"], ["Direction"], ["Tech prefix"], ["Number format"]];
+
+/**
+ * Return the sections of the page, and a function that reads them again.
+ * @param {{owners: string[][], own: string, mayEdit: boolean, readDeclared: () => Record<string, any>, onChanged: (text: string, former?: string) => Promise<void>}} options
+ */
+export function declaredTrunks({ owners, own, mayEdit, readDeclared, onChanged }) {
+  const [open, list] = [h("div"), h("div")];
+  const filter = h("input", { type: "search", "aria-label": "Filter declared trunks", placeholder: "Filter", oninput: drawList });
+  const { form, fill } = declarationForm({ owners, own, onSaved: (name) => onChanged(`Saved ${name}.`, readDeclared()[name]?.partner) });
+  const action = (/** @type {string} */ text, /** @type {string} */ subject, /** @type {() => unknown} */ run) => (mayEdit
+    ? h("button", { type: "button", class: "plain", "aria-label": `${text} ${subject}`, onclick: () => Promise.resolve(run()).catch((error) => notify(errorText(error))) }, text) : null);
+
+  /** @param {string} name @param {any} trunk */
+  function edit(name, trunk) {
+    fill(name, trunk);
+    form.scrollIntoView({ block: "center" });
+    form.elements.partner.focus();
+  }
+
+  /** @param {string} name @param {any} trunk */
+  async function remove(name, trunk) {
+    if (!await ask(`Remove the trunk ${name}? This affects new calls only.`, "Remove")) return;
+    await fetchJson(trunkPath(name), { method: "DELETE" });
+    await onChanged(`Removed ${name}.`, trunk.partner);
+  }
+
+  /** @param {any} question */
+  function questionSection({ name, trunk, example }) {
+    const answer = async (/** @type {string} */ numberFormat) => {
+      await fetchJson(trunkPath(name), { method: "PUT", body: { ...trunk, number_format: numberFormat } });
+      await onChanged(`Saved ${name}.`);
+    };
+    const rows = example.readings.map((/** @type {any} */ reading) => [h("code", null, reading.number), formatName(reading.number_format), priceText(reading), action("Choose", reading.number, () => answer(reading.number_format))]);
+    return section(`Which number is ${example.dialled}?`, action("Set another format or prefix", `for ${name}`, () => edit(name, trunk)),
+      h("p", null, `Calls ${example.direction === "incoming" ? "from" : "to"} ${trunk.partner} (${conditionsOf(trunk) || name}) to such numbers are held. Your answer applies to the whole trunk in this direction.`),
+      listing("Possible readings", [["Number"], ["Number format"], ["Price of this call", "long"], ["Action", "n"]], rows, "It fits none of the expected formats. It may have a tech prefix."));
+  }
+
+  function drawList() {
+    const text = filter.value.trim().toLowerCase();
+    const matches = Object.entries(readDeclared()).filter(([name, trunk]) => [name, trunk.partner, trunk.product, trunk.tech_prefix, conditionsOf(trunk)].join(" ").toLowerCase().includes(text));
+    const rows = matches.slice(0, LISTED_TRUNKS).map(([name, trunk]) => [
+      name, [trunk.partner === own ? "Not a partner" : trunk.partner, trunk.product ? h("span", { class: "second" }, trunk.product) : null], ...trunkCells(trunk),
+      [action("Edit", name, () => edit(name, trunk)), " ", action("Remove", name, () => remove(name, trunk))],
+    ]);
+    setContent(list, listing("Declared trunks", [["Name"], ["Partner"], ...TRUNK_COLUMNS, ["Action", "n"]], rows, text ? "No trunks match this filter." : "No trunks are declared yet."),
+      matches.length > LISTED_TRUNKS ? h("p", { class: "note" }, `Showing ${LISTED_TRUNKS} of ${f.count(matches.length)}. Use the filter to find the others.`) : null);
+  }
+
+  async function refresh() {
+    drawList();
+    const { proposals, questions, ties } = await fetchJson("v1/trunk-proposals");
+    const rows = proposals.map((/** @type {any} */ { trunk, calls, example }) => [
+      ...trunkCells(trunk), example ? h("code", null, example) : emptyCell(), f.count(calls), action("Review", `${conditionsOf(trunk)} ${trunk.tech_prefix ?? ""}`.trim(), () => edit("", trunk)),
+    ]);
+    setContent(open,
+      ties.map((/** @type {string[]} */ names) => h("p", { class: "banner warn" }, `Calls are held because they match ${names.join(" and ")} equally well. Add a condition to one of these trunks.`)),
+      questions.map(questionSection),
+      rows.length ? section("Proposed from held calls", null, listing("Proposed trunks", [...TRUNK_COLUMNS, ["Example"], ["Sampled calls", "n"], ["Action", "n"]], rows, "")) : null);
+  }
+
+  return { sections: [open, mayEdit ? form : null, section("Declared", h("span", null, filter), list)], refresh };
+}
