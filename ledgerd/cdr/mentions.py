@@ -14,7 +14,7 @@ from enum import IntEnum
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
-from ledgerd.cdr.numbers import national_forms
+from ledgerd.cdr.numbers import is_valid_by_chance, national_forms, other_reading
 
 DIGITS_MIN: Final = 6
 """The fewest digits by which a phone number is recognized in a text. Fewer occur in times and counters by chance."""
@@ -57,6 +57,7 @@ class MentionFinder:
 
     Attributes:
         is_searchable: False for a short number, an extension or a name, which other texts may contain by chance.
+        other_reading: what the number may have been recorded as if it was written without a prefix; may be empty.
     """
 
     def __init__(self, party: str, region: str = "") -> None:
@@ -65,6 +66,7 @@ class MentionFinder:
         self._digits = party.lstrip("+") if _NUMBER.fullmatch(party) else ""
         self._certain = set(national_forms(party, region))
         self._national, self._with_country = _national_forms_of(party) if self._digits else (set[str](), set[str]())
+        self._bare, self.other_reading = other_reading(party, region) or ("", "")
         self._ending = min(self._national, key=len, default=self._digits)
         # Most texts fail this quick test.
         self._candidate = re.compile(_SEPARATORS.join(bytes([digit]) for digit in self._ending.encode()))
@@ -83,6 +85,18 @@ class MentionFinder:
         runs = {run for text in (document, _unescape(document)) for run in _RUN.findall(text)}
         written = (run.decode("latin-1") for run in runs if self._candidate.search(run))
         return max((found for run in written for found in self._judge_run(run)), default=Mention.NO)
+
+    def is_other_reading(self, recorded: bytes, document: bytes) -> bool:
+        """Return whether a record's caller or callee is the party's number, read with another country.
+
+        That reading may be another person's number, so the record's CDR must have the digits without any prefix.
+        document: that CDR; empty if it was erased.
+        """
+        if not self.other_reading or recorded != self.other_reading.encode():
+            return False
+        if not document:
+            return is_valid_by_chance(self._bare, self.other_reading)
+        return re.search(rb"(?<![0-9+])%b(?![0-9])" % self._bare.encode(), _unescape(document)) is not None
 
     def _judge_run(self, run: str) -> Iterator[Mention]:
         """Judge each part of a run of digits and separators, which may also contain a counter or a date."""

@@ -189,6 +189,8 @@ def _add_to_search(
 ) -> None:
     """Add a record to a search, if it contains the party. texts: its fields, by group."""
     mentions = {name: finder.find(text) for name, text in texts.items()}
+    others = b"\n".join(text for name, text in texts.items() if name not in SIDES)
+    mentions |= {side: Mention.YES for side in SIDES if finder.is_other_reading(texts.get(side, b""), others)}
     parties = [texts[side].decode("utf-8", "surrogateescape") for side in SIDES if mentions.get(side) is Mention.YES]
     # An extension of the number is another person.
     spellings = [party for party in parties if ";ext=" not in party]

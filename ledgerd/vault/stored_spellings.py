@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import re
 from typing import Final
-from urllib.parse import unquote_to_bytes
 
 from ledger.errors import StoreError
-from ledgerd.cdr.numbers import national_forms, other_reading
+from ledgerd.cdr.mentions import MentionFinder
+from ledgerd.cdr.numbers import national_forms
 from ledgerd.vault.vault import NumberedRecord, Vault
 from ledgerd.vault.vault_files import MonthRange
 
@@ -42,15 +42,12 @@ def calls_of_party(vault: Vault, party: str, region: str, months: MonthRange) ->
     """Return the records of a party in these months, under all its spellings and either reading; the latest first."""
     spellings = stored_spellings(vault, party, region)
     calls = {record.number: record for spelling in spellings for record in vault.calls_of(spelling, months)}
-    if (other := other_reading(party, region)) is not None:
-        digits, read_as = other
-        # That reading may be another person's number, so the CDR must have the digits without any prefix.
-        written = re.compile(rf"(?<![0-9+]){digits}(?![0-9])".encode())
-        for record in vault.calls_of(read_as, months):
-            view = vault.private_view(record.record_key, record.number)
-            raw = view.fields.get("raw") if view is not None else None
-            if raw is not None and written.search(unquote_to_bytes(raw.value)):
-                calls[record.number] = record
+    finder = MentionFinder(party, region)
+    for record in vault.calls_of(finder.other_reading, months) if finder.other_reading else ():
+        view = vault.private_view(record.record_key, record.number)
+        raw = view.fields.get("raw") if view is not None else None
+        if finder.is_other_reading(finder.other_reading.encode(), raw.value if raw else b""):
+            calls[record.number] = record
     return [calls[number] for number in sorted(calls, reverse=True)]
 
 

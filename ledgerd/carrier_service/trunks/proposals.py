@@ -73,7 +73,7 @@ def _propose(
     callers = Counter(region_of(number) for tried in calls if (number := dial_string(tried.call.caller))[:1] == "+")
     regions = [region, *(country for country, _ in callers.most_common(1))]
     plans = detect_plans(dict(islice(known.items(), DETECTED_NUMBERS)), regions) or {DialPlan("", ""): [""]}
-    declared = {trunk.rule.tech_prefix for tried in calls if (trunk := tried.matched.at(side))}
+    declared = {match.rule.tech_prefix for tried in calls if (match := tried.matched.at(side))}
     for plan in sorted(plans, key=lambda plan: -len(plan.tech_prefix)):
         own = sum(counts.pop(each) for each in list(counts) if each.removeprefix("+").startswith(plan.tech_prefix))
         trunk = TrunkDeclaration(

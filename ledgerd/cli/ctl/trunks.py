@@ -14,6 +14,7 @@ from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.own_chains import find_own_chain
 from ledgerd.carrier.trunk_views import TrunkPreview, TrunkProposals
 from ledgerd.carrier.trunks_file import (
     check_declaration,
@@ -221,9 +222,8 @@ def remove(
 
 
 def _warn_of_unknown_partner(carrier: Carrier, partner: str) -> None:
-    names = {partner, f"{partner}-own"}
-    is_known = any(chain.name in names or chain.read_settings().shared for chain in carrier.chains())
-    if partner != carrier.name and not is_known:
+    has_chain = any(chain.name == partner or chain.read_settings().shared for chain in carrier.chains())
+    if partner != carrier.name and not has_chain and find_own_chain(carrier, partner) is None:
         typer.echo(f"{partner} is not a partner yet; its calls are held until you add or invite it", err=True)
 
 

@@ -22,9 +22,9 @@ export async function request(path, options = {}) {
  * Return the node's answer at `path`, as "v1/head". With a `body`, this posts it as JSON; the `token` defaults to the user's.
  * Throws ApiError for an error status, and Error if the node does not answer.
  */
-export async function fetchAnswer(path, { signal, token = savedToken(), body, method = "POST" } = {}) {
+export async function fetchAnswer(path, { signal, token = savedToken(), body, method = body ? "POST" : "GET" } = {}) {
   const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...(body && { "Content-Type": "application/json" }) };
-  const response = await request(path, { signal, headers, ...(body && { method, body: JSON.stringify(body) }) });
+  const response = await request(path, { signal, headers, method, ...(body && { body: JSON.stringify(body) }) });
   if (!response.ok) throw new ApiError(response.status, await response.json().catch(() => null));
   return response;
 }
