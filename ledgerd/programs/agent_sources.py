@@ -15,6 +15,7 @@ from ledger.genesis import Genesis
 from ledgerd.agent.intake.call_journal import CallJournal
 from ledgerd.agent.intake.database_cdrs import adapter_for_mapping
 from ledgerd.agent.intake.document_reader import check_supports_growing_files
+from ledgerd.agent.intake.followed_export import ExportFollower
 from ledgerd.agent.intake.followed_file import FileFollower
 from ledgerd.agent.intake.hep_options import HEP_OPTION, parse_hep_settings
 from ledgerd.agent.intake.hep_receiver import HepReceiver, HepSettings
@@ -27,10 +28,11 @@ from ledgerd.agent.intake.watched_files import (
     WatchedFolder,
     parse_file_watch_settings,
 )
-from ledgerd.agent.intake.watches import Watch, check_name
+from ledgerd.agent.intake.watches import StoreDocuments, Watch, check_name
 from ledgerd.agent.spool_service import SpoolService
 from ledgerd.cdr.databases.address import DatabaseAddress
 from ledgerd.cdr.platforms.base import Adapter
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter
 from ledgerd.cdr.platforms.radius import NAME as RADIUS
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.config.options import AgentConfig
@@ -136,6 +138,8 @@ class ConfiguredSources:
             adapter = self._built_in[HEP_OPTION if isinstance(source, HepSettings) else RADIUS]
         else:
             adapter = adapter_for(source, self._by_name)
+        if isinstance(source, FolderSettings | FollowedFileSettings) and source.profile is not None:
+            return _open_exports(source, source.profile, keep, positions)
         if isinstance(source, FolderSettings):
             return WatchedFolder(source, adapter, keep, steady_ms=steady_ms, directory=positions)
         if isinstance(source, HepSettings):
@@ -158,6 +162,18 @@ class ConfiguredSources:
         )
 
 
+def _open_exports(
+    source: FolderSettings | FollowedFileSettings, profile: Path, keep: StoreDocuments, positions: Path
+) -> Watch:
+    # Most agents never need the file checks, which take time to load.
+    from ledgerd.file_checks.exports.worker import read_export
+
+    adapter, read_file = export_adapter(), partial(read_export, profile, source.name)
+    if isinstance(source, FolderSettings):
+        return WatchedFolder(source, adapter, keep, read_file=read_file, steady_ms=steady_ms, directory=positions)
+    return ExportFollower(source, adapter, keep, read_file=read_file, steady_ms=steady_ms, directory=positions)
+
+
 def _secret_file(source: SourceSettings, table: Mapping[str, Any]) -> Path | None:
     """Return the file with the password, shared secrets or key of a source, if it has one."""
     if isinstance(source, DatabaseSettings) and source.address.password_file:
@@ -175,6 +191,8 @@ def adapter_for(
     Raises ConfigError if the platform is unknown, or if its files cannot be followed while they grow.
     """
     where = f"watch.{settings.name}"
+    if isinstance(settings, FolderSettings | FollowedFileSettings) and settings.profile is not None:
+        return export_adapter()
     adapter = by_name.get(settings.source)
     if adapter is None:
         expected = ", ".join(sorted(by_name))

@@ -24,7 +24,7 @@ import structlog
 
 from ledgerd.agent.intake.document_reader import TextFormat, check_supports_growing_files, detect_growing_format
 from ledgerd.agent.intake.position_file import PositionFile
-from ledgerd.agent.intake.watched_files import FollowedFileSettings
+from ledgerd.agent.intake.watched_files import FollowedFileSettings, without_old_calls
 from ledgerd.agent.intake.watches import StoreDocuments, WatchCounters
 from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocument
 
@@ -141,8 +141,9 @@ class FileFollower:
             if part.size or len(data) < CHUNK_BYTES:
                 break
         used = start - offset + opened.encoding.encoded_size(text[: part.size])
+        recent = without_old_calls(self._adapter, part.found, self._settings.since_ms)
         # Line numbers are removed, because they do not help to find a row in a file that grows without end.
-        return _NextRows([one._replace(line=0) for one in part.found], used, max(size - offset, 0))
+        return _NextRows([one._replace(line=0) for one in recent], used, max(size - offset, 0))
 
     def _detect_text_format(self, *, is_end: bool) -> TextFormat | None:
         """Detect the format of the file; None until it has a complete line."""

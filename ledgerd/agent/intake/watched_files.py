@@ -28,12 +28,15 @@ import structlog
 
 from ledger.errors import ConfigError, EncodingError, StoreError
 from ledger.storage.durable_files import replace_file, sync_directory
-from ledgerd.agent.intake.document_reader import DocumentChunk, gunzip_reader, read_documents
-from ledgerd.agent.intake.intake import describe_fault
+from ledgerd.agent.intake.document_reader import DocumentChunk, Read, gunzip_reader, read_documents
+from ledgerd.agent.intake.intake import describe_fault, validate_document
 from ledgerd.agent.intake.position_file import PositionFile
 from ledgerd.agent.intake.watches import StoreDocuments, WatchCounters, check_name, check_options
 from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
-from ledgerd.cdr.platforms.base import Adapter
+from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.mapping.adapter import EXPORT
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.runtime.clock import parse_time_ms
 from ledgerd.runtime.spool_gap import reread_from_ms
 
 FILE_BATCH_SIZE: Final = 64
@@ -50,8 +53,11 @@ FAILED: Final = "failed"
 REASON_SUFFIX: Final = ".reason"
 
 _NUMBER_SUFFIX: Final = re.compile(r"\.[0-9]+\Z")
-_FOLDER_OPTIONS: Final = frozenset({"source", "directory", "pattern", "settle_s", "then"})
-_FOLLOW_OPTIONS: Final = frozenset({"source", "follow", "settle_s", "begin"})
+_FOLDER_OPTIONS: Final = frozenset({"source", "directory", "pattern", "settle_s", "then", "since", "profile"})
+_FOLLOW_OPTIONS: Final = frozenset({"source", "follow", "settle_s", "begin", "since", "profile"})
+
+ReadFile = Callable[[Read], Iterator[DocumentChunk]]
+"""Yields the documents of a file. Raises EncodingError."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +74,10 @@ class FolderSettings:
     """How long a file must not have changed to be complete; 0 if files are renamed into the folder."""
     is_deleted: bool = False
     """Files are deleted when their documents are stored, instead of moved to ``done/``."""
+    since_ms: int = 0
+    """Calls that ended earlier are skipped."""
+    profile: Path | None = None
+    """How to read an export, which has no adapter of its own."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +91,10 @@ class FollowedFileSettings:
     """How long a rotated file must not have changed before the next file is read."""
     is_from_end: bool = False
     """Rows that the file already has at the first start are skipped."""
+    since_ms: int = 0
+    """Calls that ended earlier are skipped."""
+    profile: Path | None = None
+    """How to read an export, which has no adapter of its own."""
 
 
 def parse_file_watch_settings(name: str, table: Mapping[str, Any]) -> FolderSettings | FollowedFileSettings:
@@ -106,12 +120,53 @@ def parse_file_watch_settings(name: str, table: Mapping[str, Any]) -> FolderSett
     if isinstance(settle_s, bool) or not isinstance(settle_s, int) or not 0 <= settle_s <= SETTLE_S_MAX:
         expected = f"0 to {SETTLE_S_MAX} seconds"
         raise ConfigError("invalid duration", where=f"{where}.settle_s", expected=expected, actual=settle_s)
+    since_ms, profile = parse_since(table, where), Path(table["profile"]) if "profile" in table else None
+    if profile is not None and (table["source"] != EXPORT or "begin" in table):
+        raise ConfigError(f'only allowed with source = "{EXPORT}", and without begin', where=f"{where}.profile")
     if is_follow:
         is_from_end = _option_choice(table, where, "begin", "start", "end") == "end"
-        return FollowedFileSettings(name, table["source"], Path(table["follow"]), settle_s, is_from_end)
+        return FollowedFileSettings(
+            name,
+            table["source"],
+            Path(table["follow"]),
+            settle_s,
+            is_from_end=is_from_end,
+            since_ms=since_ms,
+            profile=profile,
+        )
     is_deleted = _option_choice(table, where, "then", "move", "delete") == "delete"
     directory, pattern = Path(table["directory"]), table.get("pattern", "*")
-    return FolderSettings(name, table["source"], directory, pattern, settle_s, is_deleted)
+    return FolderSettings(
+        name,
+        table["source"],
+        directory,
+        pattern,
+        settle_s=settle_s,
+        is_deleted=is_deleted,
+        since_ms=since_ms,
+        profile=profile,
+    )
+
+
+def parse_since(table: Mapping[str, Any], where: str) -> int:
+    """Return the option ``since`` of a watch; 0 if it has none. Raises ConfigError."""
+    try:
+        return parse_time_ms(table["since"]) if "since" in table else 0
+    except (ValueError, TypeError, OverflowError):
+        expected = "e.g. 2026-11-21 or 2026-11-21T18:30Z"
+        raise ConfigError("invalid time", where=f"{where}.since", expected=expected, actual=table["since"]) from None
+
+
+def without_old_calls(adapter: Adapter, found: list[FoundDocument], since_ms: int) -> list[FoundDocument]:
+    """Return the documents apart from those of calls that ended before ``since_ms``."""
+    if not since_ms:
+        return found
+    recent = []
+    for document in (validate_document(adapter, document) for document in found):
+        source = None if document.fault else document.source or adapter.parse(document.document)
+        if not (isinstance(source, SourceCall) and source.end_ms < since_ms):
+            recent.append(document)
+    return recent
 
 
 def _option_choice(table: Mapping[str, Any], where: str, option: str, *choices: str) -> str:
@@ -178,12 +233,14 @@ class WatchedFolder:
         *,
         steady_ms: Callable[[], int],
         directory: Path,
+        read_file: ReadFile | None = None,
     ) -> None:
-        """directory: for the file with the position, in the spool's directory."""
+        """directory: for the file with the position, in the spool's directory. read_file: by default, the adapter."""
         self.name = settings.name
         self.counters = WatchCounters()
         self._settings = settings
         self._adapter = adapter
+        self._read_file = read_file or (lambda read: read_documents(adapter, gunzip_reader(read)))
         self._keep = keep
         self._steady_ms = steady_ms
         self._seen: dict[str, _SeenFile] = {}
@@ -212,12 +269,16 @@ class WatchedFolder:
             for name, seen in sorted(self._seen.items(), key=lambda item: (item[1].stamp.mtime_ns, item[0]))
             if now_ms - seen.since_ms >= self._settings.settle_s * 1000
         ]
-        for group in _group_files(complete):
+        for group in self._group(complete):
             await self._import_files(group)
         return False
 
     async def close(self) -> None:
         """Do nothing: no file stays open between two reads."""
+
+    def _group(self, files: Sequence[tuple[str, _SeenFile]]) -> Iterator[list[tuple[str, _SeenFile]]]:
+        """Return the files to read at the same time. Each export takes a process, so they are read one by one."""
+        return ([file] for file in files) if self._settings.profile else _group_files(files)
 
     async def _resume(self) -> None:
         """Read the files again that were moved after the saved position. Raises StoreError, OSError."""
@@ -225,7 +286,7 @@ class WatchedFolder:
         if files:
             self._log.warning("rereading files in done/ and failed/ that the spool lacks", files=len(files))
         statuses = dict(files)
-        for group in _group_files([(name, _SeenFile(_stamp_of(status), 0)) for name, status in files]):
+        for group in self._group([(name, _SeenFile(_stamp_of(status), 0)) for name, status in files]):
             reads = (self._import_file(self._settings.directory / name, seen) for name, seen in group)
             for result in await asyncio.gather(*reads, return_exceptions=True):
                 if isinstance(result, BaseException):
@@ -346,7 +407,8 @@ class WatchedFolder:
             if _stamp_of(os.fstat(fd)) != stamp:
                 return None
             faults = await self._store_and_list_faults(
-                read_documents(self._adapter, gunzip_reader(lambda size: os.read(fd, size)))
+                chunk._replace(found=without_old_calls(self._adapter, chunk.found, self._settings.since_ms))
+                for chunk in self._read_file(lambda size: os.read(fd, size))
             )
             return faults if _stamp_of(os.fstat(fd)) == stamp else None
         finally:

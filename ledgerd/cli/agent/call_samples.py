@@ -40,7 +40,7 @@ from ledgerd.cli.agent.cdr_trial import (
     convert_file,
     read_beginning,
 )
-from ledgerd.cli.agent.check import choose_adapter
+from ledgerd.cli.agent.check import UnknownPlatform, choose_adapter
 from ledgerd.cli.common.reading_progress import reading_progress
 from ledgerd.config.options import AgentConfig
 from ledgerd.kafka.clients import read_newest_messages
@@ -63,6 +63,8 @@ FILE_PATTERNS: Final = {
     "pcap": "*.*cap*",
 }
 """Patterns for the names of the files that platforms write."""
+ARCHIVE_MAGICS: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
+"""The first bytes of ZIP archives, which include workbooks, and of legacy Excel files."""
 CMR_WAIT_S: Final = 180
 """How long to wait for CUCM's quality reports, which are in separate files, written a minute or two later."""
 
@@ -73,6 +75,8 @@ class CallSample(NamedTuple):
     source: CallSource
     """The source, with settings that were detected from its calls, such as the platform."""
     results: list[TrialResult]
+    profile: tuple[Path, str] | None = None
+    """For an export: the path and the contents of its profile."""
 
 
 def read_sample(
@@ -210,7 +214,7 @@ def _sample_folder(
             except EncodingError as error:
                 results.append(RefusedCdr(0, EncodingError(error.sentence(), where=file.name), ""))
     if files and not watch:
-        raise ConfigError("unrecognised file format", where=str(folder), hint="See docs/connect/mapping.md")
+        raise UnknownPlatform("unrecognised file format", where=str(folder), hint="See docs/connect/mapping.md")
     if "cucm-cmr" in watch:
         sources["cucm-cdr"] = {"join_wait_s": CMR_WAIT_S, **sources.get("cucm-cdr", {})}
     return CallSample(replace(call_source, watch=watch or call_source.watch, sources=sources), results)
@@ -228,6 +232,8 @@ def _detect_platform(
 
     begin: the first bytes of the file.
     """
+    if not source and begin.startswith(ARCHIVE_MAGICS):
+        raise UnknownPlatform("the file is a workbook or an archive", where="PLACE")
     sources = {**options.sources, **call_source.sources}
     platform, adapter = choose_adapter(source, replace(options, sources=sources), begin)
     own = dict(call_source.sources)

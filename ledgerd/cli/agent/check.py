@@ -20,6 +20,7 @@ from ledger.cdr import Leg, Service
 from ledger.errors import ConfigError, EncodingError
 from ledger.genesis import GENESIS_BYTES_MAX, VERSION_NEWEST, genesis_from_json
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
+from ledgerd.agent.discovery.platform_guess import guess_platforms
 from ledgerd.agent.intake.document_reader import Read, gunzip_reader
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.captures.capture_file import is_capture
@@ -38,13 +39,16 @@ from ledgerd.cli.agent.cdr_trial import (
     read_beginning,
 )
 from ledgerd.cli.agent.cdr_trial_report import TrialReport, result_to_json
-from ledgerd.cli.agent.platform_guess import guess_platforms
 from ledgerd.cli.common.output import print_line, read_file
 from ledgerd.cli.common.reading_progress import reading_progress
 from ledgerd.config.options import AgentConfig, load_agent_config
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
 ROWS_SHOWN: Final = 10
+
+
+class UnknownPlatform(ConfigError):
+    """No adapter or preset recognises a file."""
 
 
 def check(
@@ -144,8 +148,11 @@ def choose_adapter(source: str, options: AgentConfig, begin: bytes) -> tuple[str
     if not found:
         columns = ", ".join(find_column_names(begin))
         hint = f"Its columns are {columns}. " if columns else ""
-        hint += "Specify the platform with --source. Unlisted platforms need a mapping: see docs/connect/mapping.md"
-        raise ConfigError("cannot detect the platform", where="FILE", expected=f"CDRs from {known}", hint=hint)
+        hint += (
+            "Specify the platform with --source. For a table of calls, try ledger-agent connect. "
+            "Other formats need a mapping: see docs/connect/mapping.md"
+        )
+        raise UnknownPlatform("cannot detect the platform", where="FILE", expected=f"CDRs from {known}", hint=hint)
     return found[0], {**by_name, **presets}[found[0]]
 
 

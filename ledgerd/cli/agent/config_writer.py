@@ -37,20 +37,22 @@ TARGET_OPTIONS: Final = ("follow", "directory", "pattern", "database", "topic", 
 """Options of a table ``[watch.NAME]`` that say which calls it reads."""
 
 
-def add_source(settings: Mapping[str, Any], source: CallSource, *, skips_old: bool) -> dict[str, Any]:
-    """Return an agent's settings with a source added. skips_old: skip calls that are already in a followed file."""
+def add_source(settings: Mapping[str, Any], source: CallSource, *, since: str) -> dict[str, Any]:
+    """Return an agent's settings with a source added. since: if set, earlier calls in its files are skipped."""
     merged = dict(settings)
     watch = dict(merged.get("watch", {}))
     for name, table in source.watch.items():
-        begin = {"begin": "end"} if skips_old and "follow" in table else {}
-        watch[_choose_table_name(name, table, watch)] = {**table, **begin}
+        chosen = choose_table_name(name, table, watch)
+        first_since = watch.get(chosen, {}).get("since", since)
+        has_files = "follow" in table or "directory" in table
+        watch[chosen] = {**table, "since": first_since} if first_since and has_files else dict(table)
     old = merged.get("sources", {})
     sources = {**old, **{name: {**old.get(name, {}), **table} for name, table in source.sources.items()}}
     more = {"sources": sources, "watch": watch}
     return merged | {option: tables for option, tables in more.items() if tables}
 
 
-def _choose_table_name(name: str, table: Mapping[str, Any], watch: Mapping[str, Mapping[str, Any]]) -> str:
+def choose_table_name(name: str, table: Mapping[str, Any], watch: Mapping[str, Mapping[str, Any]]) -> str:
     """Return the NAME of the section ``[watch.NAME]`` for a source of calls.
 
     If there is already a section for the same calls, returns its name, otherwise an unused name.
@@ -103,6 +105,15 @@ def choose_password_file(source: CallSource, folder: Path) -> tuple[CallSource, 
         "database": f"{table['database']}{'&' if '?' in table['database'] else '?'}password_file={quote(str(file))}",
     }
     return replace(source, watch={name: table}), file
+
+
+def save_profile(path: Path, text: str) -> None:
+    """Write the profile of a source, which all users may read, like a new configuration. Raises ConfigError."""
+    try:
+        replace_file(path, text.encode())
+        path.chmod(0o644)
+    except OSError as error:
+        raise ConfigError(f"cannot be written: {error.strerror}", where=str(path)) from None
 
 
 def save_config(path: Path, settings: Mapping[str, Any], password_file: Path | None, password: str) -> None:

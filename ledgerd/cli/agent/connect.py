@@ -28,6 +28,7 @@ from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.location import is_in_use
 from ledgerd.cdr.numbers import is_national_number
 from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.cdr.platforms.mapping.adapter import EXPORT
 from ledgerd.cdr.platforms.registry import CAPTURES
 from ledgerd.cli.agent.call_samples import (
     CALLS_MAX,
@@ -38,23 +39,28 @@ from ledgerd.cli.agent.call_samples import (
 )
 from ledgerd.cli.agent.cdr_trial import REPORT_NOTE, ConvertedCall, IncompleteCall
 from ledgerd.cli.agent.cdr_trial_report import TrialReport
-from ledgerd.cli.agent.check import trial_settings
+from ledgerd.cli.agent.check import UnknownPlatform, trial_settings
 from ledgerd.cli.agent.config_writer import (
     LOCAL_NODE_URL,
     add_source,
     choose_password_file,
     find_key_files,
     save_config,
+    save_profile,
 )
+from ledgerd.cli.agent.export_options import ExportOptions
 from ledgerd.cli.agent.implied_zone import find_implied_zone, is_in_other_zone, offset_name
 from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.common.output import print_line
-from ledgerd.config.options import load_agent_config, parse_address, read_toml
+from ledgerd.config.options import AgentConfig, load_agent_config, parse_address, read_toml
+from ledgerd.runtime.clock import format_time
 from ledgerd.runtime.file_owner import keep_owner
 
 WAIT_S: Final = 60
 
 
+@expand_option_classes
 def connect(
     place: Annotated[
         str,
@@ -84,6 +90,8 @@ def connect(
     wait: Annotated[int, typer.Option(min=1, help="Seconds to wait for calls when listening on a port.")] = WAIT_S,
     yes: Annotated[bool, typer.Option("--yes", help="Overwrite the configuration file without asking.")] = False,
     home: Home = None,
+    *,
+    exports: ExportOptions,
 ) -> None:
     """Locate a platform's CDRs, preview the first ten as records, and write the agent configuration.
 
@@ -100,29 +108,22 @@ def connect(
     settings: dict[str, Any] = read_toml(config) if config.exists() else {}
     settings |= {"region": region} if region else {}
     settings |= {"kafka_config": str(kafka_config.absolute())} if kafka_config else {}
-    sample, oldest_ms = _read_sample(found, settings, zone, wait, replaces_zones=bool(timezone))
+    answers = exports.answers()
+    sample = None if answers else _read_known_sample(found, settings, zone, wait, replaces_zones=bool(timezone))
+    sample = sample or _read_export(found, settings, answers | ({"timezone": zone} if timezone else {}), config)
     if implied := "" if timezone else find_implied_zone(_calls_of(sample)):
         found = _apply_options(find_call_source(place or _find_platform_config(), implied), source, senders)
-        sample, oldest_ms = _read_sample(found, settings, implied, wait, replaces_zones=True)
-    calls = _calls_of(sample)
-    is_old = any(call.record.end_ms < oldest_ms for call in calls)
-    doubt = _print_sample(sample, calls)
-    has_reports = any(isinstance(result, IncompleteCall) and result.why == REPORT_NOTE for result in sample.results)
-    remarks = [
-        *(["durations: most calls have inconsistent times, so they may be billed incorrectly"] if doubt else []),
-        *_notes_on_missing_data(calls, settings.get("region", ""), has_reports=has_reports),
-        *_notes_on_time_zone(sample.source, calls, zone, implied),
-        *notes_on_cdrs(sample.source, [call.private["raw"] for call in calls]),
-        *_notes_on_source(sample.source, is_old=is_old),
-    ]
-    print_line("\n".join(["", *(f"- {text}" for text in remarks or ["all data needed for billing is present"])]))
+        sample = _read_known_sample(found, settings, implied, wait, replaces_zones=True) or sample
+    since = _preview(sample, settings, zone, implied)
     found, password_file = choose_password_file(sample.source, config.parent)
-    settings = add_source(settings, found, skips_old=is_old)
+    settings = add_source(settings, found, since=since)
     if not is_service:
         settings = {"nodes": [LOCAL_NODE_URL], **settings, **find_key_files(keys, config, settings)}
     if config.exists() and not yes:
         _confirm_update(config)
     with keep_owner(config.parent) if is_service else nullcontext():
+        if sample.profile is not None:
+            save_profile(*sample.profile)
         save_config(config, settings, password_file, found.password)
     _print_next_step(config, settings, is_service=is_service)
 
@@ -192,23 +193,64 @@ def _apply_options(call_source: CallSource, source: str, senders: str) -> CallSo
     return replace(call_source, watch=watch)
 
 
-def _read_sample(
+def _read_known_sample(
     source: CallSource, settings: Mapping[str, Any], zone: str, wait_s: int, *, replaces_zones: bool
-) -> tuple[CallSample, int]:
-    """Return some calls of a source, and the time (UTC milliseconds) before which calls are too old for the chain.
+) -> CallSample | None:
+    """Return some calls of a source; None for files that have to be read as exports.
 
     replaces_zones: ``zone`` applies even if the settings name another.
     """
-    sources = settings.get("sources", {})
-    options = replace(
+    table, options = next(iter(source.watch.values()), {}), _agent_options(settings)
+    if table.get("source") == EXPORT and EXPORT not in options.sources.get("mapped", {}):
+        return None
+    options = replace(options, sources=_remove_time_zones(options.sources)) if replaces_zones else options
+    is_detected = "source" not in table and ("follow" in table or "directory" in table)
+    try:
+        sample = read_sample(source, options, zone, trial_settings(options).accept_old_calls(), wait_s)
+    except UnknownPlatform:
+        if is_detected:
+            return None
+        raise
+    # The agent may have moved all files out of a directory of exports.
+    directories = {watch.get("directory", "") for watch in settings.get("watch", {}).values() if "profile" in watch}
+    return None if is_detected and not sample.results and table.get("directory") in directories else sample
+
+
+def _read_export(source: CallSource, settings: Mapping[str, Any], answers: dict[str, Any], config: Path) -> CallSample:
+    # The file checks take time to load.
+    from ledgerd.cli.agent.export_source import sample_export
+
+    trial = trial_settings(_agent_options(settings)).accept_old_calls()
+    return sample_export(source, settings, answers, zone=local_timezone(), folder=config.parent, trial=trial)
+
+
+def _agent_options(settings: Mapping[str, Any]) -> AgentConfig:
+    return replace(
         load_agent_config({}, os.environ, None),
         region=settings.get("region", ""),
         kafka_config=Path(settings["kafka_config"]) if "kafka_config" in settings else None,
-        sources=_remove_time_zones(sources) if replaces_zones else sources,
+        sources=settings.get("sources", {}),
     )
-    trial = trial_settings(options)
+
+
+def _preview(sample: CallSample, settings: Mapping[str, Any], zone: str, implied: str) -> str:
+    """Print the calls and what they lack. Return the time before which calls are too old, if there may be any."""
+    calls, trial = _calls_of(sample), trial_settings(_agent_options(settings))
     oldest_ms = trial.now_ms - trial.parameters.record_window_ms
-    return read_sample(source, options, zone, trial.accept_old_calls(), wait_s), oldest_ms
+    has_unseen_calls = len(sample.results) >= SAMPLE_DOCUMENTS_MAX
+    is_old = any(call.record.end_ms < oldest_ms for call in calls)
+    since = format_time(oldest_ms) if is_old or has_unseen_calls else ""
+    doubt = _print_sample(sample, calls)
+    has_reports = any(isinstance(result, IncompleteCall) and result.why == REPORT_NOTE for result in sample.results)
+    remarks = [
+        *(["durations: most calls have inconsistent times, so they may be billed incorrectly"] if doubt else []),
+        *_notes_on_missing_data(calls, settings.get("region", ""), has_reports=has_reports),
+        *_notes_on_time_zone(sample.source, calls, zone, implied),
+        *notes_on_cdrs(sample.source, [call.private["raw"] for call in calls]),
+        *_notes_on_source(sample.source, since, is_old=is_old),
+    ]
+    print_line("\n".join(["", *(f"- {text}" for text in remarks or ["all data needed for billing is present"])]))
+    return since
 
 
 def _print_sample(sample: CallSample, calls: Sequence[ConvertedCall]) -> bool:
@@ -274,7 +316,7 @@ def _notes_on_time_zone(source: CallSource, calls: Sequence[ConvertedCall], zone
         )
 
 
-def _notes_on_source(source: CallSource, *, is_old: bool) -> Iterator[str]:
+def _notes_on_source(source: CallSource, since: str, *, is_old: bool) -> Iterator[str]:
     """Yield sentences on how the source is read. is_old: whether some calls are too old for the chain."""
     if any(table.get("source") == CAPTURES for table in source.watch.values()):
         yield (
@@ -283,10 +325,8 @@ def _notes_on_source(source: CallSource, *, is_old: bool) -> Iterator[str]:
         )
     if any("directory" in table for table in source.watch.values()):
         yield "the agent moves each file to the done/ subdirectory after reading it"
-        if is_old:
-            yield (
-                "some calls are too old to be recorded and would become dead letters: move their files elsewhere first"
-            )
+    if since and any("follow" in table or "directory" in table for table in source.watch.values()):
+        yield f"calls that ended before {since} are too old to be recorded, and are skipped"
     elif is_old:
-        yield "some calls are too old to be recorded, so the agent will read only calls written from now on"
+        yield "some calls are too old to be recorded"
     yield from source.notes

@@ -18,12 +18,13 @@ from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.calls.column_contents import FIRST_CELLS, Column, Sample
 from ledgerd.file_checks.calls.column_roles import CALL_TIMES, ColumnRoles, have_same_numbers, is_named_utc
 from ledgerd.file_checks.calls.numbering import NumberEvidence, Numbering
+from ledgerd.file_checks.calls.platform_files import COLUMNS, open_call_table
 from ledgerd.file_checks.calls.talk_sources import TalkSource, find_talk_sources, other_columns, other_units, spans_ms
 from ledgerd.tables.column_names import column_hint, find_columns
 from ledgerd.tables.file_reading import ColumnReading, FileReading
 from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import DialPlan, dialled_digits_sql
-from ledgerd.tables.table_file import Files, open_table
+from ledgerd.tables.table_file import Files, as_file_list
 from ledgerd.tables.time_columns import NUMERIC_DATE, find_date_orders, time_column_sql
 
 if TYPE_CHECKING:
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
 DATE_ORDER: Final = "date order"
 DURATION_UNIT: Final = "duration unit"
 COLUMN: Final = "column"
+NO_CALLS: Final = "the file contains no calls"
 FULL_MINUTES_MIN: Final = 5
 """If this many calls all start at a full minute, the file has no seconds."""
 CONSECUTIVE_DAYS_MIN: Final = 3
@@ -62,7 +64,8 @@ class CallFile:
     def __init__(self, db: DuckDBPyConnection, name: str, files: Files, folder: Path, choices: Choices) -> None:
         """Open the file and find its columns. Raises ConfigError if it has no calls or lacks a necessary column."""
         self._db, self.name, self.choices, self.own = db, name, choices, choices.for_side(name)
-        self.sheet = open_table(files, CALL_COLUMNS, folder, list(self.own.columns.values()))
+        self.sheet, self._platform = open_call_table(as_file_list(files), self.own, folder)
+        self.own = self._platform.choices if self._platform else self.own
         self.file = Path(self.sheet.name).name
         hint = Text(
             "To name the columns of each file separately, use ",
@@ -75,7 +78,7 @@ class CallFile:
         )
         self.sample = Sample(db, self.sheet, f"{name}_head")
         if not self.sample.size:
-            raise InputError("the file contains no calls", where=self.sheet.name, expected="rows below the header")
+            raise InputError(NO_CALLS, where=self.sheet.name, expected="rows below the header")
         self.roles = ColumnRoles(self.sample.columns, named, self.own.columns)
         self.columns = self.roles.chosen
         self._check_columns([self.sample.columns[place] for place in named.get("called", ())])
@@ -349,4 +352,10 @@ class CallFile:
         )
         talk = source.column.name if source.column else ""
         columns.append(ColumnReading("talk", "duration", talk, source.description, tuple(dict.fromkeys(others))))
-        return FileReading(self.name, self.file, self.sheet.names, tuple(columns), tuple(self.sheet.describe_parts()))
+        if self._platform is None:
+            return FileReading(
+                self.name, self.file, self.sheet.names, tuple(columns), tuple(self.sheet.describe_parts())
+            )
+        own_names = tuple(name for name in self.sheet.names if name not in COLUMNS.values())
+        own_columns = tuple(column for column in columns if column.field not in COLUMNS)
+        return FileReading(self.name, self.file, own_names, own_columns, (self._platform.remark,))

@@ -57,24 +57,27 @@ def direction_sql(column: Column) -> str:
     return f"CASE {' '.join(cases)} END"
 
 
-def has_answer_status(column: Column, *, is_named: bool) -> bool:
+def has_answer_status(column: Column, *, is_named: bool, is_given: bool = False) -> bool:
     """Return whether a column says which calls were answered. is_named: its name suggests a status."""
-    return bool(is_answered_sql(column, is_named=is_named))
+    return bool(is_answered_sql(column, is_named=is_named, is_given=is_given))
 
 
-def is_answered_sql(column: Column, *, is_named: bool = True) -> str:
-    """Return SQL that says whether a call was answered, or is null; empty if the column does not show it."""
+def is_answered_sql(column: Column, *, is_named: bool = True, is_given: bool = True) -> str:
+    """Return SQL that says whether a call was answered, or is null; empty if the column does not show it.
+
+    is_given: the column is known to be the status, so it counts even if no call was answered.
+    """
     text = f"trim({column.sql})"
     if column.mostly(_SIP_CODE.fullmatch):
         codes = [int(match[1]) for cell in column.filled if (match := _SIP_CODE.fullmatch(cell))]
         # Dial codes and extensions have three digits too, but are not 200 or a failure.
         is_sip = all(code in {200, 202, 302} or code >= 400 for code in codes) and (200 in codes or is_named)
-        is_sip = is_sip and (200 in codes or "sip" in column.name.lower())
+        is_sip = is_sip and (200 in codes or is_given or "sip" in column.name.lower())
         return f"try_cast(left({text}, 3) AS INTEGER) BETWEEN 200 AND 299" if is_sip else ""
     is_flag = column.values <= {"0", "1"} and _ANSWERED_FLAG.search(column.name)
     if is_named and column.filled and (is_flag or column.mostly(_YES_OR_NO.fullmatch)):
         return f"CASE WHEN {text} <> '' THEN lower({text}[1]) IN ('y', 't', 'j', '1') END"
-    if not any(map(_SUCCESS.fullmatch, column.values)):
+    if not (is_given or any(map(_SUCCESS.fullmatch, column.values))):
         return ""
     if not (is_named or any(re.search(_NOT_ANSWERED, cell, re.IGNORECASE) for cell in column.values)):
         return ""

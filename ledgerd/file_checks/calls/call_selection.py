@@ -149,11 +149,11 @@ def select_own_calls(db: DuckDBPyConnection, side: CallTable, direction: str, wh
             reading = f"terminating calls in {side.file.file} are excluded as inbound"
             guesses.append(Guess(DIRECTION, reading, (other,), confirm={"direction": OUTBOUND}))
     if not (column or direction):
-        guesses += islice(_inbound_guesses(db, side, where), 1)
+        guesses += islice(inbound_guesses(db, side, where), 1)
     return guesses + list(_trunk_guesses(db, side, where))
 
 
-def _inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]) -> Iterator[Guess]:
+def inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]) -> Iterator[Guess]:
     """Yield doubts about calls that look inbound in a file that has no column for the direction."""
     file, confirm = side.file, {"direction": OUTBOUND}
     for column, name in _open_groups(side, where).items():

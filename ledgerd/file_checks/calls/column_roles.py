@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from statistics import median
 from typing import Final
 
@@ -226,7 +227,8 @@ class ColumnRoles:
 
         self._assign("call_id", filter(is_identifier, self.named("call_id")))
         self._assign("direction", filter(is_direction, self.named("direction")))
-        self._assign("status", (column for column in self.named("status") if has_answer_status(column, is_named=True)))
+        is_status = partial(has_answer_status, is_named=True, is_given="status" in self._given)
+        self._assign("status", filter(is_status, self.named("status")))
         labels = [column for column in self.free() if len(column.values) <= 2 * LABELS_MAX]
         if "direction" not in self.chosen:
             directions = (column for column in labels if column.mostly(direction_of) and len(column.values) > 1)

@@ -109,10 +109,10 @@ def find_talk_sources(roles: ColumnRoles, unit: str, *, is_given: bool, is_by_mi
     if "talk" in roles.by_content:
         options = _keep_likely(options, has_end="end" in roles.chosen)
     sources = [source for sources in _order_by_length(options) for source in sources]
-    if is_given:
-        return sources
     if sources and _is_in_other_zone(spans, sources[0]):
         del roles.chosen["end"]
+    if is_given:
+        return sources
     begun = next((field for field in ("answer", "start") if field in roles.chosen), "")
     if "end" not in roles.chosen or not begun:
         return sources

@@ -48,6 +48,8 @@ MAPPING_BYTES_MAX: Final = 256 * 1024
 """Maximum size of a mapping file. One with every field has about 4 kB."""
 
 PRESETS_REMEMBERED: Final = 16
+EXPORT: Final = "export"
+"""The preset for the rows of call exports that are read with a profile."""
 
 _ROW: Final = re.compile(rb'\["[a-z0-9-]{1,32}(?:@[^"]*)?",(.*)\]', re.DOTALL)
 _DOCUMENT: Final = msgspec.json.Decoder(tuple[str, msgspec.Raw])
@@ -143,6 +145,11 @@ def preset_adapter(name: str) -> MappedAdapter:
         return MappedAdapter(replace(read_mapping(preset, None, preset, timezone), name=name))
     except ConfigError as error:
         raise FieldError("unknown mapping", where="mapping", expected="PRESET@TIMEZONE", actual=error.actual) from None
+
+
+def export_adapter() -> MappedAdapter:
+    """Return the adapter for the rows of call exports."""
+    return preset_adapter(f"{EXPORT}@UTC")
 
 
 def _split_mapped(body: bytes) -> tuple[list[bytes], bool]:

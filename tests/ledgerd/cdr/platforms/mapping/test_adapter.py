@@ -40,7 +40,7 @@ def calls(adapter: MappedAdapter, body: bytes):
 
 
 def test_presets_are_the_ones_documented():
-    names = ["3cx", "a2billing", "asterisk", "astpp", "avaya-ip-office", "cgrates", "cucm", "freepbx"]
+    names = ["3cx", "a2billing", "asterisk", "astpp", "avaya-ip-office", "cgrates", "cucm", "export", "freepbx"]
     names += ["freeswitch-csv", "fusionpbx", "kamailio-cdrs", "teams-direct-routing", "yeastar"]
     assert preset_names() == names
 

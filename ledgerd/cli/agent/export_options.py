@@ -1,0 +1,46 @@
+"""The options with which ``ledger-agent connect`` is told how to read a call export."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated, Any, ClassVar
+
+import typer
+
+from ledgerd.cli.settle.file_options import parse_column_names
+
+
+@dataclass(frozen=True)
+class ExportOptions:
+    """Each has the name and the meaning that it has in the file checks."""
+
+    HELP_SECTION: ClassVar[str] = "Call exports"
+
+    columns: Annotated[
+        list[str] | None,
+        typer.Option(metavar="FIELD=COLUMN", help="Specify a column that is not detected automatically."),
+    ] = None
+    dates: Annotated[
+        str, typer.Option(help="How to read dates such as 10/12/26: day-first, month-first or year-first.")
+    ] = ""
+    duration_unit: Annotated[
+        str, typer.Option(help="Unit of the durations, e.g. seconds, minutes or milliseconds.")
+    ] = ""
+    country: Annotated[
+        str, typer.Option(help="Country in which the numbers were dialled, or none. [default: the region]")
+    ] = ""
+    strip_prefix: Annotated[
+        list[str] | None, typer.Option(metavar="DIGITS", help="Tech prefix to remove from called numbers, or none.")
+    ] = None
+    where: Annotated[
+        list[str] | None,
+        typer.Option(metavar="COLUMN=VALUE", help="Record only calls that match this filter. Supports * and !=."),
+    ] = None
+    direction: Annotated[str, typer.Option(help="How the file marks calls to suppliers: outbound, inbound or all.")] = (
+        ""
+    )
+
+    def answers(self) -> dict[str, Any]:
+        """Return the options that were given, as fields of ``Choices``. Raises ConfigError."""
+        values = vars(self) | {"columns": parse_column_names(self.columns, "--columns")}
+        return {name: tuple(value) if isinstance(value, list) else value for name, value in values.items() if value}

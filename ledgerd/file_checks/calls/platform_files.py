@@ -1,0 +1,182 @@
+"""Reads the call files of known platforms with the agent's adapters and presets, before any column is guessed.
+
+They know what the columns do not show: that hold time is billed, or that several rows are one call.
+"""
+
+from __future__ import annotations
+
+import csv
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from datetime import timedelta
+from functools import cache, lru_cache
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+from zipfile import is_zipfile
+
+import msgspec
+
+from ledger.cdr import Leg
+from ledger.errors import EncodingError, InputError
+from ledgerd.agent.discovery.platform_guess import guess_platforms
+from ledgerd.agent.intake.document_reader import gunzip_reader, read_documents, read_up_to
+from ledgerd.cdr.joining import merge_groups
+from ledgerd.cdr.platforms.base import Adapter, decode_or_none
+from ledgerd.cdr.platforms.mapping.adapter import EXPORT, MappedAdapter, read_mapping
+from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.registry import ADAPTER_FACTORIES
+from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
+from ledgerd.file_checks.verdict.choices import CallFileChoices
+from ledgerd.runtime.clock import EPOCH
+from ledgerd.runtime.count_format import format_count
+from ledgerd.tables.table_file import TableFile, open_table
+
+BEGIN_BYTES: Final = 256 * 1024
+SAMPLE_LINES: Final = 20
+FIELDS_MAX: Final = 150
+"""Of a platform's own fields, this many are kept for filters and charges."""
+UNREADABLE_SHARE_MAX: Final = 0.1
+"""A table with more unreadable rows has been edited, e.g. in a spreadsheet, and is read by its columns."""
+COLUMNS: Final = {
+    "start": "call setup", "answer": "call answer", "end": "call release", "talk": "talk seconds",
+    "called": "number called", "caller": "number calling", "call_id": "call identity", "status": "call outcome",
+}  # fmt: skip
+_ADAPTERS: Final = ("kamailio", "opensips", "freeswitch", "cucm-cdr")
+_OTHER_PRESETS: Final = frozenset({"asterisk", "freeswitch-csv", "cucm", EXPORT})
+"""The layouts of Asterisk and FreeSWITCH are in ``call_columns``, which is much faster. CUCM has its adapter."""
+
+
+class PlatformFile(NamedTuple):
+    """A platform's calls as a table with ``COLUMNS``, followed by the platform's own fields."""
+
+    path: Path
+    choices: CallFileChoices
+    remark: str
+
+
+def open_call_table(
+    files: Sequence[Path], choices: CallFileChoices, folder: Path
+) -> tuple[TableFile, PlatformFile | None]:
+    """Open call files as a table, converted if they are a known platform's. Raises ConfigError."""
+    platform = _convert(files, choices, folder)
+    if platform is None:
+        table = open_table(files, CALL_COLUMNS, folder, list(choices.columns.values()))
+        is_archive = not table.unread_parts and any(file.is_file() and is_zipfile(file) for file in files)
+        platform = _convert([part.path for part in (table, *table.others)], choices, folder) if is_archive else None
+        if platform is None:
+            return table, None
+    table = open_table(platform.path, CALL_COLUMNS, folder, list(platform.choices.columns.values()))
+    return replace(table, name=str(files[0])), platform
+
+
+def _convert(files: Sequence[Path], choices: CallFileChoices, folder: Path) -> PlatformFile | None:
+    """Convert the files of a known platform; None for others, or if the user chooses columns. Raises InputError."""
+    if choices.duration_unit or choices.columns.keys() & COLUMNS.keys():
+        return None
+    platform, *others = {_platform_of(file) for file in files}
+    if others or not platform:
+        return None
+    adapter, counts = _adapter(platform, choices.timezone), Counter[str]()
+    clocks = adapter.mapping.clocks.values() if isinstance(adapter, MappedAdapter) else ()
+    is_zone_open = not choices.timezone and any("%" in clock.form for clock in clocks)
+    spooled, names = folder / "calls.jsonl", dict.fromkeys(COLUMNS.values())
+    with spooled.open("wb") as spool:
+        for call in merge_groups(_read_calls(adapter, files, counts)):
+            row = _own_fields(call) | _standard_fields(call, "" if is_zone_open else "Z")
+            names |= dict.fromkeys(row if len(names) < FIELDS_MAX else ())
+            spool.write(msgspec.json.encode(row) + b"\n")
+            counts["calls"] += 1
+    if not counts["calls"] or (adapter.table and counts["unreadable"] > UNREADABLE_SHARE_MAX * counts["rows"]):
+        return None
+    path = folder / "calls.csv"
+    with spooled.open("rb") as rows, path.open("w", encoding="utf-8", newline="") as table:
+        writer = csv.DictWriter(table, list(names), extrasaction="ignore")
+        writer.writeheader()
+        writer.writerows(map(msgspec.json.decode, rows))
+        # The reconciliation counts these as unreadable.
+        writer.writerows(
+            {COLUMNS["start"]: "n/a", COLUMNS["called"]: "+" + "9" * 10} for _ in range(counts["unreadable"])
+        )
+    remark = f"read as {platform}"
+    if left_out := counts["rows"] - counts["calls"] - counts["unreadable"]:
+        remark += f", which merges or skips {format_count(left_out, 'row')}"
+    return PlatformFile(path, choices._replace(columns={**COLUMNS, **choices.columns}, duration_unit="seconds"), remark)
+
+
+@lru_cache(maxsize=64)
+def _adapter(platform: str, zone: str) -> Adapter:
+    if platform in _ADAPTERS:
+        return ADAPTER_FACTORIES[platform]({})
+    return MappedAdapter(read_mapping(platform, None, platform, zone or None))
+
+
+@cache
+def _platforms() -> list[str]:
+    return [*_ADAPTERS, *(name for name in preset_names() if name not in _OTHER_PRESETS)]
+
+
+def _platform_of(file: Path) -> str:
+    """Return the platform that wrote a file; empty if it is unknown. The table reader reports unreadable files."""
+    try:
+        if not file.is_file():
+            return ""
+        with file.open("rb") as stream:
+            return _guess_platform(read_up_to(gunzip_reader(stream.read), BEGIN_BYTES))
+    except (OSError, EncodingError):
+        return ""
+
+
+def _guess_platform(begin: bytes) -> str:
+    is_json = begin.lstrip()[:1] in {b"{", b"["}
+    adapters = {name: _adapter(name, "") for name in _platforms() if is_json == (_adapter(name, "").table is None)}
+    sample = begin + b"\n" if is_json else b"".join(begin.splitlines(keepends=True)[:SAMPLE_LINES])
+    return next((name for name in guess_platforms(sample, adapters) if name in adapters), "")
+
+
+def _read_calls(adapter: Adapter, files: Sequence[Path], counts: Counter[str]) -> Iterator[SourceCall]:
+    for file in files:
+        try:
+            with file.open("rb") as stream:
+                for chunk in read_documents(adapter, gunzip_reader(stream.read)):
+                    calls = [_parse_call(adapter, found.document) for found in chunk.found if found.fault is None]
+                    readable = [call for call in calls if call is not None]
+                    counts["rows"] += len(chunk.found) + len(chunk.left_out)
+                    counts["unreadable"] += len(chunk.found) - len(readable)
+                    yield from readable
+        except EncodingError as error:
+            raise InputError(error.what, where=str(file), expected=error.expected) from None
+
+
+def _parse_call(adapter: Adapter, document: bytes) -> SourceCall | None:
+    try:
+        source = adapter.parse(document)
+    except EncodingError:
+        return None
+    return source if isinstance(source, SourceCall) else None
+
+
+def _own_fields(call: SourceCall) -> dict[str, Any]:
+    document = decode_or_none(call.raw, dict[str, Any]) or {}
+    return {name: value for name, value in document.items() if isinstance(value, str | int | float)}
+
+
+def _standard_fields(call: SourceCall, zone_mark: str) -> dict[str, str]:
+    def time(time_ms: int) -> str:
+        return (EPOCH + timedelta(milliseconds=time_ms)).isoformat(" ", "milliseconds").replace("+00:00", zone_mark)
+
+    talk_ms = call.end_ms - call.answer_ms if call.answer_ms else 0
+    values = {
+        "start": time(call.setup_ms),
+        "answer": time(call.answer_ms) if call.answer_ms else "",
+        "end": time(call.end_ms),
+        "talk": f"{talk_ms / 1000:.4f}" if talk_ms % 1000 else str(talk_ms // 1000),
+        "called": call.callee,
+        "caller": call.caller,
+        # The parts of a transferred call share its identifier and its start.
+        "call_id": f"{call.call_id} {call.from_tag}" if " " in call.call_id else call.call_id,
+        "status": "answered" if call.answer_ms else "failed",
+    }
+    direction = {"call direction": "inbound"} if call.leg is Leg.TERMINATING else {}
+    return {COLUMNS[field]: value for field, value in values.items()} | direction

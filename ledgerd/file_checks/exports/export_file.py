@@ -1,0 +1,126 @@
+"""Reads a call export that no adapter or preset knows, and presents its rows as documents of the preset ``export``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from hashlib import sha256
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from ledgerd.file_checks.calls.call_file import CallFile
+from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
+from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, OUTBOUND
+from ledgerd.file_checks.calls.call_selection import DIRECTION, inbound_guesses
+from ledgerd.file_checks.calls.call_table import NOT_A_CALL
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.file_checks.verdict.reconciliation import INBOUND, UNREADABLE
+from ledgerd.rating.call_matching import remove_duplicates
+from ledgerd.tables.guesses import Alternative, Guess
+from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
+
+BATCH_ROWS: Final = 2_000
+CALL_ID_CHARACTERS_MIN: Final = 12
+"""A shorter identifier may be a row number, which differs between two exports of the same call."""
+_TRUNK_NAME: Final = re.compile(r"trunk|gateway|carrier|^(?:dst)?channel$", re.IGNORECASE)
+
+
+class ExportRow(msgspec.Struct, array_like=True):
+    """A row of an export."""
+
+    number: int
+    """From 1, without the header."""
+    fault: str
+    """Why it cannot be read as a call; empty if it can."""
+    document: msgspec.Raw
+
+
+class _Call(NamedTuple):
+    setup_ms: int
+    answer_ms: int | None
+    end_ms: int
+    called: str
+    caller: str
+    call_id: str
+    leg: str | None
+
+
+class ExportFile(PricedFiles):
+    """The calls of an export in both directions and on all trunks, without prices. Close it after use."""
+
+    def __init__(self, path: Path, choices: Choices) -> None:
+        """Read the file. Raises ConfigError."""
+        super().__init__({"ours": path}, None, choices, has_details=True)
+        self.file = self.sides["ours"].file
+        self._create_view()
+
+    def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:
+        file = opened["ours"]
+        caller = file.columns["caller"].sql if "caller" in file.columns else "''"
+        cells = f"[{', '.join(column.sql for column in file.sample.columns)}]"
+        return {"ours": {"cells": cells, "called_text": file.columns["called"].sql, "caller_text": caller}}
+
+    def _prepare_calls(self) -> None:
+        remove_duplicates(self.db, "ours")
+
+    def _price(self) -> None:
+        """Leave pricing to the accounts."""
+
+    def _create_view(self) -> None:
+        """Create the view ``export_call``, with a call's ``row`` and the fields of ``_Call``."""
+        # As in a check, the choice of a direction says which calls went to the supplier.
+        received = {INBOUND: OUTBOUND, "all": ""}.get(self.choices.direction, INBOUND)
+        self.db.execute(f"""CREATE TEMP VIEW export_call AS
+            SELECT row, least(start_ms, answer_ms) AS setup_ms, answer_ms,
+                coalesce(answer_ms + talk_ms, start_ms + greatest(coalesce(rang_ms, 0), 0)) AS end_ms,
+                CASE WHEN is_national THEN trim(called_text) ELSE '+' || number END AS called,
+                CASE WHEN caller_number >= {10**EXTENSION_DIGITS_MAX} THEN '+' || caller_number
+                    ELSE coalesce(trim(caller_text), '') END AS caller,
+                CASE WHEN length(call_id) >= {CALL_ID_CHARACTERS_MIN} THEN call_id ELSE '' END AS call_id,
+                CASE WHEN direction = '{received}' THEN 'terminating' END AS leg
+            FROM ours JOIN ours_text ON ours_text.rowid = row""")
+
+    def guesses(self) -> list[Guess]:
+        """Return the choices between plausible readings. Which trunk is whose is decided when calls are routed."""
+        guesses, column = list(self.file.guesses()), self.file.columns.get("direction")
+        if self.choices.direction:
+            return guesses
+        if column is None:
+            guesses += inbound_guesses(self.db, self.sides["ours"], self.choices.where)
+        elif any(map(AMBIGUOUS_DIRECTION.fullmatch, column.values)):
+            other = Alternative("they went to a supplier", {"direction": INBOUND})
+            reading = f"terminating calls in {self.file.file} are read as inbound"
+            guesses.append(Guess(DIRECTION, reading, (other,), confirm={"direction": OUTBOUND}))
+        return guesses
+
+    def fingerprint(self) -> int:
+        """Return a value that is equal for two readings if they give the same calls."""
+        return int(self.first_row(f"SELECT sum(hash({', '.join(_Call._fields)})) FROM export_call")[0])
+
+    def rows(self, source: str) -> Iterator[ExportRow]:
+        """Yield the calls and the unreadable rows. source: the trunk of a file that has no column for it."""
+        fields, names = ", ".join(f"call.{field}" for field in _Call._fields), self.file.sheet.names
+        has_trunk_field = any(map(_TRUNK_NAME.search, names))
+        trunk_column = next((column.name for column in self.file.roles.named_columns("trunk")), "")
+        # Equal rows may be two calls in the same second, which the file check counts too.
+        cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells,
+                row_number() OVER (PARTITION BY {fields} ORDER BY texts.rowid), {fields}
+            FROM ours_text texts LEFT JOIN export_call call ON call.row = texts.rowid
+                LEFT JOIN ours_excluded excluded ON excluded.row = texts.rowid
+            WHERE call.row IS NOT NULL OR (kind = '{UNREADABLE}' AND why <> '{NOT_A_CALL}') ORDER BY 1""")
+        while batch := cursor.fetchmany(BATCH_ROWS):
+            for number, why, cells, occurrence, *values in batch:
+                document: dict[str, Any] = {name: cell.strip() for name, cell in zip(names, cells, strict=True) if cell}
+                if not has_trunk_field:
+                    document["trunk"] = document.get(trunk_column, source)
+                document["as_read"] = None if why else _describe_call(_Call(*values), occurrence)
+                yield ExportRow(number, f"a row {why}" if why else "", msgspec.Raw(msgspec.json.encode(document)))
+
+
+def _describe_call(call: _Call, occurrence: int) -> dict[str, Any]:
+    """Return a call with an identity that is the same in every export that has it."""
+    facts = call.setup_ms, call.end_ms, call.called, call.caller, occurrence
+    identity = f"row-{sha256(msgspec.json.encode(facts)).hexdigest()[:32]}"
+    return call._asdict() | {"call_id": call.call_id or identity, "identity": identity}

@@ -1,0 +1,109 @@
+"""Reads a watched export in a process of its own, so that no file can stop the agent or hold on to its memory."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import sys
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from ledger.errors import ConfigError, EncodingError, FieldError
+from ledgerd.agent.intake.document_reader import PIECE_DOCUMENTS, DocumentChunk, Read
+from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter
+from ledgerd.file_checks.calls.call_file import NO_CALLS
+from ledgerd.file_checks.exports.export_file import ExportFile, ExportRow
+from ledgerd.file_checks.exports.questions import open_questions
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.file_checks.verdict.profiles import read_profile
+from ledgerd.runtime.process_channel import Channel, ChildProcess
+
+MEMORY_MIB: Final = 500
+COPY_BYTES: Final = 1 << 20
+_HINT: Final = "Run ledger-agent connect again to see the details and update the profile"
+
+
+class _Job(msgspec.Struct):
+    path: str
+    source: str
+    choices: Choices
+
+
+def read_export(profile: Path, source: str, read: Read) -> Iterator[DocumentChunk]:
+    """Yield the documents of the export that ``read`` returns. source: the name of its watch.
+
+    Raises:
+        EncodingError: the file cannot be read, or only by a guess.
+        ConfigError: the profile is invalid.
+    """
+    choices = msgspec.structs.replace(read_profile(profile).choices, memory_mib=MEMORY_MIB)
+    with tempfile.TemporaryDirectory(prefix="ledgerd-export-") as folder:
+        path = Path(folder, "export")
+        with path.open("wb") as copy:
+            copy.writelines(iter(lambda: read(COPY_BYTES), b""))
+        if not path.stat().st_size:
+            return
+        with closing(ChildProcess(__name__)) as process:
+            process.send(msgspec.json.encode(_Job(str(path), source, choices)))
+            while rows := _receive_rows(process):
+                yield DocumentChunk(to_documents(rows), [], b"")
+
+
+def to_documents(rows: Sequence[ExportRow]) -> list[FoundDocument]:
+    """Return rows as the agent stores them."""
+    return [
+        FoundDocument(
+            export_adapter().document_of(bytes(row.document)),
+            FieldError(row.fault, where=f"row {row.number}") if row.fault else None,
+        )
+        for row in rows
+    ]
+
+
+def _receive_rows(process: Channel) -> list[ExportRow]:
+    try:
+        reply: list[ExportRow] | str = msgspec.json.decode(process.receive(), type=list[ExportRow] | str)
+    except (EOFError, ConnectionError):
+        reply = "the reader stopped unexpectedly, possibly for lack of memory"
+    if isinstance(reply, str):
+        raise EncodingError(reply, where="file", hint=_HINT)
+    return reply
+
+
+def _replies(job: _Job) -> Iterator[list[ExportRow] | str]:
+    """Yield batches of rows, or a refusal. That is logged, so it quotes nothing from the file."""
+    try:
+        with ExportFile(Path(job.path), job.choices) as export:
+            if subjects := dict.fromkeys(guess.subject for guess in open_questions(Path(job.path), export)):
+                yield f"the file is ambiguous (check: {', '.join(subjects)})"
+                return
+            rows = export.rows(job.source)
+            yield from iter(lambda: list(islice(rows, PIECE_DOCUMENTS)), [])
+    except ConfigError as error:
+        if error.what != NO_CALLS:
+            yield error.what
+
+
+def main() -> None:
+    """Run the agent's job, and delete the files if the agent is gone."""
+    channel = Channel(socket.socket(fileno=sys.stdin.fileno()))
+    job = msgspec.json.decode(channel.receive(), type=_Job)
+    tempfile.tempdir = folder = str(Path(job.path).parent)
+    try:
+        for reply in _replies(job):
+            channel.send(msgspec.json.encode(reply))
+        channel.send(b"[]")
+        channel.receive()
+    except (EOFError, ConnectionError):
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,106 @@
+"""From ``connect`` to the calls that the agent's watches find in exports."""
+
+from __future__ import annotations
+
+import itertools
+from datetime import UTC, datetime, timedelta
+from functools import partial
+
+import pytest
+from typer.testing import CliRunner
+
+from ledger.errors import EncodingError
+from ledgerd.agent.intake.followed_export import ExportFollower
+from ledgerd.agent.intake.followed_file import FileFollower
+from ledgerd.agent.intake.watched_files import WatchedFolder, parse_file_watch_settings
+from ledgerd.agent.intake.watches import DocumentSample
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter, preset_adapter
+from ledgerd.cli.agent.agent import app
+from ledgerd.config.options import read_toml
+from ledgerd.file_checks.exports.worker import read_export
+
+pytestmark = pytest.mark.slow
+NOW = datetime.now(UTC)
+HEADER = "start,caller,called,duration,status\n"
+
+
+def row(duration, *, ago=2, status="ANSWERED"):
+    return f"{NOW - timedelta(ago):%F} 10:00:07,+442079460100,+33199001234,{duration},{status}\n"
+
+
+def connect(place, *options):
+    return CliRunner().invoke(
+        app, ["connect", str(place), "--config", str(place.parent / "agent.toml"), "--yes", *options]
+    )
+
+
+class Watching:
+    """The watch that ``connect`` has configured, on a clock that advances an hour whenever it is read."""
+
+    def __init__(self, kind, folder, adapter=None):
+        ((name, table),) = read_toml(folder / "agent.toml")["watch"].items()
+        settings, self.sample = parse_file_watch_settings(name, table), DocumentSample()
+        reader = {} if adapter else {"read_file": partial(read_export, settings.profile, name)}
+        self.adapter, clock = adapter or export_adapter(), partial(next, itertools.count(0, 3_600_000))
+        self.watch = kind(
+            settings, self.adapter, self.sample.keep, steady_ms=clock, directory=folder / "watch", **reader
+        )
+
+    async def new_calls(self):
+        self.sample.found.clear()
+        for _ in range(20):
+            await self.watch.poll()
+        return [self.adapter.parse(found.document) for found in self.sample.found if not found.fault]
+
+
+def seconds(calls):
+    return [call.answer_ms and (call.end_ms - call.answer_ms) // 1000 for call in calls]
+
+
+async def test_a_question_is_asked_once_and_its_answer_applies_to_later_files(tmp_path):
+    (inbox := tmp_path / "inbox").mkdir()
+    (inbox / "a.csv").write_text(HEADER + row(3) + row(5) + row(8))
+    asked = connect(inbox)
+    assert "--duration-unit minutes" in f"{asked.exception} {asked.output}"
+    assert not (tmp_path / "agent.toml").exists()
+    assert connect(inbox, "--duration-unit", "minutes").exit_code == connect(inbox).exit_code == 0
+
+    (inbox / "b.csv").write_text(HEADER + row(1, status="BUSY"))
+    (inbox / "c.csv").write_text(HEADER.replace("duration", "ringing") + row(9))
+    (inbox / "d.csv").write_text(HEADER)
+    assert seconds(await Watching(WatchedFolder, tmp_path).new_calls()) == [180, 300, 480, 0]
+    assert sorted(path.name for path in (inbox / "failed").iterdir()) == ["c.csv", "c.csv.reason"]
+
+
+async def test_a_followed_export_yields_each_recent_call_once(tmp_path):
+    file, text = tmp_path / "calls.csv", HEADER + row(90, ago=60) + row(100) + row(100)
+    file.write_text(text)
+    assert "too old to be recorded, and are skipped" in connect(file).output
+    watching = Watching(ExportFollower, tmp_path)
+    first = await watching.new_calls()
+    assert (seconds(first), len({call.call_id for call in first})) == ([100, 100], 2)
+    await watching.watch.close()
+
+    file.write_text(text + row(110))
+    restarted = Watching(ExportFollower, tmp_path)
+    assert seconds(await restarted.new_calls()) == [110]
+
+    file.write_text(text + row(110) + row(120))
+    file.rename(tmp_path / "calls.csv.1")
+    file.write_text(HEADER + row(130) + row(100))
+    later = await restarted.new_calls()
+    assert (seconds(later), later[-1].call_id) == ([120, 130, 100], first[0].call_id)
+
+    file.write_text("%PDF-1.7\n")
+    with pytest.raises(EncodingError, match="PDF"):
+        await restarted.new_calls()
+    await restarted.watch.close()
+
+
+async def test_an_old_row_does_not_hide_the_other_calls_of_a_known_platform(tmp_path):
+    rest = "10:00:00,00:00:55,3,201,O,+33199001234,+33199001234,,0,1000100,0,E201,Desk,T9001,Line 1.1,45,0\n"
+    (tmp_path / "smdr.csv").write_text("".join(f"{NOW - timedelta(ago):%Y/%m/%d} {rest}" for ago in (3, 60, 2)))
+    assert connect(tmp_path / "smdr.csv").exit_code == 0
+    watching = Watching(FileFollower, tmp_path, preset_adapter("avaya-ip-office@UTC"))
+    assert seconds(await watching.new_calls()) == [100, 100]
+    await watching.watch.close()
