@@ -130,9 +130,10 @@ def group_key(call: SourceCall) -> tuple[str, str]:
 def is_failed_attempt(attempt: SourceCall, other: SourceCall) -> bool:
     """Return whether ``attempt`` is a failed try at the call that ``other`` describes, and ended before its outcome.
 
-    A challenge, a route that failed and a cancelled branch all have the Call-ID and From tag of the call itself.
+    A challenge, a route that failed and a cancelled branch all have the Call-ID and From tag of the call itself. An
+    attempt that the platform marks as such has its own record, so it neither replaces another document nor is replaced.
     """
-    if attempt.answer_ms or attempt.stream is not None:
+    if attempt.answer_ms or attempt.stream is not None or attempt.is_attempt or other.is_attempt:
         return False
     if (attempt.call_id, attempt.from_tag, attempt.leg) != (other.call_id, other.from_tag, other.leg):
         return False

@@ -189,7 +189,11 @@ def _find_calls_of_report(report: SourcePart, wholes: Sequence[_CompleteCall]) -
 
     If any of them was answered, only answered calls are returned.
     """
-    fitting = [index for index, whole in enumerate(wholes) if may_belong_to_call(whole.call, report)]
+    fitting = [
+        index
+        for index, whole in enumerate(wholes)
+        if not whole.call.is_attempt and may_belong_to_call(whole.call, report)
+    ]
     return [index for index in fitting if wholes[index].call.answer_ms] or fitting
 
 

@@ -24,6 +24,7 @@ from ledgerd.cdr.platforms.fields import (
 from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED, parse_reason_header, parse_sip_status, released_by_code
 from ledgerd.cdr.platforms.leg_by_trunk import parse_leg
 from ledgerd.cdr.platforms.local_times import CallTimes
+from ledgerd.cdr.platforms.outgoing_attempts import ATTEMPT_FIELD, ATTEMPTS_MAX, LOST_FIELD, as_attempt, lost_call_error
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
 from ledgerd.cdr.platforms.row_documents import split_json_lines
 from ledgerd.cdr.redundant_figures import compare_durations
@@ -59,6 +60,8 @@ def read_event(method: QualityMethod, document: bytes) -> SourceCall:
     check_raw_size(len(raw.encode("utf-8", "replace")))
     notes: list[str] = []
     event, values = _event_parameters(decode_object(document), notes)
+    if values.text(LOST_FIELD):
+        raise lost_call_error()
     sip_code = int(parse_sip_status(values.exact_text("sip_code")) or values.integer("sip_code", 699) or 0)
     if 0 < sip_code < 100:
         raise FieldError("invalid SIP status", where=values.path("sip_code"), expected="100 to 699", actual=sip_code)
@@ -73,7 +76,8 @@ def read_event(method: QualityMethod, document: bytes) -> SourceCall:
     # opensips.cfg saves the sender of each BYE, so an empty field means that there was none.
     is_without_bye = not is_missed and values.contains_field("bye_from") and not bye_from
     ended_by = released_by_code(sip_code) if is_missed else ReleasedBy.NETWORK if is_without_bye else None
-    return SourceCall(
+    position = values.optional_number(ATTEMPT_FIELD, ATTEMPTS_MAX)
+    call = SourceCall(
         call_id=values.required("callid", "call_id"),
         from_tag=from_tag,
         to_tag=to_tag,
@@ -100,6 +104,7 @@ def read_event(method: QualityMethod, document: bytes) -> SourceCall:
         notes=tuple(notes),
         request_uri=values.text("ruri"),
     )
+    return as_attempt(call, position)
 
 
 def _event_parameters(document: dict[str, Any], notes: list[str]) -> tuple[str, Values]:

@@ -25,6 +25,7 @@ from ledgerd.cdr.platforms.hangup_causes import parse_reason_header, parse_sip_s
 from ledgerd.cdr.platforms.kamailio.cdr_fields import RINGING_MS_MAX
 from ledgerd.cdr.platforms.kamailio.tolerant import NOT_TEXT
 from ledgerd.cdr.platforms.leg_by_trunk import parse_leg
+from ledgerd.cdr.platforms.outgoing_attempts import ATTEMPT_FIELD, ATTEMPTS_MAX, as_attempt
 from ledgerd.cdr.platforms.parsed_calls import PartRole, Source, SourceCall, SourcePart
 
 NAME: Final = "kamailio-acc"
@@ -143,7 +144,7 @@ def _read_invite(fields: Fields, code: int, raw: str) -> Source:
         notes=tuple(fields.notes),
     )
     if not answered:
-        return call
+        return as_attempt(call, fields.optional_number(ATTEMPT_FIELD, ATTEMPTS_MAX))
     return SourcePart(NAME, ("call-id", call.call_id), PartRole.BEGIN, call, (), None, raw)
 
 

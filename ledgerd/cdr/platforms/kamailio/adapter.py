@@ -65,6 +65,7 @@ from ledgerd.cdr.platforms.kamailio.tolerant import (
     read_tolerantly,
 )
 from ledgerd.cdr.platforms.leg_by_trunk import parse_leg
+from ledgerd.cdr.platforms.outgoing_attempts import ATTEMPT_FIELD, ATTEMPTS_MAX, LOST_FIELD, as_attempt, lost_call_error
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, SourceQuality, SourceQualityReading
 from ledgerd.cdr.platforms.quality.rtpengine_formulas import method_of_options
 from ledgerd.cdr.redundant_figures import compare_durations
@@ -82,7 +83,7 @@ TIME_MS_MIN: Final = 946_684_800_000
 """The year 2000. An earlier time is a duration, or from a clock that was never set."""
 
 
-_REQUIRED: Final = frozenset({"call_id", "from_tag", "start_time", "end_time", "sip_code"})
+_REQUIRED: Final = frozenset({"call_id", "from_tag", "start_time", "end_time", "sip_code", LOST_FIELD})
 """The fields whose faults no record can be made without."""
 _decode_text: Final = msgspec.json.Decoder(dict[str, str]).decode
 _encode_sorted: Final = msgspec.json.Encoder(order="sorted").encode
@@ -115,7 +116,7 @@ _OTHER_NAMES: Final = {
 
 _READ: Final = _REQUIRED | {
     *BY_PARAMETER,
-    *("duration", "setup_ts"),
+    *("duration", "setup_ts", ATTEMPT_FIELD),
     *(field.name for field in FIELDS if field.kind != FieldKind.IGNORED),
 }
 """All fields whose values are used in records."""
@@ -144,7 +145,7 @@ class _Checker:
     def _use_fields(self, extra_fields: tuple[Field, ...]) -> None:
         self._extra_fields = extra_fields
         if _IS_NATIVE:
-            native = PostChecker(FIELDS + extra_fields)
+            native = PostChecker((*FIELDS, Field(ATTEMPT_FIELD), *extra_fields))
             self.is_ordinary, self.split_array = native.is_ordinary, native.split_array
 
 
@@ -248,6 +249,8 @@ def _make_call(
     raw: the CDR as JSON with sorted names. is_mistyped: as in ``SourceCall``. Raises FieldError for the first invalid
     field, even if it is optional.
     """
+    if values.get(LOST_FIELD):
+        raise lost_call_error()
     if values.get("mos_more"):
         values = _expand_mos_more(values)
     if "mos_average" in values:
@@ -257,7 +260,7 @@ def _make_call(
     from_tag, to_tag = _required(values, "from_tag"), text("to_tag", "")
     caller_packets, caller_octets = _counters(values, "packets_a", "octets_a")
     callee_packets, callee_octets = _counters(values, "packets_b", "octets_b")
-    return SourceCall(
+    call = SourceCall(
         platform=NAME,
         call_id=_required(values, "call_id"),
         from_tag=from_tag,
@@ -284,6 +287,7 @@ def _make_call(
         request_uri=text("ruri", ""),
         is_mistyped=is_mistyped,
     )
+    return as_attempt(call, _integer(values, ATTEMPT_FIELD, ATTEMPTS_MAX))
 
 
 def _expand_mos_more(values: Mapping[str, str]) -> Mapping[str, str]:

@@ -11,12 +11,15 @@ from typing import Final
 
 from ledgerd.cdr.platforms.kamailio.cdr_fields import FIELDS, Field
 from ledgerd.cdr.platforms.kamailio.tolerant import BY_PARAMETER
+from ledgerd.cdr.platforms.outgoing_attempts import ATTEMPT_FIELD, LOST_FIELD
 
-EXTRA_FIELDS_MAX: Final = 128 - len(FIELDS)
-"""FIELDS_MAX in ``flat_json.h`` is 128."""
+EXTRA_FIELDS_MAX: Final = 128 - len(FIELDS) - 1
+"""FIELDS_MAX in ``flat_json.h`` is 128. The check on arrival needs one for ATTEMPT_FIELD."""
 
 _NAME: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}", re.ASCII)
-_RESERVED: Final = frozenset({*(field.name for field in FIELDS), *BY_PARAMETER, "setup_ts", "sensitive"})
+_RESERVED: Final = frozenset(
+    {*(field.name for field in FIELDS), *BY_PARAMETER, "setup_ts", "sensitive", ATTEMPT_FIELD, LOST_FIELD}
+)
 """The usual fields, and those whose meaning only Python knows."""
 
 
