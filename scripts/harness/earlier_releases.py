@@ -14,7 +14,13 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).parents[2]
-RELEASES: Final = {"protocol-1": "4fea4c1", "protocol-2": "33aa0435", "1.0.0": "ff634c10", "1.1.0": "c325b518"}
+RELEASES: Final = {
+    "protocol-1": "4fea4c1",
+    "protocol-2": "33aa0435",
+    "1.0.0": "ff634c10",
+    "1.1.0": "c325b518",
+    "1.2.0": "51e9c22a",
+}
 """The commits of the earlier releases."""
 
 
