@@ -32,6 +32,7 @@ from ledgerd.agent.building.build_results import (
     BuiltRecord,
     PostponedDocument,
     RejectedDocument,
+    SkippedAttempt,
 )
 from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls
 from ledgerd.agent.building.failed_attempts import SUPERSEDED, AttemptConflicts
@@ -72,7 +73,7 @@ class BuildCounters:
 
     Attributes:
         built: records signed.
-        known: documents whose record already existed with the same content.
+        known: documents whose record already existed with the same content, and failed attempts without a partner.
         warned: signed records without some data of their documents, because it was contradictory.
         unread_numbers: signed records with a number in national form whose country is not known.
         flagged: signed records with suspicious content, by flag.
@@ -354,6 +355,8 @@ class SpoolProcessor:
                 found.append(_CandidateRecord(outcome, (frame,)))
             elif isinstance(outcome, RejectedDocument):
                 results.reject([frame], outcome.reason)
+            elif isinstance(outcome, SkippedAttempt):
+                results.known += 1
             else:
                 role = DocumentRole(outcome.role)
                 results.new.append(
@@ -388,6 +391,9 @@ class SpoolProcessor:
                     found.append(_CandidateRecord(outcome, parts))
                 elif isinstance(outcome, PostponedDocument):
                     results.postponed += [(part.number, outcome.due_ms) for part in parts]
+                elif isinstance(outcome, SkippedAttempt):
+                    results.known += 1
+                    results.finished += [part.number for part in parts]
                 else:
                     results.reject(parts, outcome.reason)
         return found

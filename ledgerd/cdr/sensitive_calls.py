@@ -105,7 +105,7 @@ class SensitiveCallDetector:
         else:
             reduced = _ReducedDocument(self._without_parties(source), None, announcement)
         try:
-            found = read_reduced(msgspec.json.encode(reduced))
+            found = read_reduced(_encode_reduced(reduced))
         except EncodingError:
             if source.levels is None:
                 raise
@@ -138,6 +138,15 @@ class SensitiveCallDetector:
 
 NO_LIST: Final = SensitiveCallDetector()
 """Detector of a carrier without a list: only calls whose CDR has a field ``sensitive`` are sensitive."""
+
+
+def _encode_reduced(reduced: _ReducedDocument) -> bytes:
+    """Encode a document as release 1.2.0 did, without an unset ``is_attempt``: its hash identifies a resent CDR."""
+    document = msgspec.to_builtins(reduced)
+    holder, name = (document["part"], "call") if reduced.part else (document, "sensitive_call")
+    if holder[name] is not None and holder[name][-1] is False:
+        holder[name] = holder[name][:-1]
+    return msgspec.json.encode(document)
 
 
 def parse_fields(document: str) -> Mapping[str, object] | None:

@@ -48,7 +48,7 @@ from ledgerd.runtime.c_modules import log_missing_modules
 from ledgerd.runtime.disk_usage import size_of, warn_world_readable
 from ledgerd.runtime.file_limit import raise_file_limit
 from ledgerd.runtime.keyfile import (
-    DEVELOPMENT_NAME,
+    DEVELOPMENT_NAMES,
     ReloadableFile,
     Token,
     read_key,
@@ -234,7 +234,7 @@ def _agent_settings(config: AgentConfig, token: Callable[[], str]) -> AgentSetti
         read_small_file(genesis_file, "genesis file", bytes_max=GENESIS_BYTES_MAX), where=str(genesis_file)
     )
     # A development key is not secret, so it is only accepted for a development chain.
-    key = read_key(key_file, is_dev=genesis.name == DEVELOPMENT_NAME)
+    key = read_key(key_file, is_dev=genesis.name in DEVELOPMENT_NAMES)
 
     def energy_on(terms: RuleInputs) -> EnergyProfile | None:
         return parse_energy_profile(config.energy, carbon_basis=terms.carbon_basis, rules=terms.rules)

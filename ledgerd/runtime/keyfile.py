@@ -49,7 +49,9 @@ T = TypeVar("T")
 DEVELOPMENT_MARK = b"DEVELOPMENT ONLY"
 """Text in the first line of each key file of a development network. Such a key is refused without ``--dev``."""
 DEVELOPMENT_NAME = "development"
-"""Name of every development chain. Only these chains accept the keys of development networks."""
+"""Name of the chains that ``ledgerd --dev`` founds."""
+DEVELOPMENT_NAMES = frozenset({DEVELOPMENT_NAME, "devnet"})
+"""With that of this repository's ``genesis.json``. An agent accepts development keys only for these chains."""
 SECRET_BYTES = 32
 SHA256_HEX = re.compile(r"[0-9a-f]{64}")
 FILE_BYTES_MAX = 1024 * 1024
@@ -73,7 +75,7 @@ def read_key(path: Path, *, is_dev: bool) -> PrivateKey:
     data = read_small_file(path, "private key", "Create a key with: ledgerctl keygen " + str(path))
     if DEVELOPMENT_MARK in data and not is_dev:
         raise ConfigError(
-            "development keys are public and can be used only with --dev",
+            "development keys are public and can be used only on a development chain, whose nodes run with --dev",
             where=str(path),
             hint="Create your own with: ledgerctl keygen FILE",
         )

@@ -110,6 +110,12 @@ class Call(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     silence: Span | None = None
     """The end of the audio and the time of the BYE, if they are far apart."""
     doubts: tuple[Doubt, ...] = ()
+    dialled: str = ""
+    """The Request-URI of the caller's INVITE."""
+    post_dial_ms: int | None = None
+    """The post-dial delay at ``destination``; None if it is unknown."""
+    failed_attempts: tuple[Call, ...] = ()
+    """The other destinations that the carrier's servers tried for this call, each as an unanswered call."""
 
     @property
     def has_end(self) -> bool:

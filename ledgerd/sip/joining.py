@@ -93,12 +93,14 @@ def join(inbound: Call, outbound: Sequence[Call], legs: str) -> list[Call]:
     first = answered[0] if answered else max(refusers, key=lambda call: call.setup_ms)
     if inbound.answer_ms and not answered and legs != "sent":
         # The server answered the call itself, for example with voicemail.
-        return [replace(inbound, is_sent=True)]
+        return [replace(inbound, is_sent=True, failed_attempts=_failed_attempts(inbound, outbound, None))]
     call = replace(
         inbound,
         caller=_caller_of(inbound, first),
         request_uri=last_number_uri([inbound.request_uri, first.request_uri or first.callee]),
         destination=first.destination,
+        post_dial_ms=first.post_dial_ms,
+        failed_attempts=_failed_attempts(inbound, outbound, first),
         is_sent=True,
         callee_audio=tuple(dict.fromkeys(inbound.callee_audio + first.callee_audio)),
         caller_audio=tuple(dict.fromkeys(inbound.caller_audio + first.caller_audio)),
@@ -117,6 +119,13 @@ def join(inbound: Call, outbound: Sequence[Call], legs: str) -> list[Call]:
     if lacks_answer or is_transferred or (legs == "sent" and (answered or inbound.answer_ms)):
         return [_with_times_of(call, first), *answered[1:]]
     return [_with_both_ends(call, inbound, first) if answered and inbound.answer_ms else call]
+
+
+def _failed_attempts(inbound: Call, outbound: Sequence[Call], outcome: Call | None) -> tuple[Call, ...]:
+    """Return the unanswered outbound legs other than the call's outcome, and the attempts within the joined legs."""
+    refused = [call for call in outbound if not call.answer_ms and call is not outcome]
+    within = [attempt for call in (inbound, outcome, *refused) if call for attempt in call.failed_attempts]
+    return tuple(sorted([*refused, *within], key=lambda attempt: attempt.setup_ms))
 
 
 def _caller_of(inbound: Call, outbound: Call) -> str:

@@ -80,7 +80,9 @@ def _decide_answered(leg: Leg, routes: Routes, ended: list[tuple[_Answer, Hangup
     if last_head.is_open and last_head.has_request and all(answer.path[0] is not last_head for answer in answers):
         # The same Call-ID and tag were used for another call, which is still ringing.
         due_ms = max(due_ms, leg.touched_ms + timers.UNCONFIRMED_MS)
-    return Outcome([_answered_call(leg, answer, hangup) for answer, hangup in ended], due_ms, routes.stray_responses)
+    calls = [_answered_call(leg, answer, hangup) for answer, hangup in ended]
+    calls[0] = _with_failed_attempts(leg, routes, calls[0], [hop for answer in answers for hop in answer.path])
+    return Outcome(calls, due_ms, routes.stray_responses)
 
 
 def provisional_calls(leg: Leg) -> list[Call]:
@@ -388,7 +390,26 @@ def _decide_attempt(leg: Leg, routes: Routes, head: Transaction) -> Outcome:
         is_sent=call.is_sent or bool(below),
         doubts=tuple(doubts),
     )
-    return Outcome([call], leg.touched_ms + wait_ms, routes.stray_responses)
+    return Outcome([_with_failed_attempts(leg, routes, call, path)], leg.touched_ms + wait_ms, routes.stray_responses)
+
+
+def _with_failed_attempts(leg: Leg, routes: Routes, call: Call, used: list[Transaction]) -> Call:
+    """Return a call with the other INVITEs that servers forwarded for it. used: the hops that led to its outcome."""
+    if len(routes.hops) == len(used):
+        return call
+    paths = [routes.path_to(hop) for hop in routes.below(used[0])]
+    passed = {id(hop) for path in paths for hop in path[:-1]} | set(map(id, used))
+    attempts = []
+    for path in paths:
+        hop = path[-1]
+        if id(hop) in passed or hop.answers or not (hop.has_request and hop.from_server):
+            continue
+        cancel = _cancel_of(leg, hop)
+        given_up = Response(CANCELLED, cancel.time_ms, "") if cancel else Response(TIMED_OUT, hop.time_ms, "")
+        response = hop.failure or given_up
+        if response.code not in CHALLENGES:
+            attempts.append(replace(_call_on(leg, path, response), setup_ms=min(hop.time_ms, response.time_ms)))
+    return replace(call, failed_attempts=tuple(attempts))
 
 
 def _find_failure(leg: Leg, head: Transaction, below: list[Transaction]) -> tuple[Response, int, list[Doubt]]:
@@ -444,6 +465,8 @@ def _call_on(leg: Leg, path: list[Transaction], response: Response) -> Call:
         shown=described[0].shown,
         callee=described[0].callee,
         request_uri=last_number_uri([hop.uri for hop in path if hop.uri]),
+        dialled=head.uri,
+        post_dial_ms=tail.post_dial_ms,
         headers=tuple(headers.items()),
         source=head.client,
         server=head.server,

@@ -441,7 +441,13 @@ def _remainders(calls: list[Call], recorded_until_ms: int) -> list[Call]:
     if not recorded_until_ms:
         return calls
     return [
-        replace(call, setup_ms=recorded_until_ms, answer_ms=recorded_until_ms, doubts=(*call.doubts, Doubt.CONTINUED))
+        replace(
+            call,
+            setup_ms=recorded_until_ms,
+            answer_ms=recorded_until_ms,
+            failed_attempts=(),
+            doubts=(*call.doubts, Doubt.CONTINUED),
+        )
         for call in calls
         if call.answer_ms and call.end_ms > recorded_until_ms + SIMULTANEOUS_MS
     ]

@@ -72,6 +72,8 @@ class Transaction(msgspec.Struct, array_like=True, gc=False):
     """The audio stream in a provisional response."""
     is_paused: bool = False
     """The offer or the answer does not ask for audio in both directions."""
+    progress_ms: int = 0
+    """The time of the first response other than 100; 0 if there was none."""
 
     @property
     def branch(self) -> bytes:
@@ -82,6 +84,11 @@ class Transaction(msgspec.Struct, array_like=True, gc=False):
     def is_open(self) -> bool:
         """Return whether no final response was seen."""
         return self.failure is None and not self.answers
+
+    @property
+    def post_dial_ms(self) -> int | None:
+        """Return the time from the request to the first response other than 100; None unless both were seen."""
+        return max(self.progress_ms - self.time_ms, 0) if self.has_request and self.progress_ms else None
 
     def answer_with(self, tag: str) -> Response | None:
         """Return the 2xx response with this To tag."""
@@ -104,6 +111,8 @@ class Transaction(msgspec.Struct, array_like=True, gc=False):
         self.responses += 1
         if not self.has_request:
             self.time_ms = min(self.time_ms, time_ms)
+        if message.code > 100:
+            self.progress_ms = min(self.progress_ms or time_ms, time_ms)
         if message.code < 200:
             self.early_audio = (read_audio(message.body) if message.body else None) or self.early_audio
             return

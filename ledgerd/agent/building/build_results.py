@@ -48,7 +48,11 @@ class BuiltRecord(msgspec.Struct, array_like=True, tag=3, gc=False):
     """The second record of a transit call, for the partner that it went to."""
 
 
-BuildResult = RejectedDocument | PostponedDocument | BuiltRecord
+class SkippedAttempt(msgspec.Struct, array_like=True, tag=4, gc=False):
+    """A failed attempt that went to no partner. It gets no record, which would count as a further call."""
+
+
+BuildResult = RejectedDocument | PostponedDocument | BuiltRecord | SkippedAttempt
 
 
 def national_number_warning(private: Sequence[bytes], profile: CarrierProfile) -> str:

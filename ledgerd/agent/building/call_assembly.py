@@ -22,6 +22,7 @@ from ledgerd.cdr.joining import (
     merge_call,
     merge_call_documents,
 )
+from ledgerd.cdr.platforms.asterisk_rows_of_call import mark_failed_dials
 from ledgerd.cdr.platforms.parsed_calls import PartRole, Source, SourceCall, SourcePart
 from ledgerd.cdr.platforms.streaming.logs import may_be_partial_session, merge_sessions
 
@@ -171,9 +172,14 @@ def _merge_documents_of_same_call(wholes: Sequence[_CompleteCall]) -> list[_Comp
 
 
 def _absorb_failed_attempts(wholes: list[_CompleteCall]) -> list[_CompleteCall]:
-    """Add the documents of failed attempts to the answered call, or to the last attempt if none was answered."""
+    """Add the documents of failed attempts to the answered call, or to the last attempt if none was answered.
+
+    An attempt with a destination of its own stays separate, as it counts against that supplier.
+    """
     if len(wholes) < 2:
         return wholes
+    marked = mark_failed_dials([whole.call for whole in wholes])
+    wholes = [whole._replace(call=call) for whole, call in zip(wholes, marked, strict=True)]
     kept: list[_CompleteCall] = []
     for whole in sorted(wholes, key=lambda each: (not each.call.answer_ms, -each.call.end_ms, -each.call.sip_code)):
         outcome = next((other for other in kept if is_failed_attempt(whole.call, other.call)), None)

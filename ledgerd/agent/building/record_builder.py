@@ -28,6 +28,7 @@ from ledgerd.agent.building.build_results import (
     BuiltRecord,
     PostponedDocument,
     RejectedDocument,
+    SkippedAttempt,
     content_hash_input,
     national_number_warning,
 )
@@ -190,6 +191,17 @@ class RecordBuilder:
 
     def build_records(self, calls: Sequence[CallToBuild], now_ms: int) -> list[BuildResult]:
         """Return the build results of calls."""
+        are_wanted = [not call.is_attempt or bool(slip) or self._has_partner(call) for call, _, slip in calls]
+        wanted = [call for call, is_wanted in zip(calls, are_wanted, strict=True) if is_wanted]
+        made = iter(self._build_together(wanted, now_ms))
+        return [next(made) if is_wanted else SkippedAttempt() for is_wanted in are_wanted]
+
+    def _has_partner(self, call: SourceCall) -> bool:
+        linking = self._profile.linking
+        can_link = self._chain.rules.version >= LINKS_SINCE_VERSION
+        return can_link and linking is not None and bool(linking.partner_of(call))
+
+    def _build_together(self, calls: Sequence[CallToBuild], now_ms: int) -> list[BuildResult]:
         chain = self._chain
         with contextlib.suppress(LedgerError):
             records, made = self._draft(calls)

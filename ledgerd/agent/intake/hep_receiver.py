@@ -25,7 +25,7 @@ from ledgerd.agent.intake.call_journal import CallJournal, SavedCalls, UnstoredC
 from ledgerd.agent.intake.hep_packets import PACKET_BYTES_MAX, RTCP, SIP, HepPacket, parse_packet, split_stream
 from ledgerd.agent.intake.watches import DocumentSample, PacketCounters, StoreDocuments, WatchCounters
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.cdr.platforms.hep_cdrs import make_cdr
+from ledgerd.cdr.platforms.hep_cdrs import make_attempt_cdrs, make_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.quality.rtcp_reports import pack_report
 from ledgerd.runtime.clock import now_ms, steady_ms
@@ -127,7 +127,7 @@ class HepReceiver:
         if self._socket is None:
             await self._open_port()
         time_ms = self._clock_ms()
-        self._unstored += map(_cdr_of, calls.pop_ended(time_ms))
+        self._unstored += [cdr for call in calls.pop_ended(time_ms) for cdr in _cdrs_of(call)]
         self._unnoted += calls.pop_changes()
         self._update_counters(calls)
         if len(self._unstored) > CDRS_WAITING_MAX:
@@ -314,8 +314,13 @@ def _add_packet(calls: CallTracker, packet: HepPacket, sender: str, now_ms: int)
         calls.add_report(correlation, report, *way, time_ms=time_ms, now_ms=now_ms)
 
 
-def _cdr_of(call: Call) -> UnstoredCdr:
-    return UnstoredCdr(make_cdr(call), call.setup_ms, (call.caller, call.shown, call.callee, call.request_uri))
+def _cdrs_of(ended: Call) -> list[UnstoredCdr]:
+    """Return the CDRs of a call and of its failed attempts."""
+    documents = [make_cdr(ended), *make_attempt_cdrs(ended)]
+    return [
+        UnstoredCdr(document, call.setup_ms, (call.caller, call.shown, call.callee, call.request_uri, call.dialled))
+        for call, document in zip((ended, *ended.failed_attempts), documents, strict=True)
+    ]
 
 
 def _count_dropped(opened: socket.socket) -> int:

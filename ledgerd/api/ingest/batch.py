@@ -49,8 +49,8 @@ class BatchDocument(NamedTuple):
     line: int = 0
 
 
-ParseRecord = Callable[[object], IncomingRecord]
-"""Converts a decoded document to a record. Raises LedgerError."""
+ParseRecord = Callable[[object], IncomingRecord | None]
+"""Converts a decoded document to a record; None if it needs none. Raises LedgerError."""
 
 
 @dataclass(slots=True)
@@ -63,6 +63,7 @@ class _DocumentResults:
     """The first refused documents, each with its position and error."""
     kept_count: int = 0
     refused_count: int = 0
+    skipped_count: int = 0
     is_any_new: bool = False
     first_error: LedgerError | None = None
 
@@ -84,7 +85,7 @@ class _DocumentResults:
     @property
     def count(self) -> int:
         """Return the number of documents processed."""
-        return self.kept_count + self.refused_count
+        return self.kept_count + self.refused_count + self.skipped_count
 
 
 def split_records(body: bytes) -> tuple[Iterator[BatchDocument], bool]:
@@ -156,17 +157,20 @@ async def store_documents(
         incoming = [record for record, _ in parsed if isinstance(record, IncomingRecord)]
         stored = iter(await _store(ingest, incoming, is_first=not results.count) if incoming else [])
         for record, line in parsed:
-            results.add(next(stored) if isinstance(record, IncomingRecord) else record, line)
+            if record is None:
+                results.skipped_count += 1
+            else:
+                results.add(next(stored) if isinstance(record, IncomingRecord) else record, line)
     if not results.count:
         raise EncodingError("contains no records", where="body", expected="an object, or an array of objects")
-    return _batch_response(results, is_array=is_array or results.count > 1)
+    return _batch_response(results, is_array=is_array or results.count > 1 or results.skipped_count > 0)
 
 
 async def _parse_next(
     entries: Iterator[BatchDocument], parse: ParseRecord
-) -> list[tuple[IncomingRecord | LedgerError, int]]:
+) -> list[tuple[IncomingRecord | LedgerError | None, int]]:
     """Return the next documents, at most as many as fit into a transaction, each as a record or its error."""
-    records: list[tuple[IncomingRecord | LedgerError, int]] = []
+    records: list[tuple[IncomingRecord | LedgerError | None, int]] = []
     until_s = time.monotonic() + STEP_S
     for document, line in entries:
         try:

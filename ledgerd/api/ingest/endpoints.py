@@ -76,13 +76,14 @@ async def post_kamailio(request: web.Request) -> web.Response:
     if profile is None:
         raise NotConfigured("this node has no member secret for computing call commitments", where="member_secret")
 
-    def parse(document: object) -> IncomingRecord:
+    def parse(document: object) -> IncomingRecord | None:
         return parse_kamailio_record(
             document,
             node=context.node,
             profile=profile,
             content_hash=writer.vault.content_hash,
             now_ms=context.parts.now_ms(),
+            is_routed=CDR_INTAKE in request.app,
         )
 
     with count_body_memory(request, body):

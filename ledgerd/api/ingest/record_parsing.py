@@ -102,16 +102,25 @@ def _parts_of_json(document: object, version: int) -> tuple[CallRecord, PrivateP
 
 
 def parse_kamailio_record(
-    document: object, *, node: Backend, profile: CarrierProfile, content_hash: ContentHash, now_ms: int
-) -> IncomingRecord:
+    document: object,
+    *,
+    node: Backend,
+    profile: CarrierProfile,
+    content_hash: ContentHash,
+    now_ms: int,
+    is_routed: bool = False,
+) -> IncomingRecord | None:
     """Convert a CDR of Kamailio's module acc_json to a checked record, with random salts for its private fields.
 
-    Raises FieldError, RuleViolation or UnusableTransaction.
+    Returns None for a failed attempt, whose record would count as a further call, unless the CDR ``is_routed`` to its
+    partner. Raises FieldError, RuleViolation or UnusableTransaction.
     """
     try:
         call = kamailio.parse_cdr(document)
     except EncodingError as error:
         raise mask_values(error) from None
+    if call.is_attempt and not is_routed:
+        return None
     cdr = call.raw.encode()
     if profile.sensitive.is_sensitive(call):
         call = profile.sensitive.remove_parties(call)

@@ -15,6 +15,7 @@ from ledgerd.cdr.captures.capture_file import CaptureFile
 from ledgerd.cdr.captures.packets import PacketDecoder, Segment
 from ledgerd.cdr.captures.rtp_streams import RtpStreams
 from ledgerd.cdr.captures.tcp_streams import TcpStreams
+from ledgerd.cdr.platforms.hep_cdrs import make_attempt_cdrs
 from ledgerd.runtime.count_format import format_count
 from ledgerd.sip.calls import Call
 from ledgerd.sip.framing import looks_like_sip
@@ -109,7 +110,8 @@ class CaptureReader:
             self._tracker.add_datagram(payload, source, destination, time_ms=time_ms, now_ms=max(self._now_ms, time_ms))
 
     def _add_calls(self, calls: list[Call]) -> None:
-        self._cdrs += [make_captured_cdr(call, self._rtp) for call in sorted(calls, key=_claiming_order)]
+        for call in sorted(calls, key=_claiming_order):
+            self._cdrs += [make_captured_cdr(call, self._rtp), *make_attempt_cdrs(call)]
 
 
 def _claiming_order(call: Call) -> tuple[bool, int]:

@@ -24,6 +24,7 @@ from ledgerd.cdr.platforms.base import U32_MAX, Adapter, DocumentKind
 from ledgerd.cdr.platforms.fields import Fields, Values, check_options, parse_pairs
 from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
 from ledgerd.cdr.platforms.kamailio.cdr_fields import PROXY
+from ledgerd.cdr.platforms.outgoing_attempts import ATTEMPT_FIELD
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.quality.heard_audio import Heard, RatedAudio, rate_audio
 from ledgerd.cdr.platforms.quality.rtcp_reports import RtcpQuality, read_reports
@@ -83,6 +84,23 @@ def _describe_doubts(values: Values, answer_ms: int) -> list[str]:
 
 def make_cdr(call: Call, measured: Mapping[str, str] | None = None) -> bytes:
     """Return the CDR of a call. measured: the fields about the audio in a capture."""
+    return _encode_fields(_fields_of(call, measured))
+
+
+def make_attempt_cdrs(call: Call) -> list[bytes]:
+    """Return a CDR for each of ``call.failed_attempts``. It has the identity of the call, and no incoming side."""
+    cdrs = []
+    for position, attempt in enumerate(call.failed_attempts, 1):
+        values = _fields_of(replace(attempt, call_id=call.call_id, from_tag=call.from_tag, cseq=call.cseq))
+        cdrs.append(_encode_fields(values | {ATTEMPT_FIELD: str(position), "src_ip": "", "src_port": ""}))
+    return cdrs
+
+
+def _encode_fields(values: Mapping[str, str]) -> bytes:
+    return _encode({name: value for name, value in values.items() if value or name == "bye_from"})
+
+
+def _fields_of(call: Call, measured: Mapping[str, str] | None = None) -> dict[str, str]:
     # Programs older than RFC 3261 send no tag, but a record needs one.
     from_tag = call.from_tag or "-"
     shown = [("From", f"<{call.shown}>")] if call.shown and call.shown != call.caller else []
@@ -97,6 +115,10 @@ def make_cdr(call: Call, measured: Mapping[str, str] | None = None) -> bytes:
         "ruri": call.request_uri,
         "src_ip": call.source.host(),
         "dst_ip": call.destination.host(),
+        "dialled": call.dialled,
+        "src_port": str(call.source.port or ""),
+        "dst_port": str(call.destination.port or ""),
+        "pdd_ms": "" if call.post_dial_ms is None else str(call.post_dial_ms),
         "setup_time": _format_seconds(call.setup_ms),
         "start_time": _format_seconds(call.answer_ms or call.setup_ms),
         "end_time": _format_seconds(call.end_ms if call.answer_ms else call.setup_ms),
@@ -118,7 +140,7 @@ def make_cdr(call: Call, measured: Mapping[str, str] | None = None) -> bytes:
             for heard in sorted(_reported_audio(call, chosen or offered), key=lambda heard: heard.missing_ppm):
                 values[_REPORTED_FIELDS[heard.observer]] = format_figures(heard)
         values |= measured or {}
-    return _encode({name: value for name, value in values.items() if value or name == "bye_from"})
+    return values
 
 
 def _reported_audio(call: Call, codec: str) -> Iterator[Heard]:

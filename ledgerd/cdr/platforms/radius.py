@@ -25,6 +25,7 @@ from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.cdr.platforms.fields import Values, check_options, choose_option, decode_object, decode_utf8
 from ledgerd.cdr.platforms.hangup_causes import released_by_code, sip_of_cause
 from ledgerd.cdr.platforms.kamailio.acc import KamailioAccAdapter, read_line
+from ledgerd.cdr.platforms.leg_direction import OUTGOING, leg_direction
 from ledgerd.cdr.platforms.mapping.mapped_call import make_mapped_call
 from ledgerd.cdr.platforms.mapping.mapping_file import CdrMapping, parse_mapping
 from ledgerd.cdr.platforms.opensips import read_event
@@ -185,7 +186,11 @@ def read_request(mapping: CdrMapping, document: bytes) -> Source:
     if status == START:
         # A gateway's Start contains nothing to record. It only waits for the Stop, whose call includes it.
         return SourcePart(NAME, ("call-id", call_id), PartRole.QUALITY, None, (), None, "")
-    return _mark_if_failed(_read_gateway(mapping, request, {"call_id": call_id, "begun": begun}))
+    call = _read_gateway(mapping, request, {"call_id": call_id, "begun": begun})
+    if not call.answer_ms and leg_direction(request.attributes) == OUTGOING:
+        # The outgoing legs of a call share its identifier, but each counts against its own supplier.
+        call = replace(call, from_tag=f"{call.from_tag};{request.text('Acct-Session-Id')}")
+    return _mark_if_failed(call)
 
 
 def _mark_if_failed(source: Source) -> Source:

@@ -147,6 +147,8 @@ def convert_call(
     line: int, call: SourceCall, trial: TrialSettings, document: FoundDocument | None = None
 ) -> TrialResult:
     """Build and check the record of a call."""
+    if call.is_attempt:
+        return NonCallRow(line, "a failed attempt, which counts only against the partner that it went to")
     sensitive = trial.profile.sensitive
     if trial.is_masked and not find_codecs(call.codec):
         # With a wrong mapping, the name of a person may be here, and a note would quote it.

@@ -37,6 +37,7 @@ def export_capture_calls(read: Callable[[int], bytes], path: Path) -> ExportedCa
             for one in chunk.found:
                 if one.fault is not None:
                     raise one.fault
-                writer.writerow(csv_row(read_call(one.document)))
+                if not (call := read_call(one.document)).is_attempt:
+                    writer.writerow(csv_row(call))
             notes += chunk.notes
     return ExportedCalls(path, notes)

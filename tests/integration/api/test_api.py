@@ -328,6 +328,14 @@ async def test_a_failed_attempt_does_not_displace_the_answered_call(api):
     assert (await api.post("/v1/ingest/kamailio", {**answered, "src_ip": "127.0.0.2"}))[0] == 409
 
 
+async def test_a_marked_attempt_is_accepted_without_a_record(api):
+    busy = next(cdr for cdr in CDRS if cdr["sip_code"] == "486")
+    attempt = {**busy, "sip_code": "503", "failed_attempt": "1"}
+    assert await api.post("/v1/ingest/kamailio", attempt) == (200, {"results": []})
+    status, answer = await api.post("/v1/ingest/kamailio", [attempt, busy])
+    assert (status, len(answer["results"])) == (201, 1)
+
+
 async def test_batch_with_a_bad_cdr_does_not_report_success(api):
     """A proxy sends the CDRs of such a batch again one by one, and learns which is the bad one."""
     bad = {**CDRS[1], "start_time": "yesterday"}

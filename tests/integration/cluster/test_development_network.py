@@ -10,6 +10,7 @@ import pytest
 
 from tests.integration.cluster_kit import wait_until
 from tests.integration.documented_commands import ROOT, blocks_of, logical_lines
+from tests.integration.sip.kit import needs_programs, run_lab
 from tests.integration.typed_commands import Terminal
 
 pytestmark = pytest.mark.xdist_group("cluster")
@@ -42,3 +43,20 @@ def test_a_record_is_final_on_each_of_three_nodes(terminal: Terminal) -> None:
         wait_until(f"the record is final at port {port}", lambda shown=shown: "  alpha  " in terminal.type(shown))
     verdict = terminal.type(audit)
     assert re.search(r"^OK: \d+ blocks?, .*\b1 record", verdict, re.MULTILINE), verdict
+
+
+@pytest.mark.system
+@needs_programs
+def test_call_through_the_kamailio_guides_proxy_and_agent_passes_the_audit(terminal: Terminal) -> None:
+    for command in NODES:
+        terminal.start(command, r"API http://\S+  token (\S+)\n")
+    (block,) = (block for block in blocks_of("docs/connect/kamailio.md") if "development cluster" in block.section)
+    (agent,) = logical_lines(block.commands)
+    terminal.start(agent, r"(ready)")
+    url = terminal.here("http://127.0.0.1:8090/v1/ingest/kamailio")
+    token = (terminal.folder / "d1/dev/token").read_text().strip()
+    count = len(run_lab(terminal.folder, "--calls", "1", "--ingest-url", url, f"--token={token}")["calls"])
+    records, audit = CHECKS
+    wait_until("the records are final", lambda: terminal.type(records).count("  alpha  ") == count)
+    verdict = terminal.type(audit)
+    assert re.search(rf"^OK: \d+ blocks?, .*\b{count} records", verdict, re.MULTILINE), verdict

@@ -225,7 +225,9 @@ def test_key_on_an_unsupported_curve_is_rejected(start: Start, place: ClusterNod
 def test_development_key_is_rejected_without_dev_mode(start: Start, tmp_path: Path) -> None:
     key = ROOT / "scripts" / "devnet" / "alpha-node.pem"
     done = start("--genesis", ROOT / "genesis.json", "--key", key, "--data", tmp_path / "data")
-    assert_refused(done, f"{key}: development keys are public and can be used only with --dev", "ledgerctl keygen")
+    assert_refused(
+        done, f"{key}: development keys are public and can be used only on a development chain", "ledgerctl keygen"
+    )
 
 
 def test_node_key_of_a_non_member_is_rejected(start: Start, place: ClusterNode, tmp_path: Path) -> None:

@@ -42,6 +42,10 @@ ELSEWHERE = {
     ("docs/operate/availability.md", "Take over"): (1, "tests/integration/carrier/test_availability.py"),
     ("docs/operate/availability.md", "A member without a node"): (4, "tests/integration/carrier/test_availability.py"),
     ("README.md", "Run a carrier"): (1, "tests/integration/carrier/test_two_carriers.py"),
+    ("docs/connect/kamailio.md", "With the development cluster"): (
+        1,
+        "tests/integration/cluster/test_development_network.py",
+    ),
     ("README.md", "Run a cluster"): (2, "tests/integration/cluster/test_development_network.py"),
     ("docs/operate/separate-services.md", "Upgrade a node or agent"): (
         1,

@@ -17,8 +17,6 @@ CONFIG, ACC, REPORTS, CALLS = (
 DOCUMENT = (ROOT / "docs" / "connect" / "kamailio.md").read_text()
 VOICE_METRICS = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text()
 ARRANGED = (ROOT / "docs" / "connect" / "calls.md").read_text()
-ACC_EXTRA_MAX = 64
-"""Extra fields that Kamailio's acc module takes."""
 
 
 def cdr_fields() -> list[str]:
@@ -42,7 +40,8 @@ def test_every_field_is_documented():
 def test_fields_fit_into_acc():
     fields = cdr_fields()
     assert len(fields) == len(set(fields))
-    assert len(fields) <= ACC_EXTRA_MAX
+    acc_size, cdr_size = re.findall(r'"(?:acc|cdr)_extra_size", (\d+)', CONFIG)
+    assert len(fields) <= int(acc_size) == int(cdr_size)
 
 
 def test_every_variable_of_rtpengine_is_set():
@@ -94,9 +93,9 @@ def test_accounting_by_transaction_is_documented():
     assert set(re.findall(r"`(\w+)`", first)) == written | {pair.partition("=")[0] for pair in found[1].split(";")}
 
 
-def test_delivery_is_the_same_in_both_configurations():
+def test_attempts_and_delivery_are_the_same_in_both_configurations():
     """One text, in two files that each can be tried alone."""
-    assert ACC.partition("# ----- [LEDGER] delivery")[2] == CONFIG.partition("# ----- [LEDGER] delivery")[2] != ""
+    assert ACC.partition("# ----- [LEDGER] outgoing")[2] == CONFIG.partition("# ----- [LEDGER] outgoing")[2] != ""
 
 
 @pytest.mark.parametrize("config", [CONFIG, ACC, REPORTS])

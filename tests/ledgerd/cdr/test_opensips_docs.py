@@ -31,10 +31,10 @@ EXTRA = re.search(r'"extra_fields", "evi: ([^"]+)"', SCRIPT)
 assert EXTRA
 EXTRA_FIELDS = EXTRA[1].split("; ")
 CORE_FIELDS = ["method", "from_tag", "to_tag", "callid", "sip_code", "sip_reason", "time"]
-WORDS = {"route", "if", "exit", "return", "async", "launch", "xlog"}
+WORDS = {"route", "if", "while", "exit", "return", "async", "launch", "xlog"}
 CORE_VARIABLES = {
     *("avp", "ai", "ci", "cs", "du", "ft", "fu", "fU", "hdr", "hdrcnt", "ml", "param"),
-    *("rb", "rs", "ru", "rU", "si", "sp", "tt", "tu", "tU", "var"),
+    *("rb", "rs", "ru", "rU", "si", "sp", "tt", "tu", "tU", "var", "ou", "Ts", "TS"),
 }
 """Variables of the core that the script may use; all are older than 3.2."""
 

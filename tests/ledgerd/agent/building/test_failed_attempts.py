@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from datetime import UTC, datetime
 from itertools import permutations
 from pathlib import Path
 
@@ -75,7 +76,9 @@ async def record(directory: Path, batches: list[Documents], wait_ms: int = 0) ->
     """Return the records and the dead letters that result from sending each batch twice."""
     options = {int(Kind.MAPPED): MappingAdapters({"pbx": MappedAdapter(parse_mapping("pbx", MAPPING, "test"))})}
     world = World(directory)
-    with opened(world, options=options, times=JoinTimeouts(wait_ms={"radius": wait_ms})) as parts:
+    with opened(
+        world, options=options, times=JoinTimeouts(wait_ms=dict.fromkeys(("radius", "asterisk-json"), wait_ms))
+    ) as parts:
         for batch in batches * 2:
             for kind, document in batch:
                 spooled(parts.spool, document, kind=kind)
@@ -106,3 +109,34 @@ async def test_a_second_answered_version_is_still_a_conflict(tmp_path: Path) -> 
     batches = [opensips(503, START_S), opensips(200, START_S + 9), opensips(200, START_S + 10)]
     records, dead = await record(tmp_path / "one", batches)
     assert ([each.sip_code for each in records], len(dead)) == ([503, 200], 1)
+
+
+@pytest.mark.parametrize("source", [kamailio, acc, opensips])
+async def test_marked_attempt_without_a_partner_is_no_further_call(source, tmp_path: Path) -> None:
+    ((kind, document),) = source(503, START_S)
+    attempt = encoded(kind, json.loads(document) | {"failed_attempt": "1"})
+    records, dead = await record(tmp_path, [attempt, source(486, START_S + 3)])
+    assert ([each.sip_code for each in records], dead) == ([486], [])
+
+
+@pytest.mark.parametrize(("disposition", "code"), [("ANSWERED", 200), ("BUSY", 486)])
+async def test_asterisk_call_with_several_dials_counts_once(disposition: str, code: int, tmp_path: Path) -> None:
+    def row(number: int, disposition: str) -> Documents:
+        start, end = (f"{datetime.fromtimestamp(START_S + number + late, UTC):%F %T}" for late in (0, 1))
+        fields = {"uniqueid": f"{START_S}.1", "channel": "PJSIP/customer-01", "dstchannel": f"PJSIP/supplier-0{number}"}
+        fields |= {"start": start, "end": end, "answer": start if disposition == "ANSWERED" else ""}
+        return encoded(Kind.ASTERISK_JSON, fields | {"src": "1", "dst": "2", "disposition": disposition})
+
+    rows = row(0, "CONGESTION") + row(2, disposition) + row(1, "NO ANSWER")
+    records, dead = await record(tmp_path, [rows], wait_ms=2000)
+    assert ([each.sip_code for each in records], dead) == ([code], [])
+
+
+async def test_each_outgoing_leg_of_a_gateway_gets_a_record(tmp_path: Path) -> None:
+    stop = {"Acct-Status-Type": 2, "h323-conf-id": "c", "h323-call-origin": "originate", "Calling-Station-Id": "1"}
+    legs = [
+        stop | {"Acct-Session-Id": str(number), "Acct-Session-Time": seconds, "Event-Timestamp": START_S + seconds}
+        for number, seconds in enumerate((0, 0, 60))
+    ]
+    records, dead = await record(tmp_path, [[encoded(Kind.RADIUS, leg)[0] for leg in legs]], wait_ms=2000)
+    assert (sorted(map(talk_ms, records)), dead) == ([0, 0, 60_000], [])

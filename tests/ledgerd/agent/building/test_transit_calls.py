@@ -118,3 +118,20 @@ def test_a_sensitive_call_keeps_both_partners(tmp_path):
 )
 def test_partners_at_both_ends(tables, address, fields, expected):
     assert linking(tables).find_partners(CallSides(address, json.dumps(fields))) == expected
+
+
+def test_failed_attempts_are_recorded_only_for_the_partner_that_they_went_to(tmp_path):
+    sides, time = {"src_ip": "192.0.2.1", "dst_ip": "192.0.2.3"}, str(NOW_MS // 1000 - 600)
+    failed = sides | {"sip_code": "503", "start_time": time, "end_time": time}
+    documents = [
+        cdr(1, **failed, failed_attempt="1"),
+        cdr(1, **failed, failed_attempt="2"),
+        cdr(1, **failed | {"dst_ip": "192.0.2.9"}, failed_attempt="3"),
+        cdr(1, **sides),
+    ]
+    with opened(World(tmp_path)) as parts:
+        records = record_calls(parts, linking(BY_ADDRESS), Leg.TERMINATING, *documents, *documents)
+        outcomes = sorted((partner_of(record), record.sip_code) for record in records)
+        assert outcomes == [("alba", 200), ("cima", 200), ("cima", 503), ("cima", 503)]
+        assert Leg.TERMINATING not in {record.leg for record in records if partner_of(record) == "cima"}
+        assert parts.reasons() == []

@@ -118,11 +118,14 @@ def write_capture(packets: Iterable[TimedPacket], link: str = "ethernet", *, is_
     return file.getvalue()
 
 
-def read_capture(capture: bytes, read_bytes: int = 1 << 20) -> tuple[list[SourceCall], list[str]]:
+def read_capture(
+    capture: bytes, read_bytes: int = 1 << 20, *, attempts: bool = False
+) -> tuple[list[SourceCall], list[str]]:
     """Return the calls of a capture, and the notes on what is missing from it."""
     file = io.BytesIO(capture)
     reader = CaptureReader(lambda _size: file.read(read_bytes))
-    return [read_call(cdr) for cdrs in reader.cdrs() for cdr in cdrs], reader.notes()[1:]
+    calls = [read_call(cdr) for cdrs in reader.cdrs() for cdr in cdrs]
+    return [call for call in calls if call.is_attempt == attempts], reader.notes()[1:]
 
 
 def audio(

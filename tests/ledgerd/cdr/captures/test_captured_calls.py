@@ -186,3 +186,8 @@ def test_a_call_without_a_bye_ends_with_audio_that_began_late() -> None:
     begin_ms = sip[-1].time_ms + 22_000
     (call,), _ = read_capture(capture_of(sip, audio(GATEWAYS[0], CUSTOMER, begin_ms, 501)))
     assert call.end_ms == begin_ms + 10_000
+
+
+def test_failed_attempts_get_cdrs_besides_their_calls() -> None:
+    calls, attempts = (read_capture(capture_of(PACKETS), attempts=wanted)[0] for wanted in (False, True))
+    assert set() < {attempt.call_id for attempt in attempts} < {call.call_id for call in calls}

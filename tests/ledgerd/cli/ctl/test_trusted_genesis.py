@@ -12,7 +12,7 @@ from ledger.genesis import chain_id_of, genesis_to_json
 from ledgerd.cli.verify import auditor_files
 from ledgerd.cli.verify.auditor_files import trusted_genesis
 from ledgerd.cli.verify.target_detection import load_genesis
-from ledgerd.runtime.keyfile import DEVELOPMENT_NAME
+from ledgerd.runtime.keyfile import DEVELOPMENT_NAMES
 from tests.integration.api_node import make_genesis
 
 DEVELOPMENT = Path(__file__).parents[4] / "genesis.json"
@@ -30,7 +30,7 @@ def test_implicit_use_of_the_development_genesis_is_announced(capsys: pytest.Cap
     assert capsys.readouterr().err == told
     trusted_genesis(DEVELOPMENT)
     assert capsys.readouterr().err == ""
-    assert DEVELOPMENT_NAME in auditor_files.DEVELOPMENT_NAMES
+    assert DEVELOPMENT_NAMES == auditor_files.DEVELOPMENT_NAMES
 
 
 def test_node_of_another_chain_is_not_reported_as_dishonest(monkeypatch: pytest.MonkeyPatch) -> None:
