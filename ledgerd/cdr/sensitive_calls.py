@@ -83,6 +83,8 @@ class SensitiveCallDetector:
     def _parties_of(self, call: SourceCall) -> set[str]:
         """Return the caller and the callee as the CDR has them, and under each reading that their trunks allow."""
         parties = {call.caller, call.callee, call.request_uri}
+        if (self.parties or self.prefixes) and '"dialled"' in call.raw:
+            parties.add(CallSides.of_call(call).field(("dialled",)) or "")
         if self.linking is not None and (self.parties or self.prefixes):
             sides, reader = CallSides.of_call(call), NumberReader(self.region)
             matched = self.linking.match(sides)

@@ -21,7 +21,7 @@ from ledgerd.agent.intake.hep_options import parse_hep_settings
 from ledgerd.agent.intake.hep_receiver import sample_calls
 from ledgerd.agent.intake.watched_database import DatabaseWatch, parse_database_settings
 from ledgerd.agent.intake.watches import DocumentSample
-from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.cdr.platforms.base import FoundDocument, NonCallRow
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cli.agent.cdr_trial import (
     ConvertedCall,
@@ -59,6 +59,7 @@ ANSWERED, BUSY, CANCELLED, FAILED_OVER, FAILED_TWICE, FORKED, TRANSFERRED, WITHH
 )
 TALK_S = 2.5
 """The database has whole seconds, so its duration is half a second off, one way or the other."""
+FAILED_ATTEMPTS = 3
 OUTCOMES = {
     **dict.fromkeys((ANSWERED, FAILED_OVER, FORKED, TRANSFERRED, TARGET, WITHHELD), 200),
     BUSY: 486,
@@ -230,7 +231,7 @@ async def rows_of(database: MariaDB, folder: Path) -> list[FoundDocument]:
 
 def summarise(results: Iterable[TrialResult]) -> list[tuple[Outcome, int]]:
     """Return the outcome and talk time of each record; nothing may be refused or incomplete."""
-    records = [result for result in results if not isinstance(result, FileNote)]
+    records = [result for result in results if not isinstance(result, FileNote | NonCallRow)]
     assert [result for result in records if not isinstance(result, ConvertedCall)] == []
     assert [note for each in records for note in each.notes if note.startswith("uncertain")] == []
     return sorted(
@@ -243,12 +244,12 @@ async def test_four_sources_give_the_same_records(
     database: MariaDB, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watched_database, "FAILED_CALL_DELAY_S", 0)
-    hep_port = free_udp_port()
+    hep_port, count = free_udp_port(), len(OUTCOMES) + FAILED_ATTEMPTS
     hep = parse_hep_settings("hep", {"hep": f"127.0.0.1:{hep_port}", "senders": ["127.0.0.1"]})
-    mirroring = asyncio.create_task(sample_calls(hep, ADAPTERS["hep"], wait_s=90, calls_max=len(OUTCOMES)))
+    mirroring = asyncio.create_task(sample_calls(hep, ADAPTERS["hep"], wait_s=90, calls_max=count))
     async with network(tmp_path, database, hep_port) as (phone, gateway, sink):
         placed = await asyncio.gather(*(call(phone, gateway, number, []) for number in OUTCOMES if number != TARGET))
-        await eventually(lambda: len(sink.cdrs) >= len(OUTCOMES))
+        await eventually(lambda: len(sink.cdrs) >= count)
         mirrored = await mirroring
     truth = sorted(outcome for outcomes in placed for outcome in outcomes)
     assert {outcome.callee: outcome.sip_code for outcome in truth} == OUTCOMES
@@ -264,6 +265,9 @@ async def test_four_sources_give_the_same_records(
             "hep": summarise(convert_call(1, each, trial) for each in mirrored.calls),
             "capture": summarise(convert_file(ADAPTERS["pcap"], capture.read, trial)),
         }
+    attempts = sorted((cdr["call_id"], cdr["ruri"]) for cdr in sink.cdrs if "failed_attempt" in cdr)
+    assert sorted((each.call_id, each.request_uri) for each in mirrored.calls if each.is_attempt) == attempts
+    assert len(attempts) == FAILED_ATTEMPTS
     for name, records in sources.items():
         assert [outcome for outcome, _ in records] == truth, name
     for outcome, *records in zip(truth, *sources.values(), strict=True):

@@ -224,3 +224,24 @@ def test_agent_only_fields_cannot_be_submitted() -> None:
     )
     assert validate_document(KAMAILIO, kept).fault is not None
     assert empty_if_sensitive(NO_LIST, kept.document) == b""
+
+
+@pytest.mark.parametrize("is_attempt", [False, True])
+def test_call_is_reduced_if_only_its_dialled_number_is_sensitive(is_attempt: bool) -> None:
+    cdr = CDR | {"dialled": CDR["to"], "to": "sip:+442079460199@gw.test"}
+    if is_attempt:
+        cdr |= {"failed_attempt": "1", "sip_code": "503", "end_time": CDR["start_time"]}
+    detector, adapter = parse_sensitive({"numbers": [HELPLINE]}, "GB"), Adapters().by_name["kamailio"]
+    document = remove_sensitive_parties(detector, adapter, FoundDocument(json.dumps(cdr).encode())).document
+    assert HELPLINE[3:].encode() not in document
+    assert parse_stored(adapter, document).is_attempt == is_attempt
+
+
+def test_reduced_document_is_that_of_release_1_2_0() -> None:
+    """Otherwise a CDR that is resent after the upgrade would conflict with its own record."""
+    call = Adapters().by_name["kamailio"].parse(json.dumps(CDR).encode())
+    assert NO_LIST.remove_parties(call).raw == (
+        '{"sensitive_call":["a84b4c76e66710","f","",0,"","","",1795249900500,1795249900500,1795249990750,200,'
+        '0,3,"",null,null,null,null,[],"","kamailio",null,null,null,[false,0,0],1,[],["",""],"",null,true,"",'
+        'false,null,0,""],"part":null,"announcement":""}'
+    )

@@ -293,7 +293,7 @@ def _make_call(
 def _expand_mos_more(values: Mapping[str, str]) -> Mapping[str, str]:
     """Return ``values`` with the figures in ``mos_more`` as separate fields.
 
-    The field contains ``loss_min=0;jitter_min=4;...``, because Kamailio's acc module has a limit of 64 fields.
+    The field contains ``loss_min=0;jitter_min=4;...``, because Kamailio's acc module allows 64 fields by default.
     """
     found = dict(values)
     for pair in values["mos_more"].split(";"):

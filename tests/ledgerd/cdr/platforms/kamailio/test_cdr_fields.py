@@ -54,7 +54,7 @@ def test_adapter_and_parse_cdr_agree_on_typical_cdrs(documents: list[bytes]) -> 
 
 
 def test_figures_in_the_shared_field_parse_like_separate_fields(documents: list[bytes]) -> None:
-    """acc has room for 64 extra fields, so docs/kamailio/kamailio.cfg has some of them together."""
+    """docs/kamailio/kamailio.cfg has some figures together in one field."""
     measured = next(document for document in documents if json.loads(document).get("mos_min"))
     fields = json.loads(measured)
     more = {
