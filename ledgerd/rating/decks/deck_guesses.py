@@ -94,12 +94,14 @@ def increment_guesses(db: DuckDBPyConnection, reader: PriceListReader, part: int
     file = Path(reader.sheet.name).name
     ((rows, without),) = db.execute(f"""SELECT count(*), count(*) FILTER (NOT has_increment) FROM deck_row
         WHERE action = 'rate' AND part = {part}""").fetchall()
-    stated = sorted({increment for line in reader.sheet.above for increment in find_stated_increments(line)})
+    lines = [text for text, where in reader.stated.sentences if not where]
+    lines = [text for text in lines if text not in reader.stated.applied_increments]
+    stated = sorted({increment for line in lines for increment in find_stated_increments(line)})
     if without and stated and stated != [PER_SECOND]:
         # A title may apply to only some destinations.
         yield Guess(
             STATED_INCREMENT,
-            f"{file} mentions an increment only in the text above its table, so calls are rated per second",
+            f"{file} mentions an increment only in the text beside its table, so calls are rated per second",
             tuple(Alternative(f"{one} applies to all calls", {"increment": str(one)}) for one in stated[:2]),
             confirm={"increment": str(PER_SECOND)},
         )

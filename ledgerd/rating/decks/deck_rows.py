@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
 ROWS_NAMED_MAX: Final = 5
 """Number of lines that an error message names."""
+SAMPLE_ROWS: Final = 200
 _KEY: Final = "part, prefix, condition, from_ms"
 
 
@@ -48,6 +49,12 @@ def check_rows(db: DuckDBPyConnection, files: Sequence[str]) -> list[str]:
 def are_rows_unique(db: DuckDBPyConnection, columns: str) -> bool:
     """Return whether all rows differ in ``columns``."""
     return db.execute(f"SELECT count(*) = count(DISTINCT hash({columns})) FROM deck_row").fetchone() == (True,)
+
+
+def sample_prefixes(db: DuckDBPyConnection) -> tuple[str, ...]:
+    """Return some prefixes that have a rate; always the same ones for a deck."""
+    query = f"SELECT prefix FROM deck_row WHERE action = 'rate' ORDER BY hash(prefix) LIMIT {SAMPLE_ROWS}"
+    return tuple(dict.fromkeys(prefix for (prefix,) in db.execute(query).fetchall()))
 
 
 def _remove_duplicates(db: DuckDBPyConnection, files: Sequence[str]) -> list[str]:

@@ -41,8 +41,9 @@ from ledgerd.rating.decks.deck_guesses import (
     time_guesses,
     unit_guesses,
 )
-from ledgerd.rating.decks.deck_rows import check_rows
+from ledgerd.rating.decks.deck_rows import check_rows, sample_prefixes
 from ledgerd.rating.decks.increments import CallRounding
+from ledgerd.rating.decks.noted_increments import apply_noted_increments
 from ledgerd.rating.decks.peak_hours import USUAL_PEAK_HOURS, PeakHours
 from ledgerd.rating.decks.price_conditions import (
     CALLERS_FROM,
@@ -102,6 +103,7 @@ class PriceList:
         effective_ms: the time that the last file's text states for rows without a date; 0 if there is none.
         zone: of dates and peak hours; empty if neither the deck nor the user states it.
         note_readings: the free text of the files, with the effect of each sentence.
+        sample_prefixes: some prefixes that have a rate, from all over the deck.
     """
 
     currency: str
@@ -126,6 +128,7 @@ class PriceList:
     zone: str = ""
     peak_hours: PeakHours = USUAL_PEAK_HOURS
     note_readings: tuple[NoteReading, ...] = ()
+    sample_prefixes: tuple[str, ...] = ()
 
     @property
     def questions(self) -> tuple[Guess, ...]:
@@ -197,6 +200,7 @@ def read_deck(
         zone=next(filter(None, (reader.validity.zone for reader in readers)), ""),
         peak_hours=next(filter(None, (reader.peak_hours for reader in readers)), USUAL_PEAK_HOURS),
         note_readings=tuple(note for reader in readers for note in reader.stated.readings()),
+        sample_prefixes=sample_prefixes(db),
     )
     unused = [guess for deck in decks for guess in deck.unused]
     return replace(price_list, unapplied=_find_unapplied(db, price_list, unused))
@@ -303,17 +307,18 @@ def _load_deck(
     # The figures in a note below the table are not codes.
     db.execute("DELETE FROM deck_row WHERE action = 'rate' AND coalesce(rate_text, '') = ''")
     codes = CodeForms(db, number, reading.file, choices).convert()
-    for prefix, increment in choices.deck_terms().prefix_increments:
-        db.execute(f"""UPDATE deck_row SET minimum_s = {increment.minimum_s}, increment_s = {increment.step_s},
-            has_increment = TRUE WHERE part = {number} AND starts_with(prefix, '{prefix}')""")
     unused, accounted = UnusedTerms(reader, choices), reader.used_columns() | columns.doubted
     doubts = dict(unused.column_guesses(rows, accounted))
     notes: list[str | Text] = [*row_notes, *_notes_on_unused_columns(sheet, rows, accounted | doubts.keys())]
     terms = db.execute(f"SELECT DISTINCT minimum_s, increment_s, grace_s FROM deck_row WHERE part = {number}")
     seconds = {value for row in terms.fetchall() for value in row}
+    noted = apply_noted_increments(db, reader.stated, number, reading.file)
+    for prefix, increment in choices.deck_terms().prefix_increments:
+        db.execute(f"""UPDATE deck_row SET minimum_s = {increment.minimum_s}, increment_s = {increment.step_s},
+            has_increment = TRUE WHERE part = {number} AND starts_with(prefix, '{prefix}')""")
     claimed = {found[0] for field, found in columns.candidates.items() if field not in {"origin", "status"}}
     comments = unused.read_comments(db, rows, claimed | columns.doubted | doubts.keys())
-    figures = [*doubts.values(), *unused.note_guesses(seconds, comments)]
+    figures = [*noted, *doubts.values(), *unused.note_guesses(seconds, comments)]
     guesses = [*column_guesses(reader, columns.doubts), *figures, *rounding_guesses(reader, decimals), *times, *codes]
     return _Deck(reader, reading, guesses=guesses, notes=notes, unused=figures, unit_note=unit_note)
 

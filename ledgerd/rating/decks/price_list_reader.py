@@ -145,6 +145,7 @@ class PriceListReader:
     def used_columns(self) -> set[int]:
         """Return the numbers of the columns that were read, or are known to have no prices."""
         facts = {fact for price in self._prices for fact in (price.rate, price.fee, price.minimum, price.increment)}
+        facts |= {"next_rate"} if self._has_first_rate() else set()
         others = set(self._found) - {
             "rate",
             "surcharge",
@@ -301,7 +302,8 @@ class PriceListReader:
         per_minute = "(CAST({0} AS HUGEINT) * 120 + terms[{1}]) // (2 * terms[{1}])"
         return f"""
             SELECT * EXCLUDE (first, last, prefixes, terms, unit_rate, first_unit_rate),
-                terms[1] AS minimum_s, terms[2] AS increment_s, terms[3] AS grace_s, terms[4] = 1 AS has_increment,
+                terms[1] AS minimum_s, terms[2] AS increment_s, terms[3] AS grace_s, terms[4] > 0 AS has_increment,
+                terms[4] > 1 AS has_own_increment,
                 CAST({per_minute.format("unit_rate", 5)} AS BIGINT) AS rate,
                 CAST({per_minute.format("first_unit_rate", 6)} AS BIGINT) AS first_rate,
                 CAST(unnest(coalesce(prefixes, [first])) AS VARCHAR) AS prefix, {number} AS part
@@ -509,8 +511,8 @@ class PriceListReader:
     def _read_terms(self, minimum: str, step: str, grace: str, unit: str) -> list[int]:
         """Return the terms in the cells of a row. Raises ValueError with a cell that cannot be read.
 
-        They are the minimum, the step, the grace period, 1 if the increment is known, and the seconds that the rate and
-        the first rate pay for.
+        They are the minimum, the step, the grace period, the increment's source (0: none, 1: the user, 2: the row),
+        and the seconds that the rate and the first rate pay for.
         """
         # A column may state its unit once: "Increment (minutes)".
         minimum, step = (
@@ -525,7 +527,7 @@ class PriceListReader:
         own_unit = [] if self._given_unit else parse_durations(unit) or []
         unit_s = next(filter(None, own_unit), self.unit.seconds)
         paid_s = [unit_s or increment.step_s, unit_s or increment.minimum_s or increment.step_s]
-        return [increment.minimum_s, increment.step_s, grace_s, int(stated is not None), *paid_s]
+        return [increment.minimum_s, increment.step_s, grace_s, (stated is not None) + (own is not None), *paid_s]
 
     # -- conditions and validity --------------------------------------------------------------------------------------
 

@@ -12,12 +12,13 @@ from typing import Final, NamedTuple, TypeVar
 
 from ledgerd.rating.decks.increments import RateUnit, find_stated_rounding, find_stated_unit
 from ledgerd.rating.decks.peak_hours import find_peak_hours
-from ledgerd.rating.decks.side_notes import CELL_CHARACTERS_MAX, read_side_notes
+from ledgerd.rating.decks.side_notes import read_side_notes
 from ledgerd.rating.decks.zone_names import find_zone
 from ledgerd.tables.table_file import TableFile
 
 AMENDMENT: Final = "amendment"
 FULL: Final = "full"
+SENTENCE_CHARACTERS_MAX: Final = 3_000
 SENTENCES_MAX: Final = 5_000
 
 _Value = TypeVar("_Value")
@@ -84,11 +85,13 @@ class StatedTerms:
 
     Attributes:
         dates: the effective dates as they are written, other than those for increases only.
+        applied_increments: the sentences that set the increments of some destinations.
     """
 
     def __init__(self, sheet: TableFile) -> None:
         self.sentences = list(dict.fromkeys(islice(_read_sentences(sheet), SENTENCES_MAX)))
         self._effects: dict[str, list[str]] = {}
+        self.applied_increments: set[str] = set()
         self.units = self._collect(_find_unit)
         self.zones = self._collect(lambda text: find_zone(text) if _is_about_times(text) else None)
         self.peak_hours = self._collect(find_peak_hours)
@@ -133,7 +136,7 @@ class StatedTerms:
 
 def split_sentences(text: str) -> list[str]:
     """Return the sentences of a line or a cell."""
-    parts = (part.strip('" ')[:CELL_CHARACTERS_MAX] for part in _SENTENCE_END.split(text))
+    parts = (part.strip('" ')[:SENTENCE_CHARACTERS_MAX] for part in _SENTENCE_END.split(text))
     return list(filter(None, parts))
 
 

@@ -149,7 +149,7 @@ class UnusedTerms:
             field = (self._field_of_aside if where else self._field_of_sentence)(text, own_seconds or seconds)
             if field == "fee" and _UNLISTED.search(text) and not _TERM_WORDS.search(text):
                 stated.record(text, "not applied: calls to unlisted destinations are reported as having no rate")
-            elif field:
+            elif field and not (field == "minimum" and text in stated.applied_increments):
                 stated.record(text, "not applied")
                 if field not in self._given and note_key(text) not in self._confirmed:
                     quoted = f'"{text[:160]}" {where}'.rstrip()
