@@ -92,7 +92,7 @@ def test_rate_is_not_taken_for_a_duration(tmp_path):
 @pytest.mark.parametrize(
     ("deck", "cost", "doubt"),
     [
-        (DECK + "\nAll rates are in cents per minute.\n", 14, "invoice column"),
+        (DECK + "\nAll rates are in cents per minute.\n", 14, "rate unit"),
         (DECK + "\nA connection fee of 0.05 applies to every call.\n", 1400, "rate deck note"),
         (DECK.replace("increment", "billing cycle").replace("1/1", "6"), 1400, "rate unit"),
     ],
