@@ -74,8 +74,8 @@ class Arranged:
     async def cdr(self, dialog: Dialog) -> dict[str, str]:
         """Return the CDR of a call that has ended."""
         cdrs = self.proxy.sink.cdrs
-        await eventually(lambda: any(cdr["call_id"] == dialog.call_id for cdr in cdrs))
-        (found,) = [cdr for cdr in cdrs if cdr["call_id"] == dialog.call_id]
+        await eventually(lambda: any(cdr["call_id"] == dialog.call_id and "failed_attempt" not in cdr for cdr in cdrs))
+        (found,) = [cdr for cdr in cdrs if cdr["call_id"] == dialog.call_id and "failed_attempt" not in cdr]
         return found
 
     def announced(self) -> set[str]:
