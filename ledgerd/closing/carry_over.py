@@ -316,5 +316,5 @@ class AccountTransfer:
 
 def _prices_of(terms: PartnerTerms) -> tuple[object, ...]:
     """Return everything in an agreement that decides what a call costs, and when it is billed."""
-    prices = list(terms.ours), list(terms.theirs), terms.conditions_ours, terms.conditions_theirs, terms.rounding
+    prices = {tariff: (list(deck.rows), deck.conditions) for tariff, deck in terms.decks.items()}, terms.rounding
     return *prices, terms.currency, terms.their_currency, terms.billing.zone if terms.billing else "UTC"

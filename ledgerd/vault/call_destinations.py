@@ -39,7 +39,8 @@ CALLS_MAX: Final = 1_000
 """Maximum number of calls in a request."""
 HIDDEN_DIGITS: Final = 4
 """How many of a phone number's last digits are not sent, unless a rate deck needs them."""
-PREFIX_DIGITS_MAX: Final = 10
+PREFIX_DIGITS_MAX: Final = 15
+"""A carrier's own rate decks may price whole numbers."""
 CLOCK_OFFSET_MS_MAX: Final = 3_900_000
 """Maximum clock offset in a request: a minute more than agreements allow."""
 TOKEN_BYTES: Final = 8

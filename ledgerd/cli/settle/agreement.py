@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
-from ledger.texts import Text
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.day_names import billing_today, resolve_days, today_in
 from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, expand_option_classes
@@ -27,7 +26,6 @@ if TYPE_CHECKING:
     from ledger.state_entries import AgreementEntry
     from ledgerd.settlement.agreements.proposal import DraftOffer
     from ledgerd.settlement.messages.settlement_client import Correspondence, ReceivedOffer, SettlementClient
-    from ledgerd.settlement.messages.terms import PriceListDigest
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on rates and terms.")
 
@@ -177,6 +175,12 @@ def propose(
     holiday: Annotated[
         list[str] | None, typer.Option(metavar="YYYY-MM-DD", help="A day billed at weekend rates.")
     ] = None,
+    product_prices: Annotated[
+        list[str] | None, typer.Option(metavar="PRODUCT=FILE", help="Your rates for another product; may be repeated.")
+    ] = None,
+    their_product_prices: Annotated[
+        list[str] | None, typer.Option(metavar="PRODUCT=FILE", help="The partner's rates for another product.")
+    ] = None,
 ) -> None:
     """Offer terms and rates to another carrier. Only the two of you can read the offer.
 
@@ -206,9 +210,26 @@ def propose(
     settlement = at.open(signs=True)
     held_since_ms = None if first else oldest_held_ms(settlement, member)
     draft = draft_offer(
-        settlement.member_id, member, terms, prices=prices, their_prices=their_prices, held_since_ms=held_since_ms
+        settlement.member_id,
+        member,
+        terms,
+        prices=prices,
+        their_prices=their_prices,
+        held_since_ms=held_since_ms,
+        product_prices=_parse_products(product_prices or [], "--product-prices"),
+        their_product_prices=_parse_products(their_product_prices or [], "--their-product-prices"),
     )
     _send_offer(at, settlement, draft)
+
+
+def _parse_products(values: list[str], option: str) -> dict[str, Path]:
+    files = {}
+    for value in values:
+        product, _, file = value.partition("=")
+        if not file or product in files:
+            raise ConfigError("invalid value", option, expected="PRODUCT=FILE, once for each product", actual=value)
+        files[product] = Path(file)
+    return files
 
 
 def _send_offer(at: SettlementOptionsWithJson, settlement: SettlementClient, draft: DraftOffer) -> None:
@@ -532,6 +553,7 @@ def _print_offer(
 ) -> None:
     from ledgerd.cli.common.formatting import format_time
     from ledgerd.cli.common.output import print_facts
+    from ledgerd.settlement.agreements.offered_decks import offered_decks
     from ledgerd.settlement.agreements.offers import offer_state
     from ledgerd.settlement.messages.comments import comment_text
 
@@ -544,10 +566,15 @@ def _print_offer(
     state = offer_state(received, entry, mail)
     typer.echo(f"Offered by {by} to {to}, terms {offer.terms.hex()[:16]}{_STATES.get(state, f': {state}')}")
     reasons = [comment_text(step.words) for _, step in mail.steps_on(received) if step.step == "decline"]
-    prices = {
-        f"{name} charges": _describe_price_list(pin, mail) if pin is not None else "nothing"
-        for name, pin in zip(sorted((own, member)), terms.decks, strict=True)
-    }
+    prices = {f"{name} charges": "nothing" for name in sorted((own, member))}
+    for deck in offered_decks(own, member, received, mail):
+        size = (
+            f"{deck.missing:,} rates (not all received yet)"
+            if deck.missing
+            else f"{sum(1 for _ in deck.rates):,} rates"
+        )
+        product = f" for {deck.product}" if deck.product else ""
+        prices[f"{deck.charged_by} charges{product}"] = f"{size}; {deck.conditions}" if deck.conditions else size
     print_facts(
         {
             "": {
@@ -567,21 +594,6 @@ def _print_offer(
             }
         }
     )
-
-
-def _describe_price_list(pin: PriceListDigest, mail: Correspondence) -> str:
-    from ledgerd.rating.decks.price_conditions import describe_conditions
-    from ledgerd.settlement.messages.terms import conditions_from_terms
-
-    if pin.digest not in mail.prices:
-        return f"{pin.rows:,} rates (not all received yet)"
-    given = mail.conditions.get(pin.digest)
-    how = (
-        ""
-        if given is None
-        else Text(describe_conditions(conditions_from_terms(given, mail.prices[pin.digest]))).plain()
-    )
-    return f"{pin.rows:,} rates" + (f"; {how}" if how else "")
 
 
 def _agreement_to_json(own: str, member: str, entry: AgreementEntry | None, mail: Correspondence) -> dict[str, Any]:

@@ -39,6 +39,7 @@ def send(
         ),
     ] = "",
     is_complete: Annotated[bool, typer.Option("--complete", help="Remove prefixes that are not in the file.")] = False,
+    product: Annotated[str, typer.Option(metavar="NAME", help="The product, if it is not the default one.")] = "",
     is_dry: Annotated[bool, typer.Option("--dry-run", help="Show the changes, but send nothing.")] = False,
 ) -> None:
     """Send a partner a rate notice. It is signed with your submit key and does not have to be accepted.
@@ -49,7 +50,13 @@ def send(
 
     settlement = at.open()
     draft = draft_notice(
-        settlement, partner, prices, resolve_days(effective), is_complete=is_complete, actor=current_user()
+        settlement,
+        partner,
+        prices,
+        resolve_days(effective),
+        is_complete=is_complete,
+        actor=current_user(),
+        product=product,
     )
     with open_tables(at.folder) as tables:
         notice = draft.notice if is_dry else send_notice(settlement, draft)
@@ -119,6 +126,7 @@ def _print_details(details: NoticeDetails, *, as_json: bool) -> None:
     notice, impact = details.notice, details.impact
     name = f"Rate notice {notice.id[:8]}" if notice.id else "Preview of a rate notice"
     other = f"from {notice.partner}" if notice.sender == notice.partner else f"to {notice.partner}"
+    other += f" for {notice.product}" if notice.product else ""
     typer.echo(f"{name} {other}, effective {_format_minute(notice.effective_ms)} UTC, in {notice.currency} per minute")
     rows = [
         {"prefix": change.prefix, "destination": f"{change.destination} {change.condition}".strip()}

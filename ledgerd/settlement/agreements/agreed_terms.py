@@ -19,10 +19,17 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.money import CALL_PLACES
 from ledgerd.rating.periods import is_known_zone
+from ledgerd.rating.schedule.rates import Tariff
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.calls.live_matching import INCOMING, OUTGOING
 from ledgerd.settlement.calls.partner_records import Assignment, ChainEvent, Reassigned
-from ledgerd.settlement.calls.partner_terms import PartnerTerms, ReportedPrice, TermsChange, start_of_agreement
+from ledgerd.settlement.calls.partner_terms import (
+    AgreedDeck,
+    PartnerTerms,
+    ReportedPrice,
+    TermsChange,
+    start_of_agreement,
+)
 from ledgerd.settlement.history.correction_history import find_amendments, find_assignments, find_correction_changes
 from ledgerd.settlement.history.notice_history import with_rate_notices
 from ledgerd.settlement.history.shift_history import find_applied_shifts, find_shifts
@@ -31,9 +38,9 @@ from ledgerd.settlement.messages.settlement_client import (
     Correspondence,
     ReceivedOffer,
     SettlementClient,
-    missing_price_lists,
+    lacks_price_lists,
 )
-from ledgerd.settlement.messages.terms import PriceRow, terms_digest
+from ledgerd.settlement.messages.terms import terms_digest
 
 
 class AgreedTerms(NamedTuple):
@@ -164,7 +171,7 @@ def _find_offer(mail: Correspondence, number: int, agreed: bytes | None) -> Rece
     terms = received.offered.terms
     if terms_digest(terms) != digest:
         return "the terms in the message differ from the signed terms"
-    if missing_price_lists(terms, mail) or (terms.version > 1 and mail.billing_of(terms) is None):
+    if lacks_price_lists(terms, mail) or (terms.version > 1 and mail.billing_of(terms) is None):
         return "not all rates have been received"
     if (billing := mail.billing_of(terms)) is not None and not is_known_zone(billing.zone):
         return f"the time zone {billing.zone} is not available on this machine"
@@ -194,19 +201,18 @@ def _make_partner_terms(
     """Return the terms of an agreement from our point of view, with the price lists. height: when it was made."""
     offer, terms = offered.offer, offered.terms
     billing, currencies = mail.billing_of(terms), mail.currencies_of(terms)
-    decks: list[Sequence[PriceRow]] = [mail.prices[pin.digest] if pin is not None else () for pin in terms.decks]
-    conditions = [mail.conditions.get(pin.digest) if pin is not None else None for pin in terms.decks]
     at = pair_of(own, partner).index(own)
-    return PartnerTerms(
+    decks = {}
+    for pinned in mail.decks_of(terms):
+        tariff = Tariff(partner, INCOMING if pinned.charged_by == at else OUTGOING, pinned.product)
+        decks[tariff] = AgreedDeck(mail.prices[pinned.deck.digest], mail.conditions.get(pinned.deck.digest))
+    without_decks = PartnerTerms(
         partner,
         offer.number,
         currencies[at],
         terms.talk_tolerance_ms,
         terms.clock_tolerance_ms,
-        ours=decks[at],
-        theirs=decks[1 - at],
-        conditions_ours=conditions[at],
-        conditions_theirs=conditions[1 - at],
+        schedule=mail.schedule,
         first_day=offer.first_day,
         billing=billing,
         rounding=CallRounding(terms.call_places, is_up=billing is not None and billing.rounding == "up"),
@@ -217,3 +223,4 @@ def _make_partner_terms(
             )
         ],
     )
+    return without_decks.with_decks(decks)

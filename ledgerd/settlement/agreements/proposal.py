@@ -10,8 +10,8 @@ from __future__ import annotations
 import re
 import secrets
 import tempfile
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import date
 from pathlib import Path
 from typing import NamedTuple
@@ -34,12 +34,21 @@ from ledgerd.rating.periods import EPOCH, Calendar, is_known_zone, parse_holiday
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.deck_terms import check_terms_apply, choose_rounding
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
-from ledgerd.settlement.messages.account_messages import LOCAL_START, BillingTerms, billing_digest
+from ledgerd.settlement.messages.account_messages import (
+    LOCAL_START,
+    PRODUCT_DECKS_MAX,
+    BillingTerms,
+    ProductDeck,
+    ProductDecks,
+    billing_digest,
+    products_salt,
+)
 from ledgerd.settlement.messages.file_errors import errors_about
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.messages.terms import (
     PriceConditions,
     PriceRow,
+    Product,
     Rounding,
     Terms,
     conditions_for_terms,
@@ -71,11 +80,19 @@ class DraftOffer:
     disputes: DisputeRules
     decks: list[Deck]
     rounding_notes: Sequence[Text] = ()
+    product_decks: Mapping[tuple[str, int], Deck] = field(default_factory=dict)
+    """The decks of further products, by product and the position of the carrier that charges."""
+    products: ProductDecks | None = None
+
+    @property
+    def all_decks(self) -> dict[tuple[str, int], Deck]:
+        """Return the decks of all products; the default one has an empty name."""
+        return {**{("", side): deck for side, deck in enumerate(self.decks) if deck.rows}, **self.product_decks}
 
     @property
     def notes(self) -> list[Text]:
         """Return what the user should check about how the files were read."""
-        return [*dict.fromkeys(note for deck in self.decks for note in deck.notes), *self.rounding_notes]
+        return [*dict.fromkeys(note for deck in self.all_decks.values() for note in deck.notes), *self.rounding_notes]
 
 
 def draft_offer(
@@ -86,18 +103,41 @@ def draft_offer(
     prices: Path | None,
     their_prices: Path | None,
     held_since_ms: int | None = None,
+    product_prices: Mapping[str, Path] | None = None,
+    their_product_prices: Mapping[str, Path] | None = None,
 ) -> DraftOffer:
     """Read the rate decks and check the terms, without sending anything. Raises ConfigError.
 
     held_since_ms: the setup of the oldest call that waits for the agreement, which decides the default first day.
     """
-    first_day = (
-        parse_day(proposed.first_day, Setting("first_day", option="--from"))
-        if proposed.first_day
-        else now_ms() // DAY_MS + 1
-    )
-    disputes = DisputeRules(proposed.answer_days, OverdueOutcome[proposed.unanswered.upper()], _arbiter(proposed))
-    if prices is None and their_prices is None:
+    check_proposal(proposed, has_deck=any((prices, their_prices, product_prices, their_product_prices)))
+    ours = _read_decks("", prices, product_prices or {}, proposed)
+    theirs = _read_decks("their_", their_prices, their_product_prices or {}, proposed)
+    sources = {
+        f"{owner} rate deck{product and f' for {product}'}": deck.source
+        for owner, decks in (("your", ours), (f"{partner}'s", theirs))
+        for product, deck in decks.items()
+        if deck.source is not None
+    }
+    currencies = choose_currencies(_currency_of(ours), _currency_of(theirs), proposed)
+    rounding, notes = choose_rounding(sources, proposed.call_rounding)
+    sides = [ours, theirs] if own < partner else [theirs, ours]
+    further = {(product, side): deck for side, decks in enumerate(sides) for product, deck in decks.items() if product}
+    if further:
+        # Products are named through the billing terms, so the offer must have some.
+        proposed = msgspec.structs.replace(proposed, cycle=proposed.cycle or "month")
+    draft = draft_terms(own, partner, proposed, currencies=currencies, rounding=rounding, held_since_ms=held_since_ms)
+    default = [decks[""] for decks in sides]
+    pins = [price_list_digest(deck.rows, deck.conditions) if deck.rows else None for deck in default]
+    draft = replace(draft, terms=msgspec.structs.replace(draft.terms, decks=pins), decks=default, rounding_notes=notes)
+    return _with_products(draft, further) if further else draft
+
+
+def check_proposal(proposed: ProposedTerms, *, has_deck: bool) -> None:
+    """Raise ConfigError for the mistakes that can be found before any deck is read."""
+    _first_day(proposed)
+    _arbiter(proposed)
+    if not has_deck:
         raise ConfigError(
             "at least one rate deck is required, either yours or the partner's",
             where=Setting("prices"),
@@ -106,14 +146,25 @@ def draft_offer(
     for setting, currency in (("currency", proposed.currency), ("their_currency", proposed.their_currency)):
         if not re.fullmatch(r"(?:[A-Za-z]{3})?", currency):
             raise ConfigError("invalid currency", where=Setting(setting), expected="e.g. EUR", actual=currency)
-    with errors_about(Setting("prices"), {"currency"}):
-        ours = _read_deck(prices, proposed.currency, proposed)
-    with errors_about(Setting("their_prices"), {"currency"}):
-        theirs = _read_deck(their_prices, proposed.their_currency or proposed.currency, proposed)
-    order = 1 if own < partner else -1
-    decks, currencies = [ours, theirs][::order], _currencies(ours, theirs, proposed)[::order]
-    named = {"your rate deck": ours.source, f"{partner}'s rate deck": theirs.source}
-    rounding, notes = choose_rounding({name: one for name, one in named.items() if one}, proposed.call_rounding)
+
+
+def _first_day(proposed: ProposedTerms) -> int:
+    tomorrow = now_ms() // DAY_MS + 1
+    return parse_day(proposed.first_day, Setting("first_day", option="--from")) if proposed.first_day else tomorrow
+
+
+def draft_terms(
+    own: str,
+    partner: str,
+    proposed: ProposedTerms,
+    *,
+    currencies: list[str],
+    rounding: CallRounding,
+    held_since_ms: int | None = None,
+) -> DraftOffer:
+    """Return an offer without rate decks. currencies: ours and the partner's. Raises ConfigError."""
+    first_day, currencies = _first_day(proposed), currencies if own < partner else currencies[::-1]
+    disputes = DisputeRules(proposed.answer_days, OverdueOutcome[proposed.unanswered.upper()], _arbiter(proposed))
     billing = _billing_terms(proposed, currencies, rounding)
     if not proposed.first_day and held_since_ms is not None:
         first_day = Calendar(((0, "UTC" if billing is None else billing.zone),)).day_of(held_since_ms)
@@ -121,7 +172,7 @@ def draft_offer(
         version=1 if billing is None else 2,
         salt=secrets.token_bytes(32) if billing is None else billing_digest(billing),
         currency=currencies[0],
-        decks=[price_list_digest(deck.rows, deck.conditions) if deck.rows else None for deck in decks],
+        decks=[None, None],
         talk_tolerance_ms=proposed.talk_tolerance * 1000,
         clock_tolerance_ms=proposed.clock_tolerance * 1000,
         call_places=rounding.places,
@@ -129,7 +180,19 @@ def draft_offer(
         rounding=Rounding.HALF_UP,
         dispute_days=proposed.dispute_days,
     )
-    return DraftOffer(partner, first_day, proposed.valid_days, terms, billing, disputes, decks, notes)
+    return DraftOffer(partner, first_day, proposed.valid_days, terms, billing=billing, disputes=disputes, decks=[])
+
+
+def _with_products(draft: DraftOffer, decks: Mapping[tuple[str, int], Deck]) -> DraftOffer:
+    assert draft.billing is not None
+    if len(decks) > PRODUCT_DECKS_MAX:
+        raise ConfigError("too many rate decks", Setting("product_prices"), f"at most {PRODUCT_DECKS_MAX}", len(decks))
+    pins = [ProductDeck(*key, price_list_digest(deck.rows, deck.conditions)) for key, deck in decks.items()]
+    products = ProductDecks(secrets.token_bytes(32), pins)
+    billing = msgspec.structs.replace(draft.billing, salt=products_salt(products))
+    terms = msgspec.structs.replace(draft.terms, version=3, salt=billing_digest(billing))
+    notes = [*draft.rounding_notes, Text(f"{draft.partner} needs a release after 1.2.0 to see an offer with products")]
+    return replace(draft, terms=terms, billing=billing, product_decks=decks, products=products, rounding_notes=notes)
 
 
 def send_offer(settlement: SettlementClient, draft: DraftOffer) -> Offer:
@@ -137,11 +200,12 @@ def send_offer(settlement: SettlementClient, draft: DraftOffer) -> Offer:
     return settlement.offer_agreement(
         draft.partner,
         draft.terms,
-        [(deck.rows, deck.conditions) for deck in draft.decks if deck.rows],
+        [(deck.rows, deck.conditions) for deck in draft.all_decks.values()],
         first_day=draft.first_day,
         days=draft.valid_days,
         disputes=draft.disputes,
         billing=draft.billing,
+        products=draft.products,
     )
 
 
@@ -163,6 +227,29 @@ def _arbiter(proposed: ProposedTerms) -> bytes | None:
     except (ValueError, LedgerError):
         raise ConfigError("invalid public key", where=Setting("arbiter"), expected="66 hexadecimal digits") from None
     return key
+
+
+def _read_decks(
+    whose: str, default: Path | None, products: Mapping[str, Path], proposed: ProposedTerms
+) -> dict[str, Deck]:
+    """Return one carrier's decks by product. whose: how the names of its settings begin."""
+    currency = (whose and proposed.their_currency) or proposed.currency
+    with errors_about(Setting(f"{whose}prices"), {"currency"}):
+        decks = {"": _read_deck(default, currency, proposed)}
+    setting = Setting(f"{whose}product_prices")
+    for product, path in products.items():
+        try:
+            msgspec.convert(product, Product)
+        except msgspec.ValidationError:
+            expected = "1 to 32 lower-case letters, hyphens or up to six digits"
+            raise ConfigError("invalid product", where=setting, expected=expected, actual=product) from None
+        with errors_about(setting, {"currency"}):
+            decks[product] = _read_deck(path, currency or _currency_of(decks), proposed)
+    return decks
+
+
+def _currency_of(decks: Mapping[str, Deck]) -> str:
+    return next((deck.currency for deck in decks.values() if deck.currency), "")
 
 
 def _read_deck(path: Path | None, currency: str, proposed: ProposedTerms) -> Deck:
@@ -188,11 +275,11 @@ def _read_deck(path: Path | None, currency: str, proposed: ProposedTerms) -> Dec
     return Deck(rows, conditions_for_terms(conditions) if has_conditions else None, deck.currency, notes, deck)
 
 
-def _currencies(ours: Deck, theirs: Deck, proposed: ProposedTerms) -> list[str]:
-    """Return the currency in which we charge, and the partner's."""
+def choose_currencies(ours: str, theirs: str, proposed: ProposedTerms) -> list[str]:
+    """Return the currency in which we charge, and the partner's, given those of the decks. Raises ConfigError."""
     names = [
-        ours.currency or (proposed.currency.upper() if proposed.their_currency else "") or theirs.currency,
-        theirs.currency or proposed.their_currency.upper() or ours.currency,
+        ours or (proposed.currency.upper() if proposed.their_currency else "") or theirs,
+        theirs or proposed.their_currency.upper() or ours,
     ]
     if not all(re.fullmatch(r"[A-Z]{3}", name) for name in names):
         actual = " and ".join(sorted(set(names) - {""})) or "none"

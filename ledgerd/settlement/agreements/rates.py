@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
-from msgspec.structs import astuple
+from msgspec.structs import asdict
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
@@ -23,6 +23,7 @@ from ledgerd.rating.decks.price_conditions import describe_condition
 from ledgerd.rating.decks.price_list import load_price_list
 from ledgerd.rating.money import RATE_PLACES, format_total
 from ledgerd.rating.periods import EPOCH, format_day
+from ledgerd.rating.schedule.rates import INCOMING, Rate, Tariff
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
 from ledgerd.settlement.agreements.deck_terms import check_terms_apply, describe_rounding
@@ -36,14 +37,16 @@ from ledgerd.settlement.messages.encrypted_messages import PART_BYTES_MAX, Messa
 from ledgerd.settlement.messages.file_errors import errors_about
 from ledgerd.settlement.messages.rate_notices import (
     ChangeKind,
+    ProductRateNotice,
     RateChange,
     RateNotice,
     RatePart,
     SentNotice,
     apply_notice,
+    product_of,
 )
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceRow, price_rows_for_terms
+from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceRow, price_rows_for_terms, rate_of
 
 DELIVERY_MS: Final = 600_000
 """Time allowed for a notice to reach a block, where its notice period begins."""
@@ -67,6 +70,8 @@ class NoticeSummary(msgspec.Struct, frozen=True):
     removed: int
     problem: str
     """The reason why the notice is void; empty if it is valid."""
+    product: str = ""
+    """Empty for the default product."""
 
 
 class RateView(msgspec.Struct, frozen=True):
@@ -132,11 +137,19 @@ def list_notices(agreements: Sequence[PartnerTerms]) -> list[Notice]:
 def notice_periods(agreements: Sequence[PartnerTerms]) -> dict[str, int]:
     """Return the notice period in days for each partner to which we can send notices."""
     latest = {terms.partner: terms for terms in agreements}
-    return {name: days for name, terms in latest.items() if terms.ours and (days := notice_days_of(terms)) is not None}
+    charging = [terms for terms in latest.values() if any(tariff.direction == INCOMING for tariff in terms.decks)]
+    return {terms.partner: days for terms in charging if (days := notice_days_of(terms)) is not None}
 
 
 def draft_notice(
-    settlement: SettlementClient, partner: str, file: Path, effective: str, *, is_complete: bool, actor: str
+    settlement: SettlementClient,
+    partner: str,
+    file: Path,
+    effective: str,
+    *,
+    is_complete: bool,
+    actor: str,
+    product: str = "",
 ) -> DraftNotice:
     """Read new rates from a file, and return the notice that would announce them. Raises LedgerError.
 
@@ -150,18 +163,25 @@ def draft_notice(
     if notice_days is None:
         hint = "Create a new agreement with a notice period and your own rate deck"
         raise ConfigError("the agreement does not allow you to send rate notices", where=partner, hint=hint)
+    deck = terms.decks.get(Tariff(partner, INCOMING, product))
+    if deck is None:
+        raise ConfigError("the agreement has no rates of yours for this product", Setting("product"), actual=product)
     first_day = sent_ms // DAY_MS + notice_days + 1
     day = _parse_effective_day(effective) if effective else first_day
     with errors_about(Setting("file", option="--prices")):
         rates, notes = _read_rates(file, terms, is_complete=is_complete)
     notice = RateNotice(terms.agreement, [], day * DAY_MS, is_complete, clean_actor(actor))
-    applied = apply_notice(terms.ours, notice, rates, sent_ms=sent_ms, notice_days=notice_days)
+    if product:
+        notice = ProductRateNotice(**asdict(notice), product=product)
+    if deck.conditions is not None and not isinstance(rates[0], ConditionalPriceRow):
+        rates = [ConditionalPriceRow(**asdict(row), first_rate=row.rate, least=0, condition="") for row in rates]
+    applied = apply_notice(deck.rows, notice, rates, sent_ms=sent_ms, notice_days=notice_days)
     if applied.problem and applied.changes and day < first_day:
         applied = applied._replace(problem=f"{applied.problem}; the earliest effective date is {format_day(first_day)}")
     elif not (applied.problem or applied.changes):
         applied = applied._replace(problem="the file contains the same rates as the agreement")
     return DraftNotice(
-        Notice(terms, SentNotice("", settlement.member_id, 0, sent_ms, notice, terms.ours, applied)), rates, notes
+        Notice(terms, SentNotice("", settlement.member_id, 0, sent_ms, notice, deck.rows, applied)), rates, notes
     )
 
 
@@ -203,6 +223,7 @@ def summarize_notice(notice: Notice) -> NoticeSummary:
         added=kinds["new"],
         removed=kinds["removed"],
         problem=sent.applied.problem,
+        product=product_of(sent.notice),
     )
 
 
@@ -223,22 +244,26 @@ def _change_view(change: RateChange, seconds: int, units: int) -> ChangeView:
         condition=describe_condition(change.condition) if change.condition else "",
         kind=change.kind,
         from_ms=change.from_ms,
-        old=rate_view(change.old),
-        new=rate_view(change.new),
+        old=None if change.old is None else rate_view(rate_of(change.old)),
+        new=None if change.new is None else rate_view(rate_of(change.new)),
         seconds=seconds,
         effect=format_total(units),
     )
 
 
-def rate_view(row: PriceRow | None) -> RateView | None:
+def rate_view(rate: Rate) -> RateView:
     """Return a rate as pages show it."""
-    if row is None:
-        return None
-    terms = [f"{row.minimum_s}/{row.increment_s}", f"fee {_format_rate(row.fee)}" if row.fee else ""]
-    if isinstance(row, ConditionalPriceRow):
-        terms.append(f"first rate {_format_rate(row.first_rate)}" if row.first_rate != row.rate else "")
-        terms.append(f"minimum charge {_format_rate(row.least)}" if row.least else "")
-    return RateView(_format_rate(row.rate), ", ".join(filter(None, terms)))
+    if rate.rate is None:
+        return RateView("blocked", "")
+    terms = [
+        f"{rate.minimum_s}/{rate.increment_s}",
+        f"fee {_format_rate(rate.fee)}" if rate.fee else "",
+        f"first rate {_format_rate(rate.first_rate or 0)}" if rate.first_rate not in {None, rate.rate} else "",
+        f"minimum charge {_format_rate(rate.least)}" if rate.least else "",
+        f"free under {rate.grace_s} s" if rate.grace_s else "",
+        f"{rate.included_s} s included" if rate.included_s else "",
+    ]
+    return RateView(_format_rate(rate.rate), ", ".join(filter(None, terms)))
 
 
 def _format_rate(units: int) -> str:
@@ -285,7 +310,5 @@ def _read_rates(file: Path, terms: PartnerTerms, *, is_complete: bool) -> tuple[
         rows = price_rows_for_terms(db, str(file), has_conditions=bool(deck.conditions or deck.has_more_terms))
     if not rows:
         raise ConfigError("the file contains no rates", where=str(file))
-    if terms.conditions_ours is not None and not isinstance(rows[0], ConditionalPriceRow):
-        rows = [ConditionalPriceRow(*astuple(row), row.rate, 0, "") for row in rows]  # type: ignore[call-arg]
     rounding = f"calls are {describe_rounding(terms.rounding)} as agreed, whatever the file's rounding column says"
     return rows, [*(Text(note).plain() for note in deck.notes), *([rounding] if deck.has_rounding_column else [])]

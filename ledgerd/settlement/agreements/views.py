@@ -6,23 +6,26 @@ Source: docs/settle/partners.md, "Agree with a partner".
 from __future__ import annotations
 
 import csv
-from collections.abc import Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
+from heapq import nlargest
 from io import StringIO
+from itertools import count
 from typing import Final, Literal
 
 import msgspec
 
 from ledger.state.agreements import pair_of
 from ledger.state_entries import AgreementEntry, DisputeRules
-from ledger.texts import Text
 from ledger.util.time_units import DAY_MS
-from ledgerd.rating.decks.price_conditions import describe_condition, describe_conditions
+from ledgerd.rating.decks.price_conditions import describe_condition
 from ledgerd.rating.money import RATE_PLACES, format_amount
 from ledgerd.rating.periods import Cycle, format_day
+from ledgerd.rating.rate_layers import FOREVER_MS
+from ledgerd.rating.schedule.rates import Rate
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
+from ledgerd.settlement.agreements.offered_decks import OfferedDeck, describe_agreed_conditions, offered_decks
 from ledgerd.settlement.agreements.offers import OfferState, offer_state
 from ledgerd.settlement.agreements.proposal import DraftOffer
 from ledgerd.settlement.agreements.rates import RateView, rate_view
@@ -31,11 +34,8 @@ from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.open_items import oldest_held_ms
 from ledgerd.settlement.messages.settlement_client import Correspondence, ReceivedOffer, SettlementClient, offer_problem
 from ledgerd.settlement.messages.terms import (
-    ConditionalPriceRow,
-    PriceConditions,
-    PriceRow,
     Terms,
-    conditions_from_terms,
+    rate_of,
 )
 from ledgerd.tables.workbooks import escape_formula
 
@@ -45,6 +45,7 @@ _COLUMNS: Final = (
     "prefix", "destination", "rate", "fee", "minimum", "increment", "valid from", "valid to", "currency",
 )  # fmt: skip
 _CONDITION_COLUMNS: Final = ("rate during the minimum duration", "minimum charge", "calls")
+_SCHEDULE_COLUMNS: Final = ("grace period", "included seconds", "status")
 
 
 class OfferStepView(msgspec.Struct, frozen=True):
@@ -129,6 +130,8 @@ class DeckView(msgspec.Struct, frozen=True):
     count: int
     conditions: str
     rates: list[DeckRate]
+    product: str = ""
+    """Empty for the default product."""
 
 
 class OfferDetails(msgspec.Struct, frozen=True):
@@ -162,13 +165,8 @@ def describe_offer(settlement: SettlementClient, partner: str, offer_id: str) ->
     received = _find_offer(mail, entry, offer_id)
     if received is None:
         return None
-    terms, decks = received.offered.terms, []
-    for name, pin, currency in zip(
-        pair_of(settlement.member_id, partner), terms.decks, mail.currencies_of(terms), strict=True
-    ):
-        if pin is not None:
-            rows = mail.prices.get(pin.digest, [])
-            decks.append(_describe_deck(name, currency, pin.rows, rows, mail.conditions.get(pin.digest)))
+    terms = received.offered.terms
+    decks = [describe_deck(deck) for deck in offered_decks(settlement.member_id, partner, received, mail)]
     return OfferDetails(
         offer=_summarize(partner, received, entry, mail),
         terms=_describe_terms(terms, mail.billing_of(terms), received.offered.offer.disputes),
@@ -192,11 +190,16 @@ def describe_draft(settlement: SettlementClient, draft: DraftOffer) -> OfferDeta
         steps=[],
     )
     currencies = (draft.billing or default_billing(draft.terms.currency)).currencies
-    decks = [
-        _describe_deck(name, currency, len(deck.rows), deck.rows, deck.conditions)
-        for name, currency, deck in zip(pair_of(own, draft.partner), currencies, draft.decks, strict=True)
-        if deck.rows
-    ]
+    decks = []
+    for (product, side), deck in draft.all_decks.items():
+        offered = OfferedDeck(
+            charged_by=pair_of(own, draft.partner)[side],
+            product=product,
+            currency=currencies[side],
+            conditions=describe_agreed_conditions(deck.conditions, deck.rows),
+            rates=map(rate_of, deck.rows),
+        )
+        decks.append(describe_deck(offered))
     notes = [note.plain() for note in draft.notes]
     return OfferDetails(summary, _describe_terms(draft.terms, draft.billing, draft.disputes), decks, notes, "")
 
@@ -208,49 +211,57 @@ def describe_charges(details: OfferDetails) -> list[str]:
         (True, f"{partner} charges you", f"your calls to {partner}"),
         (False, f"You charge {partner}", "its calls to you"),
     ):
-        deck = next((each for each in details.decks if (each.charged_by == partner) == is_theirs), None)
-        if deck is None:
+        decks = [each for each in details.decks if (each.charged_by == partner) == is_theirs]
+        if not decks:
             sentences.append(f"{who} nothing for {calls}: there is no rate deck, so they will have no price.")
-        else:
+        for deck in decks:
+            product = f" ({deck.product})" if deck.product else ""
             highest = [f", up to {one.price.rate} {deck.currency}/min (+{one.prefix})" for one in deck.rates[:1]]
-            sentences.append(f"{who} for {calls}: {format_count(deck.count, 'rate')}{''.join(highest)}.")
+            sentences.append(f"{who} for {calls}{product}: {format_count(deck.count, 'rate')}{''.join(highest)}.")
     return sentences
 
 
-def export_deck(settlement: SettlementClient, partner: str, offer_id: str, charged_by: str) -> bytes | None:
-    """Return what one carrier charges in an offer, as CSV; None if there is no such deck."""
+def export_deck(
+    settlement: SettlementClient, partner: str, offer_id: str, charged_by: str, product: str = ""
+) -> bytes | None:
+    """Return what one carrier charges for a product in an offer, as CSV; None if there is no such deck."""
     mail = settlement.correspondence(partner)
     received = _find_offer(mail, settlement.agreement_with(partner), offer_id)
-    return None if received is None else deck_files(settlement.member_id, partner, received, mail).get(charged_by)
+    for deck in () if received is None else offered_decks(settlement.member_id, partner, received, mail):
+        if (deck.charged_by, deck.product) == (charged_by, product) and not deck.missing:
+            return _deck_file(deck, mail)
+    return None
 
 
 def deck_files(own: str, partner: str, received: ReceivedOffer, mail: Correspondence) -> dict[str, bytes]:
-    """Return the complete rate decks of an offer as CSV, by the carrier that charges them."""
-    terms, files = received.offered.terms, {}
-    for name, pin, currency in zip(pair_of(own, partner), terms.decks, mail.currencies_of(terms), strict=True):
-        if pin is not None and pin.digest in mail.prices:
-            text = StringIO()
-            writer = csv.writer(text)
-            writer.writerow([*_COLUMNS, *(_CONDITION_COLUMNS if pin.digest in mail.conditions else ())])
-            writer.writerows(price_cells(row, currency) for row in mail.prices[pin.digest])
-            files[name] = text.getvalue().encode()
-    return files
+    """Return the complete rate decks of an offer as CSV, by ``CARRIER`` or ``CARRIER.PRODUCT``."""
+    decks = (deck for deck in offered_decks(own, partner, received, mail) if not deck.missing)
+    return {f"{deck.charged_by}.{deck.product}".rstrip("."): _deck_file(deck, mail) for deck in decks}
 
 
-def price_cells(row: PriceRow, currency: str) -> list[str]:
-    """Return a row of a rate deck as the cells of a CSV file."""
+def _deck_file(deck: OfferedDeck, mail: Correspondence) -> bytes:
+    rates, columns = deck.rates, [*_COLUMNS, *_CONDITION_COLUMNS, *_SCHEDULE_COLUMNS]
+    if mail.schedule is None:
+        rates = list(rates)
+        columns = [*_COLUMNS, *(() if rates[0].first_rate is None else _CONDITION_COLUMNS)]
+    text = StringIO()
+    writer = csv.writer(text)
+    writer.writerow(columns)
+    writer.writerows(_rate_cells(rate, deck.currency)[: len(columns)] for rate in rates)
+    return text.getvalue().encode()
 
-    def moment(time_ms: int | None) -> str:
-        return datetime.fromtimestamp(time_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S") if time_ms else ""
 
-    def amounts(*units: int) -> list[str]:
-        return [f"{Decimal(each).scaleb(-RATE_PLACES):f}" for each in units]
+def _rate_cells(rate: Rate, currency: str) -> list[str]:
+    def moment(time_ms: int) -> str:
+        return f"{datetime.fromtimestamp(time_ms / 1000, UTC):%Y-%m-%d %H:%M:%S}" if 0 < time_ms < FOREVER_MS else ""
 
-    cells = [row.prefix, escape_formula(row.destination), *amounts(row.rate, row.fee)]
-    cells += [str(row.minimum_s), str(row.increment_s), moment(row.from_ms), moment(row.until_ms), currency]
-    if isinstance(row, ConditionalPriceRow):
-        cells += [*amounts(row.first_rate, row.least), describe_condition(row.condition)]
-    return cells
+    def amounts(*units: int | None) -> list[str]:
+        return ["" if each is None else f"{Decimal(each).scaleb(-RATE_PLACES):f}" for each in units]
+
+    cells = [rate.prefix, escape_formula(rate.destination), *amounts(rate.rate, rate.fee)]
+    cells += [str(rate.minimum_s), str(rate.increment_s), moment(rate.from_ms), moment(rate.until_ms), currency]
+    cells += [*amounts(rate.first_rate, rate.least), describe_condition(rate.condition)]
+    return [*cells, str(rate.grace_s), str(rate.included_s), "blocked" if rate.rate is None else ""]
 
 
 def _find_offer(mail: Correspondence, entry: AgreementEntry | None, offer_id: str) -> ReceivedOffer | None:
@@ -307,14 +318,20 @@ def _describe_terms(terms: Terms, billing: BillingTerms | None, disputes: Disput
     )
 
 
-def _describe_deck(
-    name: str, currency: str, count: int, rows: Sequence[PriceRow], conditions: PriceConditions | None
-) -> DeckView:
-    rates = []
-    for row in sorted(rows, key=lambda row: -row.rate)[:LISTED_RATES]:
-        price, condition = rate_view(row), row.condition if isinstance(row, ConditionalPriceRow) else ""
-        assert price is not None
-        condition = describe_condition(condition) if condition else ""
-        rates.append(DeckRate(row.prefix, row.destination, condition, price, row.from_ms, row.until_ms))
-    described = "" if conditions is None else describe_conditions(conditions_from_terms(conditions, rows))
-    return DeckView(name, currency, count, Text(described).plain(), rates)
+def describe_deck(deck: OfferedDeck) -> DeckView:
+    """Return the number of a deck's rates, and the highest ones."""
+    counter = count()
+    counted = (rate for rate, _ in zip(deck.rates, counter, strict=False))
+    highest = [
+        DeckRate(
+            prefix=rate.prefix,
+            destination=rate.destination,
+            condition=describe_condition(rate.condition) if rate.condition else "",
+            price=rate_view(rate),
+            from_ms=rate.from_ms,
+            until_ms=None if rate.until_ms == FOREVER_MS else rate.until_ms,
+        )
+        for rate in nlargest(LISTED_RATES, counted, key=lambda rate: rate.rate or 0)
+    ]
+    size = deck.missing or next(counter)
+    return DeckView(deck.charged_by, deck.currency, size, deck.conditions, rates=highest, product=deck.product)

@@ -23,12 +23,14 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.calls.damaged_database import DAMAGED_SUFFIX, is_damage
 from ledgerd.settlement.calls.database_schema import (
+    ACCOUNTS_SINCE_FORMAT,
     FORMAT_VERSION,
     PUBLIC_COLUMNS,
     SCHEMA,
     SINCE_FORMAT_1,
     SINCE_FORMAT_2,
     SINCE_FORMAT_3,
+    SINCE_FORMAT_4,
     VIEWS,
 )
 from ledgerd.settlement.calls.duplicates import DuplicateFinder
@@ -105,9 +107,10 @@ class DatabaseReader(ABC):
 
     @property
     def is_current_format(self) -> bool:
-        """Return False for the database of an earlier release that this release's service has not opened yet."""
+        """Return False for the database of a release before 1.2.0 that this release's service has not opened yet."""
         if not self._is_current_format:
-            self._is_current_format = self.fetch_rows("SELECT format FROM book.about") == [(FORMAT_VERSION,)]
+            formats = self.fetch_rows("SELECT format FROM book.about")
+            self._is_current_format = any(ACCOUNTS_SINCE_FORMAT <= form <= FORMAT_VERSION for (form,) in formats)
         return self._is_current_format
 
     def wait_until_synced(self, height: int, timeout_s: float) -> bool:
@@ -326,7 +329,7 @@ class CallDatabase(LocalReader):
             self.db.execute("COMMIT; USE memory")
         ((form, chain, member),) = self.db.execute("SELECT format, chain_id, member FROM book.about").fetchall()
         if form < FORMAT_VERSION and (chain, member) == (chain_id, member_id):
-            changes = "".join((SINCE_FORMAT_1, SINCE_FORMAT_2, SINCE_FORMAT_3)[form - 1 :])
+            changes = "".join((SINCE_FORMAT_1, SINCE_FORMAT_2, SINCE_FORMAT_3, SINCE_FORMAT_4)[form - 1 :])
             if form <= 2:
                 # These kept matched records for some time. DuckDB cannot alter a table that it has just changed.
                 self.db.execute("DELETE FROM book.record WHERE NOT is_open")

@@ -25,7 +25,9 @@ from __future__ import annotations
 
 from typing import Final
 
-FORMAT_VERSION: Final = 4
+FORMAT_VERSION: Final = 5
+ACCOUNTS_SINCE_FORMAT: Final = 4
+"""From this format on, accounts can be read without an upgrade, as those of a closed chain are."""
 RECORD_COLUMNS: Final = {
     "id": "BIGINT", "partner": "VARCHAR", "agreement": "BIGINT", "is_ours": "BOOLEAN", "place": "VARCHAR",
     "start_ms": "BIGINT", "answer_ms": "BIGINT", "talk_ms": "BIGINT", "call_key": "BIGINT", "number_key": "BIGINT",
@@ -89,6 +91,11 @@ DROP TABLE closed_day;
 CREATE TABLE closed_day (partner VARCHAR, day BIGINT, sums BLOB, fingerprints BLOB);
 CREATE TABLE day_tree (partner VARCHAR, day BIGINT, secret BLOB, fingerprint BIGINT, tree BLOB);
 """
+SINCE_FORMAT_4: Final = """
+ALTER TABLE record ADD COLUMN product VARCHAR;
+ALTER TABLE settled ADD COLUMN product VARCHAR;
+ALTER TABLE known_number ADD COLUMN product VARCHAR;
+"""
 PUBLIC_COLUMNS: Final = """partner, outcome, why, direction, start, prefix, destination, seconds_ours, seconds_theirs,
     price_ours, price_theirs, worth, currency, record_ours, record_theirs, agreement, found, trunk"""
 """The columns of ``call_row`` that the view ``call`` has."""
@@ -108,7 +115,7 @@ CREATE OR REPLACE VIEW call_row AS
             CASE WHEN final_ms + wait_ms > time_ms OR standing = 'repeat' THEN final_ms ELSE final_ms + wait_ms END,
             trunk, 0,
             CASE WHEN is_ours THEN record.height END, CASE WHEN NOT is_ours THEN record.height END, is_corrected,
-            transit_key, final_ms
+            transit_key, product, final_ms
         FROM record, about WHERE standing IS DISTINCT FROM 'paired'
     )
     SELECT partner, outcome, why, direction, epoch_ms(start_ms) AS start, prefix, destination,
@@ -121,7 +128,7 @@ CREATE OR REPLACE VIEW call_row AS
         currency, record_ours, record_theirs, agreement, epoch_ms(found_ms) AS found, trunk, found_ms,
         -- The start by the clock of the carrier that charges. shift_ms: how much later the partner's record begins.
         start_ms + CASE WHEN direction = 'outgoing' THEN coalesce(shift_ms, 0) ELSE 0 END AS billed_ms,
-        height_ours, height_theirs, is_corrected, transit_key, start_ms, arrived_ms
+        height_ours, height_theirs, is_corrected, transit_key, start_ms, arrived_ms, product
     FROM every;
 CREATE OR REPLACE VIEW call AS SELECT {PUBLIC_COLUMNS} FROM call_row;
 CREATE OR REPLACE VIEW difference AS SELECT * FROM call WHERE outcome NOT IN ('matched', 'waiting');

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
@@ -20,6 +20,9 @@ from ledger.errors import StoreError
 from ledger.partner_references import UNKNOWN_ORIGIN
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.rating.schedule.met_conditions import PriceError
+from ledgerd.rating.schedule.pricer import Pricer
+from ledgerd.rating.schedule.rates import Tariff
+from ledgerd.rating.schedule.store import Schedule
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.calls.call_database import CallDatabase
 from ledgerd.settlement.calls.call_prices import CallPricer
@@ -85,6 +88,7 @@ class HashedCalledNumber(NamedTuple):
     """A checksum of the number without its last four digits; None if the agent sent none."""
     transit_key: int | None = None
     """For a call that is read again after its number was erased, the key that it had."""
+    product: str = ""
 
     def direction(self, leg: int) -> tuple[str, bool]:
         """Return the direction of a call whose record has this leg, and whether the trunks fail to confirm it."""
@@ -110,8 +114,10 @@ class LiveMatcher:
         self._tables, self._db, self._look_up_numbers = tables, tables.db, look_up_numbers
         self._terms: dict[tuple[str, int], PartnerTerms] = {}
         self._digits: dict[str, int] = {}
-        self._pricers: dict[tuple[str, int, str | None], CallPricer] = {}
-        """By partner, agreement and direction."""
+        self._pricers: dict[tuple[str, int, str | None, str], Pricer] = {}
+        """By partner, agreement, direction and product."""
+        self._schedules: dict[str, Schedule] = {}
+        """By partner, for the accounts that have a rate schedule in place of agreed decks."""
         self._price_errors: dict[tuple[str, int], str] = {}
         """Why calls of this step have no prices, by partner and agreement."""
         self._reported: dict[tuple[str, str], ReportedPrice] = {}
@@ -147,12 +153,10 @@ class LiveMatcher:
     def _load_terms(self, terms: dict[tuple[str, int], PartnerTerms]) -> None:
         pricers = {key: pricer for key, pricer in self._pricers.items() if terms.get(key[:2]) == self._terms[key[:2]]}
         for key, one in terms.items():
-            for direction, rows, conditions in (
-                (INCOMING, one.ours, one.conditions_ours),
-                (OUTGOING, one.theirs, one.conditions_theirs),
-            ):
-                if rows and (*key, direction) not in pricers:
-                    pricers[*key, direction] = CallPricer(rows, conditions, one.rounding)
+            for tariff, deck in one.decks.items():
+                if (name := (*key, tariff.direction, tariff.product)) not in pricers:
+                    pricers[name] = CallPricer(deck.rows, deck.conditions, one.rounding)
+        self._schedules = {each.partner: each.schedule for each in terms.values() if each.schedule is not None}
         self._terms, self._pricers = terms, pricers
         self._digits = dict(sorted((each.partner, each.digits) for each in terms.values() if each.currency))
 
@@ -305,6 +309,7 @@ class LiveMatcher:
                 _amend(leg, self._amendments[leg.partner].get((leg.is_ours, leg.place)), record.recorded_ms)
             if not leg.is_ours:
                 leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), OUTGOING)
+        scheduled = defaultdict[Tariff, list[tuple[CallLeg, HashedCalledNumber]]](list)
         for index, called in self._find_numbers(records).items():
             leg = legs[index]
             leg.direction, is_assumed = called.direction(records[index].leg)
@@ -312,23 +317,33 @@ class LiveMatcher:
             if amendment is not None and amendment.direction:
                 leg.direction, is_assumed = amendment.direction, False
             leg.trunk = f"{ASSUMED_MARK} {called.trunk}".rstrip() if is_assumed else called.trunk or None
-            leg.prefix, leg.record_key = self._digits_to_keep(leg.partner, called), records[index].record_key.hex()
+            leg.product, leg.record_key = called.product or None, records[index].record_key.hex()
             leg.number, leg.first_minute, leg.minutes = called.number, called.first_minute, called.minutes
             if called.block is not None:
                 leg.transit_key = transit_key_of(records[index].recorded_ms, records[index].talk_ms, called.block)
             elif called.transit_key is not None:
                 leg.transit_key = called.transit_key
             leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), leg.direction)
-            leg.units, leg.destination = self._price(leg, leg, leg.origin)
+            if leg.partner in self._schedules:
+                scheduled[Tariff(leg.partner, leg.direction, called.product)].append((leg, called))
+            else:
+                pricers = (pricer for key, pricer in self._pricers.items() if key[0] == leg.partner)
+                leg.prefix = _digits_to_keep(called, pricers)
+                leg.units, leg.destination = self._price(leg, leg, leg.origin)
+        for tariff, calls in scheduled.items():
+            self._price_by_schedule(tariff, calls)
         return legs
 
-    def _digits_to_keep(self, partner: str, called: HashedCalledNumber) -> str | None:
-        """Return the digits of a called number to store: of its last four, only those that a rate deck needs."""
-        digits = called.prefix
-        if called.shown_digits is not None and len(digits) > called.shown_digits:
-            needed = (pricer.digits_needed(digits) for key, pricer in self._pricers.items() if key[0] == partner)
-            digits = digits[: max([called.shown_digits, *needed])]
-        return digits or None
+    def _price_by_schedule(self, tariff: Tariff, calls: Sequence[tuple[CallLeg, HashedCalledNumber]]) -> None:
+        """Give our records of one tariff their prefixes and prices, reading only the rates that they need."""
+        rates = self._schedules[tariff.partner].rates(tariff)
+        numbers = [called.prefix for leg, called in calls if leg.answer_ms is not None]
+        times = [leg.answer_ms or leg.start_ms for leg, _ in calls]
+        pricer = rates.pricer(numbers, min(times), max(times) + 1)
+        for leg, called in calls:
+            leg.prefix = _digits_to_keep(called, [] if leg.answer_ms is None else [pricer])
+            if rates.uploads:
+                leg.units, leg.destination = self._price_with(pricer, leg, leg.prefix, leg.origin)
 
     def _find_numbers(self, records: Sequence[RecordToMatch]) -> dict[int, HashedCalledNumber]:
         """Return the called numbers of our own records, by their index."""
@@ -372,11 +387,14 @@ class LiveMatcher:
 
         Each record is priced by the agreement of its own day, so that both carriers find the same two prices.
         """
-        pricer = self._pricers.get((leg.partner, leg.agreement, ours.direction))
-        if pricer is None:
-            return None, None
+        pricer = self._pricers.get((leg.partner, leg.agreement, ours.direction, ours.product or ""))
+        return (None, None) if pricer is None else self._price_with(pricer, leg, ours.prefix, origin)
+
+    def _price_with(
+        self, pricer: Pricer, leg: CallLeg, digits: str | None, origin: int | None
+    ) -> tuple[int | None, str | None]:
         try:
-            return pricer.price(ours.prefix, origin or UNKNOWN_ORIGIN, leg.answer_ms, leg.talk_ms)
+            return pricer.price(digits, origin or UNKNOWN_ORIGIN, leg.answer_ms, leg.talk_ms)
         except PriceError as error:
             self._price_errors[leg.partner, leg.agreement] = str(error)
             return None, None
@@ -410,6 +428,7 @@ class LiveMatcher:
             destination if ours.destination is None else ours.destination, ours.talk_ms, theirs.talk_ms, ours.units,
             units, _currency(terms, ours.direction), ours.place, theirs.place, agreement, time_ms, ours.trunk,
             theirs.start_ms - ours.start_ms, ours.height, theirs.height, bool(is_corrected), ours.transit_key,
+            ours.product,
         )  # fmt: skip
 
     def _count_left_out(self, records: Sequence[RecordToMatch]) -> None:
@@ -425,6 +444,14 @@ class LiveMatcher:
             self._db.execute(query, [*key, count, seconds[key]])
 
 
+def _digits_to_keep(called: HashedCalledNumber, pricers: Iterable[Pricer]) -> str | None:
+    """Return the digits of a called number to store: of its last four, only those that a rate deck needs."""
+    digits = called.prefix
+    if called.shown_digits is not None and len(digits) > called.shown_digits:
+        digits = digits[: max([called.shown_digits, *(pricer.digits_needed(digits) for pricer in pricers)])]
+    return digits or None
+
+
 def _with_known_number(called: HashedCalledNumber, record: RecordToMatch, before: KnownNumber) -> HashedCalledNumber:
     """Return the number of a call that is read again. It keeps what the agents no longer know, as after an erasure."""
     if called.is_unassigned or called == UNKNOWN_NUMBER:
@@ -432,6 +459,7 @@ def _with_known_number(called: HashedCalledNumber, record: RecordToMatch, before
             is_from_partner=before.direction == INCOMING,
             is_to_partner=before.direction == OUTGOING,
             trunk=before.trunk,
+            product=before.product,
             trunk_direction=None,
         )
     if called.number is not None:
@@ -480,7 +508,7 @@ def _make_duplicate(leg: CallLeg) -> SettledCall:
     return SettledCall(
         leg.partner, "duplicate", None, leg.direction, leg.start_ms, leg.prefix, leg.destination, our_talk_ms,
         their_talk_ms, None, None, leg.currency, our_place, their_place, leg.agreement, leg.final_ms, leg.trunk, 0,
-        None, None, is_corrected=False, transit_key=None,
+        None, None, is_corrected=False, transit_key=None, product=leg.product,
     )  # fmt: skip
 
 
@@ -488,7 +516,7 @@ def _settle_alone(leg: CallLeg) -> SettledCall:
     return SettledCall(
         leg.partner, "matched", None, leg.direction, leg.start_ms, leg.prefix, leg.destination, leg.talk_ms,
         leg.talk_ms, leg.units, leg.units, leg.currency, leg.place, leg.place, leg.agreement, leg.final_ms, leg.trunk,
-        0, leg.height, leg.height, bool(leg.is_corrected), leg.transit_key,
+        0, leg.height, leg.height, bool(leg.is_corrected), leg.transit_key, leg.product,
     )  # fmt: skip
 
 
@@ -501,9 +529,7 @@ def _by_partner(legs: Sequence[CallLeg]) -> defaultdict[str, list[CallLeg]]:
 
 def _currency(terms: PartnerTerms | None, direction: str | None) -> str | None:
     """Return the currency of the calls in one direction; None without terms."""
-    if terms is None:
-        return None
-    return terms.currency if direction == INCOMING else terms.their_currency or terms.currency
+    return None if terms is None else terms.currency_of(direction)
 
 
 def _amend(leg: CallLeg, amendment: Amendment | None, recorded_ms: int) -> None:

@@ -68,6 +68,8 @@ class CallLeg(msgspec.Struct, gc=False, rename=short_name):
     """The agreement with whose key its hashes were made."""
     standing: str | None = None
     """REPEAT or PAIRED; None if it waits."""
+    product: str | None = None
+    """None for the default product."""
 
 
 _COLUMNS: Final = ", ".join(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from ledgerd.rating.decks.increments import CallRounding
@@ -122,6 +122,18 @@ class PartnerTerms:
             Tariff(self.partner, OUTGOING): AgreedDeck(self.theirs, self.conditions_theirs),
         }
         return {tariff: deck for tariff, deck in {**default, **self.products}.items() if deck.rows}
+
+    def with_decks(self, decks: Mapping[Tariff, AgreedDeck]) -> PartnerTerms:
+        """Return these terms with other decks."""
+        ours, theirs = (decks.get(Tariff(self.partner, way), AgreedDeck((), None)) for way in (INCOMING, OUTGOING))
+        return replace(
+            self,
+            ours=ours.rows,
+            theirs=theirs.rows,
+            conditions_ours=ours.conditions,
+            conditions_theirs=theirs.conditions,
+            products={tariff: deck for tariff, deck in decks.items() if tariff.product},
+        )
 
     def currency_of(self, direction: str | None) -> str:
         """Return the currency of the calls in one direction."""

@@ -18,11 +18,12 @@ from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import Days, format_period, period_of
 from ledgerd.rating.schedule.met_conditions import PriceError
+from ledgerd.rating.schedule.rates import Tariff
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.call_prices import CallPricer
 from ledgerd.settlement.calls.live_matching import INCOMING, OUTGOING
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
-from ledgerd.settlement.messages.rate_notices import SentNotice, rates_at
+from ledgerd.settlement.messages.rate_notices import SentNotice, product_of, rates_at
 from ledgerd.settlement.messages.terms import PriceConditions, PriceRow
 
 QUARTER_HOUR_MS: Final = 900_000
@@ -67,11 +68,11 @@ def estimate_impact(
 
     If that month has no calls, the month of the notice is used.
     """
-    is_theirs = sent.sender == terms.partner
-    conditions = terms.conditions_theirs if is_theirs else terms.conditions_ours
+    tariff = Tariff(terms.partner, OUTGOING if sent.sender == terms.partner else INCOMING, product_of(sent.notice))
+    conditions = terms.decks[tariff].conditions if tariff in terms.decks else None
     this_month = period_of(sent.sent_ms // DAY_MS, "month")
     for days in (period_of(this_month[0] - 1, "month"), this_month):
-        groups = _read_calls(tables, terms.partner, OUTGOING if is_theirs else INCOMING, days, by_time=bool(conditions))
+        groups = _read_calls(tables, tariff, days, by_time=bool(conditions), by_product=bool(terms.products))
         if groups:
             break
     old, new = (
@@ -109,14 +110,17 @@ def _prefixes_of(digits: str) -> list[str]:
     return [digits[:length] for length in range(len(digits), 0, -1)]
 
 
-def _read_calls(tables: DatabaseReader, partner: str, direction: str, days: Days, *, by_time: bool) -> list[_CallGroup]:
+def _read_calls(
+    tables: DatabaseReader, tariff: Tariff, days: Days, *, by_time: bool, by_product: bool
+) -> list[_CallGroup]:
     time_ms = "start_ms" if tables.is_current_format else "epoch_ms(start)"
     start = f"{time_ms} // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS}" if by_time else "CAST(0 AS BIGINT)"
+    product = "coalesce(product, '')" if by_product else "''"
     rows = tables.fetch_rows(
         f"""SELECT coalesce(prefix, ''), seconds_ours, {start} AS slot_ms, count(*) FROM book.call_row
-            WHERE partner = ? AND direction = ? AND {time_ms} >= ? AND {time_ms} < ?
+            WHERE partner = ? AND direction = ? AND {product} = ? AND {time_ms} >= ? AND {time_ms} < ?
                 AND outcome <> 'duplicate' AND (seconds_ours > 0 OR price_ours > 0) GROUP BY ALL""",
-        [partner, direction, days[0] * DAY_MS, (days[1] + 1) * DAY_MS],
+        [*tariff, days[0] * DAY_MS, (days[1] + 1) * DAY_MS],
     )
     return [_CallGroup(*row) for row in rows]
 

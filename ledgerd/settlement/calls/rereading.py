@@ -34,6 +34,7 @@ class KnownNumber(NamedTuple):
     direction: str
     trunk: str
     transit_key: int | None
+    product: str
 
 
 def find_unapplied(tables: DatabaseReader, terms: Sequence[PartnerTerms]) -> list[tuple[str, TermsChange]]:
@@ -153,10 +154,10 @@ def _remove_calls(tables: CallDatabase, partner: str, first_day: int, last_day: 
 
     paired = is_removed("coalesce(record_ours, record_theirs)")
     for query in (
-        f"""INSERT INTO book.known_number SELECT partner, record_ours, start_ms, prefix, direction, trunk, transit_key
-            FROM book.settled WHERE {paired} AND prefix IS NOT NULL""",
-        f"""INSERT INTO book.known_number SELECT partner, place, start_ms, prefix, direction, trunk, transit_key
-            FROM book.record WHERE {is_removed("place")} AND prefix IS NOT NULL""",
+        f"""INSERT INTO book.known_number SELECT partner, record_ours, start_ms, prefix, direction, trunk, transit_key,
+            product FROM book.settled WHERE {paired} AND prefix IS NOT NULL""",
+        f"""INSERT INTO book.known_number SELECT partner, place, start_ms, prefix, direction, trunk, transit_key,
+            product FROM book.record WHERE {is_removed("place")} AND prefix IS NOT NULL""",
         f"DELETE FROM book.settled WHERE {paired}",
         f"DELETE FROM book.record WHERE {is_removed('place')}",
         f"DELETE FROM book.seen WHERE {is_removed('place')}",
@@ -213,7 +214,8 @@ def select_for_rereading(tables: CallDatabase, records: Sequence[RecordToMatch])
 
 def find_known_numbers(tables: CallDatabase, records: Sequence[RecordToMatch]) -> dict[tuple[str, str], KnownNumber]:
     """Return what was known about records before they were removed, by partner and place."""
-    rows = _join(tables, "known_number", records, ", prefix, direction, coalesce(trunk, ''), transit_key")
+    columns = ", prefix, direction, coalesce(trunk, ''), transit_key, coalesce(product, '')"
+    rows = _join(tables, "known_number", records, columns)
     return {(partner, place): KnownNumber(*known) for partner, place, *known in rows}
 
 

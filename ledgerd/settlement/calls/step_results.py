@@ -40,6 +40,7 @@ class SettledCall(msgspec.Struct, gc=False, rename=short_name):
     height_theirs: int | None
     is_corrected: bool
     transit_key: int | None
+    product: str | None
 
 
 class _SeenRecord(msgspec.Struct, gc=False, rename=short_name):

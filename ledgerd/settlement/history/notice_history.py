@@ -5,37 +5,42 @@ Source: docs/settle/rates.md, "Rules".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
 from ledgerd.settlement.calls.partner_terms import PartnerTerms, TermsChange
-from ledgerd.settlement.messages.rate_notices import AppliedNotice, RateNotice, RatePart, SentNotice, apply_notice
+from ledgerd.settlement.messages.rate_notices import (
+    AppliedNotice,
+    RateNotice,
+    RatePart,
+    SentNotice,
+    apply_notice,
+    product_of,
+)
 from ledgerd.settlement.messages.settlement_client import Correspondence, ReceivedMessage
 from ledgerd.settlement.messages.terms import PriceRow
 
-_histories: dict[tuple[str, str, int], list[SentNotice]] = {}
-"""The notices by sender, addressee and agreement, as they were last applied. A large deck takes seconds, and the terms
+_histories: dict[tuple[str, Tariff, int], list[SentNotice]] = {}
+"""The notices by member, tariff and agreement, as they were last applied. A large deck takes seconds, and the terms
 are read again after every message."""
 
 
 def with_rate_notices(terms: PartnerTerms, own: str, mail: Correspondence) -> PartnerTerms:
     """Return the terms of an agreement with the valid rate notices of both carriers applied."""
-    ours = _apply_all(terms.ours, own, terms.partner, terms, mail)
-    theirs = _apply_all(terms.theirs, terms.partner, own, terms, mail)
+    decks, notices = terms.decks, list[SentNotice]()
+    for tariff in sorted({Tariff(terms.partner, INCOMING), Tariff(terms.partner, OUTGOING), *decks}):
+        history = _apply_all(own, tariff, terms, mail)
+        notices += history
+        if history and tariff in decks:
+            decks[tariff] = decks[tariff]._replace(rows=history[-1].applied.rows)
     # A call that began on the day before may have been answered after the notice.
     changes = [
         TermsChange(sent.id, sent.sent_ms // DAY_MS - 1, None, sent.height, is_rate=True)
-        for sent in (*ours, *theirs)
+        for sent in notices
         if not sent.applied.problem
     ]
-    return replace(
-        terms,
-        ours=ours[-1].applied.rows if ours else terms.ours,
-        theirs=theirs[-1].applied.rows if theirs else terms.theirs,
-        changes=[*terms.changes, *changes],
-        notices=(*ours, *theirs),
-    )
+    return replace(terms.with_decks(decks), changes=[*terms.changes, *changes], notices=tuple(notices))
 
 
 def notice_days_of(terms: PartnerTerms) -> int | None:
@@ -43,14 +48,16 @@ def notice_days_of(terms: PartnerTerms) -> int | None:
     return None if terms.billing is None else terms.billing.notice_days
 
 
-def _apply_all(
-    deck: Sequence[PriceRow], sender: str, addressee: str, terms: PartnerTerms, mail: Correspondence
-) -> list[SentNotice]:
-    key, history = (sender, addressee, terms.agreement), list[SentNotice]()
+def _apply_all(own: str, tariff: Tariff, terms: PartnerTerms, mail: Correspondence) -> list[SentNotice]:
+    sender = own if tariff.direction == INCOMING else terms.partner
+    deck = terms.decks[tariff].rows if tariff in terms.decks else ()
+    key, history = (own, tariff, terms.agreement), list[SentNotice]()
     known = _histories.get(key, [])
     for tx_id, message in mail.others.items():
         notice = message.contents.rates
         if message.sender != sender or not isinstance(notice, RateNotice) or notice.agreement != terms.agreement:
+            continue
+        if product_of(notice) != tariff.product:
             continue
         if len(history) < len(known) and known[len(history)].id == tx_id.hex():
             history.append(known[len(history)])

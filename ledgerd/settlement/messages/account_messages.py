@@ -20,6 +20,7 @@ from ledger.state_entries import Day
 from ledgerd.rating.periods import Cycle
 from ledgerd.settlement.accounts.entries import ENTRIES_MAX, Currency, Entry, Side
 from ledgerd.settlement.messages.claims import Comment
+from ledgerd.settlement.messages.terms import PriceListDigest, Product
 
 CORRECTED_RECORDS_MAX: Final = 1_000
 """Largest number of records in one message."""
@@ -30,6 +31,8 @@ LOCAL_START: Final = b"local"
 """The salt of billing terms begins with this if the agreement begins at midnight in their time zone."""
 SHIFT_MINUTES_MAX: Final = 26 * 60
 """Time zones are at most this far apart."""
+PRODUCT_DECKS_MAX: Final = 16
+_PRODUCTS: Final = b"ledgerd/settlement/products/1\0"
 _BILLING: Final = b"ledgerd/settlement/billing/1\0"
 
 Zone = Annotated[
@@ -192,9 +195,25 @@ class ShiftConfirmation(Wire, frozen=True, tag=10):
     shift_id: Bytes32
 
 
+class ProductDeck(Wire, frozen=True):
+    """Names the price list by which one carrier charges for a product."""
+
+    product: Product
+    charged_by: Annotated[int, Meta(ge=0, le=1)]
+    """The carrier's position in the order of the two names."""
+    deck: PriceListDigest
+
+
+class ProductDecks(Wire, frozen=True, tag=11):
+    """The price lists of an agreement's further products. The salt of its billing terms commits to them."""
+
+    salt: Bytes32
+    decks: Annotated[list[ProductDeck], Meta(min_length=1, max_length=PRODUCT_DECKS_MAX)]
+
+
 AccountMessage = (
     StatementDetails | BillingTerms | Correction | Note | NoteAnswer | SignedStep | OfferStep | CarryOver
-    | TimeShift | ShiftConfirmation
+    | TimeShift | ShiftConfirmation | ProductDecks
 )  # fmt: skip
 
 
@@ -206,6 +225,11 @@ def statement_salt(secret: bytes, details: StatementDetails | None) -> bytes:
 def billing_digest(billing: BillingTerms) -> bytes:
     """Return the digest by which terms of version 2 name their billing terms."""
     return sha256(_BILLING + encode(billing)).digest()
+
+
+def products_salt(products: ProductDecks) -> bytes:
+    """Return the salt of the billing terms of an agreement with these products."""
+    return LOCAL_START + sha256(_PRODUCTS + encode(products)).digest()[len(LOCAL_START) :]
 
 
 def default_billing(currency: str) -> BillingTerms:

@@ -29,7 +29,7 @@ from ledger.state.decision import KeySignature
 from ledger.state_entries import Day
 from ledgerd.settlement.messages.account_messages import AccountMessage
 from ledgerd.settlement.messages.claims import CallList, Claim, SignedAward, StepComment, split_for_messages
-from ledgerd.settlement.messages.rate_notices import RateNotice, RatePart
+from ledgerd.settlement.messages.rate_notices import ProductRateNotice, RateNotice, RatePart
 from ledgerd.settlement.messages.statement import Statement
 from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceConditions, PriceRow, Terms
 
@@ -109,7 +109,7 @@ class MessageContents(Wire, frozen=True):
     conditional: ConditionalPrices | None = None
     """Left out of the encoding if it and all later fields are null, and so are these."""
     account: AccountMessage | None = None
-    rates: RatePart | RateNotice | None = None
+    rates: RatePart | RateNotice | ProductRateNotice | None = None
 
 
 _FIELD_COUNT: Final = len(MessageContents.__struct_fields__)

@@ -21,7 +21,7 @@ from ledgerd.rating.decks.price_conditions import FALLBACK_CONDITIONS
 from ledgerd.rating.rate_layers import FOREVER_MS, Layer, visible_spans
 from ledgerd.rating.schedule.changes import charging_of, classify
 from ledgerd.settlement.messages.account_messages import Actor
-from ledgerd.settlement.messages.terms import PRICE_ROWS_MAX, ConditionalPriceRow, PriceRow, rate_of
+from ledgerd.settlement.messages.terms import PRICE_ROWS_MAX, ConditionalPriceRow, PriceRow, Product, rate_of
 
 ChangeKind = Literal["increase", "decrease", "new", "removed"]
 _NEEDS_NOTICE: Final = frozenset({"increase", "removed"})
@@ -53,6 +53,17 @@ class RateNotice(Wire, frozen=True, tag=2):
     is_complete: bool
     """Whether prefixes that the notice does not list lose their rates; otherwise they keep them."""
     actor: Actor
+
+
+class ProductRateNotice(RateNotice, frozen=True, tag=3):
+    """A notice about another product than the default one."""
+
+    product: Product
+
+
+def product_of(notice: RateNotice) -> str:
+    """Return the product whose rates a notice changes; empty for the default one."""
+    return notice.product if isinstance(notice, ProductRateNotice) else ""
 
 
 class RateChange(NamedTuple):

@@ -40,13 +40,17 @@ from ledger.texts import Command, Setting, Text
 from ledger.transaction import Kind, tx_id_of
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.rating.periods import DAYS_MAX, Calendar
+from ledgerd.rating.schedule.store import Schedule
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter, not_final_error
 from ledgerd.settlement.messages.account_messages import (
     BillingTerms,
     OfferStep,
+    ProductDeck,
+    ProductDecks,
     StatementDetails,
     billing_digest,
+    products_salt,
     statement_salt,
 )
 from ledgerd.settlement.messages.balance import is_consistent
@@ -66,7 +70,6 @@ from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.settlement.messages.statement import statement_digest
 from ledgerd.settlement.messages.terms import (
     PriceConditions,
-    PriceListDigest,
     PriceRow,
     Terms,
     price_list_digest,
@@ -113,6 +116,7 @@ class Correspondence:
         details: the lines of statements, by digest of the statement; release 1.0.0 sends none.
         statement_messages: the first message with each statement, by digest.
         is_own_records: whether the partner is not a member, so that all messages are notes of our own.
+        schedule: the rates of such an account.
     """
 
     offers: list[ReceivedOffer]
@@ -124,6 +128,7 @@ class Correspondence:
     details: dict[bytes, StatementDetails] = field(default_factory=dict)
     statement_messages: dict[bytes, ReceivedMessage] = field(default_factory=dict)
     is_own_records: bool = False
+    schedule: Schedule | None = None
 
     def account_messages(self, kind: type[T]) -> Iterator[tuple[bytes, ReceivedMessage, T]]:
         """Yield the messages of one kind about the account, each with its id and contents, the earliest first."""
@@ -144,6 +149,22 @@ class Correspondence:
         """Return the billing terms that terms of version 2 name; None if they name none, or these are missing."""
         sent = (billing for _, _, billing in self.account_messages(BillingTerms))
         return next((billing for billing in sent if billing_digest(billing) == terms.salt), None)
+
+    def products_of(self, terms: Terms) -> list[ProductDeck] | None:
+        """Return the decks of the further products that terms name; None if their list is missing or ambiguous."""
+        if terms.version < 3:
+            return []
+        billing = self.billing_of(terms)
+        for _, _, products in self.account_messages(ProductDecks):
+            is_unambiguous = len({(each.product, each.charged_by) for each in products.decks}) == len(products.decks)
+            if billing is not None and products_salt(products) == billing.salt and is_unambiguous:
+                return products.decks
+        return None
+
+    def decks_of(self, terms: Terms) -> list[ProductDeck]:
+        """Return the decks that terms name, first those of the default product. A rate schedule replaces them."""
+        default = [ProductDeck("", side, pin) for side, pin in enumerate(terms.decks) if pin is not None]
+        return [*default, *(self.products_of(terms) or ())] if self.schedule is None else []
 
     def currencies_of(self, terms: Terms) -> list[str]:
         """Return the currency in which each carrier charges, in the order of their names."""
@@ -254,11 +275,12 @@ class SettlementClient:
         days: int,
         disputes: DisputeRules,
         billing: BillingTerms | None = None,
+        products: ProductDecks | None = None,
     ) -> Offer:
         """Offer an agreement to a member: send the price lists with their conditions, and then the offer.
 
         first_day: of the agreement. days: how long the offer is valid. billing: for terms of version 2.
-        Raises ConfigError, ApiFault.
+        products: for terms of version 3. Raises ConfigError, ApiFault.
         """
         self.check_member(partner)
         if any(conditions is not None for _, conditions in price_lists):
@@ -280,7 +302,7 @@ class SettlementClient:
             for rows, conditions in price_lists
             for part in split_price_list(rows, price_list_digest(rows, conditions).digest, conditions)
         ]
-        parts += [] if billing is None else [MessageContents(account=billing)]
+        parts += [MessageContents(account=message) for message in (billing, products) if message is not None]
         self._send_encrypted(partner, address, [*parts, MessageContents(offered=OfferWithTerms(offer, consent, terms))])
         return offer
 
@@ -350,7 +372,7 @@ class SettlementClient:
         mail = self.correspondence(partner)
         offered = self.find_open_offer(partner, terms, mail)
         if problem := offer_problem(offered, mail):
-            hint = "Retry in a minute" if missing_price_lists(offered.terms, mail) else "Ask for a new offer"
+            hint = "Retry in a minute" if lacks_price_lists(offered.terms, mail) else "Ask for a new offer"
             raise ConfigError(problem, where=partner, hint=hint)
         self._hand_over(partner, offered.offer.first_day, mail.billing_of(offered.terms))
         key = self.key_store.create_agreement_key(partner)
@@ -589,9 +611,9 @@ def offer_problem(offered: OfferWithTerms, mail: Correspondence) -> str:
         return "two different offers have the same id"
     if terms.version > 1 and mail.billing_of(terms) is None:
         return "the billing terms of the offer are missing"
-    return "not all rates have been received" if missing_price_lists(terms, mail) else ""
+    return "not all rates have been received" if lacks_price_lists(terms, mail) else ""
 
 
-def missing_price_lists(terms: Terms, mail: Correspondence) -> list[PriceListDigest]:
-    """Return the price lists in terms that were not received completely."""
-    return [pin for pin in terms.decks if pin is not None and pin.digest not in mail.prices]
+def lacks_price_lists(terms: Terms, mail: Correspondence) -> bool:
+    """Return whether a price list that terms name was not received completely."""
+    return mail.products_of(terms) is None or any(each.deck.digest not in mail.prices for each in mail.decks_of(terms))

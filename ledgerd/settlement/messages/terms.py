@@ -44,6 +44,9 @@ Destination = Annotated[
     str, Meta(pattern=r"^(?!([^0-9]*[0-9]){7})[^\x00-\x1f\x7f]{0,60}\Z", max_length=60, description="a name")
 ]
 """The name of a destination. It has at most six digits, fewer than a telephone number."""
+Product = Annotated[
+    str, Meta(pattern=r"^(?!([^0-9]*[0-9]){7})[a-z0-9-]{1,32}\Z", max_length=32, description="the name of a product")
+]
 Code = Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,3}\Z", max_length=CODE_DIGITS_MAX, description="first digits")]
 Condition = Annotated[
     str,
@@ -110,10 +113,11 @@ class PriceListDigest(Wire, frozen=True):
 class Terms(Wire, frozen=True):
     """The terms of an agreement. The chain has only their digest."""
 
-    version: Literal[1, 2]
-    """2: the agreement also has ``BillingTerms``. Release 1.0.0 cannot read such an offer, and so cannot accept it."""
+    version: Literal[1, 2, 3]
+    """2: the agreement also has ``BillingTerms``. Release 1.0.0 cannot read such an offer, and so cannot accept it.
+    3: it also has ``ProductDecks``, and the same holds for releases up to 1.2.0."""
     salt: Bytes32
-    """Random; in version 2 the digest of the billing terms."""
+    """Random; from version 2 the digest of the billing terms."""
     currency: Annotated[str, Meta(pattern=r"^[A-Z]{3}\Z", max_length=3, description="a currency such as EUR")]
     decks: Annotated[list[PriceListDigest | None], Meta(min_length=2, max_length=2)]
     """Price lists of both carriers, in the order of their names; null for a carrier that accepts no calls."""

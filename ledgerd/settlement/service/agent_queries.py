@@ -138,4 +138,5 @@ def _make_hashed_called_number(called: CallDestination) -> HashedCalledNumber:
         is_elsewhere=called.is_elsewhere,
         is_erased=called.is_erased,
         block=called.block,
+        product=called.product,
     )

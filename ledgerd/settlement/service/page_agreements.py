@@ -70,7 +70,7 @@ class AgreementPages:
 
     def export_deck(self, request: WebPageRequest) -> bytes:
         """Return a rate deck of an offer as CSV. Raises NoSuchObject."""
-        deck = export_deck(self._settlement, request.partner, request.subject, request.names[0])
+        deck = export_deck(self._settlement, request.partner, request.subject, *request.names[:2])
         if deck is None:
             raise NoSuchObject("rate deck not found")
         return deck
@@ -101,10 +101,21 @@ class AgreementPages:
                 None if upload is None else files.enter_context(uploaded_file(upload))
                 for upload in (offer.prices, offer.their_prices)
             )
+            our_products, their_products = (
+                {product: files.enter_context(uploaded_file(upload)) for product, upload in uploads.items()}
+                for uploads in (offer.product_prices, offer.their_product_prices)
+            )
             own = self._settlement.member_id
             held_since_ms = oldest_held_ms(self._settlement, offer.partner)
             draft = draft_offer(
-                own, offer.partner, offer.terms, prices=ours, their_prices=theirs, held_since_ms=held_since_ms
+                own,
+                offer.partner,
+                offer.terms,
+                prices=ours,
+                their_prices=theirs,
+                held_since_ms=held_since_ms,
+                product_prices=our_products,
+                their_product_prices=their_products,
             )
         if offer.is_preview:
             return describe_draft(self._settlement, draft)
