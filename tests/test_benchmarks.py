@@ -62,6 +62,7 @@ KEYS = {
     "explorer_idle_cpu_percent",
     "idle_cpu_percent",
     *("partners_idle_cpu_percent", "partners_rss_mb", "partners_call_us", "start_page_ms", "start_page_current_ms"),
+    *("rates_rss_ratio", "rates_start_ratio", "rates_upload_ratio", "rates_us_deck_10x_mb", "rates_refusal_s"),
     *("outage_rss_mb", "outage_start_s"),
     "rss_growth_mb",
     "catch_up_records_per_s",

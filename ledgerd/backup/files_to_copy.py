@@ -131,18 +131,19 @@ def _copy_of_positions(spool: Path) -> Iterator[Path]:
             if path.suffix in {".json", ".started"}:
                 shutil.copyfile(path, copy / path.name)
             elif path.suffix == ".sqlite":
-                _copy_database(path, copy / path.name)
+                copy_sqlite_file(path, copy / path.name)
         yield copy
     finally:
         shutil.rmtree(copy, ignore_errors=True)
 
 
-def _copy_database(path: Path, copy: Path) -> None:
+def copy_sqlite_file(path: Path, copy: Path) -> None:
+    """Copy a database that may be in use. Raises StoreError."""
     try:
         with closing(sqlite3.connect(path)) as source, closing(sqlite3.connect(copy)) as target:
             source.backup(target)
     except sqlite3.Error as error:
-        raise StoreError(f"cannot copy the read position: {error}", where=str(path)) from None
+        raise StoreError(f"cannot copy the database: {error}", where=str(path)) from None
 
 
 def save_spool_path(directory: Path, spool: Path | None) -> None:

@@ -28,6 +28,7 @@ PACKAGE_DIRECTORIES: Final = tuple(
 )
 """Where the Debian package's separate services have their files."""
 SETTLEMENT_DATABASE: Final = "calls.duckdb"
+SCHEDULE_FILE: Final = "rates.sqlite"
 RESTORED_FILE: Final = "restored"
 """Name of the file in a restored settlement folder that has the times of the backup and of the restore."""
 _NOT_PLAIN_IN_NODE: Final = (
@@ -88,6 +89,8 @@ class Installation:
         elif (directory / "vault.sqlite").is_file():
             # A vault outside its agent's spool. Its indexes are rebuilt, and must not outlive erasures.
             skipped += ["index-*", "length-*"]
+        elif (directory / SCHEDULE_FILE).is_file():
+            skipped += [f"{SCHEDULE_FILE}-journal", f".{SCHEDULE_FILE}.*"]
         for entry in sorted(directory.iterdir()):
             if any(fnmatch(entry.name, pattern) for pattern in skipped):
                 continue

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import tempfile
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from itertools import groupby
@@ -16,8 +17,8 @@ from typing import IO
 from ledger.storage.durable_files import store_error_of
 from ledgerd.backup.backup import copy_source, finish_store, mark_gaps, restore_rows, restoring, write_member
 from ledgerd.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter
-from ledgerd.backup.files_to_copy import CLOSED_FILE, read_spool_path
-from ledgerd.backup.installation import SETTLEMENT_DATABASE, Installation, note_restore
+from ledgerd.backup.files_to_copy import CLOSED_FILE, copy_sqlite_file, read_spool_path
+from ledgerd.backup.installation import SCHEDULE_FILE, SETTLEMENT_DATABASE, Installation, note_restore
 from ledgerd.backup.live_backup import open_backup_source
 
 CopyDatabase = Callable[[Path], Path]
@@ -51,7 +52,12 @@ def write_whole_backup(
             # A node does not create its store among other files, and learns what these have again.
             skipped.add(directory.resolve())
     for path in found.files:
-        if path.parent.resolve() not in skipped:
+        if path.name == SCHEDULE_FILE:
+            # It changes in place. Its account's journal was listed earlier, and so cannot be ahead of the copy.
+            with tempfile.NamedTemporaryFile(prefix=f".{SCHEDULE_FILE}.", dir=path.parent) as snapshot:
+                copy_sqlite_file(path, Path(snapshot.name))
+                _copy_file(writer, Path(snapshot.name), f"{found.name_of(path.parent)}/{path.name}")
+        elif path.parent.resolve() not in skipped:
             # Files are replaced through temporary ones, which disappear.
             with suppress(FileNotFoundError):
                 _copy_file(writer, path, f"{found.name_of(path.parent)}/{path.name}")

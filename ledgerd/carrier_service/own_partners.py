@@ -1,4 +1,4 @@
-"""Adds a partner that does not run ledgerd, and changes its rates. A running service picks up both.
+"""Adds a partner that does not run ledgerd. A running service picks it up.
 
 Its calls are recorded on a chain whose only member is this carrier. Each such partner has its own, so that its calls
 are routed, corrected and erased exactly like those on a private chain, and a proof reveals nothing about any other.
@@ -8,8 +8,10 @@ Source: docs/settle/own-records.md, "Add a partner".
 
 from __future__ import annotations
 
+import dataclasses
 import tempfile
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from itertools import chain as concatenate
 from itertools import count
 from pathlib import Path
@@ -26,21 +28,40 @@ from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys, ChainSettings, locked
 from ledgerd.carrier.own_chains import find_own_chain, read_own_partner
 from ledgerd.carrier.trunks_file import write_trunks
+from ledgerd.carrier_service.rate_drafts import (
+    DIRECTIONS,
+    DraftRates,
+    RatedAccount,
+    RateRequest,
+    check_answered,
+    describe_stored,
+    read_drafts,
+    remember_answers,
+    store_drafts,
+)
+from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.periods import format_day
-from ledgerd.remote import Client
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
+from ledgerd.rating.schedule.store import Schedule
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import make_private_directory, read_secret
-from ledgerd.settlement.agreements.own_terms import StoredTerms, draft_rates, store_terms
-from ledgerd.settlement.agreements.proposal import DraftOffer, draft_offer
+from ledgerd.settlement.agreements.own_terms import store_terms
+from ledgerd.settlement.agreements.proposal import (
+    DraftOffer,
+    check_proposal,
+    choose_currencies,
+    draft_terms,
+    parse_billing_zone,
+)
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.messages.key_store import KeyStore
 from ledgerd.settlement.messages.own_journal import OwnJournal
+from ledgerd.settlement.messages.own_schedule import OwnSchedule
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 
 PARAMETERS: Final = msgspec.structs.replace(DEFAULT_PARAMETERS, epoch_slots=120)
 """A restored node that has no peer to ask does not sign for an epoch, so the epoch is short."""
-Decks = tuple[Path | None, Path | None]
-"""What we charge, and what the partner charges."""
 
 
 class PartnerSaved(msgspec.Struct, frozen=True):
@@ -51,6 +72,8 @@ class PartnerSaved(msgspec.Struct, frozen=True):
     first_day: str
     notes: list[str]
     """Who charges whom, and what to check about how the rate decks were read."""
+    uploads: list[int]
+    """The numbers by which the decks can be undone."""
 
 
 def found_own_chain(carrier: Carrier, name: str, keys: ChainKeys, settlement: Path | None = None) -> Chain:
@@ -66,41 +89,89 @@ def add_partner(
     carrier: Carrier,
     partner: str,
     terms: ProposedTerms,
-    decks: Decks,
+    request: RateRequest,
     *,
     trunks: Sequence[Trunk],
     payment_days: int,
     actor: str,
 ) -> PartnerSaved:
     """Create a partner's chain with its terms, and assign its trunks. Raises LedgerError."""
+    terms = _with_defaults(terms)
+    with draft_first_rates(carrier, partner, terms, request) as drafts:
+        offer, priced = _draft_account(carrier.name, partner, terms, drafts)
+        check_answered(priced)
+        with (
+            locked(carrier.invitations_path),
+            tempfile.TemporaryDirectory(prefix=".", dir=carrier.chains_path) as staging,
+        ):
+            _check_is_new(carrier, partner)
+            keys, folder = ChainKeys.generate(), Path(staging, "settlement")
+            make_private_directory(folder)
+            journal, key_store = OwnJournal(folder, keys.secret), KeyStore(folder, keys.secret)
+            journal.create(partner)
+            store = OwnSchedule(journal, carrier.name, partner).store
+            store.create()
+            stored = store_drafts(store, priced, actor)
+            store_terms(journal, key_store, offer, actor=actor, payment_days=payment_days, rate_steps=len(stored))
+            if trunks:
+                write_trunks(carrier, partner, trunks, keep=True)
+            remember_answers(carrier, stored)
+            chain = found_own_chain(carrier, _unused_chain_name(carrier, partner), keys, folder)
+    return describe_saved(chain, stored, offer.first_day, terms.billing_timezone)
+
+
+def draft_first_rates(
+    carrier: Carrier, partner: str, terms: ProposedTerms, request: RateRequest
+) -> AbstractContextManager[list[DraftRates]]:
+    """Read the decks of a new partner without storing anything. Raises LedgerError."""
     _check_name(carrier, partner)
-    zone = terms.billing_timezone or "UTC"
+    _check_is_new(carrier, partner)
+    check_proposal(terms, has_deck=any(request.decks))
+    terms, given = _with_defaults(terms), request.answers
+    rate_zone = str(parse_zone(terms.timezone, Setting("timezone"))) if terms.timezone else terms.billing_timezone
+    answers = msgspec.structs.replace(
+        given,
+        holiday=given.holiday or terms.holidays,
+        call_rounding=given.call_rounding or terms.call_rounding,
+        deck_timezone=given.deck_timezone or ("" if rate_zone == terms.billing_timezone else rate_zone),
+    )
+    account = RatedAccount(
+        partner=partner,
+        schedule=Schedule(Path()),
+        zone=terms.billing_timezone,
+        rounding=CallRounding(),
+        currencies={INCOMING: terms.currency, OUTGOING: terms.their_currency or terms.currency},
+    )
+    return read_drafts(carrier, account, request._replace(first_day=terms.first_day, answers=answers))
+
+
+def _with_defaults(terms: ProposedTerms) -> ProposedTerms:
+    if terms.timezone:
+        parse_zone(terms.timezone, Setting("timezone"))
     # By default, the account covers every call that a chain still accepts.
     first_day = terms.first_day or format_day((now_ms() - HOLD_MS) // DAY_MS - 1)
-    terms = msgspec.structs.replace(terms, first_day=first_day, billing_timezone=zone, timezone=terms.timezone or zone)
-    draft = draft_offer(carrier.name, partner, terms, prices=decks[0], their_prices=decks[1])
-    with locked(carrier.invitations_path), tempfile.TemporaryDirectory(prefix=".", dir=carrier.chains_path) as staging:
-        _check_is_new(carrier, partner)
-        keys, folder = ChainKeys.generate(), Path(staging, "settlement")
-        make_private_directory(folder)
-        journal = OwnJournal(folder, keys.secret)
-        journal.create(partner)
-        store_terms(journal, KeyStore(folder, keys.secret), draft, actor=actor, height=0, payment_days=payment_days)
-        write_trunks(carrier, partner, trunks, keep=True)
-        names = concatenate([f"{partner[:28]}-own"], (f"{partner[:24]}-own-{number}" for number in count(2)))
-        name = next(name for name in names if name != carrier.name and not Chain(carrier, name).path.exists())
-        return _describe(found_own_chain(carrier, name, keys, folder), draft)
+    return msgspec.structs.replace(terms, first_day=first_day, billing_timezone=parse_billing_zone(terms))
 
 
-def change_rates(carrier: Carrier, partner: str, first_day: str, decks: Decks, *, actor: str) -> PartnerSaved:
-    """Replace a partner's rate decks from a day on. The service must be running. Raises LedgerError."""
-    chain = require_own_chain(carrier, partner)
-    secret = read_secret(chain.member_secret)
-    journal = OwnJournal(chain.settlement, secret)
-    draft = draft_rates(carrier.name, partner, StoredTerms(journal), first_day, decks)
-    height = Client(chain.api_url, carrier.read_admin_token()).get("/v1/head")["final"]["height"]
-    store_terms(journal, KeyStore(chain.settlement, secret), draft, actor=actor, height=height, payment_days=None)
-    return _describe(chain, draft)
+def _draft_account(
+    own: str, partner: str, terms: ProposedTerms, drafts: Sequence[DraftRates]
+) -> tuple[DraftOffer, list[DraftRates]]:
+    """Return the terms of a new account, and its decks. One that names no currency gets that of the other."""
+    stated = {draft.upload.tariff.direction: draft.upload.terms.currency for draft in drafts}
+    currencies = choose_currencies(stated.get(INCOMING, ""), stated.get(OUTGOING, ""), terms)
+    priced = []
+    for draft in drafts:
+        currency = currencies[DIRECTIONS.index(draft.upload.tariff.direction)]
+        rate_terms = msgspec.structs.replace(draft.upload.terms, currency=currency)
+        priced.append(dataclasses.replace(draft, upload=msgspec.structs.replace(draft.upload, terms=rate_terms)))
+    roundings = {draft.upload.terms.rounding for draft in drafts}
+    rounding = roundings.pop() if len(roundings) == 1 else CallRounding()
+    return draft_terms(own, partner, terms, currencies=currencies, rounding=rounding), priced
+
+
+def _unused_chain_name(carrier: Carrier, partner: str) -> str:
+    names = concatenate([f"{partner[:28]}-own"], (f"{partner[:24]}-own-{number}" for number in count(2)))
+    return next(name for name in names if name != carrier.name and not Chain(carrier, name).path.exists())
 
 
 def require_own_chain(carrier: Carrier, partner: str) -> Chain:
@@ -135,12 +206,12 @@ def _check_is_new(carrier: Carrier, partner: str) -> None:
             raise ConfigError(what, where=Setting("partner", option="NAME"))
 
 
-def _describe(chain: Chain, draft: DraftOffer) -> PartnerSaved:
-    own, partner, day = chain.carrier.name, draft.partner, format_day(draft.first_day)
-    notes = [
-        f"From {day}, {f'you charge {partner} for its calls' if name == own else f'{partner} charges for your calls'}"
-        f" at {len(deck.rows):,} rate{'s' * (len(deck.rows) != 1)} in {deck.currency or draft.terms.currency}."
-        for name, deck in zip(sorted((own, partner)), draft.decks, strict=True)
-        if deck.rows
-    ]
-    return PartnerSaved(partner, chain.name, day, [*notes, *(note.plain() for note in draft.notes)])
+def describe_saved(chain: Chain, stored: Sequence[DraftRates], first_day: int, zone: str) -> PartnerSaved:
+    """Return what the decks of one request have done."""
+    return PartnerSaved(
+        partner=stored[0].upload.tariff.partner,
+        chain=chain.name,
+        first_day=format_day(first_day),
+        notes=list(dict.fromkeys(note for draft in stored for note in describe_stored(draft, zone))),
+        uploads=[draft.upload.number for draft in stored],
+    )

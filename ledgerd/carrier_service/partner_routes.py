@@ -6,23 +6,28 @@ Source: docs/settle/own-records.md.
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable
 from contextlib import ExitStack
-from functools import partial
 from typing import Annotated, Final, TypeVar
 
 import msgspec
 from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError
+from ledgerd.api.settlement.endpoints import READING_ROLE
 from ledgerd.carrier.trunks_file import parse_trunk
 from ledgerd.carrier_service.handover import cancel_handover, hand_over, own_runner_of
-from ledgerd.carrier_service.own_partners import Decks, PartnerSaved, add_partner, change_rates
+from ledgerd.carrier_service.own_partners import PartnerSaved, add_partner
+from ledgerd.carrier_service.own_rates import OwnRates, RateUploads
+from ledgerd.carrier_service.rate_drafts import Decks, RateRequest
 from ledgerd.carrier_service.service import SERVICE
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import NotFound
 from ledgerd.http.json_responses import json_response
 from ledgerd.http.routes import Content, Parameter, Route
+from ledgerd.rating.decks.deck_choices import DeckChoices
+from ledgerd.rating.schedule.rates import Mode
 from ledgerd.schemas.types import Count, MemberName
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.service.page_requests import UPLOAD_BYTES_MAX, Upload
@@ -42,14 +47,24 @@ class PartnerRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     their_prices: Upload | None = None
     terms: ProposedTerms = ProposedTerms()
     payment_days: Annotated[int, msgspec.Meta(ge=0, le=366)] = 30
+    product: str = ""
+    """The product that the decks are for; empty for the default one."""
+    answers: DeckChoices = DeckChoices()
+    """How to read the decks. The answers are remembered for later ones."""
 
 
 class PartnerRatesRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A request to replace one or both rate decks from a day on."""
+    """A request to change the rates of one or both directions from a day on."""
 
     first_day: str
     prices: Upload | None = None
     their_prices: Upload | None = None
+    product: str = ""
+    """The product that the decks are for; empty for the default one."""
+    mode: Mode | None = None
+    """Whether unlisted codes keep their rates or are closed. Required if a file looks like an amendment."""
+    answers: DeckChoices = DeckChoices()
+    """How to read the decks. The answers are remembered for later ones."""
 
 
 class HandoverState(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -76,8 +91,12 @@ async def _save(body: PartnerRequest | PartnerRatesRequest, save: Callable[[Deck
             )
             return save((ours, theirs))
 
+    return await _in_thread(with_files)
+
+
+async def _in_thread(work: Callable[[], T]) -> T:
     try:
-        return await asyncio.to_thread(with_files)
+        return await asyncio.to_thread(work)
     except ConfigError as error:
         raise FieldError.from_error(error) from None
 
@@ -89,8 +108,9 @@ async def post_partner(request: web.Request) -> PartnerSaved:
 
     def add(decks: Decks) -> PartnerSaved:
         trunks = [parse_trunk(text) for text in body.trunks]
+        rates = RateRequest(body.terms.first_day, decks, body.product, answers=body.answers)
         return add_partner(
-            service.carrier, body.partner, body.terms, decks, trunks=trunks, payment_days=body.payment_days, actor=actor
+            service.carrier, body.partner, body.terms, rates, trunks=trunks, payment_days=body.payment_days, actor=actor
         )
 
     saved = await _save(body, add)
@@ -99,10 +119,31 @@ async def post_partner(request: web.Request) -> PartnerSaved:
 
 
 async def post_rates(request: web.Request) -> PartnerSaved:
-    """Replace a partner's rate decks from a day on."""
+    """Amend or replace a partner's rates from a day on."""
     service, partner = request.app[SERVICE], request.match_info["partner"]
     actor, body = service.tokens.require(request, "settle").name, await _read_json(request, PartnerRatesRequest)
-    return await _save(body, partial(change_rates, service.carrier, partner, body.first_day, actor=actor))
+
+    def change(decks: Decks) -> PartnerSaved:
+        rates = RateRequest(body.first_day, decks, body.product, mode=body.mode, answers=body.answers)
+        return OwnRates(service.carrier, partner).change(rates, actor=actor)
+
+    return await _save(body, change)
+
+
+async def get_uploads(request: web.Request) -> RateUploads:
+    """List the rate decks that were uploaded for a partner."""
+    service, partner = request.app[SERVICE], request.match_info["partner"]
+    service.tokens.require(request, READING_ROLE)
+    return await _in_thread(lambda: OwnRates(service.carrier, partner).list_uploads())
+
+
+async def post_undo(request: web.Request) -> RateUploads:
+    """Make a partner's rates what they would be without one upload."""
+    service, partner, number = request.app[SERVICE], request.match_info["partner"], request.match_info["upload"]
+    actor = service.tokens.require(request, "settle").name
+    if not re.fullmatch("[0-9]{1,9}", number):
+        raise FieldError("no such upload", where="upload", actual=number)
+    return await _in_thread(lambda: OwnRates(service.carrier, partner).undo(int(number), actor=actor))
 
 
 async def post_resume(request: web.Request) -> HandoverState:
@@ -148,11 +189,31 @@ PARTNER_ROUTES: Final = (
         "/v1/partners/{partner}/rates",
         post_rates,
         "changePartnerRates",
-        "Replace the rate decks of a partner that does not run ledgerd",
+        "Amend or replace the rates of a partner that does not run ledgerd",
         parameters=[_PARTNER],
         body=Content(PartnerRatesRequest, example={"first_day": "2027-02-01", "prices": _DECK}),
         roles=["settle"],
         errors=[503],
+    ),
+    Route(
+        "GET",
+        "/v1/partners/{partner}/rates",
+        get_uploads,
+        "listPartnerRates",
+        "List the uploaded rate decks of a partner that does not run ledgerd",
+        parameters=[_PARTNER],
+        roles=[READING_ROLE],
+        errors=[400, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/partners/{partner}/rates/{upload}/undo",
+        post_undo,
+        "undoPartnerRates",
+        "Undo the upload of a rate deck",
+        parameters=[_PARTNER, Parameter("upload", Count, "The upload's number.")],
+        roles=["settle"],
+        errors=[400, 503],
     ),
     Route(
         "POST",

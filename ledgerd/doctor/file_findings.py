@@ -24,6 +24,7 @@ from ledgerd.runtime.keyfile import read_key, read_secret, read_token, read_toke
 from ledgerd.runtime.spool_files import FORMAT_LINE
 from ledgerd.settlement.messages.key_store import KeyStore
 from ledgerd.settlement.messages.own_journal import OwnJournal
+from ledgerd.settlement.messages.own_schedule import OwnSchedule
 from ledgerd.vault.key_files import check_key_file_lengths
 
 RESTORE: Final = "Restore this file from your latest backup. See docs/operate/troubleshooting.md, A file is damaged"
@@ -128,8 +129,11 @@ def _check_settlement_keys(chain: Chain) -> None:
     except LedgerError:
         return
     store = KeyStore(chain.settlement, secret)
-    if read_own_partner(chain.settlement):
-        OwnJournal(chain.settlement, secret).entries()
+    if partner := read_own_partner(chain.settlement):
+        journal = OwnJournal(chain.settlement, secret)
+        journal.read_entry(1)
+        if journal.rate_steps:
+            OwnSchedule(journal, chain.carrier.name, partner).read()
     elif store.links.exists() and not store.mailboxes:
         raise StoreDamaged("the mailbox key is missing, so agreed rates and statements cannot be read")
 

@@ -34,6 +34,7 @@ PARTS = {
     "idle": {"idle": 240},
     "carrier": {"carrier": 1_200},
     "partners": {"partners": 1_200, "start_page": 1_800},
+    "rates": {"rate_schedule": 1_200},
     "outage": {"outage": 2_400},
     "memory": {"memory": 600},
     "age": {"aged": 3_000},

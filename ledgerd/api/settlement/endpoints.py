@@ -185,7 +185,8 @@ async def get_offer(request: web.Request) -> web.Response:
 async def get_offer_deck(request: web.Request) -> web.Response:
     """Return what one carrier charges in an offer, as CSV."""
     request_page, partner, subject = _authorized_query(request), _path_partner(request), _read_id(request, "offer_id")
-    deck = WebPageRequest("file", partner, subject=subject, file="deck", names=(request.match_info["member_id"], ""))
+    names = request.match_info["member_id"], request.query.get("product", "")
+    deck = WebPageRequest("file", partner, subject=subject, file="deck", names=names)
     return await _service_response(request_page, deck, "text/csv")
 
 

@@ -268,6 +268,7 @@ ROUTES: Final = (
         file_response("text/csv", "The rate deck."),
         *_OFFER,
         Parameter("member_id", MemberName, "The member that charges these rates."),
+        Parameter("product", str, "The product, if it is not the default one."),
     ),
     _post(
         "/mailbox",

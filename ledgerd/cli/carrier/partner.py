@@ -18,6 +18,8 @@ from ledgerd.cli.carrier.partner_days import resolve_partner_days
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.day_names import resolve_days, today_in
+from ledgerd.cli.common.options import expand_option_classes
+from ledgerd.cli.settle.file_options import DeckOptions
 from ledgerd.runtime.file_owner import keep_owner
 
 partner_app = command_group("Add a partner that does not run ledgerd, change its rates, or write its statement.")
@@ -27,17 +29,22 @@ Prices = Annotated[Path | None, typer.Option(metavar="FILE", help="The rate deck
 TheirPrices = Annotated[
     Path | None, typer.Option(metavar="FILE", help="The rate deck by which the partner charges you.")
 ]
+Product = Annotated[str, typer.Option(metavar="NAME", help="The product that the decks are for, e.g. premium.")]
 
 
 @partner_app.command()
+@expand_option_classes
 def add(
     name: Name,
+    *,
+    deck: DeckOptions,
     trunk: Annotated[
         list[str] | None,
         typer.Option(metavar="TRUNK", help="An address, network or FIELD=PATTERN of the partner; may be repeated."),
     ] = None,
     prices: Prices = None,
     their_prices: TheirPrices = None,
+    product: Product = "",
     currency: Annotated[str, typer.Option(metavar="CURRENCY", help="The currency, if the decks do not state it.")] = "",
     their_currency: Annotated[
         str, typer.Option(metavar="CURRENCY", help="The partner's currency, if it differs.")
@@ -62,6 +69,8 @@ def add(
     Example: ledgerctl partner add beta --trunk 203.0.113.0/24 --prices rates.csv
     """
     from ledgerd.carrier_service.own_partners import add_partner
+    from ledgerd.carrier_service.rate_drafts import RateRequest
+    from ledgerd.rating.decks.deck_choices import DeckChoices
     from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 
     if cycle not in CYCLES:
@@ -75,18 +84,21 @@ def add(
         billing_timezone=timezone,
         cycle=cast("Any", cycle),
     )
-    decks = prices, their_prices
+    request = RateRequest(terms.first_day, (prices, their_prices), product, answers=DeckChoices(**deck.given()))
     with keep_owner(carrier.path):
         saved = add_partner(
-            carrier, name, terms, decks, trunks=trunks, payment_days=payment_days, actor=getpass.getuser()
+            carrier, name, terms, request, trunks=trunks, payment_days=payment_days, actor=getpass.getuser()
         )
     typer.echo(f"Added {name}. Its account is based on your records alone, on the chain {saved.chain}.")
     typer.echo("\n".join([*saved.notes, *direction_warnings(name, trunks)]))
 
 
 @partner_app.command()
+@expand_option_classes
 def rates(
     name: Name,
+    *,
+    deck: DeckOptions,
     first_day: Annotated[
         str,
         typer.Option(
@@ -95,18 +107,87 @@ def rates(
     ],
     prices: Prices = None,
     their_prices: TheirPrices = None,
+    product: Product = "",
+    currency: Annotated[
+        str, typer.Option(metavar="CURRENCY", help="The currency of a direction's first deck, if it does not state it.")
+    ] = "",
+    is_amendment: Annotated[bool, typer.Option("--amend", help="Keep the rates of unlisted codes.")] = False,
+    is_complete: Annotated[bool, typer.Option("--replace", help="Close unlisted codes without asking.")] = False,
     home: Home = None,
 ) -> None:
-    """Replace a rate deck from a day on, which may be in the past. The service must be running.
+    """Replace or amend rates from a day on, which may be in the past.
 
     Example: ledgerctl partner rates beta --from 2027-02-01 --their-prices february.xlsx
     """
-    from ledgerd.carrier_service.own_partners import change_rates
+    from ledgerd.carrier_service.own_rates import OwnRates
+    from ledgerd.carrier_service.rate_drafts import RateRequest
+    from ledgerd.rating.decks.deck_choices import DeckChoices
 
+    if is_amendment and is_complete:
+        raise ConfigError("--amend and --replace are mutually exclusive")
     carrier, first_day = Carrier.open(home), resolve_partner_days(first_day, home, name)
+    answers = DeckChoices(**deck.given(currency=currency))
+    request = RateRequest(first_day, (prices, their_prices), product, answers=answers)
+    if is_amendment or is_complete:
+        request = request._replace(mode="amend" if is_amendment else "replace")
     with keep_owner(carrier.path):
-        saved = change_rates(carrier, name, first_day, (prices, their_prices), actor=getpass.getuser())
+        saved = OwnRates(carrier, name).change(request, actor=getpass.getuser())
     typer.echo("\n".join(saved.notes))
+
+
+@partner_app.command()
+def uploads(
+    name: Name, as_json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False, home: Home = None
+) -> None:
+    """List a partner's rate decks, newest first.
+
+    Example: ledgerctl partner uploads beta
+    """
+    import msgspec
+
+    from ledgerd.carrier_service.own_rates import OwnRates
+    from ledgerd.cli.common.output import print_json, print_rows
+
+    carrier = Carrier.open(home)
+    with keep_owner(carrier.path):
+        listed = OwnRates(carrier, name).list_uploads()
+    if as_json:
+        print_json(msgspec.to_builtins(listed))
+        return
+    rows = [
+        {
+            "upload": upload.number,
+            "charged by": "you" if upload.direction == "incoming" else name,
+            "product": upload.product,
+            "from": upload.start,
+            "mode": upload.mode if upload.undone_ms is None else "undone",
+            "rates": upload.rates,
+            "file": upload.file,
+            "user": upload.actor,
+        }
+        for upload in listed.uploads
+    ]
+    print_rows(rows, empty="no rate decks")
+
+
+@partner_app.command(short_help="Undo the upload of a rate deck.")
+def undo(
+    name: Name,
+    upload: Annotated[int, typer.Argument(metavar="UPLOAD", help="Its number, as listed by partner uploads.")],
+    home: Home = None,
+) -> None:
+    """Undo the upload of a rate deck. Later uploads stay in place.
+
+    Example: ledgerctl partner undo beta 2
+    """
+    from ledgerd.carrier_service.own_rates import OwnRates
+
+    carrier = Carrier.open(home)
+    with keep_owner(carrier.path):
+        OwnRates(carrier, name).undo(upload, actor=getpass.getuser())
+    typer.echo(
+        f"Undid upload {upload}. Its calls are rerated; for closed periods, the next statement has the difference."
+    )
 
 
 @partner_app.command(short_help="Write the statement of a closed period, with its proof.")

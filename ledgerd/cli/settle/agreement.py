@@ -223,6 +223,8 @@ def propose(
 
 
 def _parse_products(values: list[str], option: str) -> dict[str, Path]:
+    from ledger.errors import ConfigError
+
     files = {}
     for value in values:
         product, _, file = value.partition("=")

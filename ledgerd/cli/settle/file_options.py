@@ -52,6 +52,16 @@ class DeckOptions:
         list[str] | None,
         typer.Option(metavar="PREFIX=FIRST/NEXT", help="Billing increment of all codes with a prefix, e.g. 52=60/60."),
     ] = None
+    call_rounding: Annotated[
+        str,
+        typer.Option(
+            metavar="DECIMALS",
+            help="Round each call's charge to this many decimal places, e.g. 2, or 2-up to always round up.",
+        ),
+    ] = ""
+    holiday: Annotated[list[str] | None, typer.Option(metavar="YYYY-MM-DD", help="A day billed at weekend rates.")] = (
+        None
+    )
     deck_timezone: Annotated[str, typer.Option(help="Time zone of the rate deck's dates and peak hours.")] = ""
     peak_hours: Annotated[str, typer.Option(help="When peak rates apply, e.g. 'Mon-Fri 07:00-19:00'.")] = ""
     deck_prefix: Annotated[
@@ -129,16 +139,6 @@ class FileOptions(DeckOptions):
     currency: Annotated[
         str, typer.Option(help="Currency to use, if the rate deck has several or does not specify one.")
     ] = ""
-    call_rounding: Annotated[
-        str,
-        typer.Option(
-            metavar="DECIMALS",
-            help="Round each call's charge to this many decimal places, e.g. 2, or 2-up to always round up.",
-        ),
-    ] = ""
-    holiday: Annotated[list[str] | None, typer.Option(metavar="YYYY-MM-DD", help="A day billed at weekend rates.")] = (
-        None
-    )
     memory_mib: Annotated[
         int,
         typer.Option(

@@ -46,13 +46,14 @@ const history = (steps) => h("ol", { class: "course" }, steps.map((step) => h("l
 
 /** Return the terms and the rate decks of an offer or of a preview. */
 export function offerPanels({ offer, terms, decks, notes }) {
-  const theirs = decks.find((deck) => deck.charged_by === offer.partner);
-  const ours = decks.find((deck) => deck !== theirs);
+  const theirs = decks.filter((deck) => deck.charged_by === offer.partner);
+  const ours = decks.filter((deck) => !theirs.includes(deck));
+  const deckPanels = (title, listed) => (listed.length ? listed : [null]).map((deck) => deckPanel(deck?.product ? `${title} for ${deck.product}` : title, deck, offer));
   return [
     notes.map((note) => h("p", { class: "banner" }, `${note}.`)),
     section("Terms", null, termsList(offer, terms)),
-    deckPanel(`Rates that ${offer.partner} charges you`, theirs, offer),
-    deckPanel(`Rates that you charge ${offer.partner}`, ours, offer),
+    deckPanels(`Rates that ${offer.partner} charges you`, theirs),
+    deckPanels(`Rates that you charge ${offer.partner}`, ours),
   ];
 }
 
@@ -75,7 +76,7 @@ function termsList(offer, terms) {
 function deckPanel(title, deck, offer) {
   if (!deck) return section(title, null, h("p", { class: "empty-note" }, "No rate deck. Calls in this direction will have no price."));
   const validity = (rate) => [rate.from_ms ? `from ${f.utcHour(rate.from_ms)}` : "", rate.until_ms ? `until ${f.utcHour(rate.until_ms)}` : ""].join(" ").trim() || emptyCell();
-  const download = () => requestFile(`/agreements/${offer.partner}/${offer.id}/rates/${deck.charged_by}`);
+  const download = () => requestFile(`/agreements/${offer.partner}/${offer.id}/rates/${deck.charged_by}${deck.product ? `?product=${deck.product}` : ""}`);
   return section(title, muted(deck.rates.length < deck.count ? `Showing the ${f.count(deck.rates.length)} highest of ${f.count(deck.count)} rates` : f.plural(deck.count, "rate")),
     deck.conditions ? h("p", null, `${capitalised(deck.conditions)}.`) : null,
     listing(title, [["Prefix"], ["Destination", "long"], [`Rate, ${deck.currency}/min`, "n"], ["Increments and fees"], ["Valid, UTC"]], deck.rates.map((rate) => [

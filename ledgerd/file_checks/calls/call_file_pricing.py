@@ -182,7 +182,7 @@ class PricedFiles:
         folder = self.new_temporary_folder("price_list")
         with columns_of_role("price"):
             deck = read_deck(self.db, price_list, folder, choices, time_range=ours.time_range)
-        create_price_list_table(self.db)
+        create_price_list_table(self.db, deck.full_decks)
         return deck
 
     def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:

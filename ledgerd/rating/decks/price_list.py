@@ -101,6 +101,7 @@ class PriceList:
         scope: ``amendment`` or ``full`` if the last file states which it is.
         scope_evidence: the sentence that states it.
         effective_ms: the time that the last file's text states for rows without a date; 0 if there is none.
+        full_decks: that time for each file after the first that states it is a full deck, by its position.
         zone: of dates and peak hours; empty if neither the deck nor the user states it.
         note_readings: the free text of the files, with the effect of each sentence.
         sample_prefixes: some prefixes that have a rate, from all over the deck.
@@ -125,6 +126,7 @@ class PriceList:
     scope: str = ""
     scope_evidence: str = ""
     effective_ms: int = 0
+    full_decks: dict[int, int] = field(default_factory=dict)
     zone: str = ""
     peak_hours: PeakHours = USUAL_PEAK_HOURS
     note_readings: tuple[NoteReading, ...] = ()
@@ -196,6 +198,11 @@ def read_deck(
         has_rounding_column=any(guess.subject == CALL_ROUNDING for guess in guesses),
         scope=scope,
         scope_evidence=scope_evidence,
+        full_decks={
+            part: reader.validity.effective_ms
+            for part, reader in enumerate(readers)
+            if part and _read_scope(reader)[0] not in {"", AMENDMENT}
+        },
         effective_ms=readers[-1].validity.effective_ms,
         zone=next(filter(None, (reader.validity.zone for reader in readers)), ""),
         peak_hours=next(filter(None, (reader.peak_hours for reader in readers)), USUAL_PEAK_HOURS),
@@ -211,7 +218,7 @@ def load_price_list(
 ) -> PriceList:
     """Read the decks of an agreement into the table ``price_list``. Guesses become notes. Raises ConfigError."""
     deck = read_deck(db, files, folder, choices or DeckChoices())
-    create_price_list_table(db)
+    create_price_list_table(db, deck.full_decks)
     noted = (guess for guess in deck.guesses if guess.reading not in deck.unapplied and guess.subject != CALL_ROUNDING)
     return replace(deck, notes=(*deck.notes, *(guess.statement() for guess in noted)))
 

@@ -1,25 +1,65 @@
-"""Turns the rows of one or several decks into the table ``price_list``, in which a later rate ends the earlier one."""
+"""Turns the rows of one or several decks into the table ``price_list``, by the rule in ``rate_layers``."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Mapping
+from itertools import groupby
+from typing import TYPE_CHECKING, NamedTuple
 
 from ledgerd.rating.decks.deck_rows import are_rows_unique
+from ledgerd.rating.rate_layers import Layer, Span, visible_spans
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
 
-def create_price_list_table(db: DuckDBPyConnection) -> None:
-    """Create the table ``price_list`` from ``deck_row``. Each file amends those before it."""
-    same_code = "other.prefix = own.prefix AND other.condition = own.condition"
-    spans = f"""SELECT *, lead(from_ms, 1, until_ms) OVER (PARTITION BY prefix, condition ORDER BY from_ms) AS next_ms
-        FROM deck_row own WHERE NOT EXISTS (FROM deck_row other WHERE {same_code}
-            AND other.part > own.part AND other.action <> 'prior' AND other.from_ms <= own.from_ms)
-        AND NOT (action = 'prior' AND EXISTS (FROM deck_row other WHERE {same_code} AND other.part < own.part))"""
-    if are_rows_unique(db, "prefix, condition"):
-        spans = "SELECT *, until_ms AS next_ms FROM deck_row"
-    db.execute(f"""CREATE TABLE price_list AS
-        SELECT prefix, CAST(length(prefix) AS INTEGER) AS length, from_ms, least(until_ms, next_ms) AS until_ms,
-            rate, fee, minimum_s, increment_s, destination, first_rate, least, condition, grace_s, included_s
-        FROM ({spans}) WHERE action <> 'close' AND least(until_ms, next_ms) > from_ms""")
+class _Row(NamedTuple):
+    code: str
+    part: int
+    from_ms: int
+    until_ms: int
+    is_prior: bool
+    row_id: int
+
+
+def create_price_list_table(db: DuckDBPyConnection, full_decks: Mapping[int, int]) -> None:
+    """Create the table ``price_list`` from ``deck_row``. A file amends those before it, unless it is a full deck.
+
+    full_decks: for each later file that says it is one, the effective time that it states, or 0.
+    """
+    create = """CREATE TABLE price_list AS SELECT prefix, CAST(length(prefix) AS INTEGER) AS length, from_ms, until_ms,
+        rate, fee, minimum_s, increment_s, destination, first_rate, least, condition, grace_s, included_s"""
+    if not full_decks and are_rows_unique(db, "prefix, condition"):
+        db.execute(f"{create} FROM deck_row WHERE action <> 'close' AND until_ms > from_ms")
+        return
+    closing_ms = {part: stated_ms or _first_new_date(db, part) for part, stated_ms in full_decks.items()}
+    # DuckDB reads one text much faster than a list.
+    spans = ",".join(f"{span.row.row_id} {span.from_ms} {span.until_ms}" for span in _combine(db, closing_ms))
+    db.execute(
+        f"""{create} FROM (SELECT deck_row.* REPLACE (span[2] AS from_ms, span[3] AS until_ms)
+            FROM (SELECT try_cast(string_split(unnest(string_split(?, ',')), ' ') AS BIGINT[]) AS span)
+            JOIN deck_row ON deck_row.rowid = span[1])""",
+        [spans],
+    )
+
+
+def _first_new_date(db: DuckDBPyConnection, part: int) -> int:
+    """Return a file's first date after those of the earlier files. Its unchanged rows may keep their old dates."""
+    query = """SELECT coalesce(min(from_ms) FILTER (from_ms > (SELECT max(from_ms) FROM deck_row WHERE part < $1)),
+        max(from_ms), 0) FROM deck_row WHERE part = $1"""
+    return int(db.execute(query, [part]).fetchall()[0][0])
+
+
+def _combine(db: DuckDBPyConnection, closing_ms: Mapping[int, int]) -> Iterator[Span[_Row]]:
+    """Yield when each row applies. closing_ms: when each full deck closes the codes that it does not list."""
+    result = db.execute("""SELECT prefix || ' ' || condition AS code, part, from_ms,
+            CASE WHEN action = 'close' THEN 0 ELSE until_ms END, action = 'prior', rowid
+        FROM deck_row ORDER BY code, part, from_ms""")
+    all_rows = (_Row(*row) for row in iter(result.fetchone, None))
+    for _, of_code in groupby(all_rows, lambda row: row.code):
+        layers: dict[int, Layer[_Row]] = {part: Layer(ms, is_complete=True, rows=()) for part, ms in closing_ms.items()}
+        for part, of_file in groupby(of_code, lambda row: row.part):
+            listed = list(of_file)
+            rows, prior_rows = [row for row in listed if not row.is_prior], [row for row in listed if row.is_prior]
+            layers[part] = Layer(0, is_complete=False, rows=rows, prior_rows=prior_rows)
+        yield from visible_spans(layers[part] for part in sorted(layers, reverse=True))

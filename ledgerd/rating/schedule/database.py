@@ -1,7 +1,8 @@
 """The SQLite file of a rate schedule. A deck that is not yet applied has a file of the same form.
 
     step          every upload, and every undoing of one, in order
-    current_code  the rows of each prefix in the latest deck of a series, and since which upload they are the same
+    current_code  the rows of each prefix in the latest deck of a series, and since which upload they are the same;
+                  an empty list if only earlier decks have the prefix
     earlier_code  the rows that the decks from ``first_upload`` to ``last_upload`` had
     line_page     where an upload's file has the rows of some consecutive prefixes
 

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ledgerd.rating.schedule.database import create_database, damaged, open_database
+from ledgerd.rating.schedule.rates import destination_name
 from ledgerd.rating.schedule.tariff_rates import BATCH_PREFIXES
 
 STAGED: Final = 0
@@ -80,6 +81,7 @@ def write_deck_file(path: Path, rows: Iterable[Sequence[Any]], from_ms: int) -> 
             for prefix, group in page:
                 stated = [StatedRow(*row[2:]) for row in group]
                 for row in stated:
+                    row.destination = destination_name(row.destination)
                     rates += row.rate is not None and not row.is_prior
                     if row.from_ms <= from_ms:
                         row.from_ms = 0
@@ -129,9 +131,8 @@ class Series(NamedTuple):
 
     def prefixes(self) -> Iterator[str]:
         """Yield the prefixes of all decks, in order."""
-        later = "WHERE series = :series AND prefix > :last"
-        query = f"""SELECT group_concat(prefix) FROM (SELECT prefix FROM current_code {later}
-            UNION SELECT prefix FROM earlier_code {later} ORDER BY 1 LIMIT {BATCH_PREFIXES})"""
+        query = f"""SELECT group_concat(prefix) FROM (SELECT prefix FROM current_code
+            WHERE series = :series AND prefix > :last ORDER BY prefix LIMIT {BATCH_PREFIXES})"""
         batch = [""]
         while batch:
             with open_database(self.path) as db:

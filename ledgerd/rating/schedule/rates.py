@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from functools import lru_cache
 from typing import Final, Literal, NamedTuple
 
 import msgspec
@@ -11,6 +13,16 @@ from ledgerd.rating.decks.rate_table import RateTerms
 INCOMING: Final = "incoming"
 OUTGOING: Final = "outgoing"
 Mode = Literal["amend", "replace"]
+_NAME_CHARACTERS_MAX: Final = 60
+_NAME_DIGITS_MAX: Final = 6
+
+
+@lru_cache(maxsize=1_024)
+def destination_name(text: str) -> str:
+    """Return a deck's name for a destination as statements have it: short, and without a telephone number."""
+    if len(re.findall("[0-9]", text)) > _NAME_DIGITS_MAX:
+        text = re.sub("[0-9]", "", text)
+    return "".join(each if each.isprintable() else " " for each in text[:_NAME_CHARACTERS_MAX])
 
 
 class Tariff(NamedTuple):

@@ -129,11 +129,15 @@ def _add_step(db: sqlite3.Connection, upload: Upload) -> None:
 
 def _store_differences(db: sqlite3.Connection, deck: str, series: int, upload: int) -> None:
     """Make an attached deck the latest of its series. The cost does not depend on the earlier decks."""
-    outdated = f"""FROM main.current_code AS old WHERE series = {series} AND NOT EXISTS
-        (SELECT 1 FROM {deck}.current_code AS new
-            WHERE new.series = {STAGED} AND new.prefix = old.prefix AND new.stated = old.stated)"""
-    db.execute(f"INSERT INTO main.earlier_code SELECT *, {upload - 1} {outdated}")
-    db.execute(f"DELETE {outdated}")
+    db.create_function("checksum_of", 1, checksum_of)
+    listed = f"""coalesce((SELECT new.stated FROM {deck}.current_code AS new
+        WHERE new.series = {STAGED} AND new.prefix = old.prefix), '[]')"""
+    is_outdated = f"series = {series} AND old.stated <> {listed}"
+    db.execute(f"""INSERT INTO main.earlier_code
+        SELECT *, {upload - 1} FROM main.current_code AS old WHERE {is_outdated} AND old.stated <> '[]'""")
+    db.execute(f"""UPDATE main.current_code AS old
+        SET first_upload = {upload}, stated = {listed}, checksum = checksum_of(prefix || {listed})
+        WHERE {is_outdated}""")
     db.execute(f"""INSERT OR IGNORE INTO main.current_code
         SELECT {series}, prefix, {upload}, stated, checksum FROM {deck}.current_code""")
     db.execute(f"INSERT INTO main.line_page SELECT {upload}, first_prefix, lines FROM {deck}.line_page")

@@ -5,7 +5,7 @@ Source: docs/settle/partners.md, "Follow the calls".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import chain
 from typing import NamedTuple
@@ -15,7 +15,7 @@ from ledger.partner_references import ReferenceSecret
 from ledger.state.agreements import Agreement, Offer, pair_of
 from ledger.state_entries import AgreementEntry
 from ledger.transaction import Kind
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.money import CALL_PLACES
 from ledgerd.rating.periods import is_known_zone
@@ -138,11 +138,19 @@ def read_partner_terms(
         found[-1] = replace(
             found[-1],
             reported_prices=find_reported_prices(own, partner, mail),
-            changes=[*found[-1].changes, *find_correction_changes(mail)],
+            changes=[*found[-1].changes, *find_correction_changes(mail), *_schedule_changes(mail)],
             amendments=find_amendments(own, mail),
             shifts=find_applied_shifts(own, mail),
         )
     return found, problems
+
+
+def _schedule_changes(mail: Correspondence) -> Iterator[TermsChange]:
+    for height, upload in mail.rate_steps:
+        key = f"upload {upload.number} at {upload.time_ms}, undone at {upload.undone_ms}"
+        # A call that was set up shortly before may have been answered at the new rates.
+        first_day = (upload.from_ms - HOUR_MS) // DAY_MS
+        yield TermsChange(key, first_day, None, height, is_rate=True, is_in_block=False)
 
 
 def accepted_offers(events: Sequence[ChainEvent], partner: str) -> list[tuple[int, Offer]]:
@@ -219,7 +227,12 @@ def _make_partner_terms(
         their_currency=currencies[1 - at],
         changes=[
             TermsChange(
-                offer.terms.hex(), start_of_agreement(offer.first_day, billing) // DAY_MS, None, height, is_rate=True
+                offer.terms.hex(),
+                start_of_agreement(offer.first_day, billing) // DAY_MS,
+                None,
+                height,
+                is_rate=True,
+                is_in_block=not mail.is_own_records,
             )
         ],
     )

@@ -1,6 +1,6 @@
-"""Sets the terms and rate decks of an account that is based on our records alone.
+"""Sets the terms of an account that is based on our records alone.
 
-They are stored as agreements that need no acceptance. A later rate deck is a further agreement.
+They are stored as agreements that need no acceptance. The rates are in a schedule.
 
 Source: docs/settle/own-records.md, "Add a partner".
 """
@@ -10,27 +10,22 @@ from __future__ import annotations
 import secrets
 from collections.abc import Sequence
 from dataclasses import replace
-from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from ledger.codec import decode, encode
-from ledger.errors import ConfigError
 from ledger.partner_references import ReferenceSecret, later_secret, secret_on_day
 from ledger.state.agreements import Offer
 from ledger.state.decision import KeySignature
-from ledger.texts import Setting
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.agreements.proposal import DraftOffer, draft_offer
-from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
+from ledgerd.settlement.agreements.proposal import DraftOffer
 from ledgerd.settlement.messages.account_messages import BillingTerms, OfferStep, billing_digest, clean_actor
-from ledgerd.settlement.messages.encrypted_messages import MessageContents, OfferWithTerms, split_price_list
+from ledgerd.settlement.messages.encrypted_messages import MessageContents, OfferWithTerms
 from ledgerd.settlement.messages.key_store import KeyStore
 from ledgerd.settlement.messages.own_journal import JournalEntry, OwnJournal
-from ledgerd.settlement.messages.own_records_client import next_height
-from ledgerd.settlement.messages.terms import price_list_digest, terms_digest
+from ledgerd.settlement.messages.terms import terms_digest
 
 _SECRET_BYTES: Final = 32
 _NO_KEY: Final = bytes(33)
@@ -38,78 +33,67 @@ _NO_CONSENT: Final = KeySignature(bytes(20), bytes(64))
 
 
 class StoredTerms:
-    """The agreements in a journal, the latest last. They are read once."""
+    """The latest terms in a journal.
 
-    def __init__(self, journal: OwnJournal) -> None:
-        messages = [decode(each, MessageContents) for entry in journal.entries() for each in entry.messages]
-        self.offers = [each.offered for each in messages if each.offered is not None]
-        self.billing = next((each.account for each in messages if isinstance(each.account, BillingTerms)), None)
+    Attributes:
+        first_day: of the whole account.
+        currencies: ours, and the partner's.
+    """
 
-    def on_day(self, day: int) -> OfferWithTerms:
-        """Return the agreement that applies on a day, or else the one that begins first."""
-        day = max(day, min(each.offer.first_day for each in self.offers))
-        return next(each for each in reversed(self.offers) if each.offer.first_day <= day)
+    def __init__(self, journal: OwnJournal, own: str, partner: str) -> None:
+        messages = _read_messages(journal)
+        offers = [each.offered for each in messages if each.offered is not None]
+        self._partner, self._latest, self._order = partner, offers[-1], 1 if own < partner else -1
+        self.billing = next(each.account for each in reversed(messages) if isinstance(each.account, BillingTerms))
+        self.first_day = min(each.offer.first_day for each in offers)
+        self.currencies = self.billing.currencies[:: self._order]
+        self.rounding = CallRounding(self._latest.terms.call_places, is_up=self.billing.rounding == "up")
+
+    def restated(self, first_day: int, currencies: list[str]) -> DraftOffer:
+        """Return these terms with another first day or other currencies."""
+        by_name = currencies[:: self._order]
+        return DraftOffer(
+            partner=self._partner,
+            first_day=first_day,
+            valid_days=0,
+            terms=msgspec.structs.replace(self._latest.terms, currency=by_name[0], decks=[None, None]),
+            billing=msgspec.structs.replace(self.billing, currencies=by_name),
+            disputes=self._latest.offer.disputes,
+            decks=[],
+        )
 
 
-def draft_rates(
-    own: str, partner: str, stored: StoredTerms, first_day: str, decks: tuple[Path | None, Path | None]
-) -> DraftOffer:
-    """Read later rate decks, ours and the partner's, under the account's present terms. Raises ConfigError."""
-    billing, side = stored.billing, int(own > partner)
-    assert billing is not None
-    if not first_day:
-        where = Setting("first_day", option="--from")
-        raise ConfigError("the day on which the rates take effect is required", where=where, reason="required")
-    rounding = CallRounding(stored.offers[-1].terms.call_places, is_up=billing.rounding == "up")
-    proposed = ProposedTerms(
-        first_day=first_day,
-        currency=billing.currencies[side],
-        their_currency=billing.currencies[1 - side],
-        cycle=billing.cycle,
-        billing_timezone=billing.zone,
-        timezone=billing.zone,
-        call_rounding=f"{rounding.places}{'-up' * rounding.is_up}",
-    )
-    draft = draft_offer(own, partner, proposed, prices=decks[0], their_prices=decks[1])
-    if draft.billing is None or draft.billing.currencies != billing.currencies:
-        raise ConfigError("the rate deck is not in the account's currency", expected=" and ".join(billing.currencies))
-    return draft
+def _read_messages(journal: OwnJournal) -> list[MessageContents]:
+    return [decode(message, MessageContents) for entry in journal.entries() for message in entry.messages]
 
 
 def store_terms(
-    journal: OwnJournal, keys: KeyStore, draft: DraftOffer, *, actor: str, height: int, payment_days: int | None
+    journal: OwnJournal,
+    keys: KeyStore,
+    draft: DraftOffer,
+    *,
+    actor: str,
+    payment_days: int | None = None,
+    rate_steps: int = 0,
 ) -> None:
-    """Apply the decks of a draft from its first day on. A direction without a deck keeps its rates.
-
-    height: the chain's last final block. Raises LedgerError.
-    """
-    assert draft.billing is not None
+    """Apply the terms of a draft from its first day on. Raises LedgerError."""
     with journal.changing():
-        stored = StoredTerms(journal)
-        days = sorted({max(draft.first_day, each.offer.first_day) for each in stored.offers} | {draft.first_day})
-        messages = [
-            part
-            for deck in draft.decks
-            if deck.rows
-            for part in split_price_list(
-                deck.rows, price_list_digest(deck.rows, deck.conditions).digest, deck.conditions
-            )
-        ]
-        earlier_links = [link for link in keys.read_reference_keys() if link.number <= len(stored.offers)]
+        offers = [each.offered.offer for each in _read_messages(journal) if each.offered is not None]
+        days = sorted({max(draft.first_day, offer.first_day) for offer in offers} | {draft.first_day})
+        messages = list[MessageContents]()
+        earlier_links = [link for link in keys.read_reference_keys() if link.number <= len(offers)]
         links = list(earlier_links)
         # The latest agreement that has begun applies, so those of later days are stated again.
-        for number, day in enumerate(days, len(stored.offers) + 1):
-            is_covered = any(each.offer.first_day <= day for each in stored.offers)
-            before = stored.on_day(day).terms.decks if is_covered else [None, None]
-            decks = [new or old for new, old in zip(draft.terms.decks, before, strict=True)]
-            changed = replace(draft, first_day=day, terms=msgspec.structs.replace(draft.terms, decks=decks))
-            messages += _agreement_messages(changed, number, actor)
+        for number, day in enumerate(days, len(offers) + 1):
+            messages += _agreement_messages(replace(draft, first_day=day), number, actor)
             secret = _secret_of_day(earlier_links, draft.partner, day)
             links.append(ReferenceSecret(draft.partner, number, day, None, secret))
         with keys.changing:
             keys.write_reference_keys(links)
         encoded = [encode(each) for each in messages]
-        journal.append(JournalEntry(now_ms(), next_height(journal, height), encoded, payment_days=payment_days))
+        journal.append(
+            JournalEntry(now_ms(), journal.next_height(), encoded, payment_days=payment_days, rate_steps=rate_steps)
+        )
 
 
 def _secret_of_day(links: Sequence[ReferenceSecret], partner: str, day: int) -> bytes:

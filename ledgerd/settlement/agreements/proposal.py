@@ -300,6 +300,16 @@ def choose_currencies(ours: str, theirs: str, proposed: ProposedTerms) -> list[s
     return names
 
 
+def parse_billing_zone(proposed: ProposedTerms) -> str:
+    """Return the time zone of billing days. Raises ConfigError."""
+    zone = str(parse_zone(proposed.billing_timezone or "UTC", Setting("billing_timezone")))
+    if not is_known_zone(zone):
+        raise ConfigError(
+            "unknown time zone", Setting("billing_timezone"), "e.g. Europe/Vienna", proposed.billing_timezone
+        )
+    return zone
+
+
 def _billing_terms(proposed: ProposedTerms, currencies: list[str], rounding: CallRounding) -> BillingTerms | None:
     """Return the billing terms; None if the user stated none, so that release 1.0.0 can accept the offer."""
     stated = (
@@ -312,11 +322,7 @@ def _billing_terms(proposed: ProposedTerms, currencies: list[str], rounding: Cal
     )
     if not any(stated) and proposed.notice_days is None:
         return None
-    zone = str(parse_zone(proposed.billing_timezone or "UTC", Setting("billing_timezone")))
-    if not is_known_zone(zone):
-        raise ConfigError(
-            "unknown time zone", Setting("billing_timezone"), "e.g. Europe/Vienna", proposed.billing_timezone
-        )
+    zone = parse_billing_zone(proposed)
     # An amount has four decimals, so a percentage parsed like one is in millionths.
     ppm = parse_amount(
         proposed.dispute_threshold_percent.removesuffix("%") or "0", Setting("dispute_threshold_percent")

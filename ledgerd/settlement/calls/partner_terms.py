@@ -33,6 +33,8 @@ class TermsChange(NamedTuple):
     height: int
     """The block with which it took effect."""
     is_rate: bool
+    is_in_block: bool = True
+    """False if ``height`` only orders it among the statements, so that this block need not be read again."""
 
 
 class Amendment(NamedTuple):

@@ -102,7 +102,7 @@ def start_rereading(
             first, last = max(change.first_day, floor), _LAST_DAY if change.last_day is None else change.last_day
             if position.height and first <= last and first * DAY_MS <= position.time_ms + EARLY_MS:
                 _remove_calls(tables, partner, first, last, floor)
-                heights.append(change.height)
+                heights.append(change.height if change.is_in_block else position.height)
         if heights:
             # A call that was shifted to a later time may be in a block before that time.
             shift_ms = max([0, *(shift.shift_ms for one in terms for shift in one.shifts)])

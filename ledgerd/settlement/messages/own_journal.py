@@ -24,6 +24,7 @@ from ledger.errors import StoreDamaged
 from ledger.state.statements import StatementDigest
 from ledger.storage.durable_files import store_error_of
 from ledgerd.carrier.own_chains import JOURNAL_DIRECTORY, PARTNER_FILE
+from ledgerd.settlement.messages.encrypted_messages import is_price_list_part
 from ledgerd.settlement.messages.key_store import NONCE_BYTES, lock_directory
 from ledgerd.vault.key_files import derive_key
 from ledgerd.vault.reference_secrets import replace_private_file
@@ -51,6 +52,8 @@ class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """With ``closed``, the last block whose records the statement covers."""
     payment_days: int | None = None
     handover: Handover | None = None
+    rate_steps: int = 0
+    """If not 0, how many steps of the rate schedule count from now on."""
 
 
 class OwnJournal:
@@ -91,7 +94,7 @@ class OwnJournal:
             raise store_error_of(error, self.path) from None
         if count > len(known):
             numbers = range(len(known) + 1, count + 1)
-            self._entries = known = [*known, *(self._decode(f"{number:08}") for number in numbers)]
+            self._entries = known = [*known, *(self._without_decks(number) for number in numbers)]
         return known
 
     def append(self, entry: JournalEntry) -> None:
@@ -108,6 +111,15 @@ class OwnJournal:
     def payment_days(self) -> int | None:
         """The number of days within which a statement is to be paid."""
         return next((each.payment_days for each in reversed(self.entries()) if each.payment_days is not None), None)
+
+    @property
+    def rate_steps(self) -> int:
+        """How many steps of the rate schedule count; 0 for an account of release 1.2.0 that is not migrated yet."""
+        return next((each.rate_steps for each in reversed(self.entries()) if each.rate_steps), 0)
+
+    def next_height(self, final_height: int = 0) -> int:
+        """Return the height of a new step. No block has it, but it must come after all that statements have covered."""
+        return max([final_height, *(max(each.height, each.cut_off + 1) for each in self.entries())])
 
     def write_file(self, name: str, data: bytes) -> None:
         """Store an encrypted file. Raises LedgerError."""
@@ -126,5 +138,11 @@ class OwnJournal:
         except OSError as error:
             raise store_error_of(error, path) from None
 
-    def _decode(self, name: str) -> JournalEntry:
-        return msgspec.msgpack.decode(self.read_file(name), type=JournalEntry)
+    def read_entry(self, number: int) -> JournalEntry:
+        """Return a step as it is stored, with any rate decks that release 1.2.0 put in it. Raises StoreError."""
+        return msgspec.msgpack.decode(self.read_file(f"{number:08}"), type=JournalEntry)
+
+    def _without_decks(self, number: int) -> JournalEntry:
+        entry = self.read_entry(number)
+        messages = [message for message in entry.messages if not is_price_list_part(message)]
+        return msgspec.structs.replace(entry, messages=messages)

@@ -27,6 +27,7 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.messages.account_messages import Correction, SignedStep, StatementDetails
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.own_journal import JournalEntry, OwnJournal
+from ledgerd.settlement.messages.own_schedule import OwnSchedule
 from ledgerd.settlement.messages.settlement_client import Correspondence, SettlementClient
 
 _ONE_SIDED_MESSAGES: Final = (Correction, SignedStep, StatementDetails)
@@ -55,6 +56,7 @@ class OwnRecordsClient(SettlementClient):
     ) -> None:
         super().__init__(signer, submit_signer, folder, member_secret)
         self.partner, self.journal = read_own_partner(folder), OwnJournal(folder, member_secret)
+        self._schedule = OwnSchedule(self.journal, self.member_id, self.partner)
         self._rows: tuple[int, list[dict[str, Any]]] = (0, [])
         """A number of journal entries, and their messages as a node would list them."""
 
@@ -73,8 +75,10 @@ class OwnRecordsClient(SettlementClient):
         return member_id == self.member_id
 
     def correspondence(self, partner: str) -> Correspondence:
-        """Return the messages in the journal."""
-        return replace(super().correspondence(partner), is_own_records=True)
+        """Return the messages in the journal, and the rates."""
+        schedule = self._schedule.read()
+        steps = self._schedule.later_steps(schedule)
+        return replace(super().correspondence(partner), is_own_records=True, schedule=schedule, rate_steps=steps)
 
     def agreement_with(self, partner: str) -> AgreementEntry | None:
         """Return the latest terms as a chain would have them."""
@@ -85,7 +89,8 @@ class OwnRecordsClient(SettlementClient):
         return AgreementEntry(offer.number, offer.first_day, None, offer.terms, [offer.public_key] * 2, offer.disputes)
 
     def update_reference_keys_with(self, partner: str) -> AgreementEntry | None:
-        """Return the latest terms. Their keys were stored with them."""
+        """Return the latest terms, whose keys were stored with them. This completes an interrupted upload."""
+        self._schedule.publish()
         return self.agreement_with(partner)
 
     def statements_with(self, partner: str) -> list[PeriodStatementDigests]:
@@ -104,7 +109,7 @@ class OwnRecordsClient(SettlementClient):
             raise self._needs_partner()
         messages = [encode(each) for each in contents]
         with self.changing():
-            height = next_height(self.journal, self.signer.get("/v1/head")["final"]["height"])
+            height = self.journal.next_height(self.signer.get("/v1/head")["final"]["height"])
             self.journal.append(JournalEntry(now_ms(), height, messages))
             number = len(self.journal.entries())
         return [bytes.fromhex(_message_id(number, index, each)) for index, each in enumerate(messages)]
@@ -148,8 +153,3 @@ class OwnRecordsClient(SettlementClient):
             rows = [*rows, *(sent | {"tx_id": tx_id, "time_ms": entry.time_ms} for tx_id in decoded)]
         self._rows = max(count, len(entries)), rows
         return rows
-
-
-def next_height(journal: OwnJournal, final_height: int) -> int:
-    """Return the height of a new step. No block has it, but it must come after all that statements have covered."""
-    return max([final_height, *(max(each.height, each.cut_off + 1) for each in journal.entries())])

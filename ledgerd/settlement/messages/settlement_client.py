@@ -40,6 +40,7 @@ from ledger.texts import Command, Setting, Text
 from ledger.transaction import Kind, tx_id_of
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.rating.periods import DAYS_MAX, Calendar
+from ledgerd.rating.schedule.rates import Upload
 from ledgerd.rating.schedule.store import Schedule
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter, not_final_error
@@ -117,6 +118,7 @@ class Correspondence:
         statement_messages: the first message with each statement, by digest.
         is_own_records: whether the partner is not a member, so that all messages are notes of our own.
         schedule: the rates of such an account.
+        rate_steps: the uploads that changed them or were undone, each with the block from which that counts.
     """
 
     offers: list[ReceivedOffer]
@@ -129,6 +131,7 @@ class Correspondence:
     statement_messages: dict[bytes, ReceivedMessage] = field(default_factory=dict)
     is_own_records: bool = False
     schedule: Schedule | None = None
+    rate_steps: Sequence[tuple[int, Upload]] = ()
 
     def account_messages(self, kind: type[T]) -> Iterator[tuple[bytes, ReceivedMessage, T]]:
         """Yield the messages of one kind about the account, each with its id and contents, the earliest first."""

@@ -24,7 +24,7 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.rating.decks.price_conditions import CALLERS_FROM, ORIGIN, REGIONS, PriceListConditions, region_codes
 from ledgerd.rating.decks.price_list_reader import FOREVER_MS
 from ledgerd.rating.periods import EPOCH, format_day
-from ledgerd.rating.schedule.rates import Rate
+from ledgerd.rating.schedule.rates import Rate, destination_name
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -36,8 +36,6 @@ CODE_DIGITS_MAX: Final = 4
 CODES_MAX: Final = 100
 _TERMS, _DECK = b"ledgerd/settlement/terms/1\0", b"ledgerd/settlement/deck/1\0"
 _CONDITIONAL: Final = b"ledgerd/settlement/deck/2\0"
-_DIGITS: Final = re.compile(r"[0-9]")
-_NAME_DIGITS_MAX: Final = 6
 
 Prefix = Annotated[str, Meta(pattern=rf"^[1-9][0-9]{{0,{PREFIX_DIGITS_MAX - 1}}}\Z", max_length=PREFIX_DIGITS_MAX)]
 Destination = Annotated[
@@ -239,9 +237,7 @@ def _check_blocked_prefixes(db: DuckDBPyConnection, where: str) -> None:
 
 def _make_price_row(row: tuple[Any, ...]) -> PriceRow:
     prefix, from_ms, until_ms, rate, fee, minimum_s, increment_s, destination, *more = row
-    if len(_DIGITS.findall(destination)) > _NAME_DIGITS_MAX:
-        destination = _DIGITS.sub("", destination)
-    name = "".join(each if each.isprintable() else " " for each in destination)[:60]
+    name = destination_name(destination)
     until = None if until_ms >= FOREVER_MS else until_ms
     if more and more[-1].startswith(CALLERS_FROM):
         # Sorted, so that their order cannot encode anything else.

@@ -23,6 +23,7 @@ from ledgerd.runtime.logs import get_log
 from ledgerd.schemas.submissions import HintPart
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.calls.overview import CallQuery
+from ledgerd.settlement.messages.account_messages import PRODUCT_DECKS_MAX
 
 UPLOAD_BYTES_MAX: Final = 16 * 1024 * 1024
 """Largest file that a user can upload: a rate deck, or a list of corrections."""
@@ -127,7 +128,7 @@ class NoteStepRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     amount: str = ""
 
 
-class RateNoticeRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class RateNoticeRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A request to send a rate notice, or to preview its changes."""
 
     partner: str
@@ -136,6 +137,8 @@ class RateNoticeRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
     """The effective date. If empty, the first day on which increases are allowed."""
     is_complete: bool = False
     is_preview: bool = False
+    product: str = ""
+    """Empty for the default product."""
 
 
 class DisputeStepRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -165,7 +168,7 @@ class SignatureRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     signature: Annotated[bytes, msgspec.Meta(max_length=64)] = b""
 
 
-class OfferRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class OfferRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A request to propose an agreement, or to preview the offer."""
 
     partner: str
@@ -174,6 +177,9 @@ class OfferRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     terms: ProposedTerms = ProposedTerms()
     is_preview: bool = False
     browser_key: BrowserKey | None = None
+    product_prices: Annotated[dict[str, Upload], msgspec.Meta(max_length=PRODUCT_DECKS_MAX)] = {}
+    """With ``their_product_prices``, the decks of further products. The partner needs a release after 1.2.0."""
+    their_product_prices: Annotated[dict[str, Upload], msgspec.Meta(max_length=PRODUCT_DECKS_MAX)] = {}
 
 
 class OfferStepRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -134,7 +134,13 @@ def _send_rates(settlement: SettlementClient, tables: DatabaseReader, request: W
     assert rates is not None
     with uploaded_file(rates.file) as path:
         draft = draft_notice(
-            settlement, rates.partner, path, rates.effective, is_complete=rates.is_complete, actor=request.actor
+            settlement,
+            rates.partner,
+            path,
+            rates.effective,
+            is_complete=rates.is_complete,
+            actor=request.actor,
+            product=rates.product,
         )
     notice = draft.notice if rates.is_preview else send_notice(settlement, draft)
     return describe_notice(tables, notice, draft.notes, RATE_CHANGES_MAX)

@@ -353,6 +353,8 @@ def test_documented_commands_add_a_partner_and_a_later_deck(tmp_path):
     alpha.start()
     try:
         type_documented(alpha, "Add a partner", {"rates.csv": ours, "february.xlsx": theirs, "2027-02-01": DAYS[2]})
+        later = {"changes.csv": ours, "premium.csv": ours, "2027-02-01": DAYS[2], "2027-02-08": DAYS[3]}
+        type_documented(alpha, "Change the rates", later)
         partner = "203.0.113.7"
         incoming = alpha.cdr(call("beta", at(0, 12), 10), partner)
         outgoing = alpha.cdr(call("alpha", at(3, 12), 20), "10.0.0.1", dst_ip=partner)
@@ -372,8 +374,10 @@ def test_a_repeated_call_is_billed_once_after_backdated_decks(tmp_path):
         alpha.request("POST", "/v1/partners", request)
         alpha.send([alpha.cdr(each, BETA) for each in calls])
         until_equal(beta.total, -(12 + 14))
-        # Decks that begin between the calls, before the account, and between those two days.
-        for repeats, (first_day, cents, total) in enumerate([(3, 2, 12 + 2 * 14), (0, 3, 3 * 26), (1, 4, 4 * 26)], 1):
+        # Decks that begin between the calls, before the account, and between those two days. Later ones stay.
+        for repeats, (first_day, cents, total) in enumerate(
+            [(3, 2, 12 + 28), (0, 3, 12 + 28), (1, 4, 12 + 28), (2, 5, 5 * 12 + 28)], 1
+        ):
             alpha.request(
                 "POST", "/v1/partners/beta/rates", {"first_day": str(DAYS[first_day]), "prices": upload(cents)}
             )

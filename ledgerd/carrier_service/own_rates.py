@@ -1,0 +1,163 @@
+"""Changes, lists and undoes the rates of a partner that does not run ledgerd. A running service picks up each step.
+
+Source: docs/settle/own-records.md, "Change the rates".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+
+import msgspec
+
+from ledger.errors import ConfigError
+from ledger.texts import Setting
+from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier_service.own_partners import PartnerSaved, describe_saved, require_own_chain
+from ledgerd.carrier_service.rate_drafts import (
+    DIRECTIONS,
+    DraftRates,
+    RatedAccount,
+    RateRequest,
+    check_answered,
+    format_start,
+    read_drafts,
+    remember_answers,
+    store_drafts,
+)
+from ledgerd.rating.schedule.rates import Mode
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.keyfile import read_secret
+from ledgerd.settlement.agreements.own_terms import StoredTerms, store_terms
+from ledgerd.settlement.agreements.proposal import check_proposal, parse_day
+from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
+from ledgerd.settlement.messages.key_store import KeyStore
+from ledgerd.settlement.messages.own_journal import OwnJournal
+from ledgerd.settlement.messages.own_schedule import OwnSchedule
+
+
+class RateUpload(msgspec.Struct, frozen=True):
+    """A rate deck that was uploaded for a partner."""
+
+    number: int
+    direction: str
+    """``incoming`` for what you charge, ``outgoing`` for what the partner charges."""
+    product: str
+    mode: Mode
+    from_ms: int
+    start: str
+    """``from_ms`` in the account's time zone."""
+    currency: str
+    rates: int
+    file: str
+    """Empty for a deck that release 1.2.0 stored."""
+    actor: str
+    time_ms: int
+    undone_ms: int | None
+    undone_by: str
+
+
+class RateUploads(msgspec.Struct, frozen=True):
+    """A partner's uploads, the latest first."""
+
+    partner: str
+    uploads: list[RateUpload]
+
+
+class OwnRates:
+    """The rates of one such partner. All methods raise LedgerError."""
+
+    def __init__(self, carrier: Carrier, partner: str) -> None:
+        self._carrier, self._partner, self._chain = carrier, partner, require_own_chain(carrier, partner)
+        secret = read_secret(self._chain.member_secret)
+        self._journal, self._keys = OwnJournal(self._chain.settlement, secret), KeyStore(self._chain.settlement, secret)
+        self._schedule = OwnSchedule(self._journal, carrier.name, partner)
+
+    def change(self, request: RateRequest, *, actor: str) -> PartnerSaved:
+        """Read decks and store them."""
+        with self.draft(request) as drafts:
+            return self.save(request, drafts, actor=actor)
+
+    def draft(self, request: RateRequest) -> AbstractContextManager[list[DraftRates]]:
+        """Read decks without storing anything."""
+        if not request.first_day:
+            where = Setting("first_day", option="--from")
+            raise ConfigError("the day on which the rates take effect is required", where=where, reason="required")
+        check_proposal(ProposedTerms(currency=request.answers.currency), has_deck=any(request.decks))
+        return read_drafts(self._carrier, self._read_account(), request)
+
+    def save(self, request: RateRequest, drafts: Sequence[DraftRates], *, actor: str) -> PartnerSaved:
+        """Store decks that leave no question open. A day before the account's first extends the account."""
+        check_answered(drafts)
+        first_day = parse_day(request.first_day, Setting("first_day", option="--from"))
+        with self._journal.changing():
+            self._schedule.publish()
+            terms, currencies = self._read_terms(), _currencies_after(self._read_account(), drafts)
+            if first_day < terms.first_day or currencies != terms.currencies:
+                restated = terms.restated(min(first_day, terms.first_day), currencies)
+                store_terms(self._journal, self._keys, restated, actor=actor)
+            stored = store_drafts(self._schedule.store, drafts, actor)
+            self._schedule.publish()
+        remember_answers(self._carrier, stored)
+        return describe_saved(self._chain, stored, first_day, terms.billing.zone)
+
+    def undo(self, number: int, *, actor: str) -> RateUploads:
+        """Make the rates what they would be without an upload."""
+        with self._journal.changing():
+            self._schedule.publish()
+            self._schedule.store.undo(number, actor=actor, time_ms=now_ms())
+            self._schedule.publish()
+        return self.list_uploads()
+
+    def list_uploads(self) -> RateUploads:
+        """Return all uploads, including those that were undone."""
+        account = self._read_account()
+        uploads = [
+            RateUpload(
+                number=upload.number,
+                direction=upload.tariff.direction,
+                product=upload.tariff.product,
+                mode=upload.mode,
+                from_ms=upload.from_ms,
+                start=format_start(upload.from_ms, account.zone),
+                currency=upload.terms.currency,
+                rates=upload.rates,
+                file=upload.file,
+                actor=upload.actor,
+                time_ms=upload.time_ms,
+                undone_ms=upload.undone_ms,
+                undone_by=upload.undone_by,
+            )
+            for upload in reversed(account.schedule.uploads)
+        ]
+        return RateUploads(self._partner, uploads)
+
+    def _read_terms(self) -> StoredTerms:
+        return StoredTerms(self._journal, self._carrier.name, self._partner)
+
+    def _read_account(self) -> RatedAccount:
+        schedule, terms = self._schedule.read(), self._read_terms()
+        has_statements = any(entry.closed for entry in self._journal.entries())
+        priced = {each.tariff.direction for each in schedule.uploads if each.undone_ms is None or has_statements}
+        return RatedAccount(
+            partner=self._partner,
+            schedule=schedule,
+            zone=terms.billing.zone,
+            rounding=terms.rounding,
+            currencies=dict(zip(DIRECTIONS, terms.currencies, strict=True)),
+            open_currencies=frozenset(DIRECTIONS) - priced,
+        )
+
+
+def _currencies_after(account: RatedAccount, drafts: Sequence[DraftRates]) -> list[str]:
+    """Return our currency and the partner's. Only the first deck of a direction can change its currency."""
+    currencies = dict(account.currencies)
+    for draft in drafts:
+        direction, currency = draft.upload.tariff.direction, draft.upload.terms.currency
+        can_change = direction in account.open_currencies and re.fullmatch("[A-Z]{3}", currency)
+        if currency != currencies[direction] and not can_change:
+            what = "the rate deck is not in the account's currency"
+            raise ConfigError(what, where=draft.upload.file, expected=currencies[direction], actual=currency)
+        currencies[direction] = currency
+    return [currencies[direction] for direction in DIRECTIONS]

@@ -1,0 +1,210 @@
+"""Reads an uploaded deck for the account of a partner that does not run ledgerd, without storing anything.
+
+Source: docs/settle/own-records.md, "Change the rates".
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from datetime import datetime
+from pathlib import Path
+from typing import Final, NamedTuple
+from zoneinfo import ZoneInfo
+
+from msgspec.structs import asdict, replace
+
+from ledger.errors import ConfigError
+from ledger.texts import Command, Setting, Text
+from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier_service.partner_profiles import PartnerProfile
+from ledgerd.file_checks.verdict.choices import Choices, add_options
+from ledgerd.rating.decks.deck_choices import DeckChoices
+from ledgerd.rating.decks.deck_guesses import INCREMENT
+from ledgerd.rating.decks.deck_questions import refuse_open_questions
+from ledgerd.rating.decks.increments import CallRounding
+from ledgerd.rating.decks.price_conditions import describe_conditions
+from ledgerd.rating.decks.rate_table import RateTerms
+from ledgerd.rating.periods import parse_holiday
+from ledgerd.rating.schedule.deck_modes import ModeChoice, choose_mode
+from ledgerd.rating.schedule.deck_worker import stage_deck
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Mode, Tariff, Upload
+from ledgerd.rating.schedule.staging import DeckJob, StagedDeck
+from ledgerd.rating.schedule.store import Schedule, ScheduleStore
+from ledgerd.rating.schedule.stored_rates import StoredRates
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.count_format import format_count
+from ledgerd.settlement.agreements.deck_terms import describe_rounding
+from ledgerd.settlement.agreements.proposal import parse_day
+from ledgerd.settlement.messages.file_errors import errors_about
+from ledgerd.tables.guesses import Guess
+
+DIRECTIONS: Final = (INCOMING, OUTGOING)
+"""The order of all pairs here: what we charge, and what the partner charges."""
+Decks = tuple[Path | None, Path | None]
+_FILE_SETTINGS: Final = {INCOMING: Setting("prices"), OUTGOING: Setting("their_prices")}
+_ANSWERS: Final = DeckChoices.__struct_fields__
+"""The settings that a refusal may recommend."""
+
+
+class RateRequest(NamedTuple):
+    """One or two decks for a product."""
+
+    first_day: str
+    decks: Decks
+    product: str = ""
+    mode: Mode | None = None
+    """None: as the file says."""
+    answers: DeckChoices = DeckChoices()
+    """How to read the decks. They override those in the partner's profile."""
+
+
+class RatedAccount(NamedTuple):
+    """What reading a deck needs to know about its account."""
+
+    partner: str
+    schedule: Schedule
+    zone: str
+    rounding: CallRounding
+    """For a tariff whose decks have never stated one."""
+    currencies: dict[str, str]
+    """By direction; empty if the deck decides."""
+    open_currencies: frozenset[str] = frozenset()
+    """The directions whose currency a deck may still change."""
+
+
+@dataclass(frozen=True)
+class DraftRates:
+    """A deck that has been read, with the rates before and after it."""
+
+    upload: Upload
+    deck: StagedDeck
+    choices: Choices
+    before: StoredRates
+    mode_question: str
+    """If the user has to choose between amending and replacing, the reason."""
+
+    @property
+    def after(self) -> StoredRates:
+        """The rates as they would be."""
+        return self.before.with_deck(self.upload, self.deck.file)
+
+
+@contextmanager
+def read_drafts(carrier: Carrier, account: RatedAccount, request: RateRequest) -> Iterator[list[DraftRates]]:
+    """Yield the decks of a request, which can be used until the block ends. Raises LedgerError."""
+    if not re.fullmatch("[a-z0-9-]{0,32}", request.product):
+        expected = "1 to 32 lower-case letters, digits or hyphens"
+        raise ConfigError("invalid product", where=Setting("product"), expected=expected, actual=request.product)
+    first_day = parse_day(request.first_day, Setting("first_day", option="--from"))
+    answers = {name: value for name, value in asdict(request.answers).items() if value}
+    with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder:
+        drafts = []
+        for direction, path in zip(DIRECTIONS, request.decks, strict=True):
+            if path is None:
+                continue
+            tariff = Tariff(account.partner, direction, request.product)
+            saved = PartnerProfile(carrier, account.partner).deck_choices(direction, request.product)
+            choices, before = add_options(saved, answers), account.schedule.rates(tariff)
+            job = DeckJob(
+                path, choices, Path(folder), first_day=first_day, zone=account.zone, is_first=not before.uploads
+            )
+            with errors_about(_FILE_SETTINGS[direction], _ANSWERS):
+                deck = _stage_in_currency(job, account, direction)
+            mode, question = ModeChoice(request.mode) if request.mode else choose_mode(before, deck, path.name)
+            upload = account.schedule.draft_upload(tariff, mode, deck.file, _terms_of(deck, choices, account, tariff))
+            drafts.append(DraftRates(replace(upload, file=path.name), deck, choices, before, mode_question=question))
+        yield drafts
+
+
+def _stage_in_currency(job: DeckJob, account: RatedAccount, direction: str) -> StagedDeck:
+    """Read a deck in the account's currency or, if that fails and may still change, in its own."""
+
+    def stage(currency: str) -> StagedDeck:
+        folder = Path(tempfile.mkdtemp(dir=job.folder))
+        return stage_deck(job._replace(choices=replace(job.choices, currency=currency), folder=folder))
+
+    currency = account.currencies[direction]
+    try:
+        return stage(job.choices.currency or currency)
+    except ConfigError as error:
+        lacks_currency = error.expected == currency
+        if not lacks_currency or direction not in account.open_currencies:
+            raise
+    return stage("")
+
+
+def _terms_of(deck: StagedDeck, choices: Choices, account: RatedAccount, tariff: Tariff) -> RateTerms:
+    price_list, start_ms = deck.price_list, deck.file.from_ms
+    earlier = account.schedule.rates(tariff).uploads_between(start_ms, start_ms + 1)
+    usual_rounding = earlier[0].terms.rounding if earlier else account.rounding
+    rounding = price_list.rounding if choices.call_rounding or price_list.stated_rounding else usual_rounding
+    holidays = tuple(parse_holiday(day, Setting("holidays", option="--holiday")) for day in choices.holiday)
+    conditions = price_list.price_conditions(holidays, account.zone)
+    return RateTerms(price_list.currency, rounding, conditions)
+
+
+def can_stay_open(question: Guess) -> bool:
+    """Return whether a deck can be stored without the answer, because it is read literally, as in release 1.2.0."""
+    return question.subject == INCREMENT or question.confirm == {"rate_unit": "minute"}
+
+
+def check_answered(drafts: Sequence[DraftRates]) -> None:
+    """Raise ConfigError if the user still has to decide something about a deck."""
+    for draft in drafts:
+        if not all(map(can_stay_open, draft.deck.price_list.questions)):
+            with errors_about(_FILE_SETTINGS[draft.upload.tariff.direction], _ANSWERS):
+                refuse_open_questions(draft.deck.price_list)
+        if draft.mode_question:
+            amend, whole = Command("--amend"), Command("--replace")
+            choose = "Choose whether it amends the rates or replaces them"
+            hint = Text("Use ", amend, " to keep the other codes, or ", whole, " to close them", otherwise=choose)
+            where = Setting("mode", option="--amend or --replace")
+            raise ConfigError(draft.mode_question, where=where, hint=hint, reason="required")
+
+
+def store_drafts(store: ScheduleStore, drafts: Sequence[DraftRates], actor: str) -> list[DraftRates]:
+    """Store decks, and return them with the numbers that their uploads were given. Raises StoreError."""
+    uploads = store.apply([(replace(draft.upload, actor=actor, time_ms=now_ms()), draft.deck.file) for draft in drafts])
+    return [dataclasses.replace(draft, upload=upload) for draft, upload in zip(drafts, uploads, strict=True)]
+
+
+def remember_answers(carrier: Carrier, stored: Sequence[DraftRates]) -> None:
+    """Save in the partner's profile how its decks were read. Raises LedgerError."""
+    for draft in stored:
+        partner, direction, product = draft.upload.tariff
+        choices, guesses = replace(draft.choices, currency=""), draft.deck.price_list.guesses
+        profile = PartnerProfile(carrier, partner)
+        profile.save_deck(direction, product, choices, guesses=guesses, upload=str(draft.upload.number))
+
+
+def describe_stored(draft: DraftRates, zone: str) -> Iterator[str]:
+    """Yield what an upload has done, and what to check about how its file was read."""
+    upload, price_list = draft.upload, draft.deck.price_list
+    partner, direction, product = upload.tariff
+    calls = f"{product} calls".lstrip()
+    who = f"you charge {partner} for its {calls}" if direction == INCOMING else f"{partner} charges for your {calls}"
+    rates = format_count(upload.rates, "amended rate" if upload.mode == "amend" else "rate")
+    yield f"From {format_start(upload.from_ms, zone)}, {who} at {rates} in {upload.terms.currency}."
+    if draft.before.uploads:
+        unlisted = "keep their rates" if upload.mode == "amend" else "are closed"
+        yield f"This is upload {upload.number}. Codes that it does not list {unlisted}."
+    if later := [other.from_ms for other in draft.before.uploads.values() if other.from_ms > upload.from_ms]:
+        yield f"The changes from {format_start(later[0], zone)} on stay in place."
+    remarks = [*price_list.notes, *(guess.statement() for guess in price_list.guesses)]
+    if price_list.questions:
+        remarks.append("if that is wrong, upload the deck again with the correct increment or unit")
+    remarks.append(describe_conditions(upload.terms.conditions))
+    if upload.terms.rounding != CallRounding():
+        remarks.append(f"calls are {describe_rounding(upload.terms.rounding)}")
+    for text in (Text(remark).plain() for remark in remarks if remark):
+        yield text if text.startswith(upload.file) else f"{upload.file}: {text}"
+
+
+def format_start(time_ms: int, zone: str) -> str:
+    """Return the day of an instant in an account's time zone, with its time unless that is midnight."""
+    return f"{datetime.fromtimestamp(time_ms // 1000, ZoneInfo(zone)):%Y-%m-%d %H:%M}".removesuffix(" 00:00")

@@ -1,0 +1,63 @@
+"""Connects the rate schedule of an account that is based on our records alone to the account's journal.
+
+A step of the schedule counts once the journal names it. That orders it among the closed periods, and reveals a schedule
+that was lost or rolled back.
+
+Source: docs/settle/own-records.md, "What is stored".
+"""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+from ledgerd.backup.installation import SCHEDULE_FILE
+from ledgerd.rating.schedule.database import damaged
+from ledgerd.rating.schedule.rates import Upload
+from ledgerd.rating.schedule.store import Schedule, ScheduleStore
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.messages.own_journal import JournalEntry, OwnJournal
+from ledgerd.settlement.messages.own_migration import copy_decks_to_schedule
+
+
+class OwnSchedule:
+    """The rates of one account. Any thread can use it, and so can several processes. Methods raise StoreError."""
+
+    def __init__(self, journal: OwnJournal, own: str, partner: str) -> None:
+        self.journal, self.own, self.partner = journal, own, partner
+        self.store = ScheduleStore(journal.path / SCHEDULE_FILE)
+        self._schedule = Schedule(self.store.path)
+
+    def read(self) -> Schedule:
+        """Return the rates that count. The first call migrates an account of release 1.2.0."""
+        if not self.journal.rate_steps:
+            self._migrate()
+        schedule, counted = self._schedule, self.journal.rate_steps
+        if len(schedule.steps) != counted:
+            steps = self.store.read().steps
+            if len(steps) < counted:
+                raise damaged(self.store.path)
+            self._schedule = schedule = Schedule(self.store.path, steps[:counted])
+        return schedule
+
+    def later_steps(self, schedule: Schedule) -> list[tuple[int, Upload]]:
+        """Return the steps since the account was added or migrated, each with the block from which it counts."""
+        entries = [entry for entry in self.journal.entries() if entry.rate_steps]
+        return [
+            (entry.height, step)
+            for previous, entry in pairwise(entries)
+            for step in schedule.steps[previous.rate_steps : entry.rate_steps]
+        ]
+
+    def publish(self) -> None:
+        """Make all stored steps count. After a crash, or in a backup, the schedule may be ahead of the journal."""
+        counted = len(self.read().steps)
+        if (stored := len(self.store.read().steps)) > counted:
+            with self.journal.changing():
+                if stored > self.journal.rate_steps:
+                    self.journal.append(JournalEntry(now_ms(), self.journal.next_height(), rate_steps=stored))
+
+    def _migrate(self) -> None:
+        with self.journal.changing():
+            if not self.journal.rate_steps:
+                copy_decks_to_schedule(self.journal, self.store, self.own, self.partner)
+                self.journal.append(JournalEntry(now_ms(), rate_steps=len(self.store.read().steps)))
