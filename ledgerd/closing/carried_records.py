@@ -73,13 +73,15 @@ def select_records(account: AccountState, books: Books, first_day: int) -> Selec
     clocks put one on different sides of midnight.
     """
     selection, day_of = Selection(), dict[int, int]()
+    # The database of a chain that release 1.2.0 closed has no such column.
+    has_products = any(name == "product" for name, *_ in account.tables.fetch_rows("DESCRIBE book.call_row"))
     query = f"""SELECT record_ours, outcome, billed_ms // {QUARTER_HOUR_MS}, start_ms // {QUARTER_HOUR_MS},
-            seconds_theirs, direction, coalesce(trunk, '')
+            seconds_theirs, direction, coalesce(trunk, ''), {"product" if has_products else "NULL"}
         FROM book.call_row WHERE partner = ?"""  # noqa: S608 - constants only
     with account.tables.cursor() as cursor:
         cursor.execute(query, [account.partner])
         while rows := cursor.fetchmany(BATCH_ROWS):
-            for place, outcome, quarter, own_quarter, seconds_theirs, direction, trunk in rows:
+            for place, outcome, quarter, own_quarter, seconds_theirs, direction, trunk, product in rows:
                 if quarter not in day_of:
                     day_of[quarter] = account.calendar.day_of(quarter * QUARTER_HOUR_MS)
                 day = day_of[quarter]
@@ -90,7 +92,7 @@ def select_records(account: AccountState, books: Books, first_day: int) -> Selec
                 tx_id, _, index = place.partition("/")
                 if is_open:
                     selection.positions[tx_id].append(int(index))
-                    selection.routes[tx_id][int(index)] = _route_json(account.partner, direction, trunk)
+                    selection.routes[tx_id][int(index)] = _route_json(account.partner, direction, trunk, product)
                     selection.times_ms.add(own_quarter * QUARTER_HOUR_MS)
                 else:
                     selection.staying[tx_id].append(int(index))
@@ -98,8 +100,9 @@ def select_records(account: AccountState, books: Books, first_day: int) -> Selec
 
 
 @lru_cache(maxsize=1_024)
-def _route_json(partner: str, direction: str, trunk: str) -> dict[str, str]:
-    return {"partner": partner, "direction": direction, "trunk": trunk.removeprefix(ASSUMED_MARK).strip()}
+def _route_json(partner: str, direction: str, trunk: str, product: str | None) -> dict[str, str]:
+    route = {"partner": partner, "direction": direction, "trunk": trunk.removeprefix(ASSUMED_MARK).strip()}
+    return route | {"product": product} if product else route
 
 
 @dataclass(frozen=True, slots=True)

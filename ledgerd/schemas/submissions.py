@@ -66,6 +66,7 @@ class RecordRoute(Struct, forbid_unknown_fields=True):
     partner: MemberName
     direction: Literal["incoming", "outgoing"]
     trunk: Annotated[str, Meta(max_length=200)] = ""
+    product: Annotated[str, Meta(pattern=r"^[a-z0-9-]*$", max_length=32)] = ""
 
 
 class RecordIn(Struct):

@@ -1,4 +1,5 @@
 """The rate schedule at real sizes: a year of weekly decks, large US decks, and a deck beyond the limit."""
+# ruff: noqa: S311 - the rates are made up
 
 from __future__ import annotations
 
@@ -144,6 +145,6 @@ def measure_us_deck(hub: Carrier, times: int) -> list[Figure]:
     done = run_python(["-m", "ledgerd.cli.ledgerctl", *words])
     key, label = f"rates_us_deck_{times}x", f"a US deck of {rows:,} rows with three rates each"
     return [
-        Figure(f"{key}_s", label, done.seconds, "s"),
-        Figure(f"{key}_mb", f"{label}, peak memory", done.peak_bytes / 1e6, "MB", target=1_000, at_most=True),
+        Figure(f"{key}_s", label, done.took_s, "s"),
+        Figure(f"{key}_mb", f"{label}, peak memory", done.rss_mb * 2**20 / 1e6, "MB", target=1_000, at_most=True),
     ]

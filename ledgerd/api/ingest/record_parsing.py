@@ -74,7 +74,7 @@ def _parse_route(document: object) -> str:
     except msgspec.ValidationError:
         raise FieldError("invalid route", where="route", expected="partner, direction and trunk") from None
     source = FROM_PARTNER if route.direction == INCOMING else TO_PARTNER
-    return encode_routes((CallRoute(route.partner, source, None, route.trunk),))
+    return encode_routes((CallRoute(route.partner, source, None, route.trunk, product=route.product),))
 
 
 def _parts_of_json(document: object, version: int) -> tuple[CallRecord, PrivatePart | None]:

@@ -13,6 +13,7 @@ needs no transaction.
 
 from __future__ import annotations
 
+import errno
 import os
 import sqlite3
 from collections.abc import Iterator
@@ -21,7 +22,6 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import StoreDamaged, StoreError, StoreFull, StoreLocked, StoreVersion
-from ledger.storage.durable_files import store_error_of
 
 FORMAT_VERSION: Final = 1
 LOCK_WAIT_S: Final = 120.0
@@ -49,7 +49,8 @@ def create_database(path: Path) -> None:
     try:
         os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600))
     except OSError as error:
-        raise store_error_of(error, path) from None
+        kind = StoreFull if error.errno == errno.ENOSPC else StoreError
+        raise kind(f"cannot create the rate schedule: {error.strerror}", where=str(path)) from None
     with _connect(path) as db:
         db.executescript(_SCHEMA)
 

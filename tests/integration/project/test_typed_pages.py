@@ -30,6 +30,7 @@ ELSEWHERE = {
     ("docs/start/two-carriers.md", "Steps"): (8, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/start/two-carriers.md", "Other commands"): (1, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/settle/own-records.md", "Add a partner"): (1, "tests/integration/service/test_own_records.py"),
+    ("docs/settle/own-records.md", "Change the rates"): (1, "tests/integration/service/test_own_records.py"),
     ("docs/settle/own-records.md", "The statement"): (1, "tests/integration/service/test_own_records.py"),
     ("docs/start/join.md", "Share a chain"): (2, "tests/integration/carrier/test_invite_and_join.py"),
     ("docs/operate/service.md", "Assign trunks"): (1, "tests/integration/service/test_three_carriers.py"),

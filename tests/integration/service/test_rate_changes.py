@@ -6,7 +6,7 @@ import subprocess
 from decimal import Decimal
 
 import pytest
-from harness.earlier_releases import python_of
+from harness.earlier_releases import RELEASES, python_of
 from typer.testing import CliRunner
 
 from ledger.errors import StoreFull
@@ -164,8 +164,8 @@ alpha.stop()
 
 def test_an_account_of_release_1_2_0_keeps_its_amounts(alpha, tmp_path_factory):
     release, folder = tmp_path_factory.mktemp("release"), tmp_path_factory.mktemp("earlier")
-    install_release("51e9c22a", release)
-    unpack_commit("51e9c22a", release, "tests")
+    install_release(RELEASES["1.2.0"], release)
+    unpack_commit(RELEASES["1.2.0"], release, "tests")
     # That release drops the second deck, and prices 447 as 44 until its increase.
     decks = [(0, [(44, 1), (447, 2)]), (4, [(44, 9)]), (2, [(44, 3), (447, 4, 5)])]
     texts = [(str(DAYS[day]), write_deck(alpha, *rows).read_text()) for day, rows in decks]
