@@ -16,6 +16,7 @@ from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.day_names import billing_today, resolve_days, today_in
 from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, expand_option_classes
 from ledgerd.cli.settle.billing_options import BillingOptions, describe_billing
+from ledgerd.cli.settle.product_options import ProductOptions
 from ledgerd.rating.periods import format_day
 from ledgerd.runtime.file_owner import keep_owner
 
@@ -141,6 +142,7 @@ def propose(
     member: Partner,
     at: SettlementOptionsWithJson,
     billing: BillingOptions,
+    products: ProductOptions,
     prices: Annotated[
         Path | None, typer.Option(help="Rate deck with the rates that you charge (CSV or Excel).")
     ] = None,
@@ -174,12 +176,6 @@ def propose(
     ] = "",
     holiday: Annotated[
         list[str] | None, typer.Option(metavar="YYYY-MM-DD", help="A day billed at weekend rates.")
-    ] = None,
-    product_prices: Annotated[
-        list[str] | None, typer.Option(metavar="PRODUCT=FILE", help="Your rates for another product; may be repeated.")
-    ] = None,
-    their_product_prices: Annotated[
-        list[str] | None, typer.Option(metavar="PRODUCT=FILE", help="The partner's rates for another product.")
     ] = None,
 ) -> None:
     """Offer terms and rates to another carrier. Only the two of you can read the offer.
@@ -216,22 +212,10 @@ def propose(
         prices=prices,
         their_prices=their_prices,
         held_since_ms=held_since_ms,
-        product_prices=_parse_products(product_prices or [], "--product-prices"),
-        their_product_prices=_parse_products(their_product_prices or [], "--their-product-prices"),
+        product_prices=products.ours(),
+        their_product_prices=products.theirs(),
     )
     _send_offer(at, settlement, draft)
-
-
-def _parse_products(values: list[str], option: str) -> dict[str, Path]:
-    from ledger.errors import ConfigError
-
-    files = {}
-    for value in values:
-        product, _, file = value.partition("=")
-        if not file or product in files:
-            raise ConfigError("invalid value", option, expected="PRODUCT=FILE, once for each product", actual=value)
-        files[product] = Path(file)
-    return files
 
 
 def _send_offer(at: SettlementOptionsWithJson, settlement: SettlementClient, draft: DraftOffer) -> None:

@@ -44,9 +44,12 @@ def create_price_list_table(db: DuckDBPyConnection, full_decks: Mapping[int, int
 
 
 def _first_new_date(db: DuckDBPyConnection, part: int) -> int:
-    """Return a file's first date after those of the earlier files. Its unchanged rows may keep their old dates."""
-    query = """SELECT coalesce(min(from_ms) FILTER (from_ms > (SELECT max(from_ms) FROM deck_row WHERE part < $1)),
-        max(from_ms), 0) FROM deck_row WHERE part = $1"""
+    """Return the first date of a file's rows, except unchanged ones, which may keep their old dates."""
+    is_unchanged = """EXISTS (FROM deck_row old WHERE old.part < own.part AND old.prefix = own.prefix
+        AND old.condition = own.condition AND old.rate IS NOT DISTINCT FROM own.rate
+        AND old.from_ms IN (0, own.from_ms))"""
+    query = f"""SELECT coalesce(min(from_ms) FILTER (from_ms > 0 AND NOT is_unchanged), max(from_ms), 0)
+        FROM (SELECT from_ms, {is_unchanged} AS is_unchanged FROM deck_row own WHERE part = ?)"""
     return int(db.execute(query, [part]).fetchall()[0][0])
 
 

@@ -139,7 +139,7 @@ def test_a_file_check_combines_decks_like_the_model(store, seed):
     random = Random(seed)
     decks = {day: random_deck(random, day) for day in DAYS[:8:2]}
     titles = {"amend": "Rate amendment", "replace": "This full rate deck replaces all previous rates"}
-    texts = [f"{titles[each.mode]}\nEffective date: {format_day(day)}\n{each.text()}" for day, each in decks.items()]
+    texts = [f"{titles[each.mode]}\n{each.text()}" for each in decks.values()]
     expected = expected_rates(decks)
     prices = prices_in_sql(store, texts, [(number, day * DAY_MS, 60_000) for number, day in expected])
     assert prices == [100 * rate[0] if rate and rate[0] != "blocked" else None for rate in expected.values()]
