@@ -141,14 +141,8 @@ def mailbox(at: SettlementOptionsWithJson) -> None:
 def propose(
     member: Partner,
     at: SettlementOptionsWithJson,
+    decks: ProductOptions,
     billing: BillingOptions,
-    products: ProductOptions,
-    prices: Annotated[
-        Path | None, typer.Option(help="Rate deck with the rates that you charge (CSV or Excel).")
-    ] = None,
-    their_prices: Annotated[
-        Path | None, typer.Option(help="Rate deck with the rates that the partner charges you.")
-    ] = None,
     currency: Annotated[str, typer.Option(help="Currency, e.g. EUR, if the rate decks do not state it.")] = "",
     first: Annotated[
         str,
@@ -209,11 +203,11 @@ def propose(
         settlement.member_id,
         member,
         terms,
-        prices=prices,
-        their_prices=their_prices,
+        prices=decks.prices,
+        their_prices=decks.their_prices,
         held_since_ms=held_since_ms,
-        product_prices=products.ours(),
-        their_product_prices=products.theirs(),
+        product_prices=decks.our_products(),
+        their_product_prices=decks.their_products(),
     )
     _send_offer(at, settlement, draft)
 

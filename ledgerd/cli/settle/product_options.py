@@ -1,4 +1,4 @@
-"""The options of ``ledger-settle agreement propose`` that name the decks of further products.
+"""The options of ``ledger-settle agreement propose`` that name the decks of each product.
 
 Source: docs/settle/rates.md, "Products".
 """
@@ -16,8 +16,12 @@ from ledger.errors import ConfigError
 
 @dataclass(frozen=True, slots=True)
 class ProductOptions:
-    """Rate decks besides those of the default product."""
+    """The rate decks of the default product, and of further ones."""
 
+    prices: Annotated[Path | None, typer.Option(help="Rate deck with the rates that you charge (CSV or Excel).")] = None
+    their_prices: Annotated[
+        Path | None, typer.Option(help="Rate deck with the rates that the partner charges you.")
+    ] = None
     product_prices: Annotated[
         list[str] | None, typer.Option(metavar="PRODUCT=FILE", help="Your rates for another product; may be repeated.")
     ] = None
@@ -25,12 +29,12 @@ class ProductOptions:
         list[str] | None, typer.Option(metavar="PRODUCT=FILE", help="The partner's rates for another product.")
     ] = None
 
-    def ours(self) -> dict[str, Path]:
-        """Return our decks by product. Raises ConfigError."""
+    def our_products(self) -> dict[str, Path]:
+        """Return our further decks by product. Raises ConfigError."""
         return _parse_products(self.product_prices or [], "--product-prices")
 
-    def theirs(self) -> dict[str, Path]:
-        """Return the partner's decks by product. Raises ConfigError."""
+    def their_products(self) -> dict[str, Path]:
+        """Return the partner's further decks by product. Raises ConfigError."""
         return _parse_products(self.their_product_prices or [], "--their-product-prices")
 
 

@@ -74,3 +74,8 @@ def test_an_offer_covers_the_decks_of_its_products(pair, tmp_path):
 def test_only_an_offer_with_products_has_terms_that_earlier_releases_reject(tmp_path):
     assert draft(tmp_path).terms.version == 2
     assert draft(tmp_path, their_product_prices={"premium": deck(tmp_path, 0.3)}).terms.version == 3
+
+
+def test_the_name_of_a_product_has_no_room_for_a_telephone_number(tmp_path):
+    with pytest.raises(ConfigError, match="invalid product"):
+        draft(tmp_path, product_prices={"tel-794-60100": deck(tmp_path, 0.3)})

@@ -135,6 +135,7 @@ def _is_text(hint: Any) -> bool:
 
 def test_no_field_of_a_letter_has_room_for_a_telephone_number(tmp_path: Path) -> None:
     assert _texts(MessageContents, set()) == {
+        *("ProductDeck.product", "ProductRateNotice.product", "ProductRateNotice.actor"),
         *("Terms.currency", "PriceRow.prefix", "PriceRow.destination", "StatementPeriod.currency"),
         *("DisputedCall.destination", "Claim.words", "StepComment.words", "Award.words"),
         *("ConditionalPriceRow.prefix", "ConditionalPriceRow.destination", "PriceConditions.zone"),
