@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from ledger.partner_references import ReferenceSecret
     from ledger.state_entries import AgreementEntry
     from ledgerd.settlement.agreements.proposal import DraftOffer
+    from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
     from ledgerd.settlement.messages.settlement_client import Correspondence, ReceivedOffer, SettlementClient
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on rates and terms.")
@@ -178,9 +179,7 @@ def propose(
     """
     from dataclasses import asdict
 
-    from ledgerd.settlement.agreements.proposal import draft_offer
     from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
-    from ledgerd.settlement.messages.open_items import oldest_held_ms
     from ledgerd.setup.founding import parse_public_key
 
     terms = ProposedTerms(
@@ -198,8 +197,15 @@ def propose(
         **asdict(billing),
     )
     settlement = at.open(signs=True)
-    held_since_ms = None if first else oldest_held_ms(settlement, member)
-    draft = draft_offer(
+    _send_offer(at, settlement, _draft_offer(settlement, member, terms, decks))
+
+
+def _draft_offer(settlement: SettlementClient, member: str, terms: ProposedTerms, decks: ProductOptions) -> DraftOffer:
+    from ledgerd.settlement.agreements.proposal import draft_offer
+    from ledgerd.settlement.messages.open_items import oldest_held_ms
+
+    held_since_ms = None if terms.first_day else oldest_held_ms(settlement, member)
+    return draft_offer(
         settlement.member_id,
         member,
         terms,
@@ -209,7 +215,6 @@ def propose(
         product_prices=decks.our_products(),
         their_product_prices=decks.their_products(),
     )
-    _send_offer(at, settlement, draft)
 
 
 def _send_offer(at: SettlementOptionsWithJson, settlement: SettlementClient, draft: DraftOffer) -> None:

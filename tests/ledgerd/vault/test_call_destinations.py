@@ -102,7 +102,7 @@ def test_callee_and_call_id_are_found_by_record_key(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     "changed",
-    [{"digits": 11}, {"calls": [["xy", 1]]}, {"from_ms": 1, "until_ms": 0}, {"calls": "all"}, {"number": "1"}],
+    [{"digits": 16}, {"calls": [["xy", 1]]}, {"from_ms": 1, "until_ms": 0}, {"calls": "all"}, {"number": "1"}],
     ids=["long prefix", "no key", "backwards", "all", "number"],
 )
 def test_invalid_query_is_refused(changed: dict[str, object]) -> None:
