@@ -27,6 +27,7 @@ from ledgerd.carrier_service.rate_drafts import (
     store_drafts,
 )
 from ledgerd.rating.schedule.rates import Mode
+from ledgerd.rating.schedule.store import Schedule
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.settlement.agreements.own_terms import StoredTerms, store_terms
@@ -135,6 +136,10 @@ class OwnRates:
 
     def _read_terms(self) -> StoredTerms:
         return StoredTerms(self._journal, self._carrier.name, self._partner)
+
+    def read_schedule(self) -> Schedule:
+        """Return the rates as they are stored now. A running service takes a moment to notice an upload."""
+        return self._read_account().schedule
 
     def _read_account(self) -> RatedAccount:
         schedule, terms = self._schedule.read(), self._read_terms()

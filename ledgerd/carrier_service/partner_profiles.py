@@ -51,13 +51,13 @@ class PartnerProfile:
 
     def deck_choices(self, direction: str, product: str = "") -> Choices:
         """Return the answers for the next deck. direction: ``outgoing`` for a supplier's, or ``incoming``."""
-        return self.read().decks.get(_deck_key(direction, product), DeckProfile()).choices
+        return self.read().decks.get(deck_key(direction, product), DeckProfile()).choices
 
     def save_deck(
         self, direction: str, product: str, choices: Choices, *, guesses: Iterable[Guess] = (), upload: str = ""
     ) -> None:
         """Save the answers with which a deck was loaded. Its guesses without evidence become open questions."""
-        key = _deck_key(direction, product)
+        key = deck_key(direction, product)
         questions = [_as_question(guess, upload) for guess in guesses if not guess.evidence]
 
         def change(profile: Profile) -> Profile:
@@ -68,7 +68,8 @@ class PartnerProfile:
         self.update(change)
 
 
-def _deck_key(direction: str, product: str) -> str:
+def deck_key(direction: str, product: str) -> str:
+    """Return a key of ``Profile.decks``."""
     return f"{direction}-{product}" if product else direction
 
 

@@ -60,3 +60,32 @@ async def test_pages_show_only_our_records(alpha, page, faults):
     for text in ("match", "Difference", "clocks", "beta's", "no record"):
         await expect(main).not_to_contain_text(text)
     await page.goto("about:blank")
+
+
+async def test_an_invoice_is_disputed_only_after_its_questions_are_answered(alpha, page, faults):
+    deck = {"name": "rates.csv", "data": base64.b64encode(b"prefix,destination,rate\n44,UK,0.30\n").decode()}
+    alpha.request("POST", "/v1/partners/beta/rates", {"first_day": str(DAY), "their_prices": deck})
+    call = Call("out", "alpha", datetime.combine(DAY, time(9), UTC).timestamp(), 200, "442079460101")
+    alpha.send([alpha.cdr(call, BETA)])
+    until_equal(lambda: alpha.outcomes()["in_account"], (2, 300))
+    await page.goto(f"{alpha.carrier.api_url}/chains/beta-own/#/settlement/invoices")
+    await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
+    await page.keyboard.press("Enter")
+    text = f"Billing period: {DAY} to {DAY}\n\nDestination,Minutes,Amount\nUK,4,1.20\nConnection fee,,0.50\n"
+    file = {"name": "invoice.csv", "mimeType": "text/csv", "buffer": text.encode()}
+    await page.locator("input[type=file]").set_input_files(file)
+    confirm, package = (page.get_by_role("button", name=name) for name in ("Confirm as read", "Download the dispute"))
+    for open_questions in (2, 1):
+        await expect(confirm).to_have_count(open_questions)
+        await expect(package).to_have_count(0)
+        await confirm.last.click()
+    await expect(package).to_be_visible()
+
+    await page.get_by_text("Read the file differently").click()
+    await expect(page.get_by_label("Lines that are not calls")).to_have_value("Connection fee")
+    await page.get_by_label("Lines that are not calls").fill("")
+    await page.get_by_role("button", name="Check again").click()
+    await expect(confirm).to_have_count(1)
+    assert [fault for fault in faults if "401" not in fault] == []
+    faults.clear()
+    await page.goto("about:blank")

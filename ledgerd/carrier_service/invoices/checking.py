@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import secrets
 import tempfile
+from collections.abc import Sequence
 from contextlib import closing
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -17,12 +19,24 @@ from ledger.errors import ConfigError
 from ledger.state.validation import record_keys
 from ledgerd.api.views import find_transaction
 from ledgerd.carrier.invoice_checks import FINDINGS, PACKAGE, CheckSummary, FileKind, StoredChecks
+from ledgerd.carrier.own_chains import read_own_partner
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.invoices import worker
-from ledgerd.carrier_service.invoices.account_files import AccountCalls, write_rates
+from ledgerd.carrier_service.invoices.account_files import AccountCalls, uploads_in_force, write_rates
+from ledgerd.carrier_service.invoices.answers import (
+    answer_deck_questions,
+    deck_questions,
+    question_earlier_decks,
+    save_choices,
+    with_saved_choices,
+)
+from ledgerd.carrier_service.invoices.missing_calls import missing_call_questions
+from ledgerd.carrier_service.own_rates import OwnRates
+from ledgerd.carrier_service.partner_profiles import PartnerProfile
+from ledgerd.carrier_service.service import CarrierService
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.controls import page_controls
-from ledgerd.file_checks.web.messages import Outcome, WritePackage
+from ledgerd.file_checks.web.messages import Outcome, Question, WritePackage
 from ledgerd.file_checks.web.open_checks import RUN_MINUTES_MAX, choose_file_name
 from ledgerd.file_checks.web.wording import page_error
 from ledgerd.http.errors import NotFound, ServiceDown
@@ -33,10 +47,12 @@ from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.runtime.process_channel import ChildProcess
 from ledgerd.schemas.types import MemberName
+from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.service.page_requests import Upload
 
 SYNC_WAIT_S: Final = 20.0
 _RETRY: Final = "Retry in a few seconds"
+_NO_LETTER: Final = "There is no dispute letter until the open questions are resolved."
 _USUAL_CONTROLS: Final = ("invoice_timezone", "theirs_timezone")
 
 
@@ -48,7 +64,10 @@ class CheckRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     kind: FileKind | None = None
     """By default, this is determined from the file."""
     choices: dict[str, Any] = {}
-    """The `choices` of an answer to a question in an earlier result."""
+    """The `choices` of an answer to a question in an earlier result. They override those in the partner's profile, and
+    are saved there, apart from the period."""
+    answers: tuple[str, ...] = ()
+    """The `id` of each chosen answer that has one."""
 
 
 class CheckResult(msgspec.Struct, frozen=True):
@@ -60,23 +79,38 @@ class CheckResult(msgspec.Struct, frozen=True):
     """The `findings` or the `refusal`, formatted for the page. Null without the `private` role, or after an erasure."""
 
 
-async def check_file(runner: ChainRunner, request: CheckRequest, choices: Choices, actor: str) -> CheckResult:
+class _Prepared(NamedTuple):
+    job: worker.Job
+    unknown_numbers: int
+    """The number of calls without a called number."""
+    agreements: Sequence[PartnerTerms]
+    products: Sequence[str]
+    account_zone: str
+
+
+async def check_file(service: CarrierService, runner: ChainRunner, request: CheckRequest, actor: str) -> CheckResult:
     """Check a file, and store the result unless the file is refused. Raises LedgerError."""
     if (agent := runner.agent) is None:
         raise ServiceDown("this chain is not running", hint=_RETRY)
     erasures = await asyncio.to_thread(agent.vault.erasure.logged_erasures)
+    profile = PartnerProfile(service.carrier, request.partner)
+    choices = await asyncio.to_thread(with_saved_choices, profile, request.choices)
     with tempfile.TemporaryDirectory(prefix="ledgerd-check-") as name:
         folder = Path(name)
         try:
-            job, unknown = await asyncio.to_thread(
-                _prepare, runner, request, choices, folder, asyncio.get_running_loop()
-            )
+            prepared = await asyncio.to_thread(_prepare, runner, request, choices, folder, asyncio.get_running_loop())
         except ConfigError as error:
-            return CheckResult(None, msgspec.to_builtins(Outcome(refusal=page_error(error))))
-        result = await _run(job)
+            return CheckResult(None, _with_controls(Outcome(refusal=page_error(error)), choices))
+        result = await _run(prepared.job)
         if (findings := result.outcome.findings) is None:
             return CheckResult(None, _with_controls(result.outcome, choices))
-        if unknown:
+        await asyncio.to_thread(save_choices, profile, choices.checked(), prepared.account_zone)
+        findings.questions += await asyncio.to_thread(_ask_about_decks, runner, profile, prepared, result)
+        if result.has_claim:
+            findings.questions += await missing_call_questions(service, runner.chain, request.partner, result.span_ms)
+        if findings.questions and findings.has_package:
+            findings.tone, findings.has_package, findings.package_note = "provisional", False, _NO_LETTER
+        if unknown := prepared.unknown_numbers:
             findings.notes.append(
                 f"The called number is erased or archived for {format_count(unknown, 'call')} in the account. "
                 "These are rated by their prefix, and listed with zeros for the other digits."
@@ -91,6 +125,19 @@ async def check_file(runner: ChainRunner, request: CheckRequest, choices: Choice
     return CheckResult(check, _with_controls(result.outcome, choices))
 
 
+def _ask_about_decks(
+    runner: ChainRunner, profile: PartnerProfile, prepared: _Prepared, result: worker.JobResult
+) -> list[Question]:
+    """Save the answers about rate decks, and return what is still open. Agreed rates leave nothing open."""
+    if not read_own_partner(runner.chain.settlement):
+        return []
+    uploads = uploads_in_force(prepared.agreements, result.span_ms, prepared.products)
+    if result.is_rounded_up:
+        question_earlier_decks(profile, uploads)
+    answer_deck_questions(profile, prepared.job.answers)
+    return list(deck_questions(profile, uploads, prepared.job.choices, prepared.account_zone))
+
+
 def _with_controls(outcome: Outcome, choices: Choices) -> dict[str, Any]:
     """Return an outcome with the controls that its messages name or that are in use. The page has its own period."""
     text, fields = msgspec.json.encode(outcome).decode(), {*_USUAL_CONTROLS, *msgspec.to_builtins(choices)}
@@ -100,13 +147,17 @@ def _with_controls(outcome: Outcome, choices: Choices) -> dict[str, Any]:
         if control.kind != "period"
         and (control.field in fields or f"“{control.label}" in text or f"{control.label}: " in outcome.refusal)
     ]
-    return {**msgspec.to_builtins(outcome), "controls": msgspec.to_builtins(controls)}
+    return {
+        **msgspec.to_builtins(outcome),
+        "controls": msgspec.to_builtins(controls),
+        "choices": msgspec.to_builtins(choices),
+    }
 
 
 def _prepare(
     runner: ChainRunner, request: CheckRequest, choices: Choices, folder: Path, loop: asyncio.AbstractEventLoop
-) -> tuple[worker.Job, int]:
-    """Write the files of a check; return its job, and the number of calls without a called number."""
+) -> _Prepared:
+    """Write the files of a check, and return its job."""
     follower, running, agent, partner = runner.settlement.follower, runner.running, runner.agent, request.partner
     if follower is None or running is None or agent is None:
         raise ServiceDown("this chain is not running", hint=_RETRY)
@@ -114,6 +165,9 @@ def _prepare(
         raise ServiceDown("the account's calls are still being read", hint=_RETRY)
     if not (agreements := follower.terms_with(partner)):
         raise ConfigError(f"there is no account with {partner} on this chain")
+    if agreements[-1].schedule is not None:
+        schedule = OwnRates(runner.chain.carrier, partner).read_schedule()
+        agreements[-1] = dataclasses.replace(agreements[-1], schedule=schedule)
 
     async def read_transaction(tx_id: str) -> list[bytes]:
         try:
@@ -127,15 +181,15 @@ def _prepare(
 
     with follower.tables.snapshot() as tables:
         calls = AccountCalls(tables, partner, choices.checked().period)
-        write_rates(RateTable(folder / worker.RATES_FILE), agreements, calls.span_ms)
+        write_rates(RateTable(folder / worker.RATES_FILE), agreements, calls.span_ms, calls.products)
         unknown = calls.write(folder / worker.CALLS_FILE, agent.vault, keys_of)
     name = choose_file_name(request.file.name, list(worker.OWN_FILES))
     (folder / name).write_bytes(request.file.data)
-    choices = msgspec.structs.replace(
-        choices, timezone=choices.timezone or follower.billing_zones()[partner], memory_mib=0
-    )
+    zone = follower.billing_zones()[partner]
+    choices = msgspec.structs.replace(choices, timezone=choices.timezone or zone, memory_mib=0)
     letter = WritePackage(sender=runner.chain.carrier.name, supplier=partner)
-    return worker.Job(str(folder), name, request.kind, choices, letter), unknown
+    job = worker.Job(str(folder), name, kind=request.kind, choices=choices, letter=letter, answers=request.answers)
+    return _Prepared(job, unknown, agreements=agreements, products=calls.products, account_zone=zone)
 
 
 async def _run(job: worker.Job) -> worker.JobResult:

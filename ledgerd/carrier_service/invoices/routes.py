@@ -17,7 +17,6 @@ from ledgerd.carrier.invoice_checks import FINDINGS, PACKAGE, CheckSummary, Stor
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.invoices.checking import CheckRequest, CheckResult, check_file
 from ledgerd.carrier_service.service import SERVICE
-from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.open_checks import RUNNING_MAX
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import NotFound, TooLarge
@@ -69,7 +68,6 @@ async def post_check(request: web.Request) -> CheckResult:
     try:
         body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
         asked = msgspec.json.decode(body, type=CheckRequest)
-        choices = msgspec.convert(asked.choices, Choices)
     except TooLarge:
         raise TooLarge(f"the file is larger than {UPLOAD_BYTES_MAX >> 20} MiB", hint="Compress it") from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -77,7 +75,7 @@ async def post_check(request: web.Request) -> CheckResult:
 
     async def run() -> CheckResult:
         async with request.app[_RUNNING]:
-            return await check_file(runner, asked, choices, bearer.name)
+            return await check_file(request.app[SERVICE], runner, asked, bearer.name)
 
     # The result is stored even if a proxy closes the connection.
     return await asyncio.shield(run())

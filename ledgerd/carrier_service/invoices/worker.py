@@ -8,7 +8,9 @@ import socket
 import sys
 import tempfile
 from contextlib import ExitStack
-from datetime import date
+from dataclasses import replace
+from datetime import date, datetime, time, timedelta
+from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
@@ -16,12 +18,14 @@ import msgspec
 
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.carrier.invoice_checks import FileKind
+from ledgerd.file_checks.calls.doubts import TRAFFIC
 from ledgerd.file_checks.invoices.pdf_rows import is_pdf
+from ledgerd.file_checks.verdict.assumptions import Assumption, mark_provisional
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.checked_files import CheckedFiles, check_files
 from ledgerd.file_checks.web.column_lists import column_lists, unread_column_lists
 from ledgerd.file_checks.web.findings import describe_findings
-from ledgerd.file_checks.web.messages import Outcome, WritePackage
+from ledgerd.file_checks.web.messages import Answer, Outcome, WritePackage
 from ledgerd.file_checks.web.wording import page_error
 from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.runtime.process_channel import Channel
@@ -41,6 +45,7 @@ class Job(msgspec.Struct, frozen=True):
     kind: FileKind | None
     choices: Choices
     letter: WritePackage
+    answers: tuple[str, ...] = ()
 
 
 class JobResult(msgspec.Struct, frozen=True):
@@ -53,6 +58,10 @@ class JobResult(msgspec.Struct, frozen=True):
     amount_theirs: int = 0
     amount_ours: int = 0
     has_claim: bool = False
+    span_ms: tuple[int, int] = (0, 0)
+    """When the first day begins and the last one ends."""
+    is_rounded_up: bool = False
+    """The supplier bills by an increment where the account rates per second."""
 
 
 def _check(job: Job, kind: FileKind, stack: ExitStack) -> CheckedFiles:
@@ -93,6 +102,7 @@ def run_job(job: Job) -> JobResult:
 
 
 def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
+    checked = _with_confirmations(checked, job.answers)
     if checked.lacks_period:
         # Unlike an export, an account's calls were not selected for this invoice.
         return JobResult(
@@ -100,7 +110,7 @@ def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
         )
     if checked.days is None:
         return JobResult(Outcome(refusal="There are no answered calls in this period."))
-    if checked.is_same_traffic:
+    if checked.is_same_traffic and not checked.open_subjects:
         # The service imports this module too, and has no use for the PDF library.
         from ledgerd.file_checks.web.dispute_package import write_package
 
@@ -109,9 +119,48 @@ def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
         except LedgerError as error:
             return JobResult(Outcome(refusal=page_error(error)))
     columns = {role: each for role, each in column_lists(checked.readings).items() if role == _ROLES[kind]}
-    outcome = Outcome(findings=describe_findings(checked), files=columns)
-    amounts = checked.amount_theirs, checked.amount_ours
-    return JobResult(outcome, kind, checked.days, checked.currency, *amounts, checked.has_claim)
+    findings = describe_findings(checked)
+    provisional = (assumption for assumption in checked.assumptions if assumption.is_provisional)
+    for question, assumption in zip(findings.questions, provisional, strict=True):
+        if answer_id := _confirmation_id(assumption):
+            question.answers.insert(0, Answer("Confirm as read", job.choices, answer_id))
+    first_day, last_day = checked.days
+    start, end = (datetime.combine(day, time(), checked.zone) for day in (first_day, last_day + timedelta(days=1)))
+    reasons = (reason for line in checked.lines for reason in line.reasons)
+    return JobResult(
+        outcome=Outcome(findings=findings, files=columns),
+        kind=kind,
+        days=checked.days,
+        currency=checked.currency,
+        amount_theirs=checked.amount_theirs,
+        amount_ours=checked.amount_ours,
+        has_claim=checked.has_claim,
+        span_ms=(int(start.timestamp()) * 1000, int(end.timestamp()) * 1000),
+        is_rounded_up=any(reason.kind == "rounding rule" for reason in reasons) and _is_rated_per_second(checked),
+    )
+
+
+def _is_rated_per_second(checked: CheckedFiles) -> bool:
+    return bool(checked.files.first_row("SELECT bool_and(billed = seconds) FROM ours_price WHERE seconds > 0")[0])
+
+
+def _confirmation_id(assumption: Assumption) -> str:
+    """Return the ID with which the user accepts a doubt that no choice settles; empty for any other."""
+    guess = assumption.guess
+    can_be_accepted = assumption.is_provisional and not guess.confirm and guess.subject != TRAFFIC
+    return sha256(guess.reading.encode()).hexdigest()[:16] if can_be_accepted else ""
+
+
+def _with_confirmations(checked: CheckedFiles, answers: tuple[str, ...]) -> CheckedFiles:
+    """Return a check in which the doubts that the user has accepted are only notes."""
+    accepted = set(answers) - {""}
+    assumptions = [
+        assumption._replace(is_provisional=False) if _confirmation_id(assumption) in accepted else assumption
+        for assumption in checked.assumptions
+    ]
+    verdict = checked.report.verdict.removeprefix(mark_provisional("", checked.assumptions))
+    report = checked.report._replace(verdict=mark_provisional(verdict, assumptions))
+    return replace(checked, assumptions=assumptions, report=report)
 
 
 def main() -> None:

@@ -56,7 +56,8 @@ def sample_export(
     defaults = {"timezone": choices.timezone or zone, "country": choices.country or settings.get("region", "")}
     with _open_export(file, add_options(choices, defaults)) as export:
         if questions := open_questions(file, export):
-            hint = Text.join(". ", [_ask(guess) for guess in questions]).with_setting_renamed("ours_columns", "columns")
+            asked = Text(_ask(questions[0]), *(Text(". ", _ask(guess)) for guess in questions[1:]))
+            hint = asked.with_setting_renamed("ours_columns", "columns")
             raise ConfigError("the file can be read in more than one way", where=str(file), hint=hint)
         profile = format_profile(Profile(settled_choices(file, export)))
         rows = list(deque(export.rows(name), SAMPLE_DOCUMENTS_MAX))

@@ -43,7 +43,9 @@ function uploadForm(accounts, show) {
   // The file is not stored, so each answer sends it again.
   const check = (file, settings = {}) => runForm(form, async () => {
     const body = { partner: partner.value, file: await readUpload(file), ...settings };
-    await show(await fetchJson(checksPath(), { body }), { choices: {}, ...settings, run: (changed) => check(file, changed) });
+    const result = await fetchJson(checksPath(), { body });
+    const { kind, answers = [] } = settings;
+    await show(result, { kind, answers, choices: result.outcome.choices, run: (changed) => check(file, { answers, ...changed }) });
   });
   const onchange = () => {
     const [file] = input.files;
@@ -85,7 +87,8 @@ function resultPanels({ check, outcome }, session, retry, show) {
         : "The findings and the dispute package require a token with the private role.")),
     actions(check, session, () => fetchJson(`${checksPath()}/${check.id}`).then(show)));
   if (!findings) return summary;
-  const answer = ({ label, choices }) => h("button", { type: "button", onclick: () => retry.run({ kind: check.kind, choices }) }, label);
+  const answer = ({ label, choices, id }) => h("button",
+    { type: "button", onclick: () => retry.run({ kind: check.kind, choices, answers: id ? [...retry.answers, id] : retry.answers }) }, label);
   return [summary,
     findings.questions.length ? section("Confirm before you rely on this result", null,
       findings.questions.map(({ text, answers }) => [h("p", null, text), retry && h("p", null, answers.map((each) => [answer(each), " "]))]),
@@ -112,9 +115,9 @@ function controlField({ field: name, label, kind, values, example }, value) {
     : h("input", { name, placeholder: example, value: [value ?? []].flat().join(", "), ...(kind === "seconds" ? { type: "number", min: 0, step: "any" } : {}) }));
 }
 
-/** Return undefined for an empty control, which leaves the choice to the server. */
+/** An empty control clears the saved choice, and leaves it to the server. */
 function controlValue({ kind }, text) {
-  if (!text) return undefined;
+  if (!text) return null;
   if (kind === "select") return text;
   return kind === "seconds" ? Number(text) : text.split(",").map((each) => each.trim()).filter(Boolean);
 }
@@ -126,13 +129,14 @@ function settingsForm({ files, controls = [] }, { kind, choices, run }, isOpen) 
   const submit = (values) => {
     const changed = { ...choices, period: values.first && values.last ? `${values.first}..${values.last}` : "" };
     for (const control of controls) changed[control.field] = controlValue(control, values[control.field]);
-    for (const { key } of lists) changed[key] = {};
+    for (const key of ["invoice_columns", "theirs_columns"]) if (key.split("_")[0] in files) changed[key] = {};
     for (const { key, field: name } of lists) if (values[`${key}.${name}`]) changed[key][name] = values[`${key}.${name}`];
     run({ kind: values.kind || null, choices: changed });
   };
   const columnField = ({ key, field: name, label, column, names }) => field(`${key === "invoice_columns" ? "Invoice" : "Supplier's calls"}: ${label}`,
     select(`${key}.${name}`, [["", column ? `${column} (auto)` : "Automatic"], ...names.map((each) => [each, each])], choices[key]?.[name]));
   return h("details", { class: "panel", open: isOpen }, h("summary", null, "Read the file differently"), signingForm("Settings", submit,
+    h("p", { class: "soft" }, "These settings, apart from the kind of file and the days, are saved for this partner's next file."),
     h("div", { class: "fields-grid" }, field("The file is", select("kind", [["", "Automatic"], ...Object.entries(KINDS)], kind)),
       field("First day", h("input", { type: "date", name: "first", value: first })), field("Last day", h("input", { type: "date", name: "last", value: last })),
       controls.map((control) => controlField(control, choices[control.field])), lists.map(columnField)),

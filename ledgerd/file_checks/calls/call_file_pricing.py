@@ -21,6 +21,7 @@ from ledgerd.file_checks.calls.call_selection import exclude_calls, select_own_c
 from ledgerd.file_checks.calls.call_table import CallTable, load_call_table
 from ledgerd.file_checks.calls.doubts import find_doubts
 from ledgerd.file_checks.calls.numbering import country_of
+from ledgerd.file_checks.calls.products import PRODUCT_COLUMN, assign_products
 from ledgerd.file_checks.calls.time_zones import ZONE_MS_MAX, zone_guesses
 from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE, SECONDS, Totals
 from ledgerd.file_checks.verdict.choices import Choices, add_options
@@ -144,6 +145,10 @@ class PricedFiles:
         self.has_callers = not set(self.price_list.conditions) <= set(HOURS)
         for name, condition in selection_sql(list(opened.values()), choices.where).items():
             extras[name]["is_selected"] = condition
+        our_columns = {column.name: column.sql for column in opened["ours"].sample.columns}
+        self._has_products = self._agreed_conditions is not None and PRODUCT_COLUMN in our_columns
+        if self._has_products:
+            extras["ours"]["product"] = our_columns[PRODUCT_COLUMN]
         report_progress("Reading the calls")
         self.sides: dict[str, CallTable] = {}
         for name, file in opened.items():
@@ -202,6 +207,8 @@ class PricedFiles:
         # A number without its country code would be rated as one of another country.
         dialled = "CASE WHEN NOT is_national THEN number END"
         number = f"coalesce(lrn, {dialled})" if is_by_lrn else dialled
+        if self._has_products:
+            number = assign_products(self.db, number, has_theirs="theirs" in self.sides)
         self.calls_by_condition = {
             name: price_calls(self.db, name, deck, condition, has_details=self._needs_details(name), number=number)
             for name in self.sides

@@ -230,6 +230,8 @@ class ColumnRoles:
         is_status = partial(has_answer_status, is_named=True, is_given="status" in self._given)
         self._assign("status", filter(is_status, self.named("status")))
         labels = [column for column in self.free() if len(column.values) <= 2 * LABELS_MAX]
+        # A few durations such as 200 and 486 look like SIP responses.
+        labels = [column for column in labels if not (column in self.named("talk") and column.duration_formats)]
         if "direction" not in self.chosen:
             directions = (column for column in labels if column.mostly(direction_of) and len(column.values) > 1)
             self._assign("direction", directions, is_by_content=True)

@@ -25,6 +25,9 @@ BATCH_ROWS: Final = 2_000
 CALL_ID_CHARACTERS_MIN: Final = 12
 """A shorter identifier may be a row number, which differs between two exports of the same call."""
 _TRUNK_NAME: Final = re.compile(r"trunk|gateway|carrier|^(?:dst)?channel$", re.IGNORECASE)
+_ONE_SIDE: Final = re.compile(
+    r"ingress|egress|incoming|outgoing|bound|^(?:in|out|src|dst|dest|orig|term|source|channel)", re.IGNORECASE
+)
 
 
 class ExportRow(msgspec.Struct, array_like=True):
@@ -104,6 +107,8 @@ class ExportFile(PricedFiles):
         fields, names = ", ".join(f"call.{field}" for field in _Call._fields), self.file.sheet.names
         has_trunk_field = any(map(_TRUNK_NAME.search, names))
         trunk_column = next((column.name for column in self.file.roles.named_columns("trunk")), "")
+        trunk_fields = ["trunk", trunk_column, *(name for name in names if _TRUNK_NAME.search(name))]
+        two_way = {name for name in trunk_fields if not _ONE_SIDE.search(name)}
         # Equal rows may be two calls in the same second, which the file check counts too.
         cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells,
                 row_number() OVER (PARTITION BY {fields} ORDER BY texts.rowid), {fields}
@@ -115,7 +120,11 @@ class ExportFile(PricedFiles):
                 document: dict[str, Any] = {name: cell.strip() for name, cell in zip(names, cells, strict=True) if cell}
                 if not has_trunk_field:
                     document["trunk"] = document.get(trunk_column, source)
-                document["as_read"] = None if why else _describe_call(_Call(*values), occurrence)
+                call = _Call(*values)
+                if call.leg:
+                    # An inbound call must not match the trunk on which a supplier bills outbound ones.
+                    document = {f"incoming_{name}" if name in two_way else name: document[name] for name in document}
+                document["as_read"] = None if why else _describe_call(call, occurrence)
                 yield ExportRow(number, f"a row {why}" if why else "", msgspec.Raw(msgspec.json.encode(document)))
 
 

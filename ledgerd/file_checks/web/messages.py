@@ -74,6 +74,8 @@ class Answer(Struct):
 
     label: str
     choices: Choices
+    id: str = ""
+    """In the service: identifies an answer that choices cannot express."""
 
 
 class Question(Struct):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter
 
 from ledger.errors import ConfigError
@@ -14,16 +14,24 @@ from ledgerd.rating.schedule.rates import Upload
 from ledgerd.rating.schedule.tariff_rates import TariffRates
 
 
-def write_rate_table(table: RateTable, rates: TariffRates, span_ms: tuple[int, int]) -> list[Upload]:
-    """Write the rates for the calls that were set up in a span of time; return their uploads. Raises LedgerError."""
-    uploads = rates.uploads_between(span_ms[0], span_ms[1] + DAY_MS)
-    if not uploads:
+def write_rate_table(table: RateTable, tariffs: Mapping[str, TariffRates], span_ms: tuple[int, int]) -> None:
+    """Write the rates for the calls that were set up in a span of time. Raises LedgerError.
+
+    tariffs: by the text that precedes their prefixes, to tell them apart.
+    """
+    uploads = {lead: rates.uploads_between(span_ms[0], span_ms[1] + DAY_MS) for lead, rates in tariffs.items()}
+    terms = [upload.terms for listed in uploads.values() for upload in reversed(listed)]
+    if not terms:
         raise ConfigError("the account has no rate deck for your calls to this partner", hint="Add the partner's rates")
+    rows = (row for lead, listed in uploads.items() if listed for row in _rows(lead, tariffs[lead], listed))
+    table.write(_common_terms(terms), rows)
+
+
+def _rows(lead: str, rates: TariffRates, uploads: Sequence[Upload]) -> Iterator[Sequence[object]]:
     # The partner's file may have calls before our first one and after our last.
     numbers = {upload.number for upload in uploads}
     selected = (rate for rate in rates.scan(uploads[-1].from_ms) if rate.upload in numbers)
-    table.write(_common_terms([upload.terms for upload in reversed(uploads)]), map(attrgetter(*COLUMNS), selected))
-    return uploads
+    return ((lead + prefix, *rest) for prefix, *rest in map(attrgetter(*COLUMNS), selected))
 
 
 def _common_terms(terms: Sequence[RateTerms]) -> RateTerms:

@@ -7,11 +7,11 @@ from datetime import UTC, datetime, time, timedelta
 from zipfile import ZipFile
 from zoneinfo import ZoneInfo
 
-import msgspec
 import pytest
 
 from tests.integration.service.billing_model import Call
-from tests.integration.service.whole_way_kit import INTERVALS, PARAMETERS, RefusedError, Service, until, until_equal
+from tests.integration.service.lone_carrier_kit import lone_carrier
+from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
 
 DAYS = [datetime.now(UTC).date() - timedelta(ago) for ago in range(9, 4, -1)]
 ZONE, BETA = "Asia/Tokyo", "192.0.2.1"
@@ -52,14 +52,13 @@ def call_file():
 
 @pytest.fixture
 def alpha(tmp_path, monkeypatch):
-    for name, value in INTERVALS.items():
-        monkeypatch.setattr(name, value)
-    parameters = msgspec.structs.replace(PARAMETERS, heartbeat_slots=20)
-    monkeypatch.setattr("ledgerd.carrier_service.own_partners.PARAMETERS", parameters)
-    service = Service(tmp_path, "alpha")
-    service.start()
-    try:
-        partner = {"partner": "beta", "trunks": [BETA], "their_prices": deck("0.60")}
+    with lone_carrier(tmp_path, monkeypatch) as service:
+        partner = {
+            "partner": "beta",
+            "trunks": [BETA],
+            "their_prices": deck("0.60"),
+            "answers": {"rate_unit": "minute"},
+        }
         service.request("POST", "/v1/partners", partner | {"terms": {"billing_timezone": ZONE}})
         rates = {"first_day": str(DAYS[2]), "their_prices": deck("1.20")}
         until(lambda: service.request("POST", "/v1/partners/beta/rates", rates))
@@ -68,8 +67,6 @@ def alpha(tmp_path, monkeypatch):
         service.send([service.cdr(call, BETA) for call in calls])
         until_equal(lambda: column(service, "running"), ["0.00", "29.50"])
         yield service
-    finally:
-        service.stop()
 
 
 def column(service, name):
@@ -141,3 +138,59 @@ def test_uploaded_files_are_checked_against_the_account(alpha, monkeypatch):
     monkeypatch.setattr("ledgerd.carrier_service.invoices.routes.BODY_BYTES_MAX", 100)
     with pytest.raises(RefusedError, match=r"^413 .*Compress"):
         check(alpha, stated)
+
+
+PERIOD = f"Billing period: {DAYS[1]} to {DAYS[3]}\n\n"
+
+
+def only_question(result):
+    assert (result["check"]["state"], result["check"]["has_package"]) == ("provisional", False)
+    (question,) = result["outcome"]["findings"]["questions"]
+    return question
+
+
+def answered(service, text, answer):
+    return check(service, text, choices=answer["choices"], answers=[answer["id"]])
+
+
+def test_nothing_is_disputed_while_a_question_is_open(alpha):
+    with_fee = invoice(PERIOD) + "Connection fee,,,5.00\n"
+    confirm = only_question(check(alpha, with_fee))["answers"][0]
+    assert column(alpha, "in_doubt") == ["0.00", "0.00"]
+    assert answered(alpha, with_fee, confirm)["check"]["has_package"]
+
+    # The fee is not asked about again, and the wrong total can be accepted.
+    with_total = with_fee + "Amount due,,,99.00\n"
+    question = only_question(check(alpha, with_total))
+    assert "99.00" in question["text"]
+    assert answered(alpha, with_total, question["answers"][0])["check"]["state"] == "disputed"
+
+    too_early = check(alpha, invoice(""), choices={"period": f"{DAYS[0] - timedelta(30)}..{DAYS[3]}"})
+    assert "too old" in only_question(too_early)["text"]
+
+    # The supplier was right: a call of 3.00 is held, on a trunk for another product.
+    alpha.send([alpha.cdr(Call("held", "alpha", start_s(3, 5), 50, number(50)), "192.0.2.2")])
+    until(lambda: "unassigned" in alpha.outcomes())
+    assert "unassigned trunks" in only_question(check(alpha, invoice(PERIOD)))["text"]
+    gold = {
+        "first_day": str(DAYS[0]),
+        "product": "gold",
+        "their_prices": deck("3.60"),
+        "answers": {"rate_unit": "minute"},
+    }
+    alpha.request("POST", "/v1/partners/beta/rates", gold)
+    alpha.command("trunks", "add", "gold", "--partner", "beta", "--product", "gold", "--address", "192.0.2.2")
+    until_equal(lambda: column(alpha, "running"), ["0.00", "32.50"])
+    for text in (invoice(PERIOD), call_file()):
+        assert figures(check(alpha, text))[1:] == ["clear", str(DAYS[1]), str(DAYS[3]), "30.00", "30.00"]
+
+
+def test_a_guessed_increment_disputes_no_invoice(alpha):
+    rates = {"first_day": str(DAYS[2]), "their_prices": upload("prefix,destination,rate\n44,United Kingdom,0.45\n")}
+    alpha.request("POST", "/v1/partners/beta/rates", rates)
+    # 300, 400 and 500 seconds are 21 whole minutes.
+    text = f"Billing period: {DAYS[2]} to {DAYS[3]}\n\nDestination,Minutes,Amount (EUR)\nUnited Kingdom,21,9.45\n"
+    _, per_minute = only_question(check(alpha, text))["answers"]
+    assert f"again with {DAYS[2]} as its first day" in only_question(answered(alpha, text, per_minute))["text"]
+    alpha.request("POST", "/v1/partners/beta/rates", rates)
+    assert figures(check(alpha, text))[1:] == ["clear", str(DAYS[2]), str(DAYS[3]), "9.45", "9.45"]
