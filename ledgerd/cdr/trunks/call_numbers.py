@@ -24,6 +24,7 @@ from ledgerd.cdr.trunks.number_formats import (
     SEPARATED_PREFIX,
     VALID,
     Reading,
+    country_code_of,
     dial_string,
     find_readings,
     fit_of,
@@ -31,6 +32,7 @@ from ledgerd.cdr.trunks.number_formats import (
     region_of,
     remove_prefix,
 )
+from ledgerd.tables.phone_numbers import national_lengths
 
 _NO_TRUNK: Final = TrunkRule("", "")
 SURPLUS_DIGITS: Final = 3
@@ -192,7 +194,9 @@ def _unless_prefixed(called: CalledNumber, other: CalledNumber, rule: TrunkRule)
 
 def _has_surplus_digits(digits: str) -> bool:
     """Return whether digits are much too long for the country that they begin with, and end with a valid number."""
-    is_too_long = all(fit_of(digits[: len(digits) - dropped]) == IMPOSSIBLE for dropped in range(SURPLUS_DIGITS))
+    code = country_code_of(digits)
+    usual_length = len(code) + max(national_lengths(code or "0"), default=PREFIXED_DIGITS_MIN)
+    is_too_long = len(digits) >= usual_length + SURPLUS_DIGITS and fit_of(digits) < VALID
     starts = range(1, len(digits) - PREFIXED_DIGITS_MIN + 1)
     return is_too_long and any(fit_of(digits[start:]) == VALID for start in starts)
 

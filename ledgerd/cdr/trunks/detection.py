@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from ledgerd.cdr.numbers import PREFIX_DIGITS_MAX
-from ledgerd.cdr.trunks.number_formats import POSSIBLE, SEPARATED_PREFIX, VALID, find_readings, region_of
+from ledgerd.cdr.trunks.number_formats import NATIONAL, POSSIBLE, SEPARATED_PREFIX, VALID, find_readings, region_of
 
 PLANS_MAX: Final = 5
 PREFIXED_NUMBERS_MIN: Final = 3
@@ -71,7 +71,8 @@ def _points_of(dialled: str, known: str, regions: Sequence[str]) -> Counter[Dial
         rest = digits.removeprefix(prefix) if prefix else dialled
         for reading in find_readings(rest, [*regions, region_of(known)]):
             is_confirmed = reading.number == known or (separated is not None and reading.fit == VALID)
-            points[DialPlan(prefix, reading.number_format)] = (
-                _CONFIRMED_POINTS if is_confirmed else _POINTS.get(reading.fit, 0)
-            )
+            # Many numbers are national by chance behind a part of their prefix, such as the 77 of 7702.
+            is_weak = bool(prefix) and reading.number_format.startswith(NATIONAL)
+            by_fit = _POINTS.get(reading.fit, 0) - is_weak
+            points[DialPlan(prefix, reading.number_format)] = _CONFIRMED_POINTS if is_confirmed else by_fit
     return +points

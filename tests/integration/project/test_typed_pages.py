@@ -33,6 +33,7 @@ ELSEWHERE = {
     ("docs/settle/own-records.md", "Change the rates"): (1, "tests/integration/service/test_own_records.py"),
     ("docs/settle/own-records.md", "The statement"): (1, "tests/integration/service/test_own_records.py"),
     ("docs/start/join.md", "Share a chain"): (2, "tests/integration/carrier/test_invite_and_join.py"),
+    ("docs/operate/trunks.md", "Declare a trunk"): (1, "tests/integration/service/test_trunks.py"),
     ("docs/operate/service.md", "Assign trunks"): (1, "tests/integration/service/test_three_carriers.py"),
     ("docs/operate/privacy.md", "Erase personal data"): (1, "tests/integration/service/test_erasure.py"),
     ("docs/operate/service.md", "Check it"): (1, "tests/integration/service/test_three_carriers.py"),

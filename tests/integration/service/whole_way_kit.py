@@ -47,6 +47,14 @@ INTERVALS = {
 }
 
 
+def speed_up(monkeypatch):
+    """Shorten the services' intervals, and the slots of the chains for partners without ledgerd."""
+    for name, value in INTERVALS.items():
+        monkeypatch.setattr(name, value)
+    parameters = msgspec.structs.replace(PARAMETERS, heartbeat_slots=20, epoch_slots=30)
+    monkeypatch.setattr("ledgerd.carrier_service.own_partners.PARAMETERS", parameters)
+
+
 class RefusedError(Exception):
     pass
 
