@@ -30,6 +30,7 @@ from ledgerd.carrier_service.erasure_requests import ERASURE_ROUTES, add_erasure
 from ledgerd.carrier_service.extensions import api_routes
 from ledgerd.carrier_service.invitation_routes import INVITATION_ROUTES
 from ledgerd.carrier_service.invoices.routes import INVOICE_ROUTES, add_invoice_checks
+from ledgerd.carrier_service.json_requests import read_json
 from ledgerd.carrier_service.money_routes import MONEY, MONEY_ROUTES, add_money
 from ledgerd.carrier_service.overview import OVERVIEW, OVERVIEW_ROUTE, OverviewKeeper
 from ledgerd.carrier_service.partner_routes import PARTNER_ROUTES, post_handover
@@ -46,6 +47,7 @@ from ledgerd.http.openapi import make_document
 from ledgerd.http.routes import Content, Parameter, Route, add_routes, file_response
 from ledgerd.programs.agent_call_queries import QUERIES, READING_ROLE
 from ledgerd.schemas.types import Count, JsonObject, MemberName
+from ledgerd.vault.route_corrections import RouteQuery, correct_routes
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 _OPEN_PATH: Final = re.compile(r"(?:/chains/[^/]+)?(?:/|/healthz|/explorer/.+)?")
@@ -74,6 +76,7 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
             web.post("/chains/{chain}/agent/v1/records/{query}", post_agent_query),
             web.get("/chains/{chain}/v1/reconciliation", get_chain_reconciliation),
             web.post("/chains/{chain}/v1/reconciliation/release", post_release),
+            web.post("/chains/{chain}/v1/reconciliation/routes", post_routes),
             web.post("/chains/{chain}/v1/reconciliation/handover", post_handover),
             web.route("*", "/chains/{chain}/{rest:.*}", forward_to_chain),
             *api_routes(),
@@ -118,14 +121,19 @@ async def post_release(request: web.Request) -> web.Response:
     """Pass the calls that a correction withdraws on to their new partners; return their numbers by fate."""
     service = request.app[SERVICE]
     service.tokens.require(request, "settle")
-    body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
-    try:
-        release = msgspec.json.decode(body, type=Release)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise FieldError(f"invalid request: {error}", where="body") from None
+    release = await read_json(request, Release, bytes_max=BODY_BYTES_MAX)
     # A client that disconnects must not let the router continue while the calls are being stored.
     fates = await asyncio.shield(pass_on(service, request.match_info["chain"], _agent_of(request), release))
     return json_response(dict(fates))
+
+
+async def post_routes(request: web.Request) -> web.Response:
+    """Compare the product and number of recorded calls with the present trunks, and correct them if asked to."""
+    service = request.app[SERVICE]
+    service.tokens.require(request, "settle")
+    query, vault = await read_json(request, RouteQuery, bytes_max=BODY_BYTES_MAX), _agent_of(request).vault
+    states = await asyncio.to_thread(correct_routes, vault, service.trunks.references, service.platform.region, query)
+    return json_response({"states": states})
 
 
 async def get_health(request: web.Request) -> web.Response:

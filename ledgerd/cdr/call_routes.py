@@ -19,10 +19,34 @@ from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.matching import MatchedTrunk
+from ledgerd.cdr.trunks.number_formats import dial_string
 
 FROM_PARTNER: Final = "partner"
 TO_PARTNER: Final = "own"
 SLIP_BYTES_MAX: Final = 4_096
+
+
+class Renumbering(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Corrects the beginning of a recorded number. It has none of the digits that identify a person."""
+
+    dropped: int = 0
+    """How many characters are removed."""
+    lead: str = ""
+    """What is put in their place: a plus, and the country code if that was missing."""
+
+    @classmethod
+    def between(cls, recorded: str, number: str) -> Renumbering | None:
+        """Return what turns a recorded callee into an international number; None if they are different numbers."""
+        digits = dial_string(recorded)
+        for length in range(len("+999") + 1) if number else ():
+            if digits.endswith(kept := number[length:]):
+                return cls(len(digits) - len(kept), number[:length])
+        return None
+
+    def apply(self, callee: bytes) -> bytes:
+        """Return a recorded callee as it is corrected; one that was erased stays empty."""
+        digits = dial_string(callee.decode("utf-8", "replace"))
+        return (self.lead + digits[self.dropped :]).encode() if digits else callee
 
 
 class CallRoute(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -37,6 +61,8 @@ class CallRoute(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The name of the trunk, or the address or pattern of an assigned one; empty if it is unknown."""
     product: str = ""
     """The trunk's product, which selects the rates; empty for the partner's default product."""
+    renumbering: Renumbering | None = None
+    """Set once the call's product or number has been corrected."""
 
     @property
     def ends(self) -> set[str]:

@@ -168,8 +168,9 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
     keys = [bytes.fromhex(record_key) for record_key, _ in query.calls]
     (stored, callees), decided = vault.routes_and_callees(keys), dict[bytes, str]()
     found = list[CallDestination | None]()
-    numbers = _hash_numbers([callees.get(key, b"") for key in keys], query, key_of)
     route_in = cache(lambda text: next((each for each in decode_routes(text) if each.partner == partner), None))
+    corrected = [_corrected_callee(callees.get(key, b""), route_in(stored.get(key, ""))) for key in keys]
+    numbers = _hash_numbers(corrected, query, key_of)
     for index, (key, (_, setup_ms)) in enumerate(zip(keys, query.calls, strict=True)):
         called, route = numbers[index], route_in(stored.get(key, ""))
         if route is None and key not in callees:
@@ -192,6 +193,10 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
     if decided:
         vault.store_routes(decided)
     return CallDestinations(found)
+
+
+def _corrected_callee(callee: bytes, route: CallRoute | None) -> bytes:
+    return route.renumbering.apply(callee) if route is not None and route.renumbering is not None else callee
 
 
 def _present_route(fields: dict[str, bytes], linking: PartnerReferences, partner: str) -> CallRoute | None:

@@ -93,7 +93,10 @@ class NumberReader:
             sent = self._infer(sent, received, _Side(outward, OUTGOING), caller)
         if sent.number and not received.number:
             received = self._infer(received, sent, _Side(inward, INCOMING), caller)
-        received, sent = _unless_prefixed(received, sent, inward), _unless_prefixed(sent, received, outward)
+        if sent is received:
+            received = sent = _unless_prefixed(received, sent, inward if inward.is_declared else outward)
+        else:
+            received, sent = _unless_prefixed(received, sent, inward), _unless_prefixed(sent, received, outward)
         # The caller chooses the To header, so it counts only if the call was sent to that number.
         is_trusted = bool(sides.dialled) or (received.is_in_doubt and _ends_alike(received, sent))
         is_sent_elsewhere = bool(sent.number) or (sent.is_in_doubt and not _ends_alike(received, sent))

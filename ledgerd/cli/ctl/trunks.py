@@ -233,7 +233,7 @@ def _warn_of_earlier_calls(carrier: Carrier, former: str) -> None:
         warning = "Earlier calls on these trunks were not stored. If they belong to a partner, send their CDRs again"
     else:
         warning = (
-            f"Earlier calls stay with {former}, in the same direction. If that is wrong, assign the trunks correctly, "
+            f"Earlier calls stay with {former}, as they were recorded. If that is wrong, correct the trunks, "
             f"then run: ledger-settle correction reroute {former} PERIOD --reason TEXT"
         )
     typer.echo(escape_unprintable(warning), err=True)

@@ -129,6 +129,8 @@ def reroute(
     if is_dry:
         counts = f"{view.redirected:,} redirected, {view.withdrawn:,} withdrawn, {view.reassigned:,} added"
         typer.echo(f"Records that would change: {counts}.")
+        if view.repriced:
+            typer.echo(f"Calls that would be priced with another product or number: {view.repriced:,}.")
     else:
         _print_corrections(view.corrections, at)
     if view.withdrawn:

@@ -12,7 +12,7 @@ import { commentField, partnerAndPeriodFields, readOnlyNote, readUpload, select,
 import { settlementPage } from "./frame.js";
 import { asSentence, listing, paymentText, problemBanners, section, signatureList, signer, statementPath, tag, utcMinute } from "./parts.js";
 
-const KINDS = { correct: "Duration corrected", withdraw: "Withdrawn", reassign: "Assigned to this account", redirect: "Direction corrected" };
+const KINDS = { correct: "Duration corrected", withdraw: "Withdrawn", reassign: "Assigned to this account", redirect: "Trunk corrected" };
 const SHIFT_STATES = {
   waiting: "This shift applies once the other carrier's settlement service confirms it, usually within seconds. Release 1.1.0 and earlier cannot confirm it.",
   expired: "This shift does not apply, because the other carrier's settlement service did not confirm it within 7 days.",
@@ -82,6 +82,7 @@ const strandedText = ({ stranded }) => stranded.map(({ text }) => `${text}.`).jo
 function rerouteQuestion({ partner, period }, preview) {
   const changes = [
     preview.redirected && `corrects the direction of ${f.plural(preview.redirected, "call")}`, preview.reassigned && `adds ${f.plural(preview.reassigned, "call")}`,
+    preview.repriced && `corrects the product or number of ${f.plural(preview.repriced, "call")}`,
     preview.withdrawn && `withdraws ${f.plural(preview.withdrawn, "call")}, passing ${f.count(preview.passed_on)} on to another partner`,
   ].filter(Boolean);
   return `Apply your current trunks to the calls with ${partner} in ${periodName(period)}? This ${changes.join(" and ")}. ${strandedText(preview)}`;

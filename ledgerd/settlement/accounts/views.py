@@ -254,6 +254,8 @@ class ReroutingView(msgspec.Struct, frozen=True):
     """How many records the current trunks change."""
 
     redirected: int
+    repriced: int
+    """How many get another product or called number, but keep their direction."""
     withdrawn: int
     reassigned: int
     passed_on: int

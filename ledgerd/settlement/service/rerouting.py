@@ -34,6 +34,7 @@ from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.reassignment import number_key_of, read_own_records
 from ledgerd.vault.call_destinations import CALLS_MAX
+from ledgerd.vault.route_corrections import RouteQuery, RouteState
 
 _STRANDED: Final[dict[Fate, str]] = {
     "erased": "{calls} with erased CDRs cannot be compared with the trunks. If any belong to another partner, settle "
@@ -60,6 +61,10 @@ class Rerouting:
     withdrawn: list[WithdrawnCall] = field(default_factory=list)
     erased: int = 0
     """How many answered calls with the partner have no CDR to compare with the trunks."""
+    outdated: list[bytes] = field(default_factory=list)
+    """The record keys of calls that get another product or number."""
+    repriced: int = 0
+    """How many of them keep their direction. A correction that confirms it has them priced again."""
 
     def count(self, kind: CorrectionKind) -> int:
         """Return how many records get a kind of correction."""
@@ -94,8 +99,16 @@ def find_rerouting(
             alike = list(group)
             present = by_trunks.look_up_numbers(terms, alike)
             routed = as_routed.look_up_numbers(terms, alike) if is_named else present
-            for record, before, now in zip(alike, routed, present, strict=True):
-                if (change := _change_of(record, before, now, amendments.get((True, record.place)))) is not None:
+            states = _query_routes(settlement, RouteQuery(partner, [record.record_key for record in alike]))
+            for record, before, now, state in zip(alike, routed, present, states, strict=True):
+                amendment = amendments.get((True, record.place))
+                change = _change_of(record, before, now, amendment)
+                # An interrupted command may have stored a route without sending its correction.
+                if record.talk_ms and (state == "outdated" or (state == "corrected" and amendment is None)):
+                    found.outdated.append(record.record_key)
+                    found.repriced += change is None
+                    change = change or (CorrectionKind.REDIRECT, DIRECTIONS.index(now.direction(record.leg)[0]))
+                if change is not None:
                     kind, value = change
                     found.changes.setdefault(kind, []).append(ChangedRecord(record.place, record.start_ms, value))
                     if kind is CorrectionKind.WITHDRAW:
@@ -108,6 +121,20 @@ def find_rerouting(
         hint = _describe("erased", found.erased, partner).text if found.erased else "Correct the trunks first"
         raise ConfigError(what, where=format_period(days), hint=hint)
     return found
+
+
+def _query_routes(settlement: SettlementClient, query: RouteQuery) -> list[RouteState]:
+    """Ask the carrier's service about the routes of calls. A standalone agent has no products or number formats."""
+    client, body = settlement.signer.clients[0], msgspec.json.encode(query)
+    try:
+        states: list[RouteState] = client.post("/v1/reconciliation/routes", body, content_type="application/json")[
+            "states"
+        ]
+    except ApiFault as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+        return ["current"] * len(query.record_keys)
+    return states
 
 
 def _change_of(
@@ -136,6 +163,8 @@ def send_rerouting(settlement: SettlementClient, found: Rerouting, *, reason: st
     normalize_reason(reason)
     # First, so that repeating an interrupted command completes it.
     view = _make_view(found, _release(settlement, found, is_preview=False))
+    for first in range(0, len(found.outdated), CALLS_MAX):
+        _query_routes(settlement, RouteQuery(found.partner, found.outdated[first : first + CALLS_MAX], store=True))
     for kind, records in sorted(found.changes.items()):
         view.corrections.extend(send_changed_records(settlement, found.partner, records, kind, reason, actor))
     return view
@@ -159,7 +188,8 @@ def _release(settlement: SettlementClient, found: Rerouting, *, is_preview: bool
 def _make_view(found: Rerouting, fates: Counter[Fate]) -> ReroutingView:
     fates["erased"] += found.erased
     return ReroutingView(
-        redirected=found.count(CorrectionKind.REDIRECT),
+        redirected=found.count(CorrectionKind.REDIRECT) - found.repriced,
+        repriced=found.repriced,
         withdrawn=found.count(CorrectionKind.WITHDRAW),
         reassigned=found.count(CorrectionKind.REASSIGN),
         passed_on=fates["passed_on"],

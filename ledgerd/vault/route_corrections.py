@@ -1,0 +1,71 @@
+"""Applies the present trunks' product and number format to calls that are already recorded.
+
+A record commits to its called number, so the correction is stored in the call's route.
+
+Source: docs/settle/balances.md, "Correct your trunks".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+from msgspec.structs import replace
+
+from ledgerd.cdr.call_routes import CallRoute, Renumbering, decode_routes, encode_routes
+from ledgerd.cdr.partner_references import PartnerReferences
+from ledgerd.cdr.platforms.leg_direction import OUTGOING
+from ledgerd.cdr.trunks.call_numbers import NumberReader
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.vault.call_destinations import CALLS_MAX
+from ledgerd.vault.vault import Vault
+
+RouteState = Literal["current", "outdated", "corrected"]
+"""Whether a call has the product and number of the present trunks: from the start, not yet, or by a correction."""
+
+
+class RouteQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A request about the routes of calls with one partner."""
+
+    member_id: str
+    record_keys: Annotated[list[bytes], Meta(max_length=CALLS_MAX)]
+    store: bool = False
+    """Correct the outdated ones."""
+
+
+def correct_routes(vault: Vault, linking: PartnerReferences, region: str, query: RouteQuery) -> list[RouteState]:
+    """Return the state that each call's route had. An erased call counts as current. Raises StoreError."""
+    stored, states, corrected = vault.routes_of(query.record_keys), list[RouteState](), dict[bytes, str]()
+    for key in query.record_keys:
+        routes, view = decode_routes(stored.get(key, "")), vault.private_view(key)
+        fields = {} if view is None or view.erased else {name: field.value for name, field in view.fields.items()}
+        present = tuple(
+            _by_present_trunks(route, fields, linking, region) if fields and route.partner == query.member_id else route
+            for route in routes
+        )
+        if present != routes:
+            corrected[key] = encode_routes(present)
+        was_corrected = any(route.renumbering is not None for route in routes)
+        states.append("outdated" if present != routes else "corrected" if was_corrected else "current")
+    if query.store and corrected:
+        vault.store_routes(corrected)
+    return states
+
+
+def _by_present_trunks(
+    route: CallRoute, fields: Mapping[str, bytes], linking: PartnerReferences, region: str
+) -> CallRoute:
+    sides, recorded = CallSides.of_record(fields), fields["callee"].decode("utf-8", "replace")
+    matched = linking.match(sides)
+    trunk = matched.of_partner(route.partner)
+    if trunk is None or trunk.rivals:
+        return route
+    side, before = trunk.side or OUTGOING, route.renumbering or Renumbering()
+    number = NumberReader(region).read_called(sides, matched)[side].number
+    is_written_so = recorded in sides.called(side) and recorded.startswith("+") and not trunk.rule.tech_prefix
+    renumbering = before if is_written_so else Renumbering.between(recorded, number) or before
+    if (trunk.rule.product, renumbering) == (route.product, before):
+        return route
+    return replace(route, trunk=trunk.rule.name, product=trunk.rule.product, renumbering=renumbering)
