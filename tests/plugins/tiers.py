@@ -19,6 +19,8 @@ JOURNEYS = (
     "tests/integration/project/test_demo.py::test_demo_completes_and_passes_all_checks",
     # The tutorial: init, invite, join and serve, up to a signed balance.
     "tests/integration/carrier/test_two_carriers.py::test_two_carriers_reach_an_agreed_balance",
+    # A wholesale carrier's customer and supplier without ledgerd, from trunks and decks to verified statements.
+    "tests/integration/service/test_reference_carrier.py::test_partners_without_ledgerd_get_statements_that_equal_the_model",
     # An agent is killed and restarted.
     "tests/integration/agent/test_agent.py::test_killed_under_load_it_loses_nothing_that_it_acknowledged",
     # Backup and restore.

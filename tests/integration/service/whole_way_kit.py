@@ -248,11 +248,12 @@ class Service:
 
 
 class TwoServices:
-    def __init__(self, folder, monkeypatch):
+    def __init__(self, folder, monkeypatch, partner=NAMES[1]):
         for name, value in INTERVALS.items():
             monkeypatch.setattr(name, value)
         self.folder = folder
-        self.both = self.alpha, self.beta = [Service(folder, name) for name in NAMES]
+        self.both = self.alpha, self.beta = [Service(folder, name) for name in (NAMES[0], partner)]
+        self.alpha.partner = partner
         self.found_chain("")
 
     def __enter__(self):
@@ -285,11 +286,13 @@ class TwoServices:
 
     def agree(self, deck, **terms):
         """Agree on a deck for both directions; return the first day."""
+        file = {"name": "rates.csv", "data": base64.b64encode(deck.encode()).decode()}
+        return self.agree_on({"partner": self.beta.name, "prices": file, "their_prices": file, "terms": terms})
+
+    def agree_on(self, request):
         if not until(lambda: self.beta.settlement("/agreements"))["has_mailbox"]:
             self.beta.settlement("/mailbox", {"browser_key": None})
         until(lambda: self.alpha.settlement("/agreements")["partners"][0]["has_mailbox"])
-        file = {"name": "rates.csv", "data": base64.b64encode(deck.encode()).decode()}
-        request = {"partner": self.beta.name, "prices": file, "their_prices": file, "terms": terms}
         offer = self.alpha.settlement("/agreements", request)["offer"]
         until(lambda: self.beta.settlement(f"/agreements/alpha/{offer['id']}"))
         self.beta.settlement(f"/agreements/alpha/{offer['id']}", {"step": "accept"})
