@@ -33,6 +33,7 @@ PARTS = {
     "audit": {"audit_chain": 900, "reference": 240, "receipts": 240, "explorer": 600},
     "idle": {"idle": 240},
     "carrier": {"carrier": 1_200},
+    "wholesale": {"wholesale": 1_800},
     "partners": {"partners": 1_200, "start_page": 1_800},
     "rates": {"rate_schedule": 1_200},
     "outage": {"outage": 2_400},

@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
-import random
-from collections.abc import Sequence
 from dataclasses import replace
+from datetime import date, timedelta
 from decimal import Decimal
-from typing import Final, NamedTuple
+from typing import Final
+
+from harness.reference_carrier import model
+from harness.reference_carrier.model import Model
+from harness.reference_carrier.partners import Partner, Shape, make_partners
+from harness.reference_carrier.traffic import ANSWERED_SHARE, Traffic
 
 from demos.demo.calls import LOST_END_MS, NUMBERS, Call, Day, price_of
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 
-DAYS: Final = 28
+DAYS: Final = 27
 AGREED_DAY, SENT_DAY, RUNNING_DAY = 3, 2, 1
 """The days with beta, in days before today."""
 LATER_CALLS: Final = 20
 LATER_CALL: Final = Call(0, 0, 5_000, 10 * MINUTE_MS, str(NUMBERS[1][1][0]), "")
 LATER_DAY_PRICE: Final = LATER_CALLS * price_of(LATER_CALL)
-PART_PAYMENT: Final = Decimal("25.00")
-MINUTES_MAX: Final = 20
+PART_PAYMENT: Final = Decimal("2.50")
 COLUMNS: Final = {
     "overdue": "overdue",
     "unpaid": "agreed, unpaid",
@@ -28,51 +31,34 @@ COLUMNS: Final = {
 }
 
 
-class TransitCall(NamedTuple):
-    """A call that alpha passed from gamma to delta."""
+class Transit:
+    """A small reference carrier: alpha passes calls from gamma to delta, and neither runs ledgerd."""
 
-    days_ago: int
-    minutes: int
-    """The minutes that are billed."""
-    document: dict[str, str]
+    def __init__(self, today: date, answered: int) -> None:
+        self.shape = Shape(today=today, partners=2, days=DAYS - 2, prefixes=1_000, us_rows=600)
+        self.partners = self.customer, self.supplier = make_partners(self.shape)
+        traffic = Traffic(self.shape, self.partners)
+        self.calls = traffic.history(round(answered / ANSWERED_SHARE))
+        self.cdrs, self._model = list(traffic.arrivals(self.calls)), Model(self.calls)
+        # The customer's period is overdue by now, and the supplier's is not.
+        self._closed_until = {self.customer: today - timedelta(10), self.supplier: today - timedelta(8)}
 
+    def closed_period(self, partner: Partner) -> str:
+        """Return the period that alpha closes."""
+        return f"{self.shape.first_day}..{self._closed_until[partner]}"
 
-class Partner(NamedTuple):
-    """A partner that does not run ledgerd."""
+    def closed(self, partner: Partner) -> Decimal:
+        """Return what a partner owes for that period; negative if it is owed."""
+        return self._model.balance(partner, self.shape.first_day, self._closed_until[partner])
 
-    name: str
-    address: str
-    is_customer: bool
-    rate: Decimal
-    payment_days: int
-    closed_until: int
-    """The last day of its closed period, in days before today."""
+    def running(self, partner: Partner) -> Decimal:
+        """Return the same for the later days."""
+        return sum(self._model.balances(partner, self._closed_until[partner] + timedelta(1)).values(), Decimal(0))
 
-    def deck(self) -> str:
-        """Return its rate deck, as CSV."""
-        return f"prefix,destination,rate,increment,currency\n336,France mobile,{self.rate},60/60,EUR\n"
-
-    def charges(self, calls: Sequence[TransitCall], *, is_closed: bool) -> Decimal:
-        """Return the price of the calls in its closed period, or of those after it."""
-        return self.rate * sum(call.minutes for call in calls if (call.days_ago >= self.closed_until) == is_closed)
-
-
-GAMMA: Final = Partner("gamma", "203.0.113.10", True, Decimal("0.12"), payment_days=7, closed_until=15)
-DELTA: Final = Partner("delta", "203.0.113.20", False, Decimal("0.09"), payment_days=30, closed_until=8)
-PARTNERS: Final = (GAMMA, DELTA)
-
-
-def make_transit(today_ms: int, count: int) -> list[TransitCall]:
-    """Return so many calls, spread over the days before today's midnight."""
-    chance, calls = random.Random(count), []  # noqa: S311 - calls, not secrets
-    for number in range(count):
-        days_ago, minutes = 1 + number % DAYS, chance.randint(1, MINUTES_MAX)
-        setup_ms = today_ms - days_ago * DAY_MS + chance.randrange(HOUR_MS, 20 * HOUR_MS)
-        talk_ms = minutes * MINUTE_MS - chance.randrange(50) * 1_000
-        call = Call(0, setup_ms, 5_000, talk_ms, str(chance.choice(NUMBERS[1][1])), f"{number}@gamma.example")
-        document = call.document(0, "proxy-1") | {"src_ip": GAMMA.address, "dst_ip": DELTA.address}
-        calls.append(TransitCall(days_ago, minutes, document))
-    return calls
+    def margins(self) -> list[Decimal]:
+        """Return the margin on each answered call."""
+        answered = (call for call in self.calls if call.talk_ms)
+        return [model.price_of(call, call.customer) - model.price_of(call, call.supplier) for call in answered]
 
 
 def later_documents(today_ms: int, side: int) -> list[dict[str, str]]:
@@ -91,15 +77,15 @@ def later_documents(today_ms: int, side: int) -> list[dict[str, str]]:
     return documents
 
 
-def expected_figures(transit: Sequence[TransitCall], agreed: Day) -> dict[tuple[str, str], Decimal]:
+def expected_figures(transit: Transit, agreed: Day) -> dict[tuple[str, str], Decimal]:
     """Return what alpha is owed, by partner and column; negative if it owes."""
     return {
         ("beta", "unpaid"): agreed.owed_to_alpha(),
         ("beta", "awaiting_you"): -LATER_DAY_PRICE,
         ("beta", "running"): -LATER_DAY_PRICE,
         ("beta", "in_doubt"): -price_of(replace(LATER_CALL, talk_ms=LOST_END_MS)),
-        ("gamma", "overdue"): GAMMA.charges(transit, is_closed=True) - PART_PAYMENT,
-        ("gamma", "running"): GAMMA.charges(transit, is_closed=False),
-        ("delta", "unpaid"): -DELTA.charges(transit, is_closed=True),
-        ("delta", "running"): -DELTA.charges(transit, is_closed=False),
+        ("gamma", "overdue"): transit.closed(transit.customer) - PART_PAYMENT,
+        ("gamma", "running"): transit.running(transit.customer),
+        ("delta", "unpaid"): transit.closed(transit.supplier),
+        ("delta", "running"): transit.running(transit.supplier),
     }

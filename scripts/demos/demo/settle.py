@@ -6,7 +6,6 @@ Each command is shown as it is typed. The other steps make the requests that the
 from __future__ import annotations
 
 import argparse
-import base64
 from collections import Counter
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
@@ -14,6 +13,8 @@ from decimal import ROUND_HALF_UP, Decimal
 from pathlib import Path
 from typing import Any, Final
 
+from harness.reference_carrier.installation import add_partner
+from harness.reference_carrier.numbering import write_number
 from harness.stage import NotHeld, Screen, held, start, until
 
 from demos.demo import month
@@ -35,6 +36,8 @@ from demos.demo.calls import (
 from demos.demo.carriers import ServedCarrier
 
 CALLS_MIN, CALLS_MAX, CALLS = 100, 10_000, 1_000
+POST_CDRS: Final = 1_000
+EXAMPLE_NUMBER: Final = "442079460101"
 SIDES: Final = (("ours", "theirs"), ("theirs", "ours"))
 MIRRORED: Final = {f"only-{side}": f"only-{other}" for side, other in SIDES}
 """What one side calls an outcome that has another name on the other side."""
@@ -50,7 +53,7 @@ class Settlement:
         self.midnight = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
         self.date = self._date(month.AGREED_DAY)
         self.day: Day = make_day(self._midnight_ms(month.AGREED_DAY), options.calls)
-        self.transit = month.make_transit(self._midnight_ms(0), options.calls)
+        self.transit = month.Transit(self.midnight.date(), options.calls)
 
     def _date(self, days_ago: int) -> str:
         return (self.midnight - timedelta(days_ago)).date().isoformat()
@@ -95,20 +98,16 @@ class Settlement:
     def add_partners(self) -> None:
         self.screen.title("alpha adds two partners that do not run ledgerd")
         ours = self.carriers[0]
-        for partner in month.PARTNERS:
-            deck = {"name": "rates.csv", "data": base64.b64encode(partner.deck().encode()).decode()}
-            request = {
-                "partner": partner.name,
-                "trunks": [partner.address],
-                "prices" if partner.is_customer else "their_prices": deck,
-                "payment_days": partner.payment_days,
-                "terms": {"first_day": self._date(month.DAYS)},
-            }
-            ours.send("/v1/partners", request)
-            verb = "pays" if partner.is_customer else "charges"
-            self.screen.say(f"{partner.name} {verb} {partner.rate} EUR per minute, due in {partner.payment_days} days")
-        ours.post([call.document for call in self.transit])
-        self.screen.say(f"alpha has passed {len(self.transit):,} calls from gamma to delta in {month.DAYS} days")
+        for partner in self.transit.partners:
+            add_partner(lambda method, path, body: ours.send(path, body, method), self.transit.shape, partner)
+            self.screen.say(f"{partner.name} has new rates every week, and these trunks:")
+            for trunk in partner.trunks:
+                example = trunk.tech_prefix + write_number(EXAMPLE_NUMBER, trunk.number_format)
+                self.screen.say(f"  {trunk.name:<24}at {trunk.address}, where +{EXAMPLE_NUMBER} is {example}")
+        for first in range(0, len(self.transit.cdrs), POST_CDRS):
+            ours.post(self.transit.cdrs[first : first + POST_CDRS])
+        calls, answered = len(self.transit.calls), len(self.transit.margins())
+        self.screen.say(f"alpha has passed {calls:,} calls from gamma to delta, of which {answered:,} were answered")
 
     def agree(self) -> None:
         self.screen.title("The carriers agree on their rates")
@@ -200,14 +199,18 @@ class Settlement:
     def close_periods(self) -> None:
         self.screen.title("alpha closes a period with each of the other partners, and records a part payment")
         ours, periods = self.carriers[0], {}
-        for partner in month.PARTNERS:
-            period = periods[partner] = f"{self._date(month.DAYS)}..{self._date(partner.closed_until)}"
-            chain, amount = f"{partner.name}-own", partner.charges(self.transit, is_closed=True)
+        for partner in self.transit.partners:
+            period = periods[partner] = self.transit.closed_period(partner)
+            chain, amount = f"{partner.name}-own", abs(self.transit.closed(partner))
             self._wait_for_statement(ours, chain, partner.name, period, amount)
             request = {"partner": partner.name, "period": period, "step": "send"}
             ours.send(f"/chains/{chain}/v1/settlement/balances?wait=30", request)
             self.screen.say(f"{partner.name}: {amount} EUR for {period}")
-        payment = {"partner": month.GAMMA.name, "period": periods[month.GAMMA], "date": self._date(1)}
+        payment = {
+            "partner": self.transit.customer.name,
+            "period": periods[self.transit.customer],
+            "date": self._date(1),
+        }
         ours.send("/v1/payments", payment | {"reference": "TR-1042", "amount": str(month.PART_PAYMENT)})
         self.screen.say(f"gamma has paid {month.PART_PAYMENT} EUR, and the rest is overdue")
 
@@ -243,9 +246,11 @@ class Settlement:
         self.screen.say(f"{'':<5}" + "".join(f"{title:>19}" for title in month.COLUMNS.values()))
         for name in sorted({name for name, _ in shown}):
             self.screen.say(f"{name:<5}" + "".join(f"{shown.get((name, each), '-'):>19}" for each in month.COLUMNS))
-        (route,) = ours.get(f"/v1/transit?period={self._date(month.DAYS)}..{self._date(1)}")["routes"]
-        margin = (month.GAMMA.rate - month.DELTA.rate) * sum(call.minutes for call in self.transit)
-        held(f"the transit margin of {route['margin']} is {margin}", Decimal(route["margin"]) == margin)
+        routes = ours.get(f"/v1/transit?period={self._date(month.DAYS)}..{self._date(1)}")["routes"]
+        margin, margins = sum(Decimal(route["margin"]) for route in routes), self.transit.margins()
+        held("the margin covers each answered call", sum(route["calls"] for route in routes) == len(margins))
+        # The revenue and the cost of each destination are rounded to cents.
+        held(f"the transit margin of {margin} is {sum(margins)}", abs(margin - sum(margins)) <= CENT * len(routes))
         self.screen.say(f"the margin on the calls from gamma to delta is {margin} EUR")
 
     def keep(self) -> None:
