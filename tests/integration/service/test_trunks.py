@@ -1,86 +1,18 @@
 """Trunks through the real service: each side of a call is in the right account, or is a task with its amount."""
 
 import shlex
-from datetime import UTC, datetime, timedelta
-from decimal import Decimal
 
 import pytest
 
 from tests.integration.documented_commands import blocks_of, logical_lines
-from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError, Service, speed_up, until, until_equal
-
-NOON = datetime.now(UTC).replace(hour=12, minute=0, second=0, microsecond=0) - timedelta(2)
-BETA, GAMMA, UNKNOWN, FRENCH, DANISH = "192.0.2.20", "192.0.2.30", "192.0.2.21", "33612345678", "4532123456"
-
-
-class Wholesaler(Service):
-    """Sells to beta and buys from gamma. A call to France costs 1.00, to Denmark 0.50, and to Germany 0.10."""
-
-    def __init__(self, folder):
-        super().__init__(folder, "alpha")
-        self.carrier.agent_config.write_text('region = "DE"\n')
-        self.count = 0
-        for name, factor in (("deck", 1), ("premium", 2)):
-            rates = {"336,France mobile": 10, "45,Denmark": 5, "47,Norway": 1, "49,Germany": 1}
-            rows = "".join(f"{code},{factor * cents / 100},1/1,EUR\n" for code, cents in rates.items())
-            (folder / f"{name}.csv").write_text(f"prefix,destination,rate,increment,currency\n{rows}")
-        self.command("partner", "add", "beta", "--prices", folder / "deck.csv")
-        self.command("partner", "add", "gamma", "--their-prices", folder / "deck.csv")
-        self.command(
-            "partner",
-            "rates",
-            "gamma",
-            "--product",
-            "premium",
-            "--from",
-            NOON.date(),
-            "--their-prices",
-            folder / "premium.csv",
-        )
-
-    def call(self, to, sent="", *, source=BETA, target=GAMMA, **fields):
-        self.count += 1
-        start = NOON.timestamp() + 700 * self.count
-        cdr = {
-            "call_id": f"call-{self.count}",
-            "from_tag": "a",
-            "start_time": str(start),
-            "end_time": str(start + 600),
-            "sip_code": "200",
-            "to": f"sip:{to}@example.com",
-            "ruri": f"sip:{sent or to}@example.com",
-            "src_ip": source,
-            "dst_ip": target,
-        }
-        self.send([cdr | fields])
-
-    def draft(self, partner):
-        return self.request("GET", f"/chains/{partner}-own/v1/settlement/statements/{partner}/{NOON.date()}")
-
-    def amounts(self):
-        return [
-            float(sum(Decimal(each["amount"]) for each in self.draft(name)["payments"])) for name in ("beta", "gamma")
-        ]
-
-    def tasks(self):
-        items = self.request("GET", "/v1/reconciliation")["items"]
-        return {item["kind"]: (item["size"]["calls"], item["worth"] and item["worth"]["amount"]) for item in items}
-
-    def stopped_by(self, partner):
-        return {each["kind"] for each in self.draft(partner)["obstacles"] if each["code"] == "missing"}
-
-    def declare(self, name, **trunk):
-        self.request("PUT", f"/v1/declared-trunks/{name}", trunk)
+from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError, until, until_equal
+from tests.integration.service.wholesaler_kit import BETA, DANISH, FRENCH, GAMMA, NOON, UNKNOWN, running_wholesaler
 
 
 @pytest.fixture
 def alpha(tmp_path, monkeypatch):
-    speed_up(monkeypatch)
-    service = Wholesaler(tmp_path)
-    service.start()
-    until(service.amounts)
-    yield service
-    service.stop()
+    with running_wholesaler(tmp_path, monkeypatch) as service:
+        yield service
 
 
 def test_side_without_a_trunk_is_a_task_until_its_trunk_is_declared(alpha):
