@@ -25,7 +25,7 @@ from ledgerd.cdr.trunks.number_formats import VALID, dial_string, fit_of, region
 
 SOURCES_MAX: Final = 30
 """Trunks are proposed for this many addresses or field values, the busiest first."""
-DETECTED_NUMBERS: Final = 60
+DETECTED_NUMBERS: Final = 100
 _SIDES: Final[tuple[Direction, ...]] = (INCOMING, OUTGOING)
 
 
