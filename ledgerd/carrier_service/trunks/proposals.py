@@ -69,7 +69,8 @@ def _propose(
         other = tried.called[OUTGOING if side == INCOMING else INCOMING]
         counts[dialled] += 1
         if dialled:
-            known[dialled] = other.number if other.dialled != dialled and fit_of(other.number[1:]) == VALID else ""
+            has_country_code = other.dialled.endswith(other.number[1:]) and fit_of(other.number[1:]) == VALID
+            known[dialled] = other.number if has_country_code and other.dialled != dialled else ""
     callers = Counter(region_of(number) for tried in calls if (number := dial_string(tried.call.caller))[:1] == "+")
     regions = [region, *(country for country, _ in callers.most_common(1))]
     plans = detect_plans(dict(islice(known.items(), DETECTED_NUMBERS)), regions) or {DialPlan("", ""): [""]}

@@ -87,6 +87,9 @@ class NumberReader:
             received = sent
         elif not _describes_numbers(outward) and self._adds_nothing(sides, received, sent):
             sent = CalledNumber()
+        # The longer number is the likelier one to have its country code, and so to explain the other.
+        if not sent.number and len(sent.digits) > len(received.digits):
+            sent = self._infer(sent, received, _Side(outward, OUTGOING), caller)
         if not received.number:
             received = self._infer(received, sent, _Side(inward, INCOMING), caller)
         if not sent.number:
@@ -145,7 +148,7 @@ class NumberReader:
         best_fit = readings[0].fit if readings else IMPOSSIBLE
         if best_fit < VALID and not side.rule.is_declared and (number := _behind_prefix(called, other)):
             return called._replace(number=number)
-        readings = _with_callers_country(readings, called.digits, caller)
+        readings = _with_suggested_countries(readings, called.digits, other.digits, caller)
         plausible = _plausible_readings(readings, international_number(called.digits, usual) if usual else "")
         if len(plausible) > 1:
             return called._replace(readings=plausible)
@@ -217,15 +220,20 @@ def _behind_prefix(called: CalledNumber, other: CalledNumber) -> str:
         # A national number lacks the plus and a country code of up to three digits.
         return other.number if len(other.number) - len(shared) <= len("+999") else ""
     is_number = len(shared) >= PREFIXED_DIGITS_MIN and shared.isdecimal() and fit_of(shared) == VALID
-    return f"+{shared}" if is_number else ""
+    # What the sides share may be a national number, whose country code only one of them has.
+    longer = {each.digits[-len(shared) - more :] for each in (called, other) for more in (1, 2, 3)} - {shared}
+    has_rival = any(digits.isdecimal() and fit_of(digits) == VALID for digits in longer)
+    return f"+{shared}" if is_number and not has_rival else ""
 
 
-def _with_callers_country(readings: list[Reading], digits: str, caller: str) -> list[Reading]:
-    """Add the reading as a valid national number of the caller's country, if there is one."""
-    number = dial_string(caller)
-    region = region_of(number) if number.startswith("+") else ""
+def _with_suggested_countries(readings: list[Reading], digits: str, other: str, caller: str) -> list[Reading]:
+    """Add the valid national readings for the caller's country, and for one that the other side's digits suggest."""
+    number, significant = dial_string(caller), digits.lstrip("0")
+    lead = other.removesuffix(significant) if other.endswith(significant) else ""
+    codes = [code for length in (1, 2, 3) if (code := lead[-length:]) and country_code_of(code) == code]
+    regions = map(region_of, [*codes, number if number.startswith("+") else ""])
     known = {each.number for each in readings}
-    further = [each for each in find_readings(digits, [region]) if each.fit == VALID and each.number not in known]
+    further = [each for each in find_readings(digits, regions) if each.fit == VALID and each.number not in known]
     return sorted([*readings, *further], key=lambda each: -each.fit)
 
 

@@ -76,8 +76,12 @@ def _points_of(dialled: str, known: str, formats: Sequence[str]) -> Counter[Dial
     separated = SEPARATED_PREFIX.match(dialled)
     digits = dialled.removeprefix("+")
     prefixes = (
-        [separated[0].removeprefix("+")] if separated else [digits[:size] for size in range(PREFIX_DIGITS_MAX + 1)]
+        [separated[0].removeprefix("+")]
+        if separated
+        else [digits[:size] for size in range(PREFIX_DIGITS_MAX + 1) if digits[:size] != "0"]
     )
+    if not separated and any((reading := read_as(dialled, code)) and reading.fit == VALID for code in EXIT_CODES):
+        prefixes = [""]
     points, shortest_prefixes = Counter[DialPlan](), dict[str, str]()
     for prefix in prefixes:
         rest = digits.removeprefix(prefix) if prefix else dialled

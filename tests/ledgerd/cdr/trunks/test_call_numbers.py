@@ -70,6 +70,15 @@ def test_undeclared_format_is_never_misread_and_becomes_evident(region, number_f
     assert set(in_doubt) <= set(national if "national:" in number_format else ())
 
 
+@pytest.mark.parametrize("national", ["national:GB", "national:US", "national:FR"])
+@pytest.mark.parametrize("lead", ["", "00", "011", "9901", "990100"])
+def test_foreign_national_number_is_never_misread_if_the_other_side_has_its_country(national, lead):
+    for number in (number for number in EXAMPLES if not write(number, national).startswith(("00", "011"))):
+        written = write(number, national).removeprefix("1"), lead + number[1:]
+        for sides in (written, written[::-1]):
+            assert {called.number for called in reader_for("DE")(*sides)} <= {number, ""}, sides
+
+
 def test_standalone_agent_does_not_read_long_foreign_numbers_as_german():
     long = [number for number in EXAMPLES if len(number) > 11 and not number.startswith("+1")]
     assert [normalize_party(number[1:], "DE") for number in long] == long
