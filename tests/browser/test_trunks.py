@@ -27,7 +27,6 @@ async def test_proposal_is_previewed_and_saved(alpha, page, faults):
     await expect(page.get_by_role("main")).to_contain_text("They cost you 1.00 EUR")
     assert [fault for fault in faults if "401" not in fault] == []
     faults.clear()
-    await page.screenshot(path="/tmp/w/s1.png", full_page=True)
     await page.get_by_role("link", name="Answer").click()
 
     form = page.get_by_role("form", name="Declare a trunk")
@@ -37,7 +36,6 @@ async def test_proposal_is_previewed_and_saved(alpha, page, faults):
     await form.get_by_role("button", name="Preview").click()
     await expect(form.get_by_role("row", name=f"+{FRENCH}")).to_contain_text("1.0000 EUR, France mobile")
     assert alpha.request("GET", "/v1/trunks")["declared"] == {}
-    await page.screenshot(path="/tmp/w/s2.png", full_page=True)
     await form.get_by_role("button", name="Save trunk").click()
     await expect(page.get_by_role("region", name="Proposed from held calls")).to_be_hidden()
     await page.get_by_role("button", name=f"Choose +{DANISH}").click()
@@ -46,5 +44,5 @@ async def test_proposal_is_previewed_and_saved(alpha, page, faults):
 
     await page.get_by_role("button", name="Remove beta-in").click()
     await page.get_by_role("dialog").get_by_role("button", name="Remove").click()
-    await expect(page.get_by_role("region", name="Declared")).not_to_contain_text("beta-in")
+    await expect(page.get_by_role("region", name="Declared trunks")).not_to_contain_text("beta-in")
     await page.goto("about:blank")

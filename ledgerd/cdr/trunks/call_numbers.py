@@ -10,7 +10,7 @@ from os.path import commonprefix
 from typing import Final, NamedTuple
 from zlib import crc32
 
-from ledgerd.cdr.numbers import DIGITS_MIN, PREFIXED_DIGITS_MIN, find_callee
+from ledgerd.cdr.numbers import DIGITS_MIN, NATIONAL_DIGITS_MAX, PREFIXED_DIGITS_MIN, find_callee
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.declarations import TrunkRule
@@ -222,7 +222,9 @@ def _behind_prefix(called: CalledNumber, other: CalledNumber) -> str:
     is_number = len(shared) >= PREFIXED_DIGITS_MIN and shared.isdecimal() and fit_of(shared) == VALID
     # What the sides share may be a national number, whose country code only one of them has.
     longer = {each.digits[-len(shared) - more :] for each in (called, other) for more in (1, 2, 3)} - {shared}
-    has_rival = any(digits.isdecimal() and fit_of(digits) == VALID for digits in longer)
+    has_rival = len(shared) <= NATIONAL_DIGITS_MAX and any(
+        digits.isdecimal() and fit_of(digits) == VALID for digits in longer
+    )
     return f"+{shared}" if is_number and not has_rival else ""
 
 

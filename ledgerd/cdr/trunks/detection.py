@@ -76,11 +76,11 @@ def _points_of(dialled: str, known: str, formats: Sequence[str]) -> Counter[Dial
     separated = SEPARATED_PREFIX.match(dialled)
     digits = dialled.removeprefix("+")
     prefixes = (
-        [separated[0].removeprefix("+")]
-        if separated
-        else [digits[:size] for size in range(PREFIX_DIGITS_MAX + 1) if digits[:size] != "0"]
+        [separated[0].removeprefix("+")] if separated else [digits[:size] for size in range(PREFIX_DIGITS_MAX + 1)]
     )
-    if not separated and any((reading := read_as(dialled, code)) and reading.fit == VALID for code in EXIT_CODES):
+    # A leading zero is more likely an exit code or a national prefix than the start of a tech prefix.
+    as_written = (read_as(dialled, number_format) for number_format in formats if dialled.startswith("0"))
+    if any(reading is not None and reading.fit >= POSSIBLE for reading in as_written):
         prefixes = [""]
     points, shortest_prefixes = Counter[DialPlan](), dict[str, str]()
     for prefix in prefixes:

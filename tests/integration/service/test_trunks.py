@@ -18,7 +18,7 @@ def alpha(tmp_path, monkeypatch):
 def test_side_without_a_trunk_is_a_task_until_its_trunk_is_declared(alpha):
     (block,) = (each for each in blocks_of("docs/operate/trunks.md") if each.section == "Declare a trunk")
     for line in logical_lines(block.commands):
-        alpha.command(*shlex.split(line)[1:])
+        alpha.command(*shlex.split(line.replace("\\\n", " "))[1:])
     alpha.call(f"770200{FRENCH}", f"9902{FRENCH}")
     alpha.call(f"55011{FRENCH}", f"9902{FRENCH}", source=UNKNOWN)
     alpha.call(f"770200{DANISH}", f"9901{DANISH}")
@@ -89,5 +89,5 @@ def test_misread_call_is_found_corrected_and_erased(alpha):
     alpha.rebuild()
     until_equal(alpha.amounts, [0, 2.2])
 
-    alpha.command("erase", f"+{FRENCH}", "--reason", "request", "--yes")
+    alpha.command("erase", f"+{FRENCH}", "--reason", "request")
     assert [callees(number) for number in (f"+{FRENCH}", f"+49{FRENCH}", f"+49{DANISH}")] == [0, 0, 1]
