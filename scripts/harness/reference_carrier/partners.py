@@ -116,5 +116,6 @@ def _make_trunks(partner: str, index: int, serials: Iterator[int]) -> Iterator[T
                 port=5062 if is_by_port else 0,
                 tech_prefix=f"{9100 + serial}{'#' * (serial % 4 == 0)}" if has_prefix else "",
                 number_format=number_format,
-                is_format_declared=number_format != "+" and (has_prefix or direction == OUTGOING),
+                is_format_declared=number_format != "+"
+                and (has_prefix or direction == OUTGOING or ":" in number_format),
             )
