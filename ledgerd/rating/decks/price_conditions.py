@@ -193,7 +193,9 @@ def states_by_area_code() -> dict[str, str]:
     found = {area: count.most_common(1)[0][0] for area, count in codes.items()}
     # The library calls a state by its name or its code. Areas that have both show which belong together.
     short = {areas[area]: code for area, code in found.items() if area in areas and "," not in areas[area]}
-    return {area: found.get(area, short.get(name, name)) for area, name in areas.items()}
+    # Some area codes, such as Brooklyn's 718, have entries only for their exchanges. The territories have none.
+    territories = {"787": "PR", "939": "PR", "671": "GU", "340": "VI"}
+    return {area: short.get(name, name) for area, name in areas.items()} | found | territories
 
 
 def _hour_condition_sql(zone: str, holidays: tuple[str, ...], peak: PeakHours) -> str:

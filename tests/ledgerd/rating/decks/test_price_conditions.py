@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+import phonenumbers
 import pytest
 
 from ledger.errors import ConfigError
@@ -12,6 +13,7 @@ from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.calls.notes import comparison_notes
 from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.rating.decks.price_conditions import states_by_area_code
 
 UK, GERMANY, NEW_YORK, BUFFALO, TEXAS = "+442079460101", "+493023125102", "+12125550103", "+17165550104", "+12145550105"
 
@@ -209,3 +211,13 @@ def test_caller_origin_that_changes_the_price_is_reported_as_a_difference(tmp_pa
             ("origin", "3", 2500),
         ]
         assert (comparison.summary.matched, comparison.summary.differs) == (3, 2)
+
+
+@pytest.mark.slow
+def test_every_geographic_area_code_has_its_state():
+    states = states_by_area_code()
+    assert [states[area] for area in ("718", "713", "310", "203", "905", "787")] == ["NY", "TX", "CA", "CT", "ON", "PR"]
+    for area in range(200, 1000):
+        number = phonenumbers.parse(f"+1{area}2345678")
+        if phonenumbers.is_number_geographical(number) and phonenumbers.region_code_for_number(number) in {"US", "CA"}:
+            assert str(area) in states
