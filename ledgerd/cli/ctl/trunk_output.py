@@ -87,8 +87,8 @@ def _conditions(trunk: TrunkDeclaration) -> list[tuple[str, str]]:
 
 
 def _command(name: str, trunk: TrunkDeclaration) -> str:
-    options = [("partner", trunk.partner or "PARTNER"), ("direction", trunk.direction), ("product", trunk.product)]
+    options = [("direction", trunk.direction), ("product", trunk.product)]
     options += [*_conditions(trunk), ("number-format", trunk.number_format)]
-    return f"ledgerctl trunks add {name} " + " ".join(
+    return f"ledgerctl trunks add {trunk.partner or 'PARTNER'} {name} " + " ".join(
         f"--{key} {shlex.quote(value)}" for key, value in options if value
     )

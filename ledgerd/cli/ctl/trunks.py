@@ -100,9 +100,9 @@ def propose(home: Home = None, as_json: Json = False) -> None:
 
 @trunks_app.command()
 def add(
+    partner: Partner,
     name: Annotated[str, typer.Argument(help="A name for the trunk.")],
     *,
-    partner: Annotated[str, typer.Option(metavar="NAME", help="The partner, or your own name if the trunk has none.")],
     direction: Annotated[
         Literal["incoming", "outgoing", "both"], typer.Option(help="Incoming calls come from the partner.")
     ] = "both",
@@ -128,7 +128,7 @@ def add(
 ) -> None:
     """Declare a trunk, all of whose conditions must hold. Calls that are held for it are delivered too.
 
-    Example: ledgerctl trunks add beta-in --partner beta --direction incoming --address 203.0.113.7 --tech-prefix 9901
+    Example: ledgerctl trunks add beta beta-in --direction incoming --address 203.0.113.7 --tech-prefix 9901
     """
     carrier = Carrier.open(home)
     patterns = {key: pattern for key, _, pattern in (text.partition("=") for text in field or ())}

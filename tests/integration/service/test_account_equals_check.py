@@ -67,6 +67,6 @@ def test_the_account_and_the_check_give_the_same_amount(seed, tmp_path, monkeypa
     with lone_carrier(tmp_path, monkeypatch) as service:
         service.command("partner", "add", "beta", "--their-prices", deck)
         trunk = "Trunk=alpha" if "trunk" in export.fields else "trunk=calls"
-        service.command("trunks", "add", "beta", "--partner", "beta", "--direction", "outgoing", "--field", trunk)
+        service.command("trunks", "add", "beta", "beta", "--direction", "outgoing", "--field", trunk)
         connect(service, calls, choices)
         until_equal(lambda: owed(service), Decimal(format_total(checked)))

@@ -179,7 +179,7 @@ def test_nothing_is_disputed_while_a_question_is_open(alpha):
         "answers": {"rate_unit": "minute"},
     }
     alpha.request("POST", "/v1/partners/beta/rates", gold)
-    alpha.command("trunks", "add", "gold", "--partner", "beta", "--product", "gold", "--address", "192.0.2.2")
+    alpha.command("trunks", "add", "beta", "gold", "--product", "gold", "--address", "192.0.2.2")
     until_equal(lambda: column(alpha, "running"), ["0.00", "32.50"])
     for text in (invoice(PERIOD), call_file()):
         assert figures(check(alpha, text))[1:] == ["clear", str(DAYS[1]), str(DAYS[3]), "30.00", "30.00"]

@@ -117,8 +117,8 @@ def test_each_product_has_its_own_rates_and_each_direction_its_own_currency(alph
         return amounts, bool(statement["obstacles"])
 
     alpha.command("partner", "add", "beta", "--their-prices", write_deck(alpha, (44, 1)))
-    alpha.command("trunks", "add", "standard", "--partner", "beta", "--address", BETA)
-    alpha.command("trunks", "add", "premium", "--partner", "beta", "--address", GAMMA, "--product", "premium")
+    alpha.command("trunks", "add", "beta", "standard", "--address", BETA)
+    alpha.command("trunks", "add", "beta", "premium", "--address", GAMMA, "--product", "premium")
     alpha.start()
     alpha.send([cdr(alpha, 1, 1, FIXED), cdr(alpha, 1, 10, FIXED, GAMMA)])
     until_equal(review, ({"EUR": 1}, True))

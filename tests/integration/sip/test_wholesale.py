@@ -45,7 +45,14 @@ def declare(trunk: Trunk, folder: Path) -> None:
         run(ledgerctl, "partner", "add", trunk.partner, prices, deck)
     options = {"partner": trunk.partner, "direction": direction, "product": trunk.product, "address": trunk.address}
     options |= {"tech-prefix": trunk.tech_prefix, "number-format": trunk.number_format}
-    run(ledgerctl, "trunks", "add", name, *(f"--{option}={value}" for option, value in options.items() if value))
+    run(
+        ledgerctl,
+        "trunks",
+        "add",
+        options.pop("partner"),
+        name,
+        *(f"--{option}={value}" for option, value in options.items() if value),
+    )
 
 
 def read_account(service: Served, partner: str, days: set[object]) -> Account:
