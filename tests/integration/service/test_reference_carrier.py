@@ -31,7 +31,7 @@ def send(service, cdrs):
 
 def check_accounts(alpha, partners, model):
     def read_counts(partner):
-        figures = alpha.request("GET", f"{chain_path(partner)}/records/figures?member=alpha")["total"]
+        figures = alpha.request("GET", f"{chain_path(partner)}/records/figures?carrier=alpha")["total"]
         return figures["records"], figures["answered"]
 
     for partner in partners:
