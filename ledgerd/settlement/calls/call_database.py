@@ -21,7 +21,7 @@ from ledger.errors import ConfigError, StoreError, StoreLocked
 from ledger.storage.durable_files import sync_directory
 from ledger.util.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.calls.damaged_database import DAMAGED_SUFFIX, is_damage
+from ledgerd.settlement.calls.damaged_database import DAMAGED_SUFFIX, is_damage, is_locked
 from ledgerd.settlement.calls.database_schema import (
     ACCOUNTS_SINCE_FORMAT,
     FORMAT_VERSION,
@@ -237,7 +237,7 @@ def open_read_only(path: Path) -> Iterator[LocalReader]:
             # A file that was created just before a crash has no tables.
             db.execute("FROM book.about")
         except duckdb.Error as error:
-            if "lock" in str(error):
+            if is_locked(error):
                 raise StoreLocked("another process has the database open", where=str(path)) from None
             raise StoreError(f"cannot open the settlement database: {_first_line(error)}", where=str(path)) from None
         yield LocalReader(db)
@@ -306,7 +306,7 @@ class CallDatabase(LocalReader):
             self.db.execute("UPDATE book.about SET wait_ms = ?", [wait_ms])
         except duckdb.IOException as error:
             self.db.close()
-            if "lock" in str(error):
+            if is_locked(error):
                 hint = "Stop the other settlement service, or close the program that has the file open"
                 raise StoreLocked("another process has the database open", where=where, hint=hint) from None
             raise StoreError(f"cannot open the settlement database: {_first_line(error)}", where=where) from None

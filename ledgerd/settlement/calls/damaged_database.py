@@ -30,6 +30,11 @@ def is_damage(error: BaseException) -> bool:
     return _DAMAGE.match(error.what if isinstance(error, LedgerError) else str(error)) is not None
 
 
+def is_locked(error: BaseException) -> bool:
+    """Return whether DuckDB cannot open a database because another process has it open."""
+    return str(error).startswith("IO Error: Could not set lock on file")
+
+
 def set_aside(path: Path, error: BaseException) -> None:
     """Rename a closed database. It is kept, because days whose link keys were deleted cannot be rebuilt."""
     kept = path.with_name(path.name + DAMAGED_SUFFIX)

@@ -8,7 +8,7 @@ import pytest
 
 from ledger.errors import LedgerError
 from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.damaged_database import is_damage
+from ledgerd.settlement.calls.damaged_database import is_damage, is_locked
 
 HEADER_BYTES = 3 * 4096
 DAMAGES = {
@@ -43,3 +43,12 @@ def test_damage_is_recognised(tmp_path):
             tables.fetch_rows("FROM book.about")
         assert is_damage(caught.value), (name, caught.value)
     assert "version number 998" in str(caught.value)
+
+
+def test_damaged_block_is_not_taken_for_a_lock(tmp_path):
+    with open_database(path := tmp_path / "calls.duckdb"):
+        pass
+    path.write_bytes(DAMAGES["blocks"](path.read_bytes()))
+    with pytest.raises(duckdb.Error, match="block") as caught:
+        duckdb.connect(path)
+    assert not is_locked(caught.value)
