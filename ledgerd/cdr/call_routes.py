@@ -112,8 +112,8 @@ def route_over(trunk: MatchedTrunk, linking: PartnerReferences) -> CallRoute:
 def decide_routes(linking: PartnerReferences, sides: CallSides, partners: Sequence[str]) -> tuple[CallRoute, ...]:
     """Return the route with each partner of a call. partners: the one at its other end, or those at both ends."""
     matched, routes = linking.match(sides), []
-    for partner in partners:
-        if (trunk := matched.of_partner(partner)) is not None:
+    for partner, side in zip(partners, (INCOMING, OUTGOING), strict=False):
+        if (trunk := matched.of_partner(partner, side)) is not None:
             routes.append(route_over(trunk, linking))
         elif partner in linking.partners_at(sides.address(INCOMING)):
             # A sensitive call has kept only this address.

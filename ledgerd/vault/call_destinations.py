@@ -199,9 +199,11 @@ def _corrected_callee(callee: bytes, route: CallRoute | None) -> bytes:
     return route.renumbering.apply(callee) if route is not None and route.renumbering is not None else callee
 
 
-def _present_route(fields: dict[str, bytes], linking: PartnerReferences, partner: str) -> CallRoute | None:
+def _present_route(
+    fields: dict[str, bytes], linking: PartnerReferences, partner: str, side: str | None = None
+) -> CallRoute | None:
     """Return the route of a call by the present trunks; None if it matches none of the partner's."""
-    trunk = linking.match(CallSides.of_record(fields)).of_partner(partner)
+    trunk = linking.match(CallSides.of_record(fields)).of_partner(partner, side)
     return None if trunk is None else route_over(trunk, linking)
 
 
@@ -219,7 +221,7 @@ def _recognise(
     called: CallDestination, fields: dict[str, bytes], linking: PartnerReferences, stored: CallRoute
 ) -> tuple[CallDestination, CallRoute | None]:
     """Return a destination with what the present trunks say about its call, and the route that they give it."""
-    sides, route = CallSides.of_record(fields), _present_route(fields, linking, stored.partner)
+    sides, route = CallSides.of_record(fields), _present_route(fields, linking, stored.partner, stored.trunk_direction)
     is_recognised = route is not None and linking.find_partners(sides).first == stored.partner
     is_elsewhere = route is None and any(
         trunk.shown_side in stored.ends and not trunk.rivals for trunk in linking.match(sides).trunks

@@ -59,7 +59,7 @@ def _by_present_trunks(
 ) -> CallRoute:
     sides, recorded = CallSides.of_record(fields), fields["callee"].decode("utf-8", "replace")
     matched = linking.match(sides)
-    trunk = matched.of_partner(route.partner)
+    trunk = matched.of_partner(route.partner, route.trunk_direction)
     if trunk is None or trunk.rivals:
         return route
     side, before = trunk.side or OUTGOING, route.renumbering or Renumbering()

@@ -44,6 +44,8 @@ def split_transit_call(call: SourceCall, routes: Sequence[CallRoute], leg: Leg) 
     onward_leg = replace(
         call,
         partner=onward,
+        # In one account, a second record with the same Call-ID would be a duplicate.
+        call_id=f"{call.call_id}/onward" if onward == first else call.call_id,
         # Another leg gives another record key. It is never TERMINATING, which settlement treats as incoming.
         leg=Leg.ORIGINATING if leg is Leg.TRANSIT else Leg.TRANSIT,
         caller_packets=None,

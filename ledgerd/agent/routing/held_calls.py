@@ -243,7 +243,9 @@ class HeldCalls:
         yield call_counts.TRANSIT, "", "", max(len(partners), 1) - max(len(before or ()), 1)
         for delivery in call.delivered:
             for partner in partners.intersection(delivery.partners):
-                yield call_counts.DELIVERED, partner, delivery.chain, 1
+                is_loop = [route.partner for route in delivery.routes].count(partner) == 2
+                yield call_counts.TRANSIT, "", "", is_loop
+                yield call_counts.DELIVERED, partner, delivery.chain, 1 + (is_loop and not delivery.completes_loop)
                 yield call_counts.UNREFERENCED, partner, "", partner in delivery.unreferenced
         if outcome:
             yield outcome, "", "", call.held_count(self._carrier)

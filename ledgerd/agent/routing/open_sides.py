@@ -60,7 +60,7 @@ def save_open_sides(
     """Replace the open sides of a held call, in the open transaction of ``db``."""
     db.execute("DELETE FROM open_side WHERE call = ?", (call,))
     rows = [(call, setup_ms, seconds, side.problem, side.partner, *(side.price or Quote(0, ""))[:2]) for side in sides]
-    db.executemany("INSERT INTO open_side VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
+    db.executemany("INSERT OR IGNORE INTO open_side VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
 
 
 def select_open_sides(db: sqlite3.Connection, from_ms: int, until_ms: int) -> list[OpenSideGroup]:

@@ -101,6 +101,8 @@ class Delivery(NamedTuple):
     """Those of them that its record will not name, so that only a correction can settle it."""
     is_recorded: bool = False
     """The chain has the call with the partner that it went to. Sending it again would record that twice."""
+    completes_loop: bool = False
+    """Both routes are with one partner, which already has the first."""
 
 
 class Route(NamedTuple):
@@ -236,11 +238,14 @@ class RoutingTable:
         matched = self.references.match(sides)
         untied = dict.fromkeys(trunk.rule.partner for trunk in matched.trunks if not trunk.rivals)
         ends = list(filter(None, self.references.partners_of(call)[:2]) if call.partner else untied)
+        ends *= 2 if matched.is_loop and not call.partner else 1
         decided = decide_routes(self._directions, sides, ends)
         if earlier:
             decided = _with_earlier_routes(decided, earlier, sent, leg)
         routes = tuple(route for route in decided if route.partner != self.carrier)
-        partners = [route.partner for route in routes]
+        if matched.is_loop and earlier and earlier[0].partner == ends[0] and ends[0] in sent:
+            return self._complete_loop(call, matched, routes, earlier[0], now_ms)
+        partners = list(dict.fromkeys(route.partner for route in routes))
         if not partners and not sent and self.keeps_other_calls and not call.is_attempt:
             partners = [self.carrier]
         by_chain: dict[str, list[str]] = {}
@@ -266,6 +271,25 @@ class RoutingTable:
             is_open=bool(unassigned) or not (ends or call.is_sensitive),
             matched=matched,
             unknown_side=min(unknown, default=""),
+        )
+
+    def _complete_loop(
+        self, call: SourceCall, matched: MatchedTrunks, routes: Sequence[CallRoute], delivered: CallRoute, now_ms: int
+    ) -> Route:
+        """Return the route of a call whose partner has one side of it, and turns out to be at the other side too."""
+        leg, partner = self.leg if call.leg is None else call.leg, delivered.partner
+        is_ready = self.accepts(partner, call.setup_ms, call.end_ms, now_ms)
+        # The agent recognises the first record, and adds the second.
+        own = delivered, *(route for route in routes if is_ready and route.direction(leg) != delivered.direction(leg))
+        chain = self.destinations[partner].chain_at(call.setup_ms) if is_ready else ""
+        return Route(
+            deliveries=(Delivery(chain, own, (partner,), (), completes_loop=True),) if is_ready else (),
+            routes=own,
+            directions=tuple(route.direction(leg) for route in own),
+            waits_for=frozenset(() if is_ready else [partner]),
+            is_open=False,
+            matched=matched,
+            unknown_side="",
         )
 
     def _delivery(

@@ -49,9 +49,16 @@ class MatchedTrunks:
     def __init__(self, trunks: Sequence[MatchedTrunk] = (), *, is_ambiguous: bool = False) -> None:
         self.trunks, self.is_ambiguous = tuple(trunks), is_ambiguous
 
-    def of_partner(self, partner: str) -> MatchedTrunk | None:
-        """Return a partner's trunk. If the call went back to the partner, it is the incoming one."""
-        return next((trunk for trunk in self.trunks if trunk.rule.partner == partner), None)
+    @property
+    def is_loop(self) -> bool:
+        """Whether the call went back to the partner that it came from, over another declared trunk."""
+        rules = [trunk.rule for trunk in self.trunks if trunk.rule.is_declared and not trunk.rivals]
+        return len(rules) == 2 and rules[0].partner == rules[1].partner and rules[0].name != rules[1].name
+
+    def of_partner(self, partner: str, side: str | None = None) -> MatchedTrunk | None:
+        """Return a partner's trunk. If it has both, that is the incoming one, or in a loop the one at ``side``."""
+        trunks = self.trunks[::-1] if side == OUTGOING and self.is_loop else self.trunks
+        return next((trunk for trunk in trunks if trunk.rule.partner == partner), None)
 
     def at(self, side: str) -> MatchedTrunk | None:
         """Return the trunk at a side. One whose side is unknown counts as outgoing."""

@@ -91,3 +91,17 @@ def test_misread_call_is_found_corrected_and_erased(alpha):
 
     alpha.command("erase", f"+{FRENCH}", "--reason", "request")
     assert [callees(number) for number in (f"+{FRENCH}", f"+49{FRENCH}", f"+49{DANISH}")] == [0, 0, 1]
+
+
+def test_call_that_goes_back_to_its_customer_is_billed_in_both_directions(alpha, tmp_path):
+    alpha.command("partner", "rates", "gamma", "--from", NOON.date(), "--prices", tmp_path / "deck.csv")
+    alpha.declare("out", partner="gamma", direction="outgoing", address=[GAMMA], product="premium")
+    alpha.call(f"+{FRENCH}", source=GAMMA)
+    until_equal(alpha.amounts, [0, 2])
+    alpha.declare("in", partner="gamma", direction="incoming", address=[GAMMA])
+    alpha.call(f"+{DANISH}", source=GAMMA)
+    until_equal(alpha.amounts, [0, (2 - 1) + (1 - 0.5)])
+    until_equal(alpha.outcomes, {"in_account": (4, 2_400)})
+    correction = {"partner": "gamma", "period": str(NOON.date()), "reason": "None"}
+    with pytest.raises(RefusedError, match="do not change any call"):
+        alpha.request("POST", "/chains/gamma-own/v1/settlement/corrections/reroute", correction)
