@@ -22,6 +22,7 @@ from yarl import URL
 from ledger.errors import FieldError
 from ledgerd.agent.agent import Agent
 from ledgerd.agent.http_api import AgentHttpApi
+from ledgerd.agent.routing.route_corrections import RouteQuery, correct_routes
 from ledgerd.agent.routing.withdrawn_calls import Release
 from ledgerd.carrier.reconciliation import Reconciliation
 from ledgerd.carrier.service_status import ServiceStatus
@@ -47,7 +48,6 @@ from ledgerd.http.openapi import make_document
 from ledgerd.http.routes import Content, Parameter, Route, add_routes, file_response
 from ledgerd.programs.agent_call_queries import QUERIES, READING_ROLE
 from ledgerd.schemas.types import Count, JsonObject, MemberName
-from ledgerd.vault.route_corrections import RouteQuery, correct_routes
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 _OPEN_PATH: Final = re.compile(r"(?:/chains/[^/]+)?(?:/|/healthz|/explorer/.+)?")

@@ -17,6 +17,7 @@ import msgspec
 from ledger.errors import ConfigError
 from ledger.partner_references import secret_at
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.routing.route_corrections import RouteQuery, RouteState
 from ledgerd.agent.routing.withdrawn_calls import RELEASED_CALLS_MAX, Fate, Release, WithdrawnCall
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.remote import ApiFault, Client
@@ -34,7 +35,6 @@ from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.reassignment import number_key_of, read_own_records
 from ledgerd.vault.call_destinations import CALLS_MAX
-from ledgerd.vault.route_corrections import RouteQuery, RouteState
 
 _STRANDED: Final[dict[Fate, str]] = {
     "erased": "{calls} with erased CDRs cannot be compared with the trunks. If any belong to another partner, settle "
