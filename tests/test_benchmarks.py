@@ -62,7 +62,7 @@ KEYS = {
     "explorer_idle_cpu_percent",
     "idle_cpu_percent",
     *("partners_idle_cpu_percent", "partners_rss_mb", "partners_call_us", "start_page_ms", "start_page_current_ms"),
-    *("rates_rss_ratio", "rates_start_ratio", "rates_upload_ratio", "rates_us_deck_10x_mb", "rates_refusal_s"),
+    *("rates_rss_ratio", "rates_start_ratio", "rates_upload_ratio", "rates_add_s", "rates_disk_mb", "rates_refusal_s"),
     *(
         "partners_idle_cpu_percent",
         "partners_rss_mb",
@@ -267,7 +267,7 @@ def test_every_key_is_measured_by_a_part_and_explained() -> None:
         key
         for source in sources
         for key in re.findall(
-            r'"(\w+_(?:per_s|p99|ms|us_per_record|agent_us|node_us|call_us|percent|slots|mb|2_jobs|million_s|month_s|join_s|start_s|seen_s|bytes_per_record)(?:_\d+)?|link_bytes|link_us|fraud_\w+|carrier_\w+|energy_\w+records|forged_passed|held_up|everyday_\w+)"',
+            r'"(\w+_(?:per_s|p99|ms|us_per_record|agent_us|node_us|call_us|percent|slots|mb|2_jobs|million_s|month_s|join_s|start_s|seen_s|bytes_per_record)(?:_\d+)?|link_bytes|link_us|rates_\w+|fraud_\w+|carrier_\w+|energy_\w+records|forged_passed|held_up|everyday_\w+)"',
             source,
         )
     }

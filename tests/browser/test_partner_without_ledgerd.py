@@ -89,3 +89,21 @@ async def test_an_invoice_is_disputed_only_after_its_questions_are_answered(alph
     assert [fault for fault in faults if "401" not in fault] == []
     faults.clear()
     await page.goto("about:blank")
+
+
+async def test_the_terms_show_the_rates_of_each_product(alpha, page, faults):
+    prices = {"name": "premium.csv", "data": base64.b64encode(DECK.replace(b"0.60", b"0.07")).decode()}
+    alpha.request("POST", "/v1/partners/beta/rates", {"first_day": str(DAY), "prices": prices, "product": "premium"})
+    (partner,) = alpha.request("GET", "/chains/beta-own/v1/settlement/agreements")["partners"]
+    url = f"{alpha.carrier.api_url}/chains/beta-own/#/settlement"
+    await page.goto(f"{url}?period=latest")
+    await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
+    await page.keyboard.press("Enter")
+    await expect(page.get_by_role("row", name="Owed to you")).to_be_visible()
+    await page.goto(f"{url}/offer/beta/{partner['agreement']['id']}")
+    await expect(page.get_by_role("heading", name="Rates that you charge beta for premium")).to_be_visible()
+    async with page.expect_download() as download:
+        await page.get_by_role("button", name="Download all rates").last.click()
+    assert "44,UK,0.07000000" in (await (await download.value).path()).read_text()
+    assert [fault for fault in faults if "401" not in fault] == []
+    faults.clear()
