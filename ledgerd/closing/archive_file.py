@@ -16,7 +16,7 @@ from ledger.errors import EncodingError
 from ledgerd.audit.chain.export import FRAME_BYTES_MAX
 from ledgerd.audit.frames import VERSION_BYTES, Frame, FrameReader, make_frame
 from ledgerd.settlement.accounts.entries import Change, Currency
-from ledgerd.settlement.messages.account_messages import StatementDetails
+from ledgerd.settlement.messages.account_messages import IsoStatementDetails, StatementDetails
 from ledgerd.settlement.messages.encrypted_messages import StatementWithSecret
 
 T = TypeVar("T")
@@ -41,7 +41,7 @@ class ArchivedStatement(Wire, frozen=True):
     """A statement that both members signed. Its secret ties the details to its digest on the chain."""
 
     stated: StatementWithSecret
-    details: StatementDetails | None
+    details: StatementDetails | IsoStatementDetails | None
 
 
 class OpenAmount(Wire, frozen=True):

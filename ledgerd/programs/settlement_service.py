@@ -36,6 +36,7 @@ from ledgerd.runtime.commit_pace import CommitPace
 from ledgerd.runtime.disk_usage import DiskMonitor
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.agreements.agreed_terms import AgreedTerms, update_keys_and_read_terms
+from ledgerd.settlement.agreements.iso_rounding import announce_iso
 from ledgerd.settlement.agreements.offers import offer_state
 from ledgerd.settlement.agreements.reference_key_deletion import delete_requested_reference_keys
 from ledgerd.settlement.calls.account_calls import read_events
@@ -247,10 +248,11 @@ class SettlementFollower:
         self._is_stale = True
         self._settlement.forget_lists()
 
-    def confirm_shifts(self) -> None:
-        """Confirm the partners' new shifts of their times. Any thread can call this. Raises LedgerError."""
+    def send_confirmations(self) -> None:
+        """Tell partners what this release applies. Any thread can call this. Raises LedgerError."""
         for partner in self._agreed.unconfirmed:
             confirm_shifts(self._settlement, partner)
+            announce_iso(self._settlement, partner)
 
     def catch_up(self) -> None:
         """Process all final blocks. Raises LedgerError; earlier results are kept."""
@@ -588,7 +590,7 @@ def _periodic_tasks(
     yield PeriodicTask(alert_disputes, DISPUTE_INTERVAL_S, "disputes: reading failed")
     prices = partial(CallPriceSender(settlement, tables).send_after_changes, following.read_call_version)
     yield PeriodicTask(prices, 60.0, "price notices: sending failed")
-    yield PeriodicTask(following.confirm_shifts, 5.0, "settlement: reading calls failed")
+    yield PeriodicTask(following.send_confirmations, 5.0, "settlement: reading calls failed")
     yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
     if limit is not None:
         yield PeriodicTask(partial(alert_differences, limit), 5.0, "settlement: reading calls failed")

@@ -27,15 +27,21 @@ def to_call_units(amount: Decimal | int) -> int:
     return int(Decimal(amount).scaleb(CALL_PLACES))
 
 
-def format_total(call_units: int) -> str:
-    """Return a sum of call prices (in 10^-4 of the currency) with two decimals, as billed: ``1234.57``."""
-    return str(Decimal(round_total(call_units)).scaleb(-CALL_PLACES).quantize(Decimal(1).scaleb(-TOTAL_PLACES)))
+def format_total(call_units: int, places: int = TOTAL_PLACES) -> str:
+    """Return a sum of call prices (in 10^-4 of the currency) rounded as it is billed: ``1234.57``."""
+    rounded = Decimal(round_total(call_units, places)).scaleb(-CALL_PLACES)
+    return f"{rounded:.{places}f}"
 
 
-def round_total(call_units: int) -> int:
-    """Return a sum of call prices rounded to two decimals, still in 10^-4 of the currency."""
-    cent = 10 ** (CALL_PLACES - TOTAL_PLACES)
-    rounded: int = (abs(call_units) + cent // 2) // cent * cent
+def minor_unit(places: int) -> int:
+    """Return the smallest amount with so many decimals, in 10^-4 of the currency."""
+    return int(10 ** (CALL_PLACES - places))
+
+
+def round_total(call_units: int, places: int = TOTAL_PLACES) -> int:
+    """Return a sum of call prices rounded half away from zero, still in 10^-4 of the currency."""
+    unit = minor_unit(places)
+    rounded = (abs(call_units) + unit // 2) // unit * unit
     return rounded if call_units >= 0 else -rounded
 
 
@@ -69,16 +75,18 @@ def format_amount(units: int) -> str:
     return format_price(units).removesuffix("00")
 
 
-def round_to_total(call_units: Sequence[int], total: str) -> list[str]:
-    """Round amounts to two decimals, so that they add up to ``total``, their rounded sum.
+def round_to_total(call_units: Sequence[int], total: str, places: int = TOTAL_PLACES) -> list[str]:
+    """Round amounts so that they add up to ``total``, their rounded sum.
 
     Each amount is rounded half up. If the rounded amounts add up to 3 cents too much, the 3 amounts that were rounded
     up most are reduced by a cent each. If the sum is too small, amounts are increased in the same way.
     """
-    cents = [int(Decimal(format_total(units)).scaleb(TOTAL_PLACES)) for units in call_units]
-    left = int(Decimal(total).scaleb(TOTAL_PLACES)) - sum(cents)
-    step = 1 if left > 0 else -1
-    errors = {place: cents[place] * 100 - units for place, units in enumerate(call_units) if units}
-    for place in islice(cycle(sorted(errors, key=lambda place: step * errors[place])), abs(left)):
-        cents[place] += step
-    return [str(Decimal(one).scaleb(-TOTAL_PLACES)) for one in cents]
+    unit = minor_unit(places)
+    rounded = [round_total(units, places) for units in call_units]
+    shortfall = to_call_units(Decimal(total)) - sum(rounded)
+    step = unit if shortfall > 0 else -unit
+    errors = {index: rounded[index] - units for index, units in enumerate(call_units) if units}
+    furthest_first = sorted(errors, key=lambda index: step * errors[index])
+    for index in islice(cycle(furthest_first), abs(shortfall) // unit):
+        rounded[index] += step
+    return [format_total(units, places) for units in rounded]

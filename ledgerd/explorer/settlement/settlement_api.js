@@ -40,17 +40,23 @@ export function periodName(period) {
 }
 
 const [WHOLE, CENTS, EXACT] = [0, 2, 4].map((places) => new Intl.NumberFormat("en", { minimumFractionDigits: places, maximumFractionDigits: places }));
+/** The currencies that are paid with more than two decimals. */
+const FINE_CURRENCIES = "BHD IQD JOD KWD LYD OMR TND CLF UYW".split(" ");
 const withCurrency = (text, currency) => (currency ? `${text}\u00a0${currency}` : text);
 
-/** Return an exact amount with its currency. It has two or four decimals, because three read as thousands in many countries. */
-export const money = (amount, currency) => withCurrency((/\.\d\d0?[1-9]/.test(amount) ? EXACT : CENTS).format(amount), currency);
+const isWholeCurrency = (currency) => /^[A-Z]{3}$/.test(currency) && new Intl.NumberFormat("en", { style: "currency", currency }).resolvedOptions().maximumFractionDigits === 0;
 
-/** Return an amount as it is billed, for a headline: rounded to two decimals, which are left out if they are zero and unusual for the currency. */
+/** Return an exact amount with its currency. It never has three decimals, which read as thousands in many countries. */
+export function money(amount, currency) {
+  const isWhole = !String(amount).includes(".") && isWholeCurrency(currency);
+  return withCurrency((isWhole ? WHOLE : /\.\d\d0?[1-9]/.test(amount) ? EXACT : CENTS).format(amount), currency);
+}
+
+/** Return an amount as it is billed, for a headline. Decimals are left out if they are zero and unusual for the currency. */
 export function headlineAmount(amount, currency) {
   const text = CENTS.format(amount);
-  const isWhole = /^[A-Z]{3}$/.test(currency) && new Intl.NumberFormat("en", { style: "currency", currency }).resolvedOptions().maximumFractionDigits === 0;
-  if (isZero(text) && !isZero(amount)) return money(amount, "");
-  return isWhole && text.endsWith(".00") ? WHOLE.format(amount) : text;
+  if (FINE_CURRENCIES.includes(currency) || (isZero(text) && !isZero(amount))) return money(amount, "");
+  return isWholeCurrency(currency) && text.endsWith(".00") ? WHOLE.format(amount) : text;
 }
 
 export const headlineMoney = (amount, currency) => withCurrency(headlineAmount(amount, currency), currency);

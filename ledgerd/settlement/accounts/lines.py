@@ -1,6 +1,6 @@
 """Rounds the lines of a statement, and says who pays whom.
 
-What each carrier charges is rounded half up to two decimals, once for all its lines together. So the amount to pay does
+What each carrier charges is rounded half up, once for all its lines together. So the amount to pay does
 not depend on how it is divided into calls, disputes and adjustments.
 
 Source: docs/settle/balances.md, "How calls are billed".
@@ -8,13 +8,14 @@ Source: docs/settle/balances.md, "How calls are billed".
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final
 
+from ledgerd.rating.currencies import PlacesOf, two_places
 from ledgerd.rating.money import format_total, round_to_total, round_total
 from ledgerd.rating.periods import format_period
-from ledgerd.settlement.accounts.entries import Cause, Entry, Side
+from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry, Side
 from ledgerd.settlement.accounts.views import Gap, GapKind, Line, Payment
 
 ID_DIGITS_SHOWN: Final = 8
@@ -38,24 +39,31 @@ _GAP_WORDS: Final = {
 UNREAD_GAP: Final = Gap("unread", 0, 0, "The settlement service has not read all final records yet")
 
 
-def balances(entries: Sequence[Entry]) -> dict[str, int]:
+def charged_total(entries: Sequence[Entry], currency: str, side: Side, places: int) -> int:
+    """Return the rounded sum of what one carrier charges in a currency."""
+    amounts = (entry.amount for entry in entries if (entry.currency, entry.charged_by) == (currency, side))
+    return round_total(sum(amounts), places)
+
+
+def balances(entries: Sequence[Entry], places_of: PlacesOf = two_places) -> dict[str, int]:
     """Return the rounded amount that the second carrier pays the first, by currency. It may be negative."""
-    charged = Counter[tuple[str, Side]]()
-    for entry in entries:
-        charged[entry.currency, entry.charged_by] += entry.amount
-    currencies = sorted({entry.currency for entry in entries})
-    return {name: round_total(charged[name, 0]) - round_total(charged[name, 1]) for name in currencies}
+    owed = {}
+    for currency in sorted({entry.currency for entry in entries}):
+        by_first, by_second = (charged_total(entries, currency, side, places_of(currency)) for side in SIDES)
+        owed[currency] = by_first - by_second
+    return owed
 
 
-def make_payment(members: Sequence[str], currency: str, balance: int) -> Payment:
+def make_payment(members: Sequence[str], currency: str, balance: int, places_of: PlacesOf = two_places) -> Payment:
     """Return who pays whom. balance: what the second of ``members`` pays the first."""
     pays, to = (members[1], members[0]) if balance > 0 else (members[0], members[1])
-    return Payment(pays, to, format_total(abs(balance)), currency)
+    return Payment(pays, to, format_total(abs(balance), places_of(currency)), currency)
 
 
-def make_payments(entries: Sequence[Entry], members: Sequence[str]) -> list[Payment]:
+def make_payments(entries: Sequence[Entry], members: Sequence[str], places_of: PlacesOf = two_places) -> list[Payment]:
     """Return who pays whom in each currency."""
-    return [make_payment(members, currency, balance) for currency, balance in balances(entries).items()]
+    owed = balances(entries, places_of)
+    return [make_payment(members, currency, balance, places_of) for currency, balance in owed.items()]
 
 
 def describe_payments(payments: Sequence[Payment]) -> str:
@@ -64,18 +72,19 @@ def describe_payments(payments: Sequence[Payment]) -> str:
     return " ".join(sentences) or "Nothing is owed."
 
 
-def make_lines(entries: Sequence[Entry], members: Sequence[str]) -> list[Line]:
+def make_lines(entries: Sequence[Entry], members: Sequence[str], places_of: PlacesOf = two_places) -> list[Line]:
     """Return the lines of a statement, rounded so that they add up to its payments."""
-    amounts = [format_total(entry.amount) for entry in entries]
+    amounts = [format_total(entry.amount, places_of(entry.currency)) for entry in entries]
     directions = defaultdict[tuple[str, Side], list[int]](list)
     for index, entry in enumerate(entries):
         directions[entry.currency, entry.charged_by].append(index)
-    for indexes in directions.values():
+    for (currency, side), indexes in directions.items():
         # The line for calls is rounded by itself, so that it equals the total of the calls.
+        places = places_of(currency)
         others = [index for index in indexes if entries[index].causes != Cause.CALLS]
-        rest = round_total(sum(entries[index].amount for index in indexes))
-        rest -= sum(round_total(entries[index].amount) for index in indexes if index not in others)
-        rounded = round_to_total([entries[index].amount for index in others], format_total(rest))
+        for_calls = sum(round_total(entries[index].amount, places) for index in indexes if index not in others)
+        for_others = charged_total(entries, currency, side, places) - for_calls
+        rounded = round_to_total([entries[index].amount for index in others], format_total(for_others, places), places)
         for index, amount in zip(others, rounded, strict=True):
             amounts[index] = amount
     return [_make_line(entry, members, amount) for entry, amount in zip(entries, amounts, strict=True)]

@@ -21,6 +21,7 @@ from ledgerd.rating.money import CALL_PLACES
 from ledgerd.rating.periods import is_known_zone
 from ledgerd.rating.schedule.rates import Tariff
 from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.agreements.iso_rounding import must_announce_iso
 from ledgerd.settlement.calls.live_matching import INCOMING, OUTGOING
 from ledgerd.settlement.calls.partner_records import Assignment, ChainEvent, Reassigned
 from ledgerd.settlement.calls.partner_terms import (
@@ -52,7 +53,7 @@ class AgreedTerms(NamedTuple):
     first_height: int | None
     """The block with the first offer; None if there is none."""
     unconfirmed: Sequence[str] = ()
-    """The partners that wait for us to confirm a shift of their times."""
+    """The partners that wait for us to confirm a shift of their times, or our support of ISO 4217 decimals."""
 
     def starts(self, links: Sequence[ReferenceSecret]) -> dict[tuple[str, int], int]:
         """Return from when the calls of each agreement can be read: from its start, unless keys were deleted."""
@@ -89,7 +90,8 @@ def read_agreed_terms(
         found, missing = read_partner_terms(settlement.member_id, partner, links, entry, mail, events)
         terms += found
         problems += missing
-        if any(sent.message.sender == partner and sent.state_at(now_ms()) == "waiting" for sent in find_shifts(mail)):
+        shifts = (sent.state_at(now_ms()) for sent in find_shifts(mail) if sent.message.sender == partner)
+        if "waiting" in shifts or must_announce_iso(settlement.member_id, mail):
             unconfirmed.append(partner)
         for tx_id, index, assignment in find_assignments(partner, mail):
             reassigned.setdefault(tx_id, {}).setdefault(index, []).append(assignment)

@@ -211,9 +211,17 @@ class ProductDecks(Wire, frozen=True, tag=11):
     decks: Annotated[list[ProductDeck], Meta(min_length=1, max_length=PRODUCT_DECKS_MAX)]
 
 
+class IsoStatementDetails(StatementDetails, frozen=True, tag=12):
+    """The lines of a statement whose totals have the ISO 4217 decimals of their currencies, instead of two."""
+
+
+class IsoSupport(Wire, frozen=True, tag=13):
+    """Says that the sender can read ``IsoStatementDetails``. Release 1.2.0 ignores both."""
+
+
 AccountMessage = (
     StatementDetails | BillingTerms | Correction | Note | NoteAnswer | SignedStep | OfferStep | CarryOver
-    | TimeShift | ShiftConfirmation | ProductDecks
+    | TimeShift | ShiftConfirmation | ProductDecks | IsoStatementDetails | IsoSupport
 )  # fmt: skip
 
 

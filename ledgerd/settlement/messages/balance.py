@@ -16,6 +16,7 @@ import msgspec
 
 from ledger.codec import ZERO32
 from ledger.readable_json import to_readable
+from ledgerd.rating.currencies import PlacesOf, iso_places, two_places
 from ledgerd.rating.money import format_total, round_total
 from ledgerd.rating.periods import DAYS_MAX
 from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry
@@ -28,7 +29,7 @@ from ledgerd.settlement.accounts.lines import (
     make_payments,
 )
 from ledgerd.settlement.accounts.views import Gap, Line, Payment
-from ledgerd.settlement.messages.account_messages import StatementDetails
+from ledgerd.settlement.messages.account_messages import IsoStatementDetails, StatementDetails
 from ledgerd.settlement.messages.statement import CREDITS_MAX, Credit, Statement, statement_digest
 
 ADJUSTMENTS_ID: Final = ZERO32
@@ -52,6 +53,11 @@ def statement_entries(statement: Statement, details: StatementDetails | None) ->
     ]
 
 
+def statement_places(details: StatementDetails | None) -> PlacesOf:
+    """Return how the totals of a statement are rounded."""
+    return iso_places if isinstance(details, IsoStatementDetails) else two_places
+
+
 def _shown_entries(statement: Statement, details: StatementDetails | None) -> list[Entry]:
     """Return the lines from which the payments follow. Release 1.0.0 rounds each of them by itself."""
     entries = statement_entries(statement, details)
@@ -62,12 +68,12 @@ def _shown_entries(statement: Statement, details: StatementDetails | None) -> li
 
 def statement_lines(statement: Statement, details: StatementDetails | None) -> list[Line]:
     """Return the lines of a statement as users see them."""
-    return make_lines(_shown_entries(statement, details), statement.period.members)
+    return make_lines(_shown_entries(statement, details), statement.period.members, statement_places(details))
 
 
 def statement_payments(statement: Statement, details: StatementDetails | None) -> list[Payment]:
     """Return who pays whom in each currency."""
-    return make_payments(_shown_entries(statement, details), statement.period.members)
+    return make_payments(_shown_entries(statement, details), statement.period.members, statement_places(details))
 
 
 def statement_gaps(details: StatementDetails | None) -> list[Gap]:
@@ -122,10 +128,15 @@ def balance_document(statement: Statement, details: StatementDetails | None = No
         if line.causes == ["dispute"] and line.currency == currency:
             amount = Decimal(line.amount) * (1 if line.charged_by == members[0] else -1)
             credited[line.reference] = credited.get(line.reference, Decimal()) + amount
-    balance = balances(_shown_entries(statement, details)).get(currency, 0)
+    places_of = statement_places(details)
+    balance = balances(_shown_entries(statement, details), places_of).get(currency, 0)
+    currencies = [currency, currency] if details is None else details.currencies
     return {
-        **msgspec.to_builtins(make_payment(members, currency, balance)),
-        "charged": {name: format_total(statement.charges[side].total.amount) for side, name in enumerate(members)},
+        **msgspec.to_builtins(make_payment(members, currency, balance, places_of)),
+        "charged": {
+            name: format_total(statement.charges[side].total.amount, places_of(currencies[side]))
+            for side, name in enumerate(members)
+        },
         "credited": [
             {"dispute": name, "to": members[0 if amount > 0 else 1], "amount": str(abs(amount))}
             for name, amount in credited.items()

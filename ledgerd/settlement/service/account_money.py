@@ -20,13 +20,13 @@ from ledgerd.rating.periods import format_period, overlaps, parse_period_days
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis, BilledStatement
 from ledgerd.settlement.accounts.entries import Entry, other_side
-from ledgerd.settlement.accounts.lines import make_payments
+from ledgerd.settlement.accounts.lines import charged_total, make_payments
 from ledgerd.settlement.accounts.posting import draft_statement
 from ledgerd.settlement.accounts.views import Account, Payment
 from ledgerd.settlement.calls.call_database import CallDatabase
 from ledgerd.settlement.calls.call_sums import OpenDaySums
 from ledgerd.settlement.disputes.disputes import summarize_dispute
-from ledgerd.settlement.messages.balance import statement_payments
+from ledgerd.settlement.messages.balance import statement_payments, statement_places
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.account_state import NO_CURRENCY, AccountState
 from ledgerd.settlement.statements.account_views import VIEW_WAIT_S, describe_account, list_periods
@@ -111,8 +111,8 @@ def billed_periods(account: AccountState) -> list[BilledPeriod]:
         successors = [each for each in in_force if overlaps(each.days, statement.days) and statement not in in_force]
         superseded_day = max((max(booked_day, _agreed_day(account, each)) for each in successors), default=None)
         for currency, balance in _owed_to_us(account, statement_payments(sent.statement, sent.details)).items():
-            ours = (each for each in statement.entries if (each.currency, each.charged_by) == (currency, account.own))
-            revenue = round_total(sum(entry.amount for entry in ours))
+            places = statement_places(sent.details)(currency)
+            revenue = charged_total(statement.entries, currency, account.own, places)
             if currency != NO_CURRENCY:
                 period = BilledPeriod(
                     partner=account.partner,
@@ -142,7 +142,7 @@ def _owed_to_us(account: AccountState, payments: Sequence[Payment]) -> Counter[s
 
 
 def _net(account: AccountState, entries: Sequence[Entry]) -> Counter[str]:
-    return _owed_to_us(account, make_payments(entries, account.members))
+    return _owed_to_us(account, make_payments(entries, account.members, account.places_of))
 
 
 def _open_periods(account: AccountState) -> Iterator[OpenAmount]:
@@ -155,7 +155,9 @@ def _open_periods(account: AccountState) -> Iterator[OpenAmount]:
             continue
         days, amounts, is_outdated = parse_period_days(period.period), _owed_to_us(account, period.payments), False
         if period.state in {"running", "due"}:
-            yield from _nonzero("difference", _differences(account, range(days[0], days[1] + 1)), period.period)
+            yield from _nonzero(
+                account, "difference", _differences(account, range(days[0], days[1] + 1)), period.period
+            )
         elif account.is_synced:
             draft = account.draft(days, pending[days].basis)
             is_outdated, change = account.is_outdated(pending[days], draft), _net(account, draft.entries)
@@ -165,15 +167,15 @@ def _open_periods(account: AccountState) -> Iterator[OpenAmount]:
             if is_outdated:
                 unstated.update(change)
             else:
-                yield from _nonzero("difference", change, period.period)
+                yield from _nonzero(account, "difference", change, period.period)
         digest = pending[days].digest.hex() if period.state in {"sent", "received"} else ""
         for currency, amount in amounts.items():
             yield OpenAmount(period.state, currency, amount, period.period, is_outdated, digest=digest)
-    yield from _nonzero("adjustments", unstated)
+    yield from _nonzero(account, "adjustments", unstated)
 
 
-def _nonzero(state: OpenState, amounts: Counter[str], period: str = "") -> Iterator[OpenAmount]:
-    rounded = ((currency, round_total(amount)) for currency, amount in amounts.items())
+def _nonzero(account: AccountState, state: OpenState, amounts: Counter[str], period: str = "") -> Iterator[OpenAmount]:
+    rounded = ((currency, round_total(amount, account.places_of(currency))) for currency, amount in amounts.items())
     return (OpenAmount(state, currency, amount, period) for currency, amount in rounded if amount)
 
 
@@ -196,7 +198,7 @@ def _claims(account: AccountState) -> Iterator[OpenAmount]:
         if is_over(case.state) or case.standing is None:
             continue
         dispute = summarize_dispute(account.members[account.own], case)
-        amount = round_total(case.standing.amount)
+        amount = round_total(case.standing.amount, account.places_of(case.currency))
         sent = None if case.days is None else pending.get(case.days)
         is_about_calls = case.claim is not None and case.claim.count > 0
         yield OpenAmount(

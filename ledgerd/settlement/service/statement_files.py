@@ -6,14 +6,14 @@ Source: docs/operate/settlement-service.md, "Documents".
 from __future__ import annotations
 
 import csv
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 from typing import Final, NamedTuple, TextIO
 
-from ledgerd.settlement.accounts.views import BilledCalls, PostedCall, StatementReview
+from ledgerd.settlement.accounts.views import BilledCalls, Payment, PostedCall, StatementReview
 from ledgerd.settlement.disputes.disputes import disputes_with
 from ledgerd.settlement.history.note_history import read_notes
 from ledgerd.settlement.messages.settlement_client import SettlementClient
@@ -30,9 +30,6 @@ CSV_COLUMNS: Final = (
     *("kind", "start_utc", "description", "charged_by", "outcome", "seconds", "price", "amount", "currency"),
     *("seconds_ours", "seconds_theirs", "price_ours", "price_theirs", "record_ours", "record_theirs", "period"),
 )
-ROUNDING_MAX: Final = Decimal("0.005")
-ADJUSTMENT_ROUNDING_MAX: Final = Decimal("0.01")
-"""An adjustment may be rounded up or down, so that the lines add up to the payment."""
 _STEPS: Final = {
     "open": "Opened",
     "accept": "Accepted",
@@ -91,7 +88,7 @@ def write_calls_csv(file: TextIO, review: StatementReview, calls: Iterable[Poste
 def _csv_rows(review: StatementReview, calls: Iterable[PostedCall | BilledCalls]) -> Iterator[dict[str, object]]:
     payments = {payment.currency: payment for payment in review.payments}
     remaining = defaultdict[_Charges, Decimal](Decimal)
-    rounding_max = defaultdict[_Charges, Decimal](lambda: ROUNDING_MAX)
+    adjustments = Counter[_Charges]()
     for call in calls:
         key = _Charges(call.adjusted_period or review.period, call.charged_by, call.currency)
         payment, amount = payments.get(call.currency), Decimal(0)
@@ -111,16 +108,24 @@ def _csv_rows(review: StatementReview, calls: Iterable[PostedCall | BilledCalls]
             remaining[key] += amount
         elif not line.reference and line.period != review.period and key in remaining:
             remaining[key] += amount
-            rounding_max[key] += ADJUSTMENT_ROUNDING_MAX
+            adjustments[key] += 1
             yield key.row("subtotal", line.text, Decimal(0)) | {"price": line.amount}
         else:
             yield key.row("adjustment", line.text, amount)
     for key, amount in sorted(remaining.items()):
-        if abs(amount) > rounding_max[key]:
+        if abs(amount) > _rounding_max(payments.get(key.currency), adjustments[key]):
             text = "Difference between the statement and the calls above, as currently recorded and priced"
             yield key.row("difference", text, amount)
         elif amount:
             yield key.row("rounding", "Rounding of the total", amount)
+
+
+def _rounding_max(payment: Payment | None, adjustments: int) -> Decimal:
+    """Return how much rounding can change a total. Each adjustment may be rounded either way."""
+    if payment is None:
+        return Decimal(0)
+    places = len(payment.amount.partition(".")[2])
+    return (Decimal("0.5") + adjustments).scaleb(-places)
 
 
 def _call_row(call: PostedCall, key: _Charges, amount: Decimal) -> dict[str, object]:

@@ -14,6 +14,7 @@ from typing import Final
 from ledger.state.agreements import pair_of
 from ledger.state.disputes import is_over
 from ledger.util.time_units import DAY_MS
+from ledgerd.rating.currencies import PlacesOf, iso_places, two_places
 from ledgerd.rating.periods import Calendar, Days, format_day
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis, Books, RateChange, Ruling
@@ -30,6 +31,7 @@ from ledgerd.settlement.accounts.obstacles import (
 from ledgerd.settlement.accounts.posting import Draft, deviation, draft_statement
 from ledgerd.settlement.accounts.views import Obstacle
 from ledgerd.settlement.agreements.agreed_terms import accepted_offers, read_partner_terms
+from ledgerd.settlement.agreements.iso_rounding import is_iso_agreed
 from ledgerd.settlement.agreements.reference_key_deletion import reference_keys_deleted_before
 from ledgerd.settlement.calls.account_calls import read_calendar, read_events
 from ledgerd.settlement.calls.call_database import DatabaseReader
@@ -151,6 +153,11 @@ class AccountState:
         before_day = max(deleted, first_key_day if first_key_day > first_day else 0)
         # Keys are for days in UTC, and a billing day may begin on the day before.
         return before_day and before_day + (self.calendar.start_ms(before_day) < before_day * DAY_MS)
+
+    @cached_property
+    def places_of(self) -> PlacesOf:
+        """Return how the totals of a new statement are rounded."""
+        return iso_places if is_iso_agreed(self.mail) else two_places
 
     def terms_on(self, day: int) -> PartnerTerms:
         """Return the agreement that applies on a day, or the first one for an earlier day."""

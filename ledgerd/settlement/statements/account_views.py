@@ -41,7 +41,7 @@ from ledgerd.settlement.history.correction_history import list_corrections
 from ledgerd.settlement.history.dispute_history import member_index
 from ledgerd.settlement.history.note_history import summarize_note
 from ledgerd.settlement.history.statement_history import SentStatement, StatementHistory
-from ledgerd.settlement.messages.balance import statement_gaps, statement_lines, statement_payments
+from ledgerd.settlement.messages.balance import statement_gaps, statement_lines, statement_payments, statement_places
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.account_doubts import find_doubts
 from ledgerd.settlement.statements.account_state import AccountState, find_unfinished, open_account
@@ -75,7 +75,7 @@ def describe_account(settlement: SettlementClient, account: AccountState) -> Acc
         cycle=account.billing_on(today).cycle,
         time_zone=account.calendar.zone_on(today),
         periods=sorted(list_periods(account), key=lambda one: (one.last_day, one.first_day), reverse=True),
-        adjustments=make_lines(adjustments, account.members),
+        adjustments=make_lines(adjustments, account.members, account.places_of),
         gaps=gaps if account.is_synced else [UNREAD_GAP, *gaps],
         notes=[summarize_note(settlement.member_id, partner, case) for case in account.notes],
         corrections=list_corrections(partner, account.mail),
@@ -113,7 +113,7 @@ def list_periods(account: AccountState) -> Iterator[AccountPeriod]:
         alone = replace(alone, rulings=[one for one in books.rulings if days[0] <= one.day <= days[1]])
         entries = draft_statement(alone, days, Basis(account.own, is_one_sided=True)).entries
         state = "running" if any(find_unfinished(account.calendar, days)) else "due"
-        yield make(days, state, b"", make_payments(entries, account.members))
+        yield make(days, state, b"", make_payments(entries, account.members, account.places_of))
 
 
 def review_statement(
@@ -137,15 +137,15 @@ def review_statement(
         else:
             review = _review_sent(account.history, partner, sent, "received" if is_received else "sent")
         compared = account.draft(days, Basis(account.own, is_one_sided=True)).entries
-        if not is_received and make_payments(compared, account.members) == make_payments(
-            draft.entries, account.members
-        ):
-            compared = []
+        places_of = account.places_of if sent is None else statement_places(sent.details)
+        our_payments = make_payments(compared, account.members, places_of)
+        if not is_received and our_payments == make_payments(draft.entries, account.members, places_of):
+            compared, our_payments = [], []
         obstacles = account.find_obstacles(days, draft, sent)
         return msgspec.structs.replace(
             review,
-            our_lines=make_lines(compared, account.members),
-            our_payments=make_payments(compared, account.members),
+            our_lines=make_lines(compared, account.members, places_of),
+            our_payments=our_payments,
             differences=known_differences(draft, account.threshold_on(days[1])),
             tolerated=list(tolerated_differences(draft)),
             gaps=[*find_doubts(account, days), *_draft_gaps(account, draft), *left_out],
@@ -175,9 +175,9 @@ def _review_draft(account: AccountState, days: Days, draft: Draft) -> StatementR
     zone, members = account.calendar.zone_on(days[1]), account.members
     return msgspec.structs.replace(
         _new_review(account.partner, days, zone, members[account.own], draft_digest(draft)),
-        lines=make_lines(draft.entries, members),
+        lines=make_lines(draft.entries, members, account.places_of),
         is_own_records=account.mail.is_own_records,
-        payments=make_payments(draft.entries, members),
+        payments=make_payments(draft.entries, members, account.places_of),
     )
 
 

@@ -18,6 +18,7 @@ from ledger.codec import encode
 from ledger.errors import ConfigError, LedgerError
 from ledger.state.statements import DAYS_KEPT, DAYS_KEPT_OF_MONTHS, StatementDigest, is_month
 from ledger.util.time_units import DAY_MS
+from ledgerd.rating.currencies import has_unusual_places
 from ledgerd.rating.periods import Days, format_period, overlaps
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis
@@ -26,6 +27,7 @@ from ledgerd.settlement.accounts.obstacles import find_overlap, find_unconfirmed
 from ledgerd.settlement.accounts.posting import Draft
 from ledgerd.settlement.accounts.views import MISSING_CALLS, Approval, Gap, Obstacle, ToleratedDifference
 from ledgerd.settlement.agreements.agreed_terms import find_reported_prices
+from ledgerd.settlement.agreements.iso_rounding import is_iso_agreed
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.day_trees import sum_calls
 from ledgerd.settlement.calls.disputed_calls import iter_calls_unknown_to_partner
@@ -34,6 +36,7 @@ from ledgerd.settlement.history.dispute_history import member_index
 from ledgerd.settlement.history.statement_history import SentStatement, chain_days
 from ledgerd.settlement.messages.account_messages import (
     OVERRIDES_MAX,
+    IsoStatementDetails,
     SignedStep,
     StatementDetails,
     clean_actor,
@@ -140,7 +143,8 @@ def send_draft(
         raise_first(find_unconfirmed(draft, account.threshold_on(days[1])))
     if settlement.journal is None:
         _check_age(days)
-    details = StatementDetails(
+    is_iso = is_iso_agreed(account.mail) and has_unusual_places(entry.currency for entry in draft.entries)
+    details = (IsoStatementDetails if is_iso else StatementDetails)(
         height=account.height,
         time_ms=now_ms(),
         zone=account.calendar.zone_on(days[1]),

@@ -37,9 +37,9 @@ def period_of(partner: Partner, day: date) -> str:
     return names[partner.cycle]
 
 
-def round_total(amount: Decimal) -> Decimal:
+def round_total(amount: Decimal, currency: str) -> Decimal:
     """Return a sum of call prices as it is billed."""
-    return amount.quantize(Decimal("0.01"), ROUND_HALF_UP)
+    return amount.quantize(Decimal("1" if currency == "JPY" else "0.01"), ROUND_HALF_UP)
 
 
 class Model:
@@ -65,7 +65,7 @@ class Model:
         for day, direction, price in self._charges[partner]:
             if first <= day <= last:
                 totals[direction] += price
-        return round_total(totals[INCOMING]) - round_total(totals[OUTGOING])
+        return round_total(totals[INCOMING], partner.currency) - round_total(totals[OUTGOING], partner.currency)
 
     def balances(self, partner: Partner, first: date = date.min) -> dict[str, Decimal]:
         """Return the balance of each billing period that has one, for the calls from a day on."""

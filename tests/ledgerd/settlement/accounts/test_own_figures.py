@@ -63,7 +63,7 @@ def shift(pair: Carriers, one: Carrier, period: str, *request: str, is_confirmed
     send_shift(one.client, one.tables, one.partner, days, ShiftRequest(*request), reason="Wrong time zone")
     sync(pair)
     for carrier in pair.both if is_confirmed else ():
-        carrier.service.confirm_shifts()
+        carrier.service.send_confirmations()
 
 
 @pytest.mark.slow
@@ -151,7 +151,7 @@ def test_a_shift_adjusts_a_closed_period_once_it_is_confirmed_and_can_be_undone(
     # A partner with an earlier release never confirms, and both go on with the recorded times.
     shift(pair, pair.beta, DAY, "-1h", is_confirmed=False)
     pair.chain.now_ms += 8 * DAY_MS
-    pair.alpha.service.confirm_shifts()
+    pair.alpha.service.send_confirmations()
     assert (adjustment(), account(pair, pair.beta).corrections[0].shift.state) == ({0}, "expired")
     shift(pair, pair.beta, DAY, "-1h", "", "2027-01-20T08:25")
     assert adjustment() == {-50}

@@ -140,6 +140,7 @@ def test_no_field_of_a_letter_has_room_for_a_telephone_number(tmp_path: Path) ->
         *("DisputedCall.destination", "Claim.words", "StepComment.words", "Award.words"),
         *("ConditionalPriceRow.prefix", "ConditionalPriceRow.destination", "PriceConditions.zone"),
         *("ConditionalPriceRow.condition", "PriceConditions.inside"),  # beginnings of numbers, of up to four digits
+        *("IsoStatementDetails.zone", "IsoStatementDetails.currencies"),
         *("StatementDetails.zone", "StatementDetails.currencies", "BillingTerms.zone", "BillingTerms.currencies"),
         *("Entry.currency", "Note.currency", "Note.words", "Correction.reason", "SignedStep.overrides"),
         *("Correction.actor", "Note.actor", "NoteAnswer.actor", "SignedStep.actor", "RateNotice.actor"),
