@@ -194,7 +194,7 @@ def read_database(one, chain, text):
 
 
 def record_past_calls(two):
-    """Before the period, alpha also has a transit call to a national number, and a call of unknown direction."""
+    """Before the period, alpha also has a transit call to an extension, and a call of unknown direction."""
     alpha, beta = two.both
     alpha.set_trunks([BY_ADDRESS, *NAMED_TRUNKS])
     beta.set_trunks([BY_ADDRESS])
@@ -204,9 +204,9 @@ def record_past_calls(two):
     theirs = {DISPUTED.call_id: {"end_time": f"{DISPUTED.start_s + 2 + DISPUTED.seconds + 30:.3f}"}}
     for one, fields in ((alpha, ours), (beta, theirs)):
         one.send([one.cdr(each, BETA, **fields.get(each.call_id, {})) for each in BILLED])
-    national = alpha.cdr(past_call("beta", EARLIER, 23, OTHER), BETA, dst_ip=GAMMA, to="sip:02079460100@example.com")
+    extension = alpha.cdr(past_call("beta", EARLIER, 23, OTHER), BETA, dst_ip=GAMMA, to="sip:4711@example.com")
     undirected = alpha.cdr(past_call("alpha", EARLIER, 29, OTHER), UNKNOWN, src_ip=UNKNOWN, trunk=f"pbx-{DIGITS}")
-    alpha.send([national, undirected])
+    alpha.send([extension, undirected])
     counts = "SELECT count(record_ours), count(record_theirs) FROM book.call"
     for one, chain, expected in ((alpha, "beta", (7, 5)), (beta, "alpha", (5, 7)), (alpha, "gamma-own", (2, 2))):
         until_equal(partial(query, one, chain, counts), [expected])
@@ -285,13 +285,13 @@ def test_erasure_leaves_no_trace_in_hashed_days_and_changes_no_amount(tmp_path, 
     monkeypatch.setattr("ledgerd.carrier_service.own_partners.PARAMETERS", replace(PARAMETERS, heartbeat_slots=20))
     monkeypatch.setattr("ledgerd.settlement.statements.day_closing.INTERVAL_MS", 500)
     with TwoServices(tmp_path, monkeypatch) as two:
-        alpha, national = two.alpha, ("beta", "gamma", 1, "0.00", "0.00", 1, 1)
+        alpha, extension = two.alpha, ("beta", "gamma", 1, "0.00", "0.00", 1, 1)
         record_past_calls(two)
         monkeypatch.setattr("ledgerd.settlement.calls.call_sums.QUIET_MS", 0)
         trees = read_day_trees(alpha, "beta", 3)
         read_day_trees(two.beta, "alpha", 2)
         read_day_trees(alpha, "gamma-own", 2)
-        assert read_margin(alpha) == [("beta", "gamma", 1, "0.13", "0.39", 0, 0), national]
+        assert read_margin(alpha) == [("beta", "gamma", 1, "0.13", "0.39", 0, 0), extension]
         until(lambda: DIGITS in json.dumps(alpha.request("GET", "/v1/overview")))
 
         alpha.set_trunks([BY_ADDRESS])
@@ -309,7 +309,7 @@ def test_erasure_leaves_no_trace_in_hashed_days_and_changes_no_amount(tmp_path, 
 
         # A backdated rate has the erased call read again on one of its two chains.
         alpha.request("POST", "/v1/partners/gamma/rates", {"first_day": str(LAST), "their_prices": gamma_deck(2)})
-        until_equal(partial(read_margin, alpha), [("beta", "gamma", 1, "0.13", "0.26", 0, 0), national])
+        until_equal(partial(read_margin, alpha), [("beta", "gamma", 1, "0.13", "0.26", 0, 0), extension])
         reused = note_reused_days(monkeypatch)
         check_statement_with_beta(two)
         assert reused
