@@ -456,10 +456,8 @@ class HeldCalls:
             )
 
     def earliest_unassigned_end_ms(self) -> int | None:
-        """Return the earliest end of a call without a partner, or with only a supplier; None if there is none."""
-        query = f"""SELECT min(end_ms) FROM (SELECT min(end_ms) AS end_ms FROM held_call WHERE state = '{UNASSIGNED}'
-            UNION SELECT min(end_ms) FROM open_side JOIN held_call ON number = call
-            WHERE problem = 'no_customer' AND waits_for = '')"""  # noqa: S608 - as in its index
+        """Return the earliest end of a call that has no partner's trunk; None if there is no such call."""
+        query = f"SELECT min(end_ms) FROM held_call WHERE state = '{UNASSIGNED}'"  # noqa: S608 - as in its index
         with self._vault.read_connection() as db:
             end_ms: int | None = db.execute(query).fetchone()[0]
         return end_ms
