@@ -36,6 +36,7 @@ from ledgerd.carrier_service.money_routes import MONEY, MONEY_ROUTES, add_money
 from ledgerd.carrier_service.overview import OVERVIEW, OVERVIEW_ROUTE, OverviewKeeper
 from ledgerd.carrier_service.partner_routes import PARTNER_ROUTES, post_handover
 from ledgerd.carrier_service.passing_on import pass_on
+from ledgerd.carrier_service.rate_review.routes import RATE_REVIEW_ROUTES
 from ledgerd.carrier_service.reconcile import Scope, reconcile
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.carrier_service.status import collect_metrics, service_status
@@ -241,6 +242,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     *INVITATION_ROUTES,
     *INVOICE_ROUTES,
     *PARTNER_ROUTES,
+    *RATE_REVIEW_ROUTES,
     *TRANSIT_ROUTES,
     *ERASURE_ROUTES,
     Route(

@@ -75,11 +75,6 @@ class OwnRates:
         self._journal, self._keys = OwnJournal(self._chain.settlement, secret), KeyStore(self._chain.settlement, secret)
         self._schedule = OwnSchedule(self._journal, carrier.name, partner)
 
-    def change(self, request: RateRequest, *, actor: str) -> PartnerSaved:
-        """Read decks and store them."""
-        with self.draft(request) as drafts:
-            return self.save(request, drafts, actor=actor)
-
     def draft(self, request: RateRequest) -> AbstractContextManager[list[DraftRates]]:
         """Read decks without storing anything."""
         if not request.first_day:

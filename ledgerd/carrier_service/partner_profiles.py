@@ -53,17 +53,31 @@ class PartnerProfile:
         """Return the answers for the next deck. direction: ``outgoing`` for a supplier's, or ``incoming``."""
         return self.read().decks.get(deck_key(direction, product), DeckProfile()).choices
 
+    def notice_days(self, direction: str, product: str = "") -> int:
+        """Return the notice period for increases."""
+        return self.read().decks.get(deck_key(direction, product), DeckProfile()).notice_days
+
     def save_deck(
-        self, direction: str, product: str, choices: Choices, *, guesses: Iterable[Guess] = (), upload: str = ""
+        self,
+        direction: str,
+        product: str,
+        choices: Choices,
+        *,
+        guesses: Iterable[Guess] = (),
+        upload: str = "",
+        notice_days: int | None = None,
     ) -> None:
         """Save the answers with which a deck was loaded. Its guesses without evidence become open questions."""
         key = deck_key(direction, product)
         questions = [_as_question(guess, upload) for guess in guesses if not guess.evidence]
 
         def change(profile: Profile) -> Profile:
-            earlier = profile.decks.get(key, DeckProfile()).questions
-            of_other_uploads = [question for question in earlier if question.upload != upload]
-            return profile._replace(decks={**profile.decks, key: DeckProfile(choices, (*of_other_uploads, *questions))})
+            earlier = profile.decks.get(key, DeckProfile())
+            days = earlier.notice_days if notice_days is None else notice_days
+            of_other_uploads = [question for question in earlier.questions if question.upload != upload]
+            return profile._replace(
+                decks={**profile.decks, key: DeckProfile(choices, (*of_other_uploads, *questions), days)}
+            )
 
         self.update(change)
 

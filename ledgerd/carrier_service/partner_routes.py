@@ -18,17 +18,20 @@ from ledger.errors import ConfigError, FieldError
 from ledgerd.api.settlement.endpoints import READING_ROLE
 from ledgerd.carrier.trunks_file import parse_trunk
 from ledgerd.carrier_service.handover import cancel_handover, hand_over, own_runner_of
+from ledgerd.carrier_service.json_requests import read_json
 from ledgerd.carrier_service.own_partners import PartnerSaved, add_partner
 from ledgerd.carrier_service.own_rates import OwnRates, RateUploads
-from ledgerd.carrier_service.rate_drafts import Decks, RateRequest
+from ledgerd.carrier_service.rate_drafts import Decks, Direction, RateRequest, check_answered
+from ledgerd.carrier_service.rate_review.effects import DeckEffects
+from ledgerd.carrier_service.rate_review.preview import refuse_implausible
+from ledgerd.carrier_service.rate_review.routes import EXAMPLE_DECK, PARTNER, NoticeDays, traffic_of
 from ledgerd.carrier_service.service import SERVICE
-from ledgerd.http.access import read_body
 from ledgerd.http.errors import NotFound
 from ledgerd.http.json_responses import json_response
 from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.schedule.rates import Mode
-from ledgerd.schemas.types import Count, MemberName
+from ledgerd.schemas.types import Count
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.service.page_requests import UPLOAD_BYTES_MAX, Upload
 from ledgerd.settlement.service.page_signing import uploaded_file
@@ -51,6 +54,8 @@ class PartnerRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The product that the decks are for; empty for the default one."""
     answers: DeckChoices = DeckChoices()
     """How to read the decks. The answers are remembered for later ones."""
+    settings: dict[Direction, DeckChoices] = {}
+    """The settings of each deck's preview, which take the place of the remembered answers."""
 
 
 class PartnerRatesRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -65,6 +70,12 @@ class PartnerRatesRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=Tru
     """Whether unlisted codes keep their rates or are closed. Required if a file looks like an amendment."""
     answers: DeckChoices = DeckChoices()
     """How to read the decks. The answers are remembered for later ones."""
+    settings: dict[Direction, DeckChoices] = {}
+    """The settings of each deck's preview, which take the place of the remembered answers."""
+    notice_days: NoticeDays | None = None
+    """The notice period for increases, to remember for later previews."""
+    is_confirmed: bool = False
+    """Store the decks even if their preview has warnings."""
 
 
 class HandoverState(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -72,14 +83,6 @@ class HandoverState(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     partner: str
     from_ms: Count | None
-
-
-async def _read_json(request: web.Request, kind: type[T]) -> T:
-    body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
-    try:
-        return msgspec.json.decode(body, type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise FieldError(f"invalid request: {error}", where="body") from None
 
 
 async def _save(body: PartnerRequest | PartnerRatesRequest, save: Callable[[Decks], PartnerSaved]) -> PartnerSaved:
@@ -104,11 +107,12 @@ async def _in_thread(work: Callable[[], T]) -> T:
 async def post_partner(request: web.Request) -> PartnerSaved:
     """Add a partner with its trunks and terms."""
     service = request.app[SERVICE]
-    actor, body = service.tokens.require(request, "settle").name, await _read_json(request, PartnerRequest)
+    actor = service.tokens.require(request, "settle").name
+    body = await read_json(request, PartnerRequest, bytes_max=BODY_BYTES_MAX)
 
     def add(decks: Decks) -> PartnerSaved:
         trunks = [parse_trunk(text) for text in body.trunks]
-        rates = RateRequest(body.terms.first_day, decks, body.product, answers=body.answers)
+        rates = RateRequest(body.terms.first_day, decks, body.product, answers=body.answers, settings=body.settings)
         return add_partner(
             service.carrier, body.partner, body.terms, rates, trunks=trunks, payment_days=body.payment_days, actor=actor
         )
@@ -121,11 +125,25 @@ async def post_partner(request: web.Request) -> PartnerSaved:
 async def post_rates(request: web.Request) -> PartnerSaved:
     """Amend or replace a partner's rates from a day on."""
     service, partner = request.app[SERVICE], request.match_info["partner"]
-    actor, body = service.tokens.require(request, "settle").name, await _read_json(request, PartnerRatesRequest)
+    actor = service.tokens.require(request, "settle").name
+    body = await read_json(request, PartnerRatesRequest, bytes_max=BODY_BYTES_MAX)
 
     def change(decks: Decks) -> PartnerSaved:
-        rates = RateRequest(body.first_day, decks, body.product, mode=body.mode, answers=body.answers)
-        return OwnRates(service.carrier, partner).change(rates, actor=actor)
+        rates = RateRequest(
+            first_day=body.first_day,
+            decks=decks,
+            product=body.product,
+            mode=body.mode,
+            answers=body.answers,
+            settings=body.settings,
+            notice_days=body.notice_days,
+        )
+        account = OwnRates(service.carrier, partner)
+        with account.draft(rates) as drafts:
+            check_answered(drafts)
+            for draft in [] if body.is_confirmed else drafts:
+                refuse_implausible(DeckEffects(draft, traffic_of(service, draft.upload.tariff)).warnings())
+            return account.save(rates, drafts, actor=actor)
 
     return await _save(body, change)
 
@@ -161,7 +179,7 @@ async def post_resume(request: web.Request) -> HandoverState:
 
 async def post_handover(request: web.Request) -> web.Response:
     """End any account based on our records alone where an agreement begins. A chain's settlement asks for this."""
-    service, body = request.app[SERVICE], await _read_json(request, HandoverState)
+    service, body = request.app[SERVICE], await read_json(request, HandoverState)
     if (runner := own_runner_of(service, body.partner)) is not None and body.from_ms is not None:
         service.tokens.require(request, "settle")
         try:
@@ -171,8 +189,6 @@ async def post_handover(request: web.Request) -> web.Response:
     return json_response(HandoverState(body.partner, None if runner is None else runner.handover_ms))
 
 
-_PARTNER: Final = Parameter("partner", MemberName, "The partner's name.")
-_DECK: Final = {"name": "rates.csv", "data": "cHJlZml4LHJhdGUsY3VycmVuY3kKNDQsMC4wMSxFVVIK"}
 PARTNER_ROUTES: Final = (
     Route(
         "POST",
@@ -180,7 +196,7 @@ PARTNER_ROUTES: Final = (
         post_partner,
         "addPartner",
         "Add a partner that does not run ledgerd",
-        body=Content(PartnerRequest, example={"partner": "delta", "trunks": ["198.51.100.7"], "prices": _DECK}),
+        body=Content(PartnerRequest, example={"partner": "delta", "trunks": ["198.51.100.7"], "prices": EXAMPLE_DECK}),
         roles=["settle"],
         errors=[503],
     ),
@@ -190,8 +206,8 @@ PARTNER_ROUTES: Final = (
         post_rates,
         "changePartnerRates",
         "Amend or replace the rates of a partner that does not run ledgerd",
-        parameters=[_PARTNER],
-        body=Content(PartnerRatesRequest, example={"first_day": "2027-02-01", "prices": _DECK}),
+        parameters=[PARTNER],
+        body=Content(PartnerRatesRequest, example={"first_day": "2027-02-01", "prices": EXAMPLE_DECK}),
         roles=["settle"],
         errors=[503],
     ),
@@ -201,7 +217,7 @@ PARTNER_ROUTES: Final = (
         get_uploads,
         "listPartnerRates",
         "List the uploaded rate decks of a partner that does not run ledgerd",
-        parameters=[_PARTNER],
+        parameters=[PARTNER],
         roles=[READING_ROLE],
         errors=[400, 503],
     ),
@@ -211,7 +227,7 @@ PARTNER_ROUTES: Final = (
         post_undo,
         "undoPartnerRates",
         "Undo the upload of a rate deck",
-        parameters=[_PARTNER, Parameter("upload", Count, "The upload's number.")],
+        parameters=[PARTNER, Parameter("upload", Count, "The upload's number.")],
         roles=["settle"],
         errors=[400, 503],
     ),
@@ -221,7 +237,7 @@ PARTNER_ROUTES: Final = (
         post_resume,
         "resumePartner",
         "Continue an account by your records alone after an offer came to nothing",
-        parameters=[_PARTNER],
+        parameters=[PARTNER],
         roles=["settle"],
         errors=[400, 404, 503],
     ),

@@ -8,12 +8,13 @@ from __future__ import annotations
 import dataclasses
 import re
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
-from typing import Final, NamedTuple
+from types import MappingProxyType
+from typing import Final, Literal, NamedTuple
 from zoneinfo import ZoneInfo
 
 from msgspec.structs import asdict, replace
@@ -43,7 +44,8 @@ from ledgerd.settlement.agreements.proposal import parse_day
 from ledgerd.settlement.messages.file_errors import errors_about
 from ledgerd.tables.guesses import Guess
 
-DIRECTIONS: Final = (INCOMING, OUTGOING)
+Direction = Literal["incoming", "outgoing"]
+DIRECTIONS: Final[tuple[Direction, Direction]] = (INCOMING, OUTGOING)
 """The order of all pairs here: what we charge, and what the partner charges."""
 Decks = tuple[Path | None, Path | None]
 _FILE_SETTINGS: Final = {INCOMING: Setting("prices"), OUTGOING: Setting("their_prices")}
@@ -61,6 +63,10 @@ class RateRequest(NamedTuple):
     """None: as the file says."""
     answers: DeckChoices = DeckChoices()
     """How to read the decks. They override those in the partner's profile."""
+    settings: Mapping[Direction, DeckChoices] = MappingProxyType({})
+    """By direction: answers that take the place of all those in the profile."""
+    notice_days: int | None = None
+    """The notice period for increases; None: as in the profile."""
 
 
 class RatedAccount(NamedTuple):
@@ -87,6 +93,9 @@ class DraftRates:
     before: StoredRates
     mode_question: str
     """If the user has to choose between amending and replacing, the reason."""
+    zone: str
+    """The account's time zone."""
+    notice_days: int
 
     @property
     def after(self) -> StoredRates:
@@ -108,8 +117,10 @@ def read_drafts(carrier: Carrier, account: RatedAccount, request: RateRequest) -
             if path is None:
                 continue
             tariff = Tariff(account.partner, direction, request.product)
-            saved = PartnerProfile(carrier, account.partner).deck_choices(direction, request.product)
-            choices, before = add_options(saved, answers), account.schedule.rates(tariff)
+            profile, settings = PartnerProfile(carrier, account.partner), request.settings.get(direction)
+            saved = Choices(**asdict(settings)) if settings else profile.deck_choices(direction, request.product)
+            usual_notice_days = profile.notice_days(direction, request.product)
+            choices, before = add_options(saved, answers).checked(), account.schedule.rates(tariff)
             job = DeckJob(
                 path, choices, Path(folder), first_day=first_day, zone=account.zone, is_first=not before.uploads
             )
@@ -117,7 +128,16 @@ def read_drafts(carrier: Carrier, account: RatedAccount, request: RateRequest) -
                 deck = _stage_in_currency(job, account, direction)
             mode, question = ModeChoice(request.mode) if request.mode else choose_mode(before, deck, path.name)
             upload = account.schedule.draft_upload(tariff, mode, deck.file, _terms_of(deck, choices, account, tariff))
-            drafts.append(DraftRates(replace(upload, file=path.name), deck, choices, before, mode_question=question))
+            draft = DraftRates(
+                upload=replace(upload, file=path.name),
+                deck=deck,
+                choices=choices,
+                before=before,
+                mode_question=question,
+                zone=account.zone,
+                notice_days=usual_notice_days if request.notice_days is None else request.notice_days,
+            )
+            drafts.append(draft)
         yield drafts
 
 
@@ -158,7 +178,7 @@ def check_answered(drafts: Sequence[DraftRates]) -> None:
     for draft in drafts:
         if not all(map(can_stay_open, draft.deck.price_list.questions)):
             with errors_about(_FILE_SETTINGS[draft.upload.tariff.direction], _ANSWERS):
-                refuse_open_questions(draft.deck.price_list)
+                refuse_open_questions(draft.deck.price_list.questions)
         if draft.mode_question:
             amend, whole = Command("--amend"), Command("--replace")
             choose = "Choose whether it amends the rates or replaces them"
@@ -179,7 +199,9 @@ def remember_answers(carrier: Carrier, stored: Sequence[DraftRates]) -> None:
         partner, direction, product = draft.upload.tariff
         choices, guesses = replace(draft.choices, currency=""), draft.deck.price_list.guesses
         profile = PartnerProfile(carrier, partner)
-        profile.save_deck(direction, product, choices, guesses=guesses, upload=str(draft.upload.number))
+        profile.save_deck(
+            direction, product, choices, guesses=guesses, upload=str(draft.upload.number), notice_days=draft.notice_days
+        )
 
 
 def describe_stored(draft: DraftRates, zone: str) -> Iterator[str]:
@@ -198,6 +220,7 @@ def describe_stored(draft: DraftRates, zone: str) -> Iterator[str]:
     remarks = [*price_list.notes, *(guess.statement() for guess in price_list.guesses)]
     if price_list.questions:
         remarks.append("if that is wrong, upload the deck again with the correct increment or unit")
+    remarks += [f'"{text[:160]}": {effect}' for text, effect in price_list.note_readings if effect]
     remarks.append(describe_conditions(upload.terms.conditions))
     if upload.terms.rounding != CallRounding():
         remarks.append(f"calls are {describe_rounding(upload.terms.rounding)}")

@@ -5,6 +5,8 @@ import { errorBanner, pageHeading } from "./lib/components.js";
 import { h, setContent } from "./lib/dom.js";
 import { isAboutToken, showSignIn, signOut } from "./lib/sign_in.js";
 import { mountPayments } from "./money/payments.js";
+import { mountNumberRates } from "./rates/number_rates.js";
+import { mountPartnerRates } from "./rates/partner_rates.js";
 import { mountAddPartner } from "./settlement/add_partner.js";
 import { mountErasure } from "./settlement/erasure.js";
 import { mountInvitations } from "./settlement/invitations.js";
@@ -14,7 +16,7 @@ import { mountTransit } from "./settlement/transit.js";
 import { mountTrunks } from "./settlement/trunks.js";
 
 const RETRY_MS = 3_000;
-const TITLES = new Map([["payments", "Payments"], ["transit", "Transit"], ["add-partner", "Add partner"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"]]);
+const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["transit", "Transit"], ["add-partner", "Add partner"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"]]);
 
 /** @param {string} selector @returns {any} */
 const element = (selector) => document.querySelector(selector);
@@ -46,12 +48,15 @@ async function show() {
     const session = await readSession(status, signal);
     const partners = [...new Set(status.chains.flatMap((chain) => chain.partners))];
     const mayEdit = session?.roles.includes("settle") ?? true;
+    const { partner } = parseHash(location.hash).query;
     if (title === "Trunks") await mountTrunks(page, { path: "v1/trunks", own: status.member, partners, mayEdit });
-    else if (title === "Payments") await mountPayments(page, { partner: parseHash(location.hash).query.partner ?? "", mayEdit }, signal);
+    else if (title === "Payments") await mountPayments(page, { partner: partner ?? "", mayEdit }, signal);
     else if (title === "Invite or join") mountInvitations(page, mayEdit, signal);
     else if (title === "Reconciliation") await mountReconciliation(page, status, signal);
     else if (title === "Transit") await mountTransit(page, { path: "v1/transit", view: "transit", query: parseHash(location.hash).query }, signal);
-    else if (title === "Add partner") mountAddPartner(page, status);
+    else if (partner && ["Rates", "Add partner"].includes(title)) await mountPartnerRates(page, { partner, mayEdit });
+    else if (title === "Rates") mountNumberRates(page, status);
+    else if (title === "Add partner") mountAddPartner(page);
     else if (title === "Erasure") mountErasure(page, signal);
     else mountPartners(page, status, signal);
     signal.throwIfAborted();

@@ -107,3 +107,55 @@ async def test_the_terms_show_the_rates_of_each_product(alpha, page, faults):
     assert "44,UK,0.07000000" in (await (await download.value).path()).read_text()
     assert [fault for fault in faults if "401" not in fault] == []
     faults.clear()
+
+
+async def test_a_deck_is_previewed_answered_confirmed_looked_up_and_undone(alpha, page, faults):
+    def deck(text):
+        return {"name": "new.csv", "mimeType": "text/csv", "buffer": text.encode()}
+
+    async def press(name):
+        await page.get_by_role("button", name=name, exact=True).click()
+
+    async def look_up():
+        await page.get_by_role("link", name="Rates", exact=True).click()
+        await page.get_by_label("Number or prefix").fill("+44 20 7946 0100")
+        await press("Look up")
+
+    main = page.get_by_role("main")
+    await page.goto(f"{alpha.carrier.api_url}/#/add-partner")
+    await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
+    await page.keyboard.press("Enter")
+    await page.get_by_label("Name").fill("gamma")
+    assert [fault for fault in faults if "401" not in fault] == []
+    faults.clear()
+    await page.get_by_label("What the partner charges").set_input_files(deck("Code,Rate EUR,Date\n44,0.02,01/02/2024"))
+    await press("Preview")
+    await press("Date order: day first")
+    await expect(main).to_contain_text("no billing increments")
+    await page.get_by_text("Change how the file is read").click()
+    await page.get_by_label("Default increment").fill("30/6")
+    await press("Update the preview")
+    await expect(page.get_by_role("region", name="Prices of sample calls")).to_contain_text("0.0220")
+    await press("Add partner")
+    await expect(main).to_contain_text("gamma was added")
+
+    await page.goto(f"{alpha.carrier.api_url}/#/rates?partner=beta")
+    await page.get_by_label("Rate deck (CSV").set_input_files(
+        deck("<b>Gold</b>\nCode,Name,Rate\n44,UK,0.01\n33,FR,0.03")
+    )
+    await press("Preview")
+    await press("They are billed per minute")
+    await expect(main).to_contain_text("2 calls: 0.05 instead of 1.00")
+    await expect(main).to_contain_text("<b>Gold</b>")
+    await expect(main).not_to_contain_text("--")
+    await page.get_by_label("I have checked these warnings").check()
+    await press("Apply the rates")
+    await expect(main).to_contain_text("This is upload 2")
+    until_equal(lambda: alpha.request("POST", "/v1/rates/lookup", {"number": "44"})["rates"][0]["upload"], 2)
+    await look_up()
+    await expect(page.get_by_role("region", name="Rates of customers")).to_contain_text("upload 2, row 3")
+    await main.get_by_role("link", name="beta").click()
+    await press("Undo upload 2")
+    await press("Undo")
+    await expect(page.get_by_role("row", name="new.csv")).to_contain_text("undone")
+    await page.goto("about:blank")

@@ -90,7 +90,7 @@ def answer_deck_questions(profile: PartnerProfile, answer_ids: Collection[str]) 
             for text, options in question.alternatives.items():
                 if _answer_id(key, question, text) in answer_ids:
                     choices = add_options(choices, options)
-        return DeckProfile(choices, tuple(still_open))
+        return DeckProfile(choices, tuple(still_open), deck.notice_days)
 
     def change(saved: Profile) -> Profile:
         return saved._replace(decks={key: answer(key, deck) for key, deck in saved.decks.items()})

@@ -19,6 +19,7 @@ from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.day_names import resolve_days, today_in
 from ledgerd.cli.common.options import expand_option_classes
+from ledgerd.cli.common.output import print_line
 from ledgerd.cli.settle.file_options import DeckOptions
 from ledgerd.runtime.file_owner import keep_owner
 
@@ -29,6 +30,7 @@ Prices = Annotated[Path | None, typer.Option(metavar="FILE", help="The rate deck
 TheirPrices = Annotated[
     Path | None, typer.Option(metavar="FILE", help="The rate deck by which the partner charges you.")
 ]
+Preview = Annotated[bool, typer.Option("--preview", help="Show how the decks are read, and store nothing.")]
 Product = Annotated[str, typer.Option(metavar="NAME", help="The product that the decks are for, e.g. premium.")]
 
 
@@ -62,14 +64,16 @@ def add(
             help="The account's first day, e.g. 2027-01-04 or yesterday. [default: 36 days ago]",
         ),
     ] = "",
+    is_preview: Preview = False,
     home: Home = None,
 ) -> None:
     """Add a partner whose account is based on your records alone. Calls held for its trunks are included.
 
     Example: ledgerctl partner add beta --trunk 203.0.113.0/24 --prices rates.csv
     """
-    from ledgerd.carrier_service.own_partners import add_partner
+    from ledgerd.carrier_service.own_partners import add_partner, draft_first_rates
     from ledgerd.carrier_service.rate_drafts import RateRequest
+    from ledgerd.cli.carrier.rate_output import show_previews
     from ledgerd.rating.decks.deck_choices import DeckChoices
     from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 
@@ -86,11 +90,16 @@ def add(
     )
     request = RateRequest(terms.first_day, (prices, their_prices), product, answers=DeckChoices(**deck.given()))
     with keep_owner(carrier.path):
+        if is_preview:
+            with draft_first_rates(carrier, name, terms, request) as drafts:
+                show_previews(drafts, None)
+            return
         saved = add_partner(
             carrier, name, terms, request, trunks=trunks, payment_days=payment_days, actor=getpass.getuser()
         )
     typer.echo(f"Added {name}. Its account is based on your records alone, on the chain {saved.chain}.")
-    typer.echo("\n".join([*saved.notes, *direction_warnings(name, trunks)]))
+    for note in (*saved.notes, *direction_warnings(name, trunks)):
+        print_line(note)
 
 
 @partner_app.command()
@@ -113,6 +122,13 @@ def rates(
     ] = "",
     is_amendment: Annotated[bool, typer.Option("--amend", help="Keep the rates of unlisted codes.")] = False,
     is_complete: Annotated[bool, typer.Option("--replace", help="Close unlisted codes without asking.")] = False,
+    notice_days: Annotated[
+        int | None, typer.Option(min=0, max=366, help="Notice period for increases. [default: as before, or 7]")
+    ] = None,
+    is_preview: Preview = False,
+    is_confirmed: Annotated[
+        bool, typer.Option("--yes", help="Store the decks even if the result is implausible.")
+    ] = False,
     home: Home = None,
 ) -> None:
     """Replace or amend rates from a day on, which may be in the past.
@@ -120,19 +136,58 @@ def rates(
     Example: ledgerctl partner rates beta --from 2027-02-01 --their-prices february.xlsx
     """
     from ledgerd.carrier_service.own_rates import OwnRates
-    from ledgerd.carrier_service.rate_drafts import RateRequest
+    from ledgerd.carrier_service.rate_drafts import RateRequest, check_answered
+    from ledgerd.carrier_service.rate_review.preview import refuse_implausible
+    from ledgerd.cli.carrier.rate_output import show_previews
     from ledgerd.rating.decks.deck_choices import DeckChoices
 
     if is_amendment and is_complete:
         raise ConfigError("--amend and --replace are mutually exclusive")
     carrier, first_day = Carrier.open(home), resolve_partner_days(first_day, home, name)
     answers = DeckChoices(**deck.given(currency=currency))
-    request = RateRequest(first_day, (prices, their_prices), product, answers=answers)
+    request = RateRequest(first_day, (prices, their_prices), product, answers=answers, notice_days=notice_days)
     if is_amendment or is_complete:
         request = request._replace(mode="amend" if is_amendment else "replace")
     with keep_owner(carrier.path):
-        saved = OwnRates(carrier, name).change(request, actor=getpass.getuser())
-    typer.echo("\n".join(saved.notes))
+        account = OwnRates(carrier, name)
+        with account.draft(request) as drafts:
+            warnings = show_previews(drafts, carrier)
+            if is_preview:
+                typer.echo("This is a preview. Nothing was stored.")
+                return
+            check_answered(drafts)
+            refuse_implausible([] if is_confirmed else warnings)
+            saved = account.save(request, drafts, actor=getpass.getuser())
+    for note in saved.notes:
+        print_line(note)
+
+
+@partner_app.command(short_help="Show a number's rate with every partner.")
+def lookup(
+    number: Annotated[str, typer.Argument(metavar="NUMBER", help="A number or prefix with its country code.")],
+    day: Annotated[str, typer.Option(metavar="DATE", help="The day in UTC, e.g. 2027-02-01.")] = "today",
+    as_json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
+    home: Home = None,
+) -> None:
+    """Show a number's rate at every supplier and for every customer. The service must be running.
+
+    Example: ledgerctl partner lookup +442079460123 --day 2027-02-01
+    """
+    import msgspec
+
+    from ledgerd.carrier_service.rate_review.number_rates import NumberRates
+    from ledgerd.cli.carrier.rate_output import print_number_rates
+    from ledgerd.cli.common.output import print_json
+    from ledgerd.remote import Client
+
+    carrier = Carrier.open(home)
+    body = msgspec.json.encode({"number": number, "day": resolve_days(day, lambda: today_in("UTC"))})
+    client = Client(carrier.api_url, carrier.read_admin_token())
+    result = client.post("/v1/rates/lookup", body, content_type="application/json")
+    if as_json:
+        print_json(result)
+    else:
+        print_number_rates(msgspec.convert(result, NumberRates))
 
 
 @partner_app.command()

@@ -48,10 +48,6 @@ class DeckOptions:
         str,
         typer.Option(help="Unit of the rates: minute, second or increment. For rates in cents, use e.g. cents/minute."),
     ] = ""
-    prefix_increment: Annotated[
-        list[str] | None,
-        typer.Option(metavar="PREFIX=FIRST/NEXT", help="Billing increment of all codes with a prefix, e.g. 52=60/60."),
-    ] = None
     call_rounding: Annotated[
         str,
         typer.Option(
@@ -139,6 +135,10 @@ class FileOptions(DeckOptions):
     currency: Annotated[
         str, typer.Option(help="Currency to use, if the rate deck has several or does not specify one.")
     ] = ""
+    prefix_increment: Annotated[
+        list[str] | None,
+        typer.Option(metavar="PREFIX=FIRST/NEXT", help="Billing increment of all codes with a prefix, e.g. 52=60/60."),
+    ] = None
     memory_mib: Annotated[
         int,
         typer.Option(

@@ -4,7 +4,7 @@ import { emptyCell, field, muted, pageHeading, tile } from "../lib/components.js
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { isZero, money, periodName, requestSettlement, signedMoney } from "./settlement_api.js";
-import { readOnlyNote, readUpload, select, signingForm, submitForm } from "./forms.js";
+import { readOnlyNote, readUpload, select, signingForm, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { capitalised, listing, minutes, section, signer, tag, utcMinute } from "./parts.js";
 
@@ -21,8 +21,9 @@ export const showRates = settlementPage("Rates", async (page, { session }, signa
   const form = Object.keys(noticeDays).length ? noticeForm(noticeDays, preview)
     : h("p", { class: "panel empty-note" }, "You cannot send rate notices, because none of your agreements specifies a notice period.");
   setContent(page, pageHeading("Rates"),
-    section("Rate notices", null, listing("Rate notices", [["Sent, UTC"], ["From"], ["To"], ["Effective, UTC"], ["Increases", "n"], ["Decreases", "n"], ["New", "n"], ["Removed", "n"], ["State"]],
-      notices.map((notice) => [link(`settlement/rates/${notice.id}`, f.utcHour(notice.sent_ms)), notice.sender, notice.sender === notice.partner ? session.member_id : notice.partner, f.utcHour(notice.effective_ms),
+    section("Rate notices", null, listing("Rate notices", [["Sent, UTC"], ["From"], ["To"], ["Product"], ["Effective, UTC"], ["Increases", "n"], ["Decreases", "n"], ["New", "n"], ["Removed", "n"], ["State"]],
+      notices.map((notice) => [link(`settlement/rates/${notice.id}`, f.utcHour(notice.sent_ms)), notice.sender, notice.sender === notice.partner ? session.member_id : notice.partner,
+        notice.product || muted("default"), f.utcHour(notice.effective_ms),
         ...[notice.increases, notice.decreases, notice.added, notice.removed].map(f.count), stateTag(notice)]), "No rate notices.")),
     session.maySign ? form : readOnlyNote(), preview);
   return "Rates";
@@ -36,11 +37,12 @@ function noticeForm(noticeDays, preview) {
   partner.addEventListener("change", suggest);
   suggest();
   const showPreview = (values, form) => {
-    const body = readUpload(values.file).then((file) => ({ partner: values.partner, effective: values.effective, is_complete: values.scope === "complete", file }));
+    const body = readUpload(values.file).then((file) => ({ partner: values.partner, product: values.product.trim(), effective: values.effective, is_complete: values.scope === "complete", file }));
     submitForm(form, "/rates", body.then((request) => ({ ...request, is_preview: true })), async (detail) => setContent(preview, detailView(detail), sendForm(detail, await body)));
   };
   const form = signingForm("Send a rate notice", showPreview,
     h("div", { class: "fields-grid" }, field("Partner", partner), field("Effective from (at 00:00 UTC)", effective),
+      field("Product", textInput("product", { placeholder: "default", maxlength: 32 })),
       field("Prefixes not in the file", select("scope", [["changes", "keep their rates"], ["complete", "are removed"]])),
       field("Your rates (CSV or Excel)", h("input", { type: "file", name: "file", required: true }))),
     h("p", { class: "filter-end" }, h("button", null, "Preview"), muted("Decreases and new prefixes can take effect immediately. Nothing is sent until you confirm.")));
@@ -59,7 +61,7 @@ export const showRateNotice = settlementPage("Rates", async (page, { id }, signa
   const detail = await requestSettlement(`/rates/${id}`, { signal });
   const { notice } = detail;
   setContent(page, pageHeading(notice.sender === notice.partner ? `Rate notice from ${notice.sender}` : `Rate notice to ${notice.partner}`),
-    h("p", { class: "lead" }, stateTag(notice), " Sent by ", h("span", { class: "signer" }, signer(notice.sender, notice.actor)), ` on ${utcMinute(notice.sent_ms)}.`), detailView(detail));
+    h("p", { class: "lead" }, stateTag(notice), " Sent by ", h("span", { class: "signer" }, signer(notice.sender, notice.actor)), ` on ${utcMinute(notice.sent_ms)}${notice.product ? ` for the ${notice.product} product` : ""}.`), detailView(detail));
   return "Rate notice";
 });
 

@@ -52,6 +52,8 @@ class DeckProfile(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknow
 
     choices: Choices = Choices()
     questions: tuple[DeckQuestion, ...] = ()
+    notice_days: int = 7
+    """The notice period for increases."""
 
 
 class Profile(NamedTuple):

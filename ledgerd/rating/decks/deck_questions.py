@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from hashlib import sha256
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ledger.errors import ConfigError
-from ledger.texts import Text
+from ledger.texts import Setting, Text
 from ledgerd.tables.guesses import Guess, settings_text
-
-if TYPE_CHECKING:
-    from ledgerd.rating.decks.price_list import PriceList
 
 DECK_NOTE: Final = "rate deck note"
 """The subject of the questions about titles and notes."""
@@ -29,19 +27,25 @@ def note_question(reading: str, note: str, subject: str = DECK_NOTE) -> Guess:
     return Guess(subject, reading, confirm=confirm, advice=advice)
 
 
-def refuse_open_questions(deck: PriceList) -> None:
-    """Raise ConfigError, with the settings that answer them, if a deck has open questions."""
-    if not deck.questions:
-        return
+def describe_answers(questions: Sequence[Guess]) -> Text:
+    """Return the settings that answer some questions."""
     answers = list[Text]()
-    for question in deck.questions:
+    for question in questions:
         answers += [
             Text(f"If {other.reading}, use ", *settings_text(other.options).parts, ". ")
             for other in question.alternatives
         ]
-    confirmations = [part for question in deck.questions for part in (" ", *settings_text(question.confirm).parts)]
-    raise ConfigError(
-        f"the rate deck is ambiguous: {'; '.join(question.reading for question in deck.questions)}",
-        hint=Text(*answers, Text("To confirm this reading, use", *confirmations)),
-        reason="required",
-    )
+        named = [part for part in question.advice.parts if isinstance(part, Setting)] if question.advice else []
+        if corrections := [setting for setting in named if setting.name != "confirm_note"]:
+            answers.append(Text("To correct it, use ", *Text.join(" or ", corrections).parts, ". "))
+    confirmations = [part for question in questions for part in (" ", *settings_text(question.confirm).parts)]
+    return Text(*dict.fromkeys(answers), Text("To confirm this reading, use", *confirmations))
+
+
+def refuse_open_questions(questions: Sequence[Guess]) -> None:
+    """Raise ConfigError, with the settings that answer them, if there are open questions."""
+    if questions:
+        readings = "; ".join(question.reading for question in questions)
+        raise ConfigError(
+            f"the rate deck is ambiguous: {readings}", hint=describe_answers(questions), reason="required"
+        )

@@ -52,7 +52,7 @@ def test_options_update_a_profile_and_keep_the_rest():
     assert (
         our_amount(f"{INVOICE} --profile a.toml --save-profile a.toml --call-rounding 4 --talk-tolerance 2") == "106.09"
     )
-    choices, letter = read_profile(Path("a.toml"))
+    choices, letter, *_ = read_profile(Path("a.toml"))
     assert (choices.call_rounding, choices.talk_tolerance, choices.country, letter.sender) == ("4", 2, "44", "Alpha")
 
 

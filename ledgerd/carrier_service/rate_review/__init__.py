@@ -1,0 +1,1 @@
+"""Shows rates to people: the preview of a deck before it counts, and the rates of a number."""

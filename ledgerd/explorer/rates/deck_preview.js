@@ -1,0 +1,61 @@
+// Shows how a rate deck was read and what it would change.
+
+import { emptyCell, muted, tile } from "../lib/components.js";
+import { h } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { capitalised, listing, section, tag } from "../settlement/parts.js";
+import { isZero, money, signedMoney } from "../settlement/settlement_api.js";
+
+const KINDS = { increase: "dearer", decrease: "cheaper", new: "new", removed: "removed", blocked: "blocked" };
+/** A longer list of changes is collapsed at first. */
+const OPEN_ROWS_MAX = 10;
+
+export const rateCell = (rate) => (rate ? [rate.rate, h("span", { class: "second" }, rate.terms)] : emptyCell());
+
+/** Return the sections of a preview. */
+export function previewView(preview) {
+  const { changes, cost, currency } = preview;
+  const kinds = Object.keys(KINDS).filter((kind) => changes.counts[kind]);
+  const total = kinds.reduce((sum, kind) => sum + changes.counts[kind], 0);
+  const unpriced = cost.unpriced ? `; ${f.count(cost.unpriced)} without a rate` : "";
+  return [
+    h("section", { class: "tiles three", "aria-label": "Summary" },
+      tile("Effective", preview.start, preview.mode === "amend" ? "Amendment: other codes keep their rates" : "Full deck: other codes are closed"),
+      tile("Changes", f.count(total), kinds.map((kind) => `${f.count(changes.counts[kind])} ${KINDS[kind]}`).join(", ")),
+      tile("Effect on the last 30 days", cost.calls ? signedMoney(cost.difference, currency) : "–",
+        cost.calls ? `${f.plural(cost.calls, "call")}: ${money(cost.after, "")} instead of ${money(cost.before, currency)}${unpriced}` : "No calls")),
+    changes.short_notice ? h("p", { class: "banner warn" },
+      `${f.plural(changes.short_notice, "increase")} would take effect within the ${changes.notice_days}-day notice period, counted from ${f.dayName(changes.notice_start.slice(0, 10))}.`) : null,
+    total ? section("Changes by code", null, kinds.map((kind) => changeList(kind, preview))) : null,
+    sampleSection(preview),
+    readingSection(preview),
+  ];
+}
+
+function changeList(kind, { changes, currency }) {
+  const listed = changes.listed.filter((change) => change.kind === kind);
+  const count = changes.counts[kind];
+  const columns = [["Code"], ["Destination", "long"], ["From"], [`Old, ${currency}/min`, "n"], [`New, ${currency}/min`, "n"], ["Effect on 30 days", "n"]];
+  const rows = listed.map((change) => [`+${change.prefix}`, change.destination || emptyCell(),
+    [change.start, change.is_short_notice ? [" ", tag("short notice", "bad")] : null],
+    rateCell(change.old), rateCell(change.new), isZero(change.effect) ? emptyCell() : signedMoney(change.effect)]);
+  return h("details", { open: count <= OPEN_ROWS_MAX },
+    h("summary", null, `${f.count(count)} ${KINDS[kind]}`, listed.length < count ? muted(` (showing ${listed.length}, largest effect first)`) : null),
+    listing(`${capitalised(KINDS[kind])} codes`, columns, rows));
+}
+
+function sampleSection({ samples, currency }) {
+  const columns = [["Code"], ["Destination", "long"], ["Row", "n"], ["Rate per minute", "n"], ["Duration", "n"], ["Old charge", "n"], ["New charge", "n"]];
+  const charge = (amount) => (amount === null ? emptyCell() : money(amount, currency));
+  const rows = samples.map((call) => [`+${call.prefix}`, call.destination || emptyCell(), String(call.row ?? ""), rateCell(call.rate),
+    `${call.seconds} s`, charge(call.before), charge(call.after)]);
+  return section("Sample calls", null, listing("Prices of sample calls", columns, rows, "This deck prices no calls."));
+}
+
+function readingSection({ columns, notes, remarks }) {
+  const rows = (parts, unused) => parts.map(({ text, meaning }) => [text, meaning || muted(unused)]);
+  return section("How the file was read", null,
+    listing("Columns", [["Column", "long"], ["Read as", "long"]], rows(columns, "not used")),
+    notes.length ? listing("Notes", [["Text in the file", "long"], ["Effect", "long"]], rows(notes, "none")) : null,
+    h("ul", { class: "note" }, remarks.map((remark) => h("li", null, remark))));
+}

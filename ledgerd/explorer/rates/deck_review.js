@@ -1,0 +1,63 @@
+// Previews rate decks, asks their open questions, and offers to store them once all are answered.
+
+import { fetchJson } from "../lib/api.js";
+import { h, setContent } from "../lib/dom.js";
+import { runForm, signingForm, statusArea } from "../settlement/forms.js";
+import { capitalised } from "../settlement/parts.js";
+import { previewView } from "./deck_preview.js";
+import { settingsForm, withAnswer } from "./deck_settings.js";
+
+const FILE_FIELDS = { incoming: "prices", outgoing: "their_prices" };
+
+const isAnswered = ({ review }) => !review.questions.length && !review.mode_question;
+
+/**
+ * Show the previews of decks in `area`. Emptying `area` discards them, even while they are loading.
+ * @param {HTMLElement} area
+ * @param {{partner: string, requests: any[], label: string, save: (fields: any) => Promise<void>}} job `requests` are those
+ *   for the previews, and `save` gets the fields with which the decks are stored as they were previewed.
+ */
+export async function reviewDecks(area, { partner, requests, label, save }) {
+  const content = h("div", { class: "deck-review" });
+  const load = async (request) => ({ request, review: await fetchJson(`v1/partners/${encodeURIComponent(partner)}/rates/preview`, { body: request }) });
+  setContent(area, content);
+  const decks = await Promise.all(requests.map(load));
+  const show = (focused) => {
+    const revise = (index) => async (changes) => {
+      decks[index] = await load({ ...decks[index].request, ...changes });
+      show(index);
+    };
+    setContent(content, decks.map((deck, index) => [questionPanel(deck, revise(index)), deck.review.preview && previewView(deck.review.preview)]),
+      decks.every(isAnswered) ? saveForm(decks, label, save) : null);
+    content.querySelectorAll("h2[tabindex]")[focused].focus();
+  };
+  show(0);
+}
+
+function questionPanel(deck, revise) {
+  const { settings, questions, preview, mode_question: modeQuestion } = deck.review;
+  const change = (changes) => runForm(panel, () => revise(changes));
+  const button = (text, changes) => h("button", { type: "button", onclick: () => change(changes) }, text);
+  const question = (text, buttons) => h("div", { class: "banner warn", role: "group", "aria-label": "Question" }, h("p", null, text), h("p", { class: "filter-end" }, buttons));
+  const title = `Preview of ${deck.request.file.name}`;
+  const panel = h("section", { class: "panel", "aria-label": title }, h("h2", { tabindex: "-1" }, title),
+    h("p", { class: "soft" }, isAnswered(deck) ? "Nothing changes until you confirm below." : "Resolve the following to continue. Your answers are saved for this partner's next deck."),
+    questions.map(({ text, answers }) => question(text, answers.map((answer) => button(answer.label, { settings: withAnswer(settings, answer.settings) })))),
+    modeQuestion ? question(`${modeQuestion}.`, [button("Keep the other codes", { mode: "amend" }), button("Close the other codes", { mode: "replace" })]) : null,
+    settingsForm(settings, preview?.columns.map((column) => column.text), (changed) => change({ settings: changed })), statusArea());
+  return panel;
+}
+
+function saveForm(decks, label, save) {
+  const warnings = decks.flatMap(({ review }) => review.preview.warnings);
+  const fields = {
+    ...Object.fromEntries(decks.map(({ request }) => [FILE_FIELDS[request.direction], request.file])),
+    settings: Object.fromEntries(decks.map(({ request, review }) => [request.direction, review.settings])),
+    mode: decks[0].review.preview.mode,
+    is_confirmed: warnings.length > 0,
+  };
+  return signingForm("Confirm", (_, form) => runForm(form, () => save(fields)),
+    warnings.map((warning) => h("p", { class: "banner warn", role: "alert" }, `${capitalised(warning)}.`)),
+    warnings.length ? h("label", { class: "accept" }, h("input", { type: "checkbox", required: true }), h("span", null, "I have checked these warnings, and the deck is correct")) : null,
+    h("p", { class: "filter-end" }, h("button", { class: "primary" }, label)));
+}

@@ -1,0 +1,72 @@
+// The rates of a partner that does not run ledgerd: uploads a deck, lists the earlier ones, and undoes them.
+
+import { fetchJson } from "../lib/api.js";
+import { field, muted, pageHeading } from "../lib/components.js";
+import { ask, h, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { readOnlyNote, readUpload, runForm, select, signingForm, statusArea, textInput } from "../settlement/forms.js";
+import { listing, section, tag } from "../settlement/parts.js";
+import { reviewDecks } from "./deck_review.js";
+
+const MODES = [["", "As the file says"], ["amend", "Amendment: keep other codes"], ["replace", "Full deck: close other codes"]];
+
+/**
+ * Show a partner's rates in `page`.
+ * @param {HTMLElement} page @param {{partner: string, mayEdit: boolean}} account @param {string[]} notes What has just been done.
+ */
+export async function mountPartnerRates(page, account, notes = []) {
+  const { partner, mayEdit } = account;
+  const path = `v1/partners/${encodeURIComponent(partner)}/rates`;
+  const { uploads } = await fetchJson(path);
+  const done = async (messages) => {
+    await mountPartnerRates(page, account, messages);
+    page.querySelector("h1")?.focus();
+  };
+  const context = { ...account, path, uploads, done };
+  setContent(page, pageHeading(`Rates with ${partner}`),
+    notes.length ? h("div", { class: "banner done", role: "status" }, notes.map((note) => h("p", null, note))) : null,
+    mayEdit ? uploadForm(context) : readOnlyNote(), uploadList(context));
+}
+
+function uploadForm({ partner, path, uploads, done }) {
+  const area = h("div");
+  const preview = (values) => runForm(form, async () => {
+    const shared = { first_day: values.first_day, product: values.product.trim(), notice_days: values.notice_days ? Number(values.notice_days) : null };
+    const request = { ...shared, direction: values.direction, mode: values.mode || null, file: await readUpload(values.file) };
+    const save = async (fields) => done((await fetchJson(path, { body: { ...shared, ...fields } })).notes);
+    await reviewDecks(area, { partner, requests: [request], label: "Apply the rates", save });
+  });
+  const products = [...new Set(uploads.map((upload) => upload.product))].filter(Boolean);
+  const form = signingForm("New rate deck", preview,
+    h("div", { class: "fields-grid wide" },
+      field("Rate deck (CSV or Excel)", h("input", { type: "file", name: "file", required: true })),
+      field("Direction", select("direction", [["outgoing", `${partner} charges you`], ["incoming", `You charge ${partner}`]], uploads[0]?.direction)),
+      field("Product", textInput("product", { list: "products", maxlength: 32, placeholder: "default" })),
+      field("Type of deck", select("mode", MODES)),
+      field("Effective day (rows may have later dates)", h("input", { type: "date", name: "first_day", value: f.utcDay(Date.now()), required: true })),
+      field("Notice period for increases, days", h("input", { type: "number", name: "notice_days", min: 0, max: 366, placeholder: "as before, or 7" }))),
+    h("datalist", { id: "products" }, products.map((value) => h("option", { value }))),
+    h("p", { class: "filter-end" }, h("button", null, "Preview"), muted("For days in a closed period, the difference appears on the next statement.")));
+  form.addEventListener("input", () => setContent(area));
+  return [form, area];
+}
+
+function uploadList({ partner, mayEdit, path, uploads, done }) {
+  const undo = async ({ number }) => {
+    if (!await ask(`Undo upload ${number}? Its calls will be rerated. Later uploads stay in place.`, "Undo")) return;
+    await runForm(list, async () => {
+      await fetchJson(`${path}/${number}/undo`, { body: {} });
+      await done([`Upload ${number} was undone.`]);
+    });
+  };
+  const state = (upload) => {
+    if (upload.undone_ms !== null) return [tag("undone"), h("span", { class: "second" }, upload.undone_by)];
+    return mayEdit ? h("button", { type: "button", "aria-label": `Undo upload ${upload.number}`, onclick: () => undo(upload) }, "Undo") : tag("applied", "good");
+  };
+  const columns = [["Upload"], ["File", "long"], ["Charged by"], ["Product"], ["Type"], ["From"], ["Rates", "n"], ["Uploaded, UTC"], ["State"]];
+  const rows = uploads.map((upload) => [String(upload.number), upload.file || muted("unknown"), upload.direction === "incoming" ? "you" : partner,
+    upload.product || muted("default"), upload.mode === "amend" ? "amendment" : "full deck", upload.start, `${f.count(upload.rates)} in ${upload.currency}`,
+    [f.utcHour(upload.time_ms), h("span", { class: "second" }, upload.actor)], state(upload)]);
+  const list = section("Uploads", h("a", { href: "#/rates" }, "Look up a number"), listing("Uploaded rate decks", columns, rows, "No rate decks."), statusArea());
+  return list;
+}
