@@ -59,6 +59,8 @@ class ColumnVocabulary(NamedTuple):
     """Of several sheets, the main one is that with the most known columns, not the longest."""
     by_content: bool = False
     """A table is opened even if its column names are unknown or missing; the latter become ``column 1`` and so on."""
+    other_sheets: str = "(?!)"
+    """Regular expression for the titles of sheets that are about something else, whatever their columns."""
 
 
 _SEPARATORS: Final = re.compile(r"[\W_]")

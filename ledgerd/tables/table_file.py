@@ -187,9 +187,10 @@ def _open_file(file: Path, vocabulary: ColumnVocabulary, folder: Path, user_colu
         largest = max(errors, key=lambda part: part.path.stat().st_size, default=None)
         raise InputError("the file is empty", where=str(file)) if largest is None else errors[largest]
 
-    main = _choose_main_sheet(sheets, vocabulary)
-    joined, unread = list[TableFile](), list[tuple[str, Path]]()
-    for sheet in sheets:
+    relevant = [sheet for sheet in sheets if not re.search(vocabulary.other_sheets, sheet.title)] or sheets
+    main, joined = _choose_main_sheet(relevant, vocabulary), list[TableFile]()
+    unread = [(sheet.title, sheet.path) for sheet in sheets if sheet not in relevant]
+    for sheet in relevant:
         continues_main = sheet.is_unnamed and len(sheet.names) == len(main.names)
         if continues_main or _has_same_columns(main, sheet):
             joined.append(replace(sheet, names=main.names) if continues_main else sheet)
@@ -249,12 +250,15 @@ def _open_text_file(
         # Quotes are not recognised after a blank.
         spaced, close = f"{delimiter} ".encode(), delimiter.encode()
         path = rewrite_lines(path, folder, lambda lines: (line.replace(spaced, close) for line in lines))
+    unrepaired = path
     has_quotes, path = find_and_repair_quotes(path, folder, delimiter, len(names))
     # DuckDB reads special characters in a file name as a pattern, and .gz as compressed.
     link = Path(tempfile.mkdtemp(dir=folder)) / "rows.csv"
     link.symlink_to(path.absolute())
     above = tuple(filter(None, (line.strip(" #\r,;") for line in lines[: header.begin])))
-    # A header with line breaks in its cells has become one line.
+    # A title or header with line breaks in its cells has become one line.
+    if path != unrepaired and header.begin and (repaired := find_header(_read_head(path), vocabulary, user_columns)):
+        header = repaired.row
     head_lines = min(header.end, header.begin + 1)
     return TableFile(
         name=str(file),

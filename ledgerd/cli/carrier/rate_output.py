@@ -53,7 +53,7 @@ def _fetch_traffic(carrier: Carrier, tariff: Tariff) -> RecentTraffic:
 def _print_reading(preview: DeckPreview) -> None:
     print_line(f"{preview.file}: {'amendment' if preview.mode == 'amend' else 'full deck'} from {preview.start}")
     for column in preview.columns:
-        print_line(f"  Column {column.text}: {column.meaning or 'not used'}")
+        print_line(f"  Column {column.text.removeprefix('column ')}: {column.meaning or 'not used'}")
     for note in preview.notes:
         print_line(f'  Note "{note.text}": {note.meaning or "no effect"}')
     for remark in preview.remarks:

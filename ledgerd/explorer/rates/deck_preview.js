@@ -26,7 +26,7 @@ export function previewView(preview) {
         cost.calls ? `${f.plural(cost.calls, "call")}: ${money(cost.after, "")} instead of ${money(cost.before, currency)}${unpriced}` : "No calls")),
     changes.short_notice ? h("p", { class: "banner warn" },
       `${f.plural(changes.short_notice, "increase")} would take effect within the ${changes.notice_days}-day notice period, counted from ${f.dayName(changes.notice_start.slice(0, 10))}.`) : null,
-    total ? section("Changes by code", null, kinds.map((kind) => changeList(kind, preview))) : null,
+    total ? section("Changes by code", muted("A longer increment or a higher fee also counts as dearer"), kinds.map((kind) => changeList(kind, preview))) : null,
     sampleSection(preview),
     readingSection(preview),
   ];

@@ -118,7 +118,7 @@ DECK_COLUMNS: Final = ColumnVocabulary(
         "weekend": name_patterns(r"weekend\b", _NO_PRICE),
         "interstate": name_patterns(r"inter(?:state)?\b", _NO_PRICE),
         "intrastate": name_patterns(r"intra(?:state)?\b", _NO_PRICE),
-        "indeterminate": name_patterns(r"indeter", _NO_PRICE),
+        "indeterminate": name_patterns(r"[iu]ndet|(?:ind|ij)\b|non ?juris", _NO_PRICE),
         "inside": name_patterns(_REGION, rf"{_OUTSIDE}|{_NO_PRICE}"),
         "outside": name_patterns(rf"(?:{_OUTSIDE}) ?(?:{_REGION})|row\b|rest of (?:the )?world", _NO_PRICE),
         "no_number": name_patterns(
@@ -126,4 +126,5 @@ DECK_COLUMNS: Final = ColumnVocabulary(
         ),
     },
     by_content=True,
+    other_sheets=r"(?i)^(?!.*voice).*\b(?:sms|mms|messaging)\b",
 )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from decimal import Decimal
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -16,7 +17,7 @@ from ledger.texts import Setting, Text
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
 from ledgerd.rating.decks.destination_names import country_codes_of
 from ledgerd.rating.decks.increments import parse_durations
-from ledgerd.rating.decks.price_conditions import CONDITION_KINDS
+from ledgerd.rating.decks.price_conditions import CONDITION_KINDS, CONDITION_WORDS, FALLBACK_CONDITIONS
 from ledgerd.tables.amounts import CURRENCY, CURRENCY_SIGNS
 from ledgerd.tables.column_names import find_columns, guess_columns, split_column_name
 
@@ -34,6 +35,9 @@ _MONEY_OR_MISTAKE: Final = re.compile(rf"{_MONEY.pattern}|[0-9OoIl]+[.,][0-9OoIl
 _DECIMAL: Final = re.compile(r"[.,](?:[0-9]{2}|[1-9])")
 _PREFIXES: Final = re.compile(r"[+'(]?[0-9][0-9 ,;/|()+-]*(?:\.0)?|[0-9]+ to [0-9]+")
 _DATE: Final = re.compile(r"[0-9]{1,4}([./-])(?:[0-9]{1,2}|[A-Za-z]{3})\1[0-9]{2,4}(?:[ T].*)?")
+_CHANGE: Final = re.compile(
+    r"(?:in|de)creased?|no change|unchanged|new(?: code)?|deleted?|removed?|closed|blocked", re.IGNORECASE
+)
 _CLOCK: Final = re.compile(r"[0-9]{1,2}:[0-9]{2}(?!.*[0-9]{4})")
 _TIME_OF_DAY: Final = re.compile(rf"{_CLOCK.pattern}.*|[0-9]{{1,2}}[.h]?[0-9]{{2}}|0\.[0-9]+")
 NOT_CHARGED: Final = re.compile(
@@ -81,12 +85,15 @@ class DeckColumns:
         self.doubted: set[int] = set()
         self._drop_unfitting()
         self._choose_prefix()
+        self._fill("status", _CHANGE.fullmatch)
+        self._choose_changed_rate()
         self._choose_rate()
+        self._choose_missing_condition()
         for fields, what in ((("prefix",), "prefix"), (("rate", *_CONDITION_FIELDS), "rate")):
             if self.candidates.keys().isdisjoint(fields):
                 hint = Text(
                     "Specify it with ",
-                    Setting("columns", key=fields[0]),
+                    Setting("price_columns", key=fields[0]),
                     otherwise="Check the column's name and its cells",
                 )
                 actual = ", ".join(filter(None, names))
@@ -201,6 +208,41 @@ class DeckColumns:
 
     # -- amounts and increments ----------------------------------------------------------------------------------------
 
+    def _choose_changed_rate(self) -> None:
+        """Of two unnamed columns of amounts, take the one for the rate that rises and falls as the statuses say."""
+        columns = [column for column in self._amount_columns() if is_unnamed(self._names[column])]
+        if "status" not in self.candidates or "rate" in self.candidates or len(columns) != 2:
+            return
+        is_second_new = set[bool]()
+        for row in self._rows:
+            status = row[self.candidates["status"][0]].lower()
+            if "creas" in status and all(re.fullmatch(r"[0-9]+(?:[.,][0-9]+)?", row[column]) for column in columns):
+                first, second = (Decimal(row[column].replace(",", ".")) for column in columns)
+                is_second_new.add((second > first) == status.startswith("in"))
+        is_mostly_equal = 2 * sum(row[columns[0]] == row[columns[1]] for row in self._rows) >= len(self._rows)
+        if len(is_second_new) == 1 and is_mostly_equal:
+            old, new = columns if is_second_new.pop() else columns[::-1]
+            self.candidates |= {"rate": [new], "old_rate": [old]}
+
+    def _choose_missing_condition(self) -> None:
+        """Take a further column of rates for the third of three conditions, such as the unknown jurisdiction."""
+        kind = max(CONDITION_KINDS, key=lambda names: len(self.candidates.keys() & names))
+        missing = [name for name in kind if name not in self.candidates]
+        if len(missing) != 1:
+            return
+        # Rates depend on one kind of condition, so "Other rate" beside two jurisdictions is not about origins.
+        for name in set(_CONDITION_FIELDS).difference(kind, self._given):
+            self.candidates.pop(name, None)
+        (condition,) = missing
+        used = {self.candidates[name][0] for name in kind if name != condition}
+        # A general rate is already applied if the missing condition has no other to fall back on.
+        rates = self.candidates.get("rate", []) if condition in FALLBACK_CONDITIONS else []
+        unnamed = [column for column in self._amount_columns() if is_unnamed(self._names[column])]
+        further = [column for column in (*rates, *unnamed) if column not in used and self._is_varied(column)]
+        if further and condition not in self._given:
+            self.candidates[condition] = further[:1]
+            self._doubt(further[0], f"is the rate {CONDITION_WORDS[condition]}", {condition: NO_COLUMN})
+
     def _choose_rate(self) -> None:
         if not self.candidates.keys().isdisjoint(_CONDITION_FIELDS) or "rate" in self._given:
             return
@@ -272,12 +314,13 @@ class DeckColumns:
             self._doubt(column, f"is the billing {field}", other)
 
     def _choose_date(self) -> None:
-        """Take an unnamed column of dates for the effective date if prefixes are listed repeatedly."""
+        """Take an unnamed column of dates for the effective date if prefixes repeat, or rows announce changes."""
         if "valid_from" in self.candidates or "valid_from" in self._given:
             return
         columns = self._unclaimed(_DATE.fullmatch)
         prefixes = self._cells[self.candidates["prefix"][0]]
-        if columns and "country" not in self.candidates and len(set(prefixes)) < len(prefixes):
+        has_repeats = "country" not in self.candidates and len(set(prefixes)) < len(prefixes)
+        if columns and (has_repeats or (len(columns) == 1 and "old_rate" in self.candidates)):
             self.candidates["valid_from"] = columns[:1]
         elif columns:
             self._doubt(columns[0], "is not an effective date", {"valid_from": self._names[columns[0]]})

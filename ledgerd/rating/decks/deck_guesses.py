@@ -28,6 +28,7 @@ STATED_INCREMENT: Final = "increment in the title"
 CALL_ROUNDING: Final = "rounding per call"
 RATE_UNIT: Final = "rate unit"
 PEAK_HOURS: Final = "peak hours"
+DECK_DATE: Final = "rate deck date"
 DECK_ZONE: Final = "rate deck time zone"
 DECK_COLUMN: Final = "rate deck column"
 """The subjects of the guesses."""
@@ -187,6 +188,10 @@ def time_guesses(reader: PriceListReader) -> Iterator[Guess]:
             stated.record(stated.peak_hours[hours], f"peak rates apply {hours}")
         mentions = (text for text, _ in stated.sentences if mentions_band_hours(text))
         unapplied += [text for text in mentions if hours is None or find_peak_hours(text) != hours]
+    if validity.ambiguous_note:
+        reading = f'{file}: the date in "{validity.ambiguous_note[:160]}" is read with the day first'
+        other = Alternative("the month comes first", {"dates": "month-first"})
+        yield Guess(DECK_DATE, reading, (other,), confirm={"dates": "day-first"})
     if validity.has_undated_rows:
         unapplied += list(stated.dates.values())[1 if validity.effective_ms else 0 :]
         later = [text for date, text in stated.increase_dates.items() if date not in stated.dates]

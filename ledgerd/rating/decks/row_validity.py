@@ -67,6 +67,7 @@ class RowValidity:
 
     Attributes:
         zone: of the times that name none; empty if neither the deck nor the user states it.
+        ambiguous_note: a sentence whose date was read day first, although the month may come first.
         applied_zone: that zone, or else the default; empty: UTC.
     """
 
@@ -83,6 +84,7 @@ class RowValidity:
         names = (sheet.names[columns[field][0]] for field in ("valid_from", "from_time", "day") if field in columns)
         in_names = next(filter(None, (find_zone(name.replace("_", " ")) for name in names)), "")
         self.zone = in_names or options.zone or next(iter(stated.zones), "")
+        self.ambiguous_note = ""
         self.applied_zone = self.zone or options.default_zone
 
     def _cell(self, field: str) -> str:
@@ -154,7 +156,13 @@ class RowValidity:
         if not dates or not self.has_undated_rows:
             return 0
         date, sentence = next(iter(dates.items()))
-        moment = read_time(date, self._choose_order([date], self._sheet.name))
+        # Americans write 5.01.27 too.
+        date = re.sub(r"^([0-9]{1,2})\.([0-9]{1,2})\.([0-9]{2})\b", r"\1/\2/20\3", date)
+        try:
+            order = self._choose_order([date], self._sheet.name)
+        except AmbiguousDateError:
+            order, self.ambiguous_note = DAY_FIRST, sentence
+        moment = read_time(date, order)
         if moment is None:
             return 0
         time_ms = moment.utc_ms(self.applied_zone)

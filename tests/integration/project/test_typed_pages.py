@@ -31,6 +31,14 @@ ELSEWHERE = {
     ("docs/start/two-carriers.md", "Other commands"): (1, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/settle/own-records.md", "Add a partner"): (1, "tests/integration/service/test_own_records.py"),
     ("docs/settle/own-records.md", "Change the rates"): (1, "tests/integration/service/test_own_records.py"),
+    ("docs/settle/rate-preview.md", "Preview a deck"): (
+        1,
+        "tests/integration/carrier_service/rate_review/test_rate_preview.py",
+    ),
+    ("docs/settle/rate-preview.md", "Look up a number"): (
+        1,
+        "tests/integration/carrier_service/rate_review/test_rate_preview.py",
+    ),
     ("docs/settle/own-records.md", "The statement"): (1, "tests/integration/service/test_own_records.py"),
     ("docs/start/join.md", "Share a chain"): (2, "tests/integration/carrier/test_invite_and_join.py"),
     ("docs/operate/trunks.md", "Declare a trunk"): (1, "tests/integration/service/test_trunks.py"),

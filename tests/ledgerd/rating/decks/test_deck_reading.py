@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+import xlsxwriter
 
 from ledger.errors import ConfigError
 from ledgerd.file_checks.calls.call_file_pricing import rate_calls
@@ -118,6 +119,7 @@ def test_digits_before_the_country_code_are_removed(rate, start):
         ("Code,Rate,Step\n0113,0.01,1\n07,0.06,1\n", {"country": "GB"}, 6),
         ("Code,Rate,Step\n990133,0.01,1\n990144,0.06,1\n", {"deck_prefix": "9901"}, 6),
         ("Code,Rate,Step,Free Seconds\n44,0.06,1,30\n", {"price_columns": {"included": "Free Seconds"}}, 3),
+        ("Effective 12.11.26\nCode,Old Rate,New Rate,Step\n44,0.01,0.06,1\n", {"dates": "month-first"}, 1),
         (BANDS, {"peak_hours": "Mon-Sat 11:00-19:00"}, 1),
         ("Time zone: IST\nCode,Rate,Step,Date\n44,0.06,1,2026-12-10 15:00\n", {"deck_timezone": "Asia/Kolkata"}, 6),
         ("Code,Rate\n447,0.06\n", {"prefix_increment": ("44=120/60",)}, 12),
@@ -181,3 +183,31 @@ def test_dates_may_be_in_any_mix_of_formats_but_not_ambiguous(tmp_path):
 def test_a_deck_beyond_the_limit_is_refused(tmp_path):
     with pytest.raises(ConfigError, match="too many rows"):
         read(tmp_path, "Code,Rate\n" + "1,1\n" * (DECK_ROWS_MAX + 1))
+
+
+def test_a_workbook_keeps_its_first_rows_below_a_title_of_several_lines_and_ignores_message_prices(tmp_path):
+    sheets = {"SMS": [[code, 0.05] for code in range(30, 50)], "Voice": [[44, 0.01], [33, 0.02], [49, 0.03]]}
+    with xlsxwriter.Workbook(tmp_path / "deck.xlsx") as book:
+        for title, rows in sheets.items():
+            sheet = book.add_worksheet(title)
+            for number, row in enumerate([["Standard rates\n\nConfidential"], ["Prefix", "Price"], *rows], 2):
+                sheet.write_row(number, 0, row)
+    with deck_database(tmp_path) as db:
+        read_deck(db, tmp_path / "deck.xlsx", tmp_path, Choices())
+        assert db.execute("SELECT line, prefix FROM deck_row ORDER BY 1").fetchall() == [
+            (5, "44"),
+            (6, "33"),
+            (7, "49"),
+        ]
+
+
+@pytest.mark.parametrize(("name", "questions"), [("Ind. rate", 0), ("Other rate", 1), ("Intra", 1)])
+def test_a_third_rate_beside_two_jurisdictions_is_never_dropped(tmp_path, name, questions):
+    deck, _ = read(tmp_path, f"NPANXX,Inter,Intra,{name},Step\n201200,0.01,0.02,0.03,6\n201201,0.02,0.03,0.04,6\n")
+    assert (deck.conditions, len(deck.questions)) == (("interstate", "intrastate", "indeterminate"), questions)
+
+
+@pytest.mark.parametrize("prices", ["0.08,0.06", "0.06,0.08"])
+def test_without_a_header_the_statuses_show_which_price_is_the_new_one(rate, prices):
+    deck = f"France,33,0.02,0.02,No Change,2026-01-05,1/1\nUnited Kingdom,44,{prices},Decrease,2026-12-01,1/1\n"
+    assert rate(deck) == ([6], ())
