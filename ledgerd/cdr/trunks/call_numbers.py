@@ -29,6 +29,7 @@ from ledgerd.cdr.trunks.number_formats import (
     find_readings,
     fit_of,
     international_number,
+    read_as,
     region_of,
     remove_prefix,
 )
@@ -79,7 +80,10 @@ class NumberReader:
     def read_called(self, sides: CallSides, matched: MatchedTrunks, caller: str = "") -> dict[str, CalledNumber]:
         """Return the called number at INCOMING and at OUTGOING."""
         inward, outward = _rule_at(matched, INCOMING), _rule_at(matched, OUTGOING)
-        received, sent = _as_declared(sides.called(INCOMING), inward), _as_declared(sides.called(OUTGOING), outward)
+        received = _as_declared(sides.called(INCOMING), inward)
+        sent = _as_declared(sides.called(OUTGOING, seeks_prefix=bool(outward.tech_prefix)), outward)
+        if received.number == sent.number and 0 < len(sent.number) <= PREFIXED_DIGITS_MIN + SURPLUS_DIGITS:
+            return {INCOMING: received, OUTGOING: sent}
         if sent.dialled == received.dialled and not outward.tech_prefix and _describes_numbers(inward):
             # The CDR has only the number that was received, or it was passed on unchanged.
             sent = received
@@ -119,12 +123,14 @@ class NumberReader:
             return ""
         rule, side = matched.trunks[0].rule, matched.trunks[0].side or OUTGOING
         usual = rule.number_format or self.evidence.usual_format(_Side(rule, side).evidence_key(digits))
+        by_trunk = read_as(digits, usual) if usual else None
+        if by_trunk is not None and by_trunk.fit == VALID:
+            return by_trunk.number
         readings = find_readings(digits, [usual.partition(":")[2], self.region])
         best = [each for each in readings if each.fit == readings[0].fit and each.fit >= POSSIBLE]
         if len(best) == 1 and best[0].fit == VALID:
             return best[0].number
-        by_trunk = international_number(digits, usual) if usual else ""
-        return by_trunk if any(each.number == by_trunk for each in best) else ""
+        return by_trunk.number if by_trunk and any(each.number == by_trunk.number for each in best) else ""
 
     def _adds_nothing(self, sides: CallSides, received: CalledNumber, sent: CalledNumber) -> bool:
         """Return whether the Request-URI is an account name, an IMSI, or the dialled number after a prefix."""
@@ -140,6 +146,8 @@ class NumberReader:
             return called
         trunk = side.evidence_key(called.digits)
         usual = self.evidence.usual_format(trunk)
+        if usual and other.number and international_number(called.digits, usual) == other.number:
+            return called._replace(number=other.number, readings=())
         regions = [self.region, usual.partition(":")[2], region_of(other.number)]
         readings = find_readings(called.digits, dict.fromkeys(regions))
         if confirmed := [each for each in readings if each.number == other.number]:

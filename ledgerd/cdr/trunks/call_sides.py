@@ -71,14 +71,17 @@ class CallSides(NamedTuple):
     @property
     def dialled(self) -> str:
         """The number in the Request-URI as it was received, if the CDR has that besides the one that was sent on."""
-        return dial_string(self.field(("dialled",)) or "")
+        return dial_string(self.field(("dialled",)) or "") if "dialled" in self.raw else ""
 
-    def called(self, side: str) -> list[str]:
-        """Return the dial strings that may have been used at a side, the likeliest first."""
+    def called(self, side: str, *, seeks_prefix: bool = True) -> list[str]:
+        """Return the dial strings that may have been used at a side, the likeliest first.
+
+        seeks_prefix: if the CDR has no field for the number that was sent, search all of its fields.
+        """
         if side == INCOMING and (dialled := self.dialled):
             return [dialled]
         callee, requested = dial_string(self.callee), dial_string(self.request_uri)
-        own_leg = leg_direction(parse_cdr(self.raw))
+        own_leg = leg_direction(parse_cdr(self.raw)) if requested else ""
         if self.is_recorded:
             candidates = self._spellings_of(callee)
         elif own_leg == side:
@@ -89,7 +92,7 @@ class CallSides(NamedTuple):
             candidates = [requested]
         else:
             # The number that was sent may be in any field, such as the arguments of Asterisk's Dial().
-            candidates = [callee, *self._spellings_of(callee)]
+            candidates = [callee, *self._spellings_of(callee)] if seeks_prefix else [callee]
         return list(filter(None, candidates))
 
     def _spellings_of(self, number: str) -> list[str]:

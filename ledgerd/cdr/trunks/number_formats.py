@@ -11,7 +11,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 from urllib.parse import unquote
 
-from ledgerd.cdr.numbers import CACHED_PARTIES, DIGITS_MIN, TEXT_MAX, is_valid_by_chance
+from ledgerd.cdr.numbers import CACHED_PARTIES, DIGITS_MIN, NATIONAL_DIGITS_MAX, TEXT_MAX, is_valid_by_chance
 
 INTERNATIONAL: Final = "international"
 EXIT_CODES: Final = ("00", "011")
@@ -25,6 +25,11 @@ DIGITS_MAX: Final = 15
 SEPARATED_PREFIX: Final = re.compile(r".*[#*]|.+(?=\+)")
 """Matches a tech prefix whose end is marked."""
 
+_BLOCK_ENDING: Final = "1234"
+"""Stands for the last digits of a long number, which numbering plans ignore. The library takes 50 us for a number, so
+its results are cached by block."""
+
+_PLAIN: Final = re.compile(r"(?:sip:)?(\+?[0-9]{7,32})(?:@[^;<]*)?")
 _USER: Final = re.compile(r"(?:[^<]*<)?\s*(?:sips?:|tel:)?([^@;:<>]*)", re.IGNORECASE)
 _DIAL_STRING: Final = re.compile(rf"[0-9A-Za-z#*+]{{0,32}}[0-9]{{{DIGITS_MIN}}}")
 _SPACING: Final = re.compile(r"\(0\)|[ .()/-]")
@@ -53,6 +58,10 @@ def normalize_format(text: str) -> str | None:
 
 def dial_string(party: str) -> str:
     """Return the number in a URI or field, with any tech prefix; empty for a name, extension or short number."""
+    if not party:
+        return ""
+    if plain := _PLAIN.fullmatch(party):
+        return plain[1]
     user = _USER.match(party) if len(party) <= TEXT_MAX and not _NOT_A_DIAL_STRING.search(party) else None
     text = _SPACING.sub("", unquote(user[1])) if user else ""
     return text if _DIAL_STRING.fullmatch(text) else ""
@@ -74,14 +83,22 @@ def remove_prefix(dialled: str, tech_prefix: str, number_format: str) -> str | N
     return rest
 
 
-@lru_cache(maxsize=CACHED_PARTIES)
 def fit_of(digits: str) -> int:
     """Return how well digits that begin with a country code fit that country's numbering plan."""
+    return _fit_by_library(_block_of(digits)) if DIGITS_MIN <= len(digits) <= DIGITS_MAX else IMPOSSIBLE
+
+
+def _block_of(digits: str) -> str:
+    return digits[: -len(_BLOCK_ENDING)] + _BLOCK_ENDING if len(digits) > NATIONAL_DIGITS_MAX else digits
+
+
+@lru_cache(maxsize=CACHED_PARTIES)
+def _fit_by_library(digits: str) -> int:
     import phonenumbers as library
 
     code = country_code_of(digits)
     national = digits.removeprefix(code)
-    if not code or not DIGITS_MIN <= len(digits) <= DIGITS_MAX:
+    if not code:
         return IMPOSSIBLE
     number = library.PhoneNumber(int(code), int(national), italian_leading_zero=national.startswith("0"))
     if library.is_valid_number(number):
@@ -115,7 +132,8 @@ def international_number(dialled: str, number_format: str) -> str:
     if not digits.isdecimal():
         return ""
     if not dialled.startswith("+") and number_format.startswith(NATIONAL):
-        digits = _complete_national(digits, number_format.removeprefix(NATIONAL))
+        block = _complete_national(_block_of(digits), number_format.removeprefix(NATIONAL))
+        digits = block and block[: -len(_BLOCK_ENDING)] + digits[-len(_BLOCK_ENDING) :]
     elif not dialled.startswith("+") and number_format in EXIT_CODES:
         digits = digits.removeprefix(number_format) if digits.startswith(number_format) else ""
     return f"+{digits}" if DIGITS_MIN <= len(digits) <= DIGITS_MAX and not digits.startswith("0") else ""
