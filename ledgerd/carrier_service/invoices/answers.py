@@ -57,14 +57,17 @@ def question_earlier_decks(profile: PartnerProfile, uploads: Sequence[Upload]) -
 
 
 def deck_questions(
-    profile: PartnerProfile, uploads: Sequence[Upload], choices: Choices, zone: str
+    profile: PartnerProfile, uploads: Sequence[Upload], choices: Choices, zone: str, *, settled: Collection[str] = ()
 ) -> Iterator[Question]:
-    """Yield the open questions about the decks that price the checked calls, one for each product and subject."""
+    """Yield the open questions about the decks that price the checked calls, one for each product and subject.
+
+    settled: the subjects that the checked file decides.
+    """
     calendar = Calendar(((0, zone),))
     first_days = {str(upload.number): format_day(calendar.day_of(upload.from_ms)) for upload in uploads}
     for key, deck in profile.read().decks.items():
         questions = {question.subject: question for question in deck.questions if question.upload in first_days}
-        for question in questions.values():
+        for question in (question for subject, question in questions.items() if subject not in settled):
             reload = f"upload the deck again with {first_days[question.upload]} as its first day"
             others = question.alternatives
             chosen = next((text for text in others if add_options(deck.choices, others[text]) == deck.choices), "")

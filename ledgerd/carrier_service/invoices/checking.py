@@ -40,6 +40,7 @@ from ledgerd.file_checks.web.messages import Outcome, Question, WritePackage
 from ledgerd.file_checks.web.open_checks import RUN_MINUTES_MAX, choose_file_name
 from ledgerd.file_checks.web.wording import page_error
 from ledgerd.http.errors import NotFound, ServiceDown
+from ledgerd.rating.decks.deck_guesses import RATE_UNIT
 from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.money import format_total
 from ledgerd.runtime.clock import now_ms
@@ -135,7 +136,10 @@ def _ask_about_decks(
     if result.is_rounded_up:
         question_earlier_decks(profile, uploads)
     answer_deck_questions(profile, prepared.job.answers)
-    return list(deck_questions(profile, uploads, prepared.job.choices, prepared.account_zone))
+    # In any other unit, the rates would be at least sixty times higher or lower than the invoice's.
+    lower, higher = sorted((result.amount_ours, result.amount_theirs))
+    settled = [RATE_UNIT] if result.kind == "invoice" and higher < 2 * lower else []
+    return list(deck_questions(profile, uploads, prepared.job.choices, prepared.account_zone, settled=settled))
 
 
 def _with_controls(outcome: Outcome, choices: Choices) -> dict[str, Any]:

@@ -103,12 +103,11 @@ class ExportFile(PricedFiles):
         return int(self.first_row(f"SELECT sum(hash({', '.join(_Call._fields)})) FROM export_call")[0])
 
     def rows(self, source: str) -> Iterator[ExportRow]:
-        """Yield the calls and the unreadable rows. source: the trunk of a file that has no column for it."""
+        """Yield the calls and the unreadable rows. source: the trunk of a row that names none."""
         fields, names = ", ".join(f"call.{field}" for field in _Call._fields), self.file.sheet.names
-        has_trunk_field = any(map(_TRUNK_NAME.search, names))
+        trunk_fields = [name for name in names if _TRUNK_NAME.search(name)]
         trunk_column = next((column.name for column in self.file.roles.named_columns("trunk")), "")
-        trunk_fields = ["trunk", trunk_column, *(name for name in names if _TRUNK_NAME.search(name))]
-        two_way = {name for name in trunk_fields if not _ONE_SIDE.search(name)}
+        two_way = {name for name in ("trunk", trunk_column, *trunk_fields) if not _ONE_SIDE.search(name)}
         # Equal rows may be two calls in the same second, which the file check counts too.
         cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells,
                 row_number() OVER (PARTITION BY {fields} ORDER BY texts.rowid), {fields}
@@ -118,7 +117,7 @@ class ExportFile(PricedFiles):
         while batch := cursor.fetchmany(BATCH_ROWS):
             for number, why, cells, occurrence, *values in batch:
                 document: dict[str, Any] = {name: cell.strip() for name, cell in zip(names, cells, strict=True) if cell}
-                if not has_trunk_field:
+                if not any(map(document.get, trunk_fields)):
                     document["trunk"] = document.get(trunk_column, source)
                 call = _Call(*values)
                 if call.leg:
