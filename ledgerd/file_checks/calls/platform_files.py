@@ -44,8 +44,9 @@ COLUMNS: Final = {
     "called": "number called", "caller": "number calling", "call_id": "call identity", "status": "call outcome",
 }  # fmt: skip
 _ADAPTERS: Final = ("kamailio", "opensips", "freeswitch", "cucm-cdr")
-_OTHER_PRESETS: Final = frozenset({"asterisk", "freeswitch-csv", "cucm", EXPORT})
-"""The layouts of Asterisk and FreeSWITCH are in ``call_columns``, which is much faster. CUCM has its adapter."""
+_OTHER_PRESETS: Final = frozenset({"asterisk", "freeswitch-csv", "kamailio-cdrs", "cucm", EXPORT})
+"""The layouts of Asterisk and FreeSWITCH are in ``call_columns``, which is much faster. CUCM has its adapter.
+Kamailio's table has the number as it was sent, whereas its preset takes the dialled one, with any access code."""
 
 
 class PlatformFile(NamedTuple):
