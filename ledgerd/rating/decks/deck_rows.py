@@ -15,7 +15,6 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import InputError
-from ledgerd.tables.cell_lookup import NO_VALUE
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -28,8 +27,8 @@ _KEY: Final = "part, prefix, condition, from_ms"
 
 def check_rows(db: DuckDBPyConnection, files: Sequence[str]) -> list[str]:
     """Remove the rows that have no effect, and return notes. Raises InputError for unreadable or conflicting rates."""
-    bad = db.execute(f"""SELECT line, rate_text, part FROM deck_row WHERE action = 'rate' AND until_ms > 0
-        AND (rate IS NULL AND NOT regexp_full_match(rate_text, '{NO_VALUE}', 'i') OR rate < 0)
+    bad = db.execute("""SELECT line, rate_text, part FROM deck_row WHERE action = 'rate' AND until_ms > 0
+        AND (rate IS NULL OR rate < 0)
         ORDER BY part, line LIMIT 1""").fetchone()
     if bad is not None:
         line, text, part = bad

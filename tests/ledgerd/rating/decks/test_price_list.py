@@ -167,7 +167,7 @@ def test_conflicting_rates_for_a_prefix_are_refused_with_their_lines(tmp_path: P
         load(tmp_path, "prefix,rate,minimum charge\n44,0.01,0.05\n44,0.01,0.06\n")
 
 
-@pytest.mark.parametrize("cell", ["free", "-0.01", "1O.20", "0.2O5", "0.2S", "0.05 per 6s", "5%"])
+@pytest.mark.parametrize("cell", ["free", "n/a", "-0.01", "1O.20", "0.2O5", "0.2S", "0.05 per 6s", "5%"])
 def test_invalid_price_is_reported_with_its_line(cell: str, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="invalid price") as caught:
         load(tmp_path, f"prefix,rate\n44,0.01\n33,{cell}\n")
