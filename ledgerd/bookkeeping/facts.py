@@ -75,6 +75,8 @@ class AccountFacts(msgspec.Struct, frozen=True):
     days: list[DayCharges] = []
     term_days: int | None = None
     """The payment terms with which a partner without ledgerd was added."""
+    currencies: list[str] = []
+    """Those of the present terms."""
     is_synced: bool = True
     problem: str = ""
     """Why amounts are missing."""

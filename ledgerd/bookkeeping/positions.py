@@ -3,29 +3,34 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
-from typing import Final, NamedTuple
+from typing import Final
 
-from ledgerd.bookkeeping.books import BookedPayment, CarrierBooks
+from ledgerd.bookkeeping.balances import AccountKey, Balances, Debt
+from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.facts import AccountFacts, OpenAmount
+from ledgerd.bookkeeping.movements import format_periods
+from ledgerd.bookkeeping.records import Entry
 from ledgerd.bookkeeping.views import (
     DayTotal,
     Direction,
     MoneyTask,
+    OnAccount,
     Owed,
     PaymentEntry,
     PeriodBalance,
     Position,
     TaskKind,
 )
+from ledgerd.rating.currencies import format_money, iso_places
 from ledgerd.rating.money import format_total, round_to_total
-from ledgerd.rating.periods import Days, format_day, format_period
+from ledgerd.rating.periods import format_day, format_period
 
 CHART_DAYS: Final = 35
 DUE_SOON_DAYS: Final = 7
 """A payment that we owe becomes a task this long before it is due."""
-_COLUMNS: Final = ("overdue", "unpaid", "awaiting_you", "awaiting_partner", "running", "in_doubt")
+_COLUMNS: Final = ("overdue", "unpaid", "awaiting_you", "awaiting_partner", "running", "in_doubt", "balance")
 _COLUMN_OF: Final = {
     "received": "awaiting_you", "sent": "awaiting_partner", "running": "running", "due": "running",
     "adjustments": "running", "difference": "in_doubt", "claim": "in_doubt",
@@ -34,45 +39,39 @@ Accounts = Mapping[str, Sequence[AccountFacts]]
 """The accounts on each chain."""
 
 
-class Debt(NamedTuple):
-    """An agreed or closed period in one currency, with what is left to pay."""
-
-    due_day: int
-    partner: str
-    days: Days
-    currency: str
-    billed: int
-    outstanding: int
-    is_overdue: bool
-
-
-def list_debts(books: CarrierBooks, today: int) -> list[Debt]:
-    """Return all agreed and closed periods, including paid ones, the earliest due date first."""
-    return sorted(
-        Debt(due_day, partner, days, currency, billed, billed - paid, is_overdue=billed != paid and due_day < today)
-        for (partner, days, currency), (billed, paid) in books.balances().items()
-        for due_day in [books.due_day(partner, days)]
-    )
-
-
-def sum_positions(debts: Iterable[Debt], accounts: Accounts) -> tuple[list[Position], list[Position]]:
+def sum_positions(balances: Balances, accounts: Accounts) -> tuple[list[Position], list[Position]]:
     """Return the totals by currency, and by partner and currency."""
-    amounts = [
-        (debt.partner, debt.currency, "overdue" if debt.is_overdue else "unpaid", debt.outstanding) for debt in debts
-    ]
-    amounts += [
-        (account.partner, item.currency, _COLUMN_OF[item.state], -item.amount if item.is_anticipated else item.amount)
-        for _, account, item in _open_amounts(accounts)
-    ]
-    sums = defaultdict[tuple[str, str], Counter[tuple[str, bool]]](Counter)
-    for partner, currency, column, amount in amounts:
-        for name in ("", partner):
-            sums[name, currency][column, amount > 0] += abs(amount)
-    positions = [
-        Position(*key, *(Owed(format_total(sides[name, True]), format_total(sides[name, False])) for name in _COLUMNS))
-        for key, sides in sorted(sums.items())
-    ]
+    sums = defaultdict[AccountKey, Counter[tuple[str, Direction]]](Counter)
+    for account, column, amount in _column_amounts(balances, accounts):
+        for key in (AccountKey("", account.currency), account):
+            sums[key][column, _direction_of(amount)] += abs(amount)
+    positions = [_make_position(key, sides) for key, sides in sorted(sums.items())]
     return [each for each in positions if not each.partner], [each for each in positions if each.partner]
+
+
+def _column_amounts(balances: Balances, accounts: Accounts) -> Iterator[tuple[AccountKey, str, int]]:
+    closing_balances = Counter(balances.on_account)
+    for debt in balances.debts:
+        key = AccountKey(debt.partner, debt.currency)
+        closing_balances[key] += debt.outstanding
+        yield key, "overdue" if debt.is_overdue else "unpaid", debt.outstanding
+    yield from ((key, "unpaid", amount) for key, amount in balances.on_account.items())
+    yield from ((key, "balance", amount) for key, amount in closing_balances.items())
+    yield from ((key, "in_doubt", -amount) for (key, _), amount in balances.held.items())
+    for _, account, item in _open_amounts(accounts):
+        amount = -item.amount if item.is_anticipated else item.amount
+        yield AccountKey(account.partner, item.currency), _COLUMN_OF[item.state], amount
+
+
+def _make_position(key: AccountKey, sides: Counter[tuple[str, Direction]]) -> Position:
+    columns = {
+        name: Owed(
+            receivable=format_money(sides[name, "receivable"], key.currency),
+            payable=format_money(sides[name, "payable"], key.currency),
+        )
+        for name in _COLUMNS
+    }
+    return Position(key.partner, key.currency, **columns)
 
 
 def sum_days(accounts: Accounts, today: int) -> list[DayTotal]:
@@ -91,7 +90,8 @@ def _round_days(amounts: Mapping[tuple[int, str], int]) -> dict[tuple[int, str],
     for currency in {currency for _, currency in amounts}:
         keys = sorted(key for key in amounts if key[1] == currency)
         units = [amounts[key] for key in keys]
-        rounded.update(zip(keys, round_to_total(units, format_total(sum(units))), strict=True))
+        places = iso_places(currency)
+        rounded.update(zip(keys, round_to_total(units, format_total(sum(units), places), places), strict=True))
     return rounded
 
 
@@ -114,7 +114,7 @@ def _payment_tasks(debts: Sequence[Debt], today: int) -> Iterator[MoneyTask]:
             period=format_period(group[0].days),
             periods=len(group),
             direction=direction,
-            amount=format_total(sum(abs(debt.outstanding) for debt in group)),
+            amount=format_money(sum(abs(debt.outstanding) for debt in group), currency),
             currency=currency,
             due_date=format_day(group[0].due_day),
         )
@@ -135,7 +135,7 @@ def _statement_tasks(accounts: Accounts) -> Iterator[MoneyTask]:
             period=group[0].period,
             periods=len(group),
             direction=_direction_of(amount),
-            amount=format_total(abs(amount)),
+            amount=format_money(abs(amount), currency),
             currency=currency,
             chain=chain,
             dispute_id=group[0].dispute_id,
@@ -166,24 +166,34 @@ def describe_debt(debt: Debt) -> PeriodBalance:
         period=format_period(debt.days),
         currency=debt.currency,
         direction=_direction_of(debt.outstanding or debt.billed),
-        amount=format_total(abs(debt.billed)),
-        paid=format_total(abs(debt.billed - debt.outstanding)),
-        outstanding=format_total(abs(debt.outstanding)),
+        amount=format_money(abs(debt.billed), debt.currency),
+        paid=format_money(abs(debt.billed - debt.outstanding), debt.currency),
+        outstanding=format_money(abs(debt.outstanding), debt.currency),
         due_date=format_day(debt.due_day),
         state="overdue" if debt.is_overdue else "unpaid" if debt.outstanding else "paid",
     )
 
 
-def describe_payment(payment: BookedPayment) -> PaymentEntry:
+def list_on_account(balances: Balances) -> list[OnAccount]:
+    """Return the money on account as users see it."""
+    return [
+        OnAccount(partner, currency, _direction_of(amount), format_money(abs(amount), currency))
+        for (partner, currency), amount in sorted(balances.on_account.items())
+    ]
+
+
+def describe_payment(books: CarrierBooks, payment: Entry) -> PaymentEntry:
     """Return a payment as users see it."""
-    reversal = payment.reversal
+    reversal = books.reversals.get(payment.id)
+    on_account = sum(abs(share.amount) for share in payment.shares if share.days is None)
     return PaymentEntry(
         id=payment.id,
         partner=payment.partner,
-        period=format_period(payment.days),
+        period=format_periods(payment.periods),
         currency=payment.currency,
-        direction="received" if payment.amount > 0 else "sent",
-        amount=format_total(abs(payment.amount)),
+        direction="received" if payment.amount < 0 else "sent",
+        amount=format_money(payment.face_amount, payment.currency),
+        on_account=format_money(on_account, payment.currency),
         date=format_day(payment.day),
         reference=payment.reference,
         recorded_by=payment.actor,

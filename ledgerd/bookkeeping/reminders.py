@@ -14,10 +14,11 @@ from decimal import Decimal
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.bookkeeping.balances import Debt
 from ledgerd.bookkeeping.facts import AccountFacts, OpenAmount, OpenOffer
-from ledgerd.bookkeeping.positions import DUE_SOON_DAYS, Debt
+from ledgerd.bookkeeping.positions import DUE_SOON_DAYS
 from ledgerd.bookkeeping.views import MoneyOverview
-from ledgerd.rating.money import format_total
+from ledgerd.rating.currencies import format_money
 from ledgerd.rating.periods import format_day, format_period, parse_period_days
 
 EXPIRY_NOTICE_MS: Final = 7 * DAY_MS
@@ -159,7 +160,8 @@ def daily_summary(overview: MoneyOverview, day: int) -> Reminder:
 
 
 def _owing(partner: str, amount: int, currency: str) -> str:
-    return f"{f'you owe {partner}' if amount < 0 else f'{partner} owes you'} {format_total(abs(amount))} {currency}"
+    who = f"you owe {partner}" if amount < 0 else f"{partner} owes you"
+    return f"{who} {format_money(abs(amount), currency)} {currency}"
 
 
 def _period_name(period: str) -> str:

@@ -1,10 +1,12 @@
-"""The books as the API and the page show them. Amounts are text with two decimals, and never negative."""
+"""The books as the API and the page show them. Amounts are text, and not negative unless stated."""
 
 from __future__ import annotations
 
 from typing import Literal
 
 import msgspec
+
+from ledgerd.bookkeeping.records import Party
 
 Direction = Literal["receivable", "payable"]
 TaskKind = Literal["overdue", "payment-due", "approve", "outdated", "prepare", "claim"]
@@ -20,14 +22,14 @@ class Owed(msgspec.Struct, frozen=True):
 
 
 class Position(msgspec.Struct, frozen=True):
-    """All open amounts in one currency. Each amount is in exactly one field."""
+    """All open amounts in one currency. Each amount is in exactly one field, apart from ``balance``."""
 
     partner: str
     """Empty for the total of all partners."""
     currency: str
     overdue: Owed
     unpaid: Owed
-    """Agreed or closed, and not yet overdue."""
+    """Agreed or closed, and not yet overdue; and money on account."""
     awaiting_you: Owed
     """Statements that partners have sent."""
     awaiting_partner: Owed
@@ -36,6 +38,8 @@ class Position(msgspec.Struct, frozen=True):
     """Calls and adjustments that are not on a statement yet, by your records."""
     in_doubt: Owed
     """What would be added if the partner's differing records counted, or by the outcome of open claims."""
+    balance: Owed
+    """Overdue and unpaid amounts, offset for each partner: the closing balance of its statement of account."""
 
 
 class MoneyTask(msgspec.Struct, frozen=True):
@@ -110,6 +114,7 @@ class PaymentEntry(msgspec.Struct, frozen=True):
     id: str
     partner: str
     period: str
+    """Several are separated by commas. Empty for a payment on account."""
     currency: str
     direction: Literal["received", "sent"]
     amount: str
@@ -121,6 +126,18 @@ class PaymentEntry(msgspec.Struct, frozen=True):
     """Empty unless the payment was reversed."""
     reversed_on: str
     reversal_reason: str
+    on_account: str
+    """The part that its periods did not need."""
+
+
+class OnAccount(msgspec.Struct, frozen=True):
+    """Prepayments, overpayments and credits that no period has used up yet."""
+
+    partner: str
+    currency: str
+    direction: Direction
+    """``payable`` if the partner has paid in advance."""
+    amount: str
 
 
 class PaymentList(msgspec.Struct, frozen=True):
@@ -130,4 +147,77 @@ class PaymentList(msgspec.Struct, frozen=True):
     payments: list[PaymentEntry]
     term_days: dict[str, int]
     """By partner, how many days after its last day the current period is due."""
+    problems: list[MoneyProblem]
+    on_account: list[OnAccount]
+
+
+class AccountLine(msgspec.Struct, frozen=True):
+    """A line of a statement of account. A debit increases what the partner owes, and a credit reduces it."""
+
+    id: str
+    date: str
+    type: str
+    """As in the journal."""
+    description: str
+    period: str
+    reference: str
+    debit: str
+    credit: str
+    balance: str
+    """What the partner owes after this line; negative if you owe it."""
+    recorded_by: str
+    is_reversible: bool
+
+
+class CurrencyStatement(msgspec.Struct, frozen=True):
+    """An account in one currency: opening balance + charges + notes - payments = closing balance.
+
+    A balance is negative if you owe it.
+    """
+
+    currency: str
+    brought_forward: str
+    """The balance before the first line."""
+    opening_balance: str
+    """The same, plus any opening balance among the lines."""
+    charges: str
+    """Calls and fees, yours less the partner's."""
+    notes: str
+    """Credit notes, debit notes and write-offs."""
+    payments: str
+    """Received, less sent."""
+    closing_balance: str
+    lines: list[AccountLine]
+
+
+class HeldAmount(msgspec.Struct, frozen=True):
+    """The disputed part of a supplier's invoice. It is not part of the balance."""
+
+    period: str
+    currency: str
+    amount: str
+
+
+class MonthlyFeeView(msgspec.Struct, frozen=True):
+    """A monthly fee."""
+
+    id: str
+    reference: str
+    creditor: Party
+    amount: str
+    currency: str
+    first_month: str
+    last_month: str
+    """Empty unless the fee has been ended."""
+    recorded_by: str
+
+
+class StatementOfAccount(msgspec.Struct, frozen=True):
+    """The books with one partner."""
+
+    partner: str
+    currencies: list[CurrencyStatement]
+    held: list[HeldAmount]
+    """As of today, whichever days the statement covers."""
+    monthly_fees: list[MonthlyFeeView]
     problems: list[MoneyProblem]

@@ -12,7 +12,7 @@
     agent.toml, agent/    how the platform is connected; the agent's spool
     trunks.toml           how each partner's calls are recognised
     profiles/NAME.toml    how each partner's rate decks, invoices and call files are read
-    books.json            agreed periods, payments and payment terms
+    books.json            agreed periods, entries, payments and payment terms
     books.payments        empty; shows that books.json must exist
     alerts.json           which notifications were sent
     outbox.json           e-mail that has not been sent yet

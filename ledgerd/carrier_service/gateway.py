@@ -26,6 +26,9 @@ from ledgerd.agent.routing.route_corrections import RouteQuery, correct_routes
 from ledgerd.agent.routing.withdrawn_calls import Release
 from ledgerd.carrier.reconciliation import Reconciliation
 from ledgerd.carrier.service_status import ServiceStatus
+from ledgerd.carrier_service.books.entry_routes import BOOKS_ROUTES
+from ledgerd.carrier_service.books.journal_routes import JOURNAL_ROUTES
+from ledgerd.carrier_service.books.period_closing import CLOSING_ROUTE
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.erasure_requests import ERASURE_ROUTES, add_erasure_requests
 from ledgerd.carrier_service.extensions import api_routes
@@ -239,6 +242,9 @@ ROUTES: Final[tuple[Route, ...]] = (
     *TRUNK_ROUTES,
     OVERVIEW_ROUTE,
     *MONEY_ROUTES,
+    *BOOKS_ROUTES,
+    *JOURNAL_ROUTES,
+    CLOSING_ROUTE,
     *INVITATION_ROUTES,
     *INVOICE_ROUTES,
     *PARTNER_ROUTES,

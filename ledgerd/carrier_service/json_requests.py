@@ -25,6 +25,14 @@ async def read_json(request: web.Request, kind: type[T], *, bytes_max: int = BOD
         raise FieldError(f"invalid request: {error}", where="body") from None
 
 
+def read_query(request: web.Request, kind: type[T]) -> T:
+    """Return the query parameters of a request. Raises FieldError."""
+    try:
+        return msgspec.convert(dict(request.query), kind, strict=False)
+    except msgspec.ValidationError as error:
+        raise FieldError(f"invalid request: {error}", where="query") from None
+
+
 @contextmanager
 def as_invalid_input() -> Iterator[None]:
     """Turn a refusal into a FieldError, which has status 400."""

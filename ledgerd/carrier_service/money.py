@@ -15,16 +15,19 @@ import msgspec
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
-from ledgerd.bookkeeping.books import BooksFile
+from ledgerd.bookkeeping.balances import compute_balances
+from ledgerd.bookkeeping.books import CarrierBooks
+from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.bookkeeping.facts import FINAL_PERIODS_FILE, AccountFacts, BilledPeriod, OpenAmount
-from ledgerd.bookkeeping.positions import find_tasks, list_debts, sum_days, sum_positions
+from ledgerd.bookkeeping.monthly_fees import due_fees
+from ledgerd.bookkeeping.positions import find_tasks, sum_days, sum_positions
 from ledgerd.bookkeeping.views import MoneyOverview, MoneyProblem
 from ledgerd.carrier.directory import Chain
-from ledgerd.carrier.invoice_checks import StoredChecks, open_disputes
+from ledgerd.carrier.invoice_checks import CheckSummary, StoredChecks, open_disputes
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.programs.settlement_service import SettlementFollower
 from ledgerd.rating.money import to_call_units
-from ledgerd.rating.periods import format_day
+from ledgerd.rating.periods import EPOCH, format_day
 from ledgerd.runtime.clock import now_ms
 
 PAGE_WAIT_S: Final = 0.2
@@ -65,15 +68,15 @@ class MoneyKeeper:
     def _make_overview(self, problems: list[MoneyProblem], unread: AbstractSet[str] = frozenset()) -> MoneyOverview:
         books, today = self.books.read(), now_ms() // DAY_MS
         accounts = {name: self._with_disputes(name, each.accounts, problems) for name, each in self._readings.items()}
-        debts = list_debts(books, today)
-        totals, partners = sum_positions(debts, accounts)
+        balances = compute_balances(books, today)
+        totals, partners = sum_positions(balances, accounts)
         unsynced = {name for name, facts in accounts.items() if not all(each.is_synced for each in facts)}
         return MoneyOverview(
             today=format_day(today),
             totals=totals,
             partners=partners,
             days=sum_days(accounts, today),
-            tasks=find_tasks(debts, accounts, today),
+            tasks=find_tasks(balances.debts, accounts, today),
             problems=problems,
             updating=sorted(unsynced | unread | self._tasks.keys()),
             loading=sorted({*unread, *self._tasks} - accounts.keys()),
@@ -93,7 +96,29 @@ class MoneyKeeper:
                 each.partner, open=[OpenAmount("claim", each.currency, to_call_units(Decimal(each.difference)))]
             )
             for each in disputes
+            if not self._has_accepted_invoice(each)
         ]
+
+    def _has_accepted_invoice(self, check: CheckSummary) -> bool:
+        """Return whether the books have an invoice for a check's days. Then only what is held back is in doubt."""
+        first, last = (check.first_day - EPOCH).days, (check.last_day - EPOCH).days
+        invoiced_days = {
+            day
+            for entry in self.books.read().entries_in_force
+            if (entry.kind, entry.partner, entry.currency) == ("invoice", check.partner, check.currency)
+            for day in range(entry.periods[0][0], entry.periods[0][1] + 1)
+        }
+        return invoiced_days.issuperset(range(first, last + 1))
+
+    def currencies(self, partner: str) -> list[str]:
+        """Return the currencies of a partner's terms as they were last read, and of its books."""
+        accounts = (account for reading in self._readings.values() for account in reading.accounts)
+        agreed = {currency for account in accounts if account.partner == partner for currency in account.currencies}
+        return sorted(agreed | self.books.read().currencies(partner))
+
+    def book_fees(self) -> CarrierBooks:
+        """Book the monthly fees of the months that have ended, and return the books. Raises StoreError."""
+        return self.books.append(lambda books: due_fees(books, now_ms() // DAY_MS))
 
     async def read_accounts(self, chain: str) -> list[AccountFacts] | None:
         """Return the current accounts of one chain; None if it is not running."""
@@ -115,6 +140,8 @@ class MoneyKeeper:
         if self._tasks:
             for task in (await asyncio.wait(self._tasks.values(), timeout=wait_s))[0]:
                 task.result()
+        if not only:
+            self.book_fees()
         return problems + self._keep_only(running)
 
     def _find_running(self) -> tuple[dict[str, tuple[SettlementFollower, int]], list[MoneyProblem]]:

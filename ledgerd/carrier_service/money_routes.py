@@ -1,35 +1,35 @@
-"""The routes for who owes whom, payments, payment terms and the journal.
+"""The routes for who owes whom, payments and payment terms.
 
 Source: docs/settle/payments.md.
 """
 
 from __future__ import annotations
 
-import asyncio
 from datetime import date
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final
 
 import msgspec
-from aiohttp import hdrs, web
+from aiohttp import web
 
-from ledger.errors import FieldError
-from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS
-from ledgerd.bookkeeping.books import TERM_DAYS_MAX, PaymentRequest, PaymentTerm, ShortText
-from ledgerd.bookkeeping.journal import list_journal, render_csv, render_workbook
-from ledgerd.bookkeeping.positions import describe_debt, describe_payment, list_debts
+from ledgerd.bookkeeping.adjustments import make_reversal
+from ledgerd.bookkeeping.balances import compute_balances
+from ledgerd.bookkeeping.books import TERM_DAYS_MAX, CarrierBooks
+from ledgerd.bookkeeping.payments import make_payment
+from ledgerd.bookkeeping.positions import describe_debt, describe_payment, list_on_account
+from ledgerd.bookkeeping.records import Entry, PaymentTerm
+from ledgerd.bookkeeping.requests import Author, PaymentRequest, ShortText
 from ledgerd.bookkeeping.views import MoneyOverview, PaymentEntry, PaymentList
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.money import MoneyKeeper
 from ledgerd.carrier_service.service import SERVICE
-from ledgerd.http.errors import NotFound, ServiceDown
-from ledgerd.http.routes import Binary, Content, Parameter, Route
+from ledgerd.http.errors import NotFound
+from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.rating.periods import EPOCH
 from ledgerd.runtime.clock import now_ms
 from ledgerd.schemas.types import MemberName
 
 MONEY: Final = web.AppKey("money", MoneyKeeper)
-_WORKBOOK: Final = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"
 
 
 class RecordedPayment(msgspec.Struct, frozen=True):
@@ -41,11 +41,11 @@ class RecordedPayment(msgspec.Struct, frozen=True):
 
 
 class ReversalRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Why a payment is reversed."""
+    """Why a payment or another entry is reversed."""
 
     reason: ShortText
     person: ShortText = ""
-    """Who reverses the payment, if the token is shared."""
+    """Who reverses it, if the token is shared."""
 
 
 class TermsRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -59,27 +59,22 @@ class TermsRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Who sets the terms, if the token is shared."""
 
 
-class _JournalQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    first_day: date
-    last_day: date
-    format: Literal["csv", "xlsx"] = "csv"
-    allow_incomplete: bool = False
-
-
 def add_money(app: web.Application) -> None:
     """Prepare an application for ``MONEY_ROUTES``."""
     app[MONEY] = keeper = MoneyKeeper(app[SERVICE])
     app.on_shutdown.append(keeper.close)
 
 
-def _actor(token: str, person: str) -> str:
-    return f"{person.strip()} ({token})" if person.strip() else token
+def author_of(token: str, person: str) -> Author:
+    """Return who is entering something now, given the name of the token and of the person who uses it."""
+    return Author(f"{person.strip()} ({token})" if person.strip() else token, now_ms())
 
 
 def _known_partners(request: web.Request) -> list[str]:
     service = request.app[SERVICE]
     names = {*service.trunks.owners, *(name for chain in service.chain_facts() for name in chain.partners)}
-    names |= {period.partner for period in request.app[MONEY].books.read().periods}
+    books = request.app[MONEY].books.read()
+    names |= {period.partner for period in books.periods} | {entry.partner for entry in books.entries.values()}
     return sorted(names - {service.carrier.name})
 
 
@@ -94,19 +89,24 @@ async def get_payments(request: web.Request) -> PaymentList:
     request.app[SERVICE].tokens.require(request, "settle-read")
     keeper, partners, today = request.app[MONEY], _known_partners(request), now_ms() // DAY_MS
     if partner := request.query.get("partner", ""):
-        _check_partner(partner, partners)
+        check_partner(request, partner)
     problems, books = await keeper.refresh(), keeper.books.read()
-    payments = sorted(books.payments, key=lambda payment: payment.day)
+    payments = sorted((each for each in books.entries.values() if each.kind == "payment"), key=lambda each: each.day)
+    balances = compute_balances(books, today)
     return PaymentList(
-        periods=[describe_debt(debt) for debt in reversed(list_debts(books, today)) if partner in {"", debt.partner}],
-        payments=[describe_payment(payment) for payment in reversed(payments) if partner in {"", payment.partner}],
+        periods=[describe_debt(debt) for debt in reversed(balances.debts) if partner in {"", debt.partner}],
+        payments=[
+            describe_payment(books, payment) for payment in reversed(payments) if partner in {"", payment.partner}
+        ],
         term_days={name: books.term_days(name, today) for name in partners if partner in {"", name}},
         problems=problems,
+        on_account=[credit for credit in list_on_account(balances) if partner in {"", credit.partner}],
     )
 
 
-def _check_partner(partner: str, partners: list[str]) -> None:
-    if partner not in partners:
+def check_partner(request: web.Request, partner: str) -> None:
+    """Raise NotFound unless the carrier has, or had, an account with a partner."""
+    if partner not in (partners := _known_partners(request)):
         raise NotFound("no such partner", where="partner", expected=" | ".join(partners), actual=partner)
 
 
@@ -115,55 +115,40 @@ async def post_payment(request: web.Request) -> RecordedPayment:
     bearer, keeper = request.app[SERVICE].tokens.require(request, "settle"), request.app[MONEY]
     asked = await read_json(request, PaymentRequest)
     await keeper.refresh()
+    if not asked.period:
+        check_partner(request, asked.partner)
+    author, currencies = author_of(bearer.name, asked.person), keeper.currencies(asked.partner)
     with as_invalid_input():
-        payment, is_new = keeper.books.record(asked, _actor(bearer.name, asked.person), now_ms())
-    return RecordedPayment(describe_payment(payment), is_new)
+        payment, is_new = keeper.books.enter(lambda books: make_payment(books, asked, author, currencies))
+    return RecordedPayment(describe_payment(keeper.books.read(), payment), is_new)
+
+
+async def reverse_entry(request: web.Request, entry: Entry, token: str) -> CarrierBooks:
+    """Reverse an entry for the reason in a request's body, and return the books."""
+    asked = await read_json(request, ReversalRequest)
+    author = author_of(token, asked.person)
+    with as_invalid_input():
+        return request.app[MONEY].books.append(lambda books: make_reversal(books, entry, asked.reason, author))
 
 
 async def post_reversal(request: web.Request) -> PaymentEntry:
     """Reverse a payment."""
     bearer, payment_id = request.app[SERVICE].tokens.require(request, "settle"), request.match_info["payment_id"]
-    asked = await read_json(request, ReversalRequest)
-    with as_invalid_input():
-        payment = request.app[MONEY].books.reverse(
-            payment_id, asked.reason, _actor(bearer.name, asked.person), now_ms()
-        )
-    if payment is None:
+    payment = request.app[MONEY].books.read().entries.get(payment_id)
+    if payment is None or payment.kind != "payment":
         raise NotFound("no such payment", where="payment_id", actual=payment_id)
-    return describe_payment(payment)
+    return describe_payment(await reverse_entry(request, payment, bearer.name), payment)
 
 
 async def post_terms(request: web.Request) -> TermsRequest:
     """Set the payment terms with a partner."""
     bearer, partner = request.app[SERVICE].tokens.require(request, "settle"), request.match_info["partner"]
     asked = await read_json(request, TermsRequest)
-    _check_partner(partner, _known_partners(request))
-    first_day, actor = ((asked.first_day or EPOCH) - EPOCH).days, _actor(bearer.name, asked.person)
-    request.app[MONEY].books.set_term(PaymentTerm(partner, asked.days, first_day, actor, now_ms()))
+    check_partner(request, partner)
+    first_day, (actor, time_ms) = ((asked.first_day or EPOCH) - EPOCH).days, author_of(bearer.name, asked.person)
+    term = PaymentTerm(partner=partner, days=asked.days, first_day=first_day, actor=actor, time_ms=time_ms)
+    request.app[MONEY].books.append(lambda _: [term])
     return asked
-
-
-async def get_journal(request: web.Request) -> web.Response:
-    """Return the journal of a range of days."""
-    request.app[SERVICE].tokens.require(request, "settle-read")
-    try:
-        query = msgspec.convert(dict(request.query), _JournalQuery, strict=False)
-    except msgspec.ValidationError as error:
-        raise FieldError(f"invalid request: {error}", where="query") from None
-    if query.last_day < query.first_day:
-        raise FieldError("the last day is before the first day", where=Setting("last_day"))
-    keeper = request.app[MONEY]
-    if (problems := await keeper.refresh()) and not query.allow_incomplete:
-        hint = Text("Retry later, or set ", Setting("allow_incomplete"))
-        raise ServiceDown(f"the journal may be incomplete: {problems[0].text}", where=problems[0].chain, hint=hint)
-    rows = list_journal(keeper.books.read(), query.first_day, query.last_day)
-    body = await asyncio.to_thread(render_csv if query.format == "csv" else render_workbook, rows)
-    headers = {
-        hdrs.CONTENT_TYPE: "text/csv; charset=utf-8" if query.format == "csv" else _WORKBOOK,
-        hdrs.CONTENT_DISPOSITION: f'attachment; filename="journal-{query.first_day}-{query.last_day}.{query.format}"',
-        hdrs.CACHE_CONTROL: "no-store",
-    }
-    return web.Response(body=body, headers=headers)
 
 
 MONEY_ROUTES: Final = (
@@ -188,7 +173,7 @@ MONEY_ROUTES: Final = (
             PaymentRequest, example={"partner": "beta", "period": "2027-01", "date": "2027-02-20", "reference": "TR-17"}
         ),
         roles=["settle"],
-        errors=[503],
+        errors=[404, 503],
     ),
     Route(
         "POST",
@@ -211,21 +196,5 @@ MONEY_ROUTES: Final = (
         body=Content(TermsRequest, example={"days": 15}),
         roles=["settle"],
         errors=[404, 503],
-    ),
-    Route(
-        "GET",
-        "/v1/journal",
-        get_journal,
-        "getJournal",
-        "Download the journal for an accounting system",
-        parameters=[
-            Parameter("first_day", str, "The first day, in UTC.", is_required=True, example="2027-02-01"),
-            Parameter("last_day", str, "The last day, included.", is_required=True, example="2027-02-28"),
-            Parameter("format", Literal["csv", "xlsx"], "The file format.", default="csv"),
-            Parameter("allow_incomplete", bool, "Export even if a chain cannot be read.", default=False),
-        ],
-        responses={200: Content(Binary, "See docs/settle/payments.md.", media_types=["text/csv", _WORKBOOK])},
-        roles=["settle-read"],
-        errors=[503],
     ),
 )

@@ -17,8 +17,8 @@ import msgspec
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.bookkeeping import reminders
+from ledgerd.bookkeeping.balances import compute_balances
 from ledgerd.bookkeeping.facts import OpenOffer
-from ledgerd.bookkeeping.positions import list_debts
 from ledgerd.carrier_service.chain_settings import read_carrier_webhook
 from ledgerd.carrier_service.money import MoneyKeeper
 from ledgerd.carrier_service.service import CarrierService
@@ -90,7 +90,8 @@ class Notifier:
         file, today = self._service.carrier.books, time_ms // DAY_MS
         version = today, file.exists() and (file.stat().st_mtime_ns, file.stat().st_size)
         if version != self._books_version:
-            await self._send(reminders.payment_reminders(list_debts(self._money.books.read(), today), today))
+            debts = compute_balances(self._money.book_fees(), today).debts
+            await self._send(reminders.payment_reminders(debts, today))
             self._books_version = version
 
     async def _check_expiry(self, time_ms: int) -> None:

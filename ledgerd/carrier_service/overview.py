@@ -15,10 +15,11 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from ledger.errors import FieldError, LedgerError
+from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.bookkeeping.views import MoneyOverview
 from ledgerd.carrier.reconciliation import Reconciliation
+from ledgerd.carrier_service.json_requests import read_query
 from ledgerd.carrier_service.money import CHAINS_AT_ONCE, MoneyKeeper
 from ledgerd.carrier_service.reconcile import reconcile
 from ledgerd.carrier_service.service import SERVICE, CarrierService
@@ -193,10 +194,7 @@ OVERVIEW: Final = web.AppKey("overview", OverviewKeeper)
 async def get_overview(request: web.Request) -> ServiceOverview:
     """Return the amounts, accounts, disputes and agreements of all chains, and the reconciliation."""
     request.app[SERVICE].tokens.require(request, "settle-read")
-    try:
-        query = msgspec.convert(dict(request.query), _Query, strict=False)
-    except msgspec.ValidationError as error:
-        raise FieldError(f"invalid request: {error}", where="query") from None
+    query = read_query(request, _Query)
     return await request.app[OVERVIEW].read(is_previous=query.previous)
 
 

@@ -40,6 +40,7 @@ class LedgerctlCommands(Program):
         "Running a carrier": {
             "status": ("ctl.show:status", "Show whether nodes are in sync."),
             "doctor": ("ctl.doctor:doctor", "Diagnose problems, and suggest fixes."),
+            "books": ("carrier.books:books_app", "Enter notes and fees, show an account, and close the period."),
             "payments": ("carrier.payments:payments_app", "Record and list payments, and export the journal."),
             "token": ("ctl.tokens:token_app", "Create, list and revoke access tokens."),
             "backup": ("ctl.backup:backup", "Back up chains, vaults, keys and configuration."),

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
-from ledgerd.bookkeeping.books import BooksFile
+from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.own_chains import read_own_partner
 from ledgerd.carrier.trunks_file import read_declared_trunks, read_trunks

@@ -4,6 +4,8 @@ import { ApiError, fetchJson, parseHash, savedToken } from "./lib/api.js";
 import { errorBanner, pageHeading } from "./lib/components.js";
 import { h, setContent } from "./lib/dom.js";
 import { isAboutToken, showSignIn, signOut } from "./lib/sign_in.js";
+import { mountAccount } from "./money/account.js";
+import { mountClosing } from "./money/closing.js";
 import { mountPayments } from "./money/payments.js";
 import { mountNumberRates } from "./rates/number_rates.js";
 import { mountPartnerRates } from "./rates/partner_rates.js";
@@ -16,7 +18,7 @@ import { mountTransit } from "./settlement/transit.js";
 import { mountTrunks } from "./settlement/trunks.js";
 
 const RETRY_MS = 3_000;
-const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["transit", "Transit"], ["add-partner", "Add partner"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"]]);
+const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Close the period"], ["transit", "Transit"], ["add-partner", "Add partner"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"]]);
 
 /** @param {string} selector @returns {any} */
 const element = (selector) => document.querySelector(selector);
@@ -51,6 +53,8 @@ async function show() {
     const { partner } = parseHash(location.hash).query;
     if (title === "Trunks") await mountTrunks(page, { path: "v1/trunks", own: status.member, partners, mayEdit });
     else if (title === "Payments") await mountPayments(page, { partner: partner ?? "", mayEdit }, signal);
+    else if (title === "Statement of account") await mountAccount(page, { query: parseHash(location.hash).query, mayEdit }, signal);
+    else if (title === "Close the period") mountClosing(page, { own: status.member, partners, mayEdit }, signal);
     else if (title === "Invite or join") mountInvitations(page, mayEdit, signal);
     else if (title === "Reconciliation") await mountReconciliation(page, status, signal);
     else if (title === "Transit") await mountTransit(page, { path: "v1/transit", view: "transit", query: parseHash(location.hash).query }, signal);

@@ -9,10 +9,12 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from ledger.util.time_units import DAY_MS
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.cli.settle.balance import current_user
-from ledgerd.rating.periods import parse_period_days
+from ledgerd.rating.periods import format_day, parse_period_days
+from ledgerd.runtime.clock import now_ms
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -97,6 +99,8 @@ def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
     notes = read_notes(settlement, partner)
     if at.as_json:
         print_json(msgspec.to_builtins(notes))
+    elif settlement.journal is not None:
+        typer.echo(f"The notes with {partner} are in your books:\n  ledgerctl books statement {partner}")
     else:
         _print_notes(notes)
 
@@ -114,12 +118,30 @@ def _propose(
     from ledgerd.settlement.disputes.notes import propose_note
 
     days, actor = parse_period_days(period), current_user()
+    settlement = at.open()
+    if settlement.journal is not None:
+        settlement.check_member(partner)
+        _enter_in_books(
+            at, kind=f"{kind}_note", partner=partner, period=period, amount=amount, reference=reason, currency=currency
+        )
+        return
     note = propose_note(
-        at.open(), partner, days, kind=kind, amount=amount, comment=reason, currency=currency, actor=actor
+        settlement, partner, days, kind=kind, amount=amount, comment=reason, currency=currency, actor=actor
     )
     _print_note(note, at)
     if not at.as_json:
         typer.echo(f"{partner} can accept it with:\n  ledger-settle note accept {note.proposed_by} {note.id[:8]}")
+
+
+def _enter_in_books(at: SettlementOptionsWithJson, **fields: str) -> None:
+    """Enter our note for a partner that does not run ledgerd, and so cannot accept it."""
+    from ledgerd.cli.common.books_client import post, print_entry
+    from ledgerd.cli.common.output import print_json
+
+    # Such an account is always in HOME/chains/NAME/settlement.
+    home, today = at.folder.absolute().parents[2], format_day(now_ms() // DAY_MS)
+    entry = post(home, "/v1/books/entries", creditor="us", date=today, **fields)
+    (print_json if at.as_json else print_entry)(entry)
 
 
 def _answer(

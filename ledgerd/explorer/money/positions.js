@@ -41,6 +41,15 @@ function amountsIn({ fields }, positions) {
 /** Return a partner's cell in each column. */
 export const partnerCells = (positions) => COLUMNS.map((column) => amountsIn(column, positions)).map((cell) => (cell.length ? cell : emptyCell()));
 
+/** Return the closing balances with a partner, as a link to its statement of account. */
+export function balanceCell(partner, positions) {
+  const amounts = amountsIn({ fields: [["balance", ""]] }, positions);
+  return h("a", { href: viewUrl("account", { partner }), title: "Statement of account" }, amounts.length ? amounts : "Nothing owed");
+}
+
+/** Return the names of periods that are separated by commas. */
+export const periodNames = (periods) => periods.split(",").filter(Boolean).map(periodName).join(", ");
+
 /** Return a row of figures for each currency. */
 export const totalTiles = ({ totals }) => totals.map((total) => h("section", { class: "tiles money", "aria-label": `Total in ${total.currency}` },
   COLUMNS.map((column) => {

@@ -15,6 +15,7 @@ const STATES = {
 };
 const checksPath = () => `${serviceUrl()}v1/chains/${location.pathname.split("/").at(-2)}/invoice-checks`;
 const daysOf = (check) => periodName(check.first_day === check.last_day ? check.first_day : `${check.first_day}..${check.last_day}`);
+const bookingUrl = ({ partner, currency, first_day: first, last_day: last }) => `${serviceUrl()}${viewUrl("account", { partner, currency, invoice: `${first}..${last}` })}`;
 const note = (text) => h("p", { class: "panel empty-note" }, text);
 
 export const showInvoices = settlementPage(TITLE, async (page, { query, session }, signal) => {
@@ -106,7 +107,8 @@ function actions(check, session, refresh) {
   const area = h("div", null, h("p", null,
     check.has_package && session.roles.includes("private")
       ? button("Download the dispute package", async () => save(`dispute-${check.partner}-${check.first_day}.zip`, await fetchFile(`${path}/package`))) : null,
-    check.state === "disputed" && session.maySign ? button("Mark as resolved", () => fetchJson(`${path}/resolution`, { body: {} }).then(refresh)) : null), statusArea());
+    check.state === "disputed" && session.maySign ? button("Mark as resolved", () => fetchJson(`${path}/resolution`, { body: {} }).then(refresh)) : null,
+    check.kind === "invoice" && session.maySign ? h("a", { href: bookingUrl(check) }, "Accept the invoice, or hold back a part") : null), statusArea());
   return area;
 }
 

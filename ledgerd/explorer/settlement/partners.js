@@ -5,7 +5,7 @@ import { muted, pageHeading } from "../lib/components.js";
 import { h, setContent, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { isAboutToken } from "../lib/sign_in.js";
-import { COLUMNS, dayCharts, missingBanners, moneyTask, partnerCells, totalTiles } from "../money/positions.js";
+import { COLUMNS, balanceCell, dayCharts, missingBanners, moneyTask, partnerCells, totalTiles } from "../money/positions.js";
 import { isDoubt, listing, offerPath, section, tag } from "./parts.js";
 import { reconciliationTasks } from "./reconciliation.js";
 import { errorText } from "./settlement_api.js";
@@ -101,7 +101,7 @@ function overview(status, { books, reconciled, money, isCurrent }) {
   const isLoading = !reconciled || running.some((chain) => !books.has(chain.name));
   const positions = Map.groupBy(amounts?.partners ?? [], (position) => position.partner);
   const rows = [...new Set([...status.chains.flatMap((chain) => chain.partners), ...positions.keys()])].sort()
-    .map((partner) => [partnerCell(partner, status, books), ...partnerCells(positions.get(partner) ?? [])]);
+    .map((partner) => [partnerCell(partner, status, books), ...partnerCells(positions.get(partner) ?? []), amounts ? balanceCell(partner, positions.get(partner) ?? []) : null]);
   return [
     status.problems.length ? h("p", { class: "banner warn" }, "Some of the service's settings are invalid and have " +
       "not been applied. Ask your operator to check them.") : null,
@@ -110,7 +110,7 @@ function overview(status, { books, reconciled, money, isCurrent }) {
     amounts ? [missingBanners(amounts.problems), totalTiles(amounts)] : null,
     section("Needs action", muted(isLoading ? "Loading…" : !isCurrent ? "Updating…" : tasks.length ? f.plural(tasks.length, "item") : ""),
       tasks.length ? itemList(tasks) : !isLoading && isCurrent && h("p", { class: "empty-note" }, "No action is needed.")),
-    h("div", { class: "accounts" }, section("Accounts", h("a", { href: "#/add-partner" }, "Add partner"), listing("Accounts by partner", [["Partner", "long"], ...COLUMNS.map(({ title }) => [title, "long"])], rows, "You have no partners yet."),
+    h("div", { class: "accounts" }, section("Accounts", h("span", null, h("a", { href: "#/closing" }, "Close the period"), " · ", h("a", { href: "#/add-partner" }, "Add partner")), listing("Accounts by partner", [["Partner", "long"], ...COLUMNS.map(({ title }) => [title, "long"]), ["Booked balance", "long"]], rows, "You have no partners yet."),
       rows.length ? h("p", { class: "note" }, "Running: not on a statement yet, based on your records. In doubt: open claims, and what the partner's differing records would change.") : null)),
     amounts ? dayCharts(amounts) : null,
   ];

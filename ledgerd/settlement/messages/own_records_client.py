@@ -136,7 +136,7 @@ class OwnRecordsClient(SettlementClient):
     def _needs_partner(self) -> ConfigError:
         return ConfigError(
             f"this step needs a response from {self.partner}, whose account is based on your records alone",
-            hint="Correct the calls or change the rates instead",
+            hint="Correct the calls, change the rates, or enter a note on the statement of account instead",
         )
 
     def _read_pages(self, path: str = "/v1/letters", name: str = "letters") -> list[dict[str, Any]]:  # noqa: ARG002

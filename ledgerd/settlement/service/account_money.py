@@ -95,6 +95,7 @@ def account_facts(account: AccountState, term_days: int | None) -> AccountFacts:
         open=[item for item in (*_open_periods(account), *_claims(account)) if item.currency != NO_CURRENCY],
         days=_day_charges(account),
         term_days=term_days,
+        currencies=sorted({*account.billing_on(now_ms() // DAY_MS).currencies} - {NO_CURRENCY}),
         is_synced=account.is_synced,
         problem=f"the agreed statement for {', '.join(unreadable)} cannot be read" if unreadable else "",
     )

@@ -16,13 +16,16 @@ import pytest
 
 from ledger.errors import ConfigError, StoreError
 from ledger.util.time_units import DAY_MS
-from ledgerd.bookkeeping.books import BooksFile, PaymentRequest, PaymentTerm
+from ledgerd.bookkeeping.balances import compute_balances
 from ledgerd.bookkeeping.facts import AccountFacts, BilledPeriod, DayCharges
-from ledgerd.bookkeeping.journal import list_journal, render_csv, render_workbook
-from ledgerd.bookkeeping.positions import find_tasks, list_debts, sum_days, sum_positions
+from ledgerd.bookkeeping.journal import JournalRow, list_journal
+from ledgerd.bookkeeping.positions import find_tasks, sum_days, sum_positions
+from ledgerd.bookkeeping.requests import PaymentRequest
+from ledgerd.bookkeeping.table_files import render_csv, render_workbook
 from ledgerd.settlement.calls import call_sums
 from ledgerd.settlement.service import account_money
 from ledgerd.settlement.statements.account_state import open_account
+from tests.ledgerd.bookkeeping.kit import Books
 from tests.ledgerd.settlement.accounts import steps
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck
 
@@ -32,12 +35,15 @@ NOW_MS, TODAY = at(34), FIRST_DAY + 33
 def columns(position):
     """Return the amounts that are not zero; negative if we owe them."""
     fields = {name: owed for name, owed in msgspec.to_builtins(position).items() if isinstance(owed, dict)}
+    del fields["balance"]
     signed = {name: [Decimal(owed["receivable"]), -Decimal(owed["payable"])] for name, owed in fields.items()}
     return {name: [amount for amount in amounts if amount] for name, amounts in signed.items() if any(amounts)}
 
 
 def journal_of(file, first=date.min, last=date.max):
-    return list(csv.DictReader(io.StringIO(render_csv(list_journal(file.read(), first, last)).decode())))
+    return list(
+        csv.DictReader(io.StringIO(render_csv(JournalRow._fields, list_journal(file.read(), first, last)).decode()))
+    )
 
 
 def payment(period="2027-01-01", **fields):
@@ -53,16 +59,16 @@ def pair(tmp_path):
 
 @pytest.mark.slow
 def test_each_amount_is_in_one_column(pair, tmp_path, monkeypatch):
-    alpha, beta, file = pair.alpha, pair.beta, BooksFile(tmp_path / "books.json")
+    alpha, beta, file = pair.alpha, pair.beta, Books(tmp_path / "books.json")
 
     def read():
         steps.sync(pair)
         accounts = {"beta": alpha.service.read_money(0, 0)}
         file.add_periods(accounts["beta"][0].billed)
-        debts = list_debts(file.read(), TODAY)
-        (total,), (with_beta,) = sum_positions(debts, accounts)
+        balances = compute_balances(file.read(), TODAY)
+        (total,), (with_beta,) = sum_positions(balances, accounts)
         assert columns(total) == columns(with_beta)
-        tasks = [(task.kind, task.direction, task.amount) for task in find_tasks(debts, accounts, TODAY)]
+        tasks = [(task.kind, task.direction, task.amount) for task in find_tasks(balances.debts, accounts, TODAY)]
         return columns(total), tasks, sum_days(accounts, TODAY)
 
     # A minute costs 1.00, and each call lasts a different power of two, so that no two sums can be confused.
@@ -154,9 +160,9 @@ def test_days_add_up_to_the_rounded_sum_in_each_currency():
 def test_journal_and_columns_equal_periods_and_payments(tmp_path):
     draw, path = random.Random(1), tmp_path / "books.json"
     cents, paid, terms = Counter(), {}, {"beta": 30, "gamma": 20}
-    BooksFile(path).set_term(PaymentTerm("gamma", 20, 0, "ann", NOW_MS))
+    Books(path).set_term("gamma", 20)
     for step in range(90):
-        file, key = BooksFile(path), (draw.choice(list(terms)), draw.choice([3, 4, 20]), draw.choice(["EUR", "USD"]))
+        file, key = Books(path), (draw.choice(list(terms)), draw.choice([3, 4, 20]), draw.choice(["EUR", "USD"]))
         partner, day, currency = key
         if key not in cents:
             revenue, cost, days = draw.randrange(5000), draw.randrange(5000), (FIRST_DAY + day - 1,) * 2
@@ -172,7 +178,7 @@ def test_journal_and_columns_equal_periods_and_payments(tmp_path):
             request = payment(f"2027-01-{day:02}", **fields)
             booked, is_new = file.record(request, "ann", NOW_MS)
             assert is_new
-            assert BooksFile(path).record(request, "ann", NOW_MS + 1) == (booked, False)
+            assert Books(path).record(request, "ann", NOW_MS + 1) == (booked, False)
             paid[booked.id] = key, size if cents[key] > 0 else -size
             cents[key] -= paid[booked.id][1]
 
@@ -180,7 +186,7 @@ def test_journal_and_columns_equal_periods_and_payments(tmp_path):
     for (partner, day, currency), amount in cents.items():
         for name in ("", partner):
             expected[name, currency, "overdue" if day + terms[partner] < 34 else "unpaid", amount > 0] += amount
-    for position in (each for part in sum_positions(list_debts(file.read(), TODAY), {}) for each in part):
+    for position in (each for part in sum_positions(compute_balances(file.read(), TODAY), {}) for each in part):
         for column, amounts in columns(position).items():
             for amount in amounts:
                 shown[position.partner, position.currency, column, amount > 0] += 100 * amount
@@ -191,14 +197,16 @@ def test_journal_and_columns_equal_periods_and_payments(tmp_path):
         journal[key] += 100 * (Decimal(row["debit"]) - Decimal(row["credit"]))
     assert journal == cents
     assert {row["reference"][:2] for row in rows if row["type"] == "payment_sent"} == {"'="}
-    with ZipFile(io.BytesIO(render_workbook(list_journal(file.read(), date.min, date.max)))) as workbook:
+    with ZipFile(
+        io.BytesIO(render_workbook("Journal", JournalRow._fields, list_journal(file.read(), date.min, date.max)))
+    ) as workbook:
         sheet = workbook.read("xl/worksheets/sheet1.xml")
     assert (sheet.count(b"<row "), sheet.count(b"<f>")) == (len(rows) + 1, 0)
 
 
 @pytest.fixture
 def file(tmp_path):
-    file = BooksFile(tmp_path / "books.json")
+    file = Books(tmp_path / "books.json")
     file.add_periods([BilledPeriod("beta", (FIRST_DAY, FIRST_DAY), "d", "EUR", 100_000, 0, TODAY)])
     return file
 
@@ -206,7 +214,10 @@ def file(tmp_path):
 @pytest.mark.parametrize(
     ("fields", "message"),
     [
-        ({"amount": "10.01"}, "only 10.00 EUR is outstanding"),
+        ({"direction": "sent"}, "is to be received"),
+        ({"period": "", "amount": "1"}, "needs a direction"),
+        ({"period": "", "direction": "sent"}, "an amount is required"),
+        ({"period": "2027-01-01," * 101}, "at most 100 periods"),
         ({"amount": "-1"}, "amount"),
         ({"amount": "0"}, "must be positive"),
         ({"amount": "1.0001"}, "two decimal places"),
@@ -221,7 +232,7 @@ def file(tmp_path):
 def test_invalid_payment_is_refused(file, fields, message):
     with pytest.raises(ConfigError, match=message):
         file.record(payment(**fields), "ann", NOW_MS)
-    assert file.read().payments == ()
+    assert file.read().log == ()
 
 
 def test_reversed_payment_can_be_entered_again_but_not_replayed(file):
@@ -239,5 +250,5 @@ def test_reversed_payment_can_be_entered_again_but_not_replayed(file):
 def test_damaged_books_are_never_overwritten(file, tmp_path):
     (tmp_path / "books.json").write_bytes(b'{"periods": [')
     with pytest.raises(StoreError, match="damaged"):
-        file.set_term(PaymentTerm("beta", 1, 0, "ann", NOW_MS))
+        file.set_term("beta", 1)
     assert (tmp_path / "books.json").read_bytes() == b'{"periods": ['

@@ -3,8 +3,8 @@
 import pytest
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.bookkeeping.balances import Debt
 from ledgerd.bookkeeping.facts import OpenOffer
-from ledgerd.bookkeeping.positions import Debt
 from ledgerd.bookkeeping.reminders import expiry_reminders, offer_reminder, payment_reminders
 from ledgerd.settlement.service.alert_texts import without_numbers
 

@@ -1,0 +1,102 @@
+"""Starts and ends monthly fees, and makes an entry for each month that has ended."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Collection, Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from ledger.errors import ConfigError
+from ledger.texts import Setting
+from ledgerd.bookkeeping.adjustments import charge_by, make_reversal
+from ledgerd.bookkeeping.books import CarrierBooks
+from ledgerd.bookkeeping.records import Entry, FeeEnd, MonthlyFee, Record, Share
+from ledgerd.bookkeeping.requests import Author, MonthlyFeeRequest, choose_currency, parse_money, require_text
+from ledgerd.rating.periods import EPOCH, Days, format_period, parse_period, period_of
+
+START_DAYS_MAX: Final = 731
+"""How far from today a fee may start, so that a mistyped year does not book hundreds of entries."""
+_FIRST_MONTH: Final = Setting("first_month", option="--from")
+_LAST_MONTH: Final = Setting("last_month", option="MONTH")
+
+
+def last_days(books: CarrierBooks) -> dict[str, int]:
+    """Return the last day of each fee that has one, by its ID."""
+    return {end.fee_id: end.last_day for end in books.records(FeeEnd)}
+
+
+def start_fee(
+    books: CarrierBooks, request: MonthlyFeeRequest, author: Author, currencies: Collection[str]
+) -> list[MonthlyFee]:
+    """Return a new fee, or nothing if an identical one is running. Raises ConfigError."""
+    currency = choose_currency(request.currency, currencies)
+    first_day, _ = _parse_month(request.first_month, _FIRST_MONTH)
+    if abs(first_day - author.today) > START_DAYS_MAX:
+        raise ConfigError("must be within two years of today", where=_FIRST_MONTH, actual=request.first_month)
+    fee = MonthlyFee(
+        id=secrets.token_hex(4),
+        partner=request.partner,
+        currency=currency,
+        face_amount=parse_money(request.amount, currency),
+        creditor=request.creditor,
+        reference=require_text(request.reference, "reference"),
+        first_day=first_day,
+        actor=author.actor,
+        time_ms=author.time_ms,
+    )
+    ended = last_days(books)
+    running = (other for other in books.records(MonthlyFee) if other.id not in ended)
+    is_repeat = any(replace(other, id=fee.id, actor=fee.actor, time_ms=fee.time_ms) == fee for other in running)
+    return [] if is_repeat else [fee]
+
+
+def end_fee(books: CarrierBooks, fee: MonthlyFee, last_month: str, author: Author) -> list[Record]:
+    """Return the end of a fee, and the reversals of any later months that it has booked. Raises ConfigError."""
+    _, last_day = _parse_month(last_month, _LAST_MONTH)
+    if last_day > last_days(books).get(fee.id, last_day):
+        raise ConfigError("the fee already ends earlier", where=_LAST_MONTH, hint="Add a new monthly fee")
+    records: list[Record] = [FeeEnd(fee_id=fee.id, last_day=last_day, actor=author.actor, time_ms=author.time_ms)]
+    for entry in books.entries_in_force:
+        if entry.id.startswith(f"{fee.id}-") and entry.day > last_day:
+            records += make_reversal(books, entry, f"The fee ended with {last_month}", author)
+    return records
+
+
+def due_fees(books: CarrierBooks, today: int) -> list[Entry]:
+    """Return the entries that are missing for the months that have ended."""
+    ended, entries = last_days(books), []
+    for fee in books.records(MonthlyFee):
+        yesterday = today - 1
+        for month in _whole_months(fee.first_day, min(yesterday, ended.get(fee.id, yesterday))):
+            if (entry_id := f"{fee.id}-{format_period(month)}") not in books.entries:
+                entry = Entry(
+                    id=entry_id,
+                    kind="fee",
+                    partner=fee.partner,
+                    currency=fee.currency,
+                    day=month[1],
+                    shares=(Share(month, charge_by(fee.creditor, fee.face_amount)),),
+                    face_amount=fee.face_amount,
+                    creditor=fee.creditor,
+                    reference=fee.reference,
+                    actor=fee.actor,
+                    time_ms=fee.time_ms,
+                )
+                entries.append(entry)
+    return entries
+
+
+def _whole_months(first_day: int, last_day: int) -> Iterator[Days]:
+    month = period_of(first_day, "month")
+    while month[1] <= last_day:
+        yield month
+        month = period_of(month[1] + 1, "month")
+
+
+def _parse_month(text: str, where: Setting) -> Days:
+    first, last = ((day - EPOCH).days for day in parse_period(text, where))
+    if (first, last) != period_of(first, "month"):
+        raise ConfigError("invalid month", where=where, expected="e.g. 2027-01", actual=text)
+    return first, last

@@ -1,0 +1,113 @@
+"""The records in the log of the books. Each says who entered it, and none is ever changed or removed."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from ledgerd.rating.periods import Days
+
+EntryKind = Literal[
+    "payment", "credit_note", "debit_note", "fee", "opening_balance", "write_off", "bank_charge", "invoice", "release"
+]
+"""``invoice``: what a supplier's accepted invoice adds to our own figure. ``release``: we concede a held amount."""
+Party = Literal["us", "partner"]
+AccountRole = Literal[
+    "partner", "bank", "revenue", "cost", "fee_revenue", "fee_cost", "write_offs", "bank_charges", "opening"
+]
+
+
+class _Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+    actor: str
+    time_ms: int
+
+
+class Share(msgspec.Struct, frozen=True):
+    """The part of an entry that belongs to one period."""
+
+    days: Days | None
+    """None: it is on account."""
+    amount: int
+
+
+class Entry(_Record, frozen=True, kw_only=True, tag="entry"):
+    """Changes the balance with a partner. A payment that we received is negative."""
+
+    id: str
+    kind: EntryKind
+    partner: str
+    currency: str
+    day: int
+    """The date of the document or payment."""
+    shares: tuple[Share, ...]
+    """Only a payment can have several."""
+    face_amount: int
+    """The amount on the document, never negative."""
+    reference: str
+    creditor: Party | None = None
+    """Who issued the note, fee or invoice, or is owed the opening balance."""
+    held: int = 0
+    """What it adds to the amount that we hold back from the period's invoice. That is not part of the balance."""
+    request_id: str = ""
+
+    @property
+    def amount(self) -> int:
+        """How much more the partner owes."""
+        return sum(share.amount for share in self.shares)
+
+    @property
+    def periods(self) -> list[Days]:
+        """The periods that it belongs to, the earliest first."""
+        return sorted(share.days for share in self.shares if share.days is not None)
+
+
+class Reversal(_Record, frozen=True, kw_only=True, tag="reversal"):
+    """Cancels an entry."""
+
+    entry_id: str
+    day: int
+    reason: str
+
+
+class PaymentTerm(_Record, frozen=True, kw_only=True, tag="term"):
+    """The days allowed for paying the periods that end on or after ``first_day``."""
+
+    partner: str
+    days: int
+    first_day: int
+
+    @property
+    def is_initial(self) -> bool:
+        """Whether the partner was added with these terms, so that all others take precedence."""
+        return not self.time_ms
+
+
+class MonthlyFee(_Record, frozen=True, kw_only=True, tag="monthly-fee"):
+    """A fee that becomes an entry whenever a month has ended."""
+
+    id: str
+    partner: str
+    currency: str
+    face_amount: int
+    creditor: Party
+    reference: str
+    first_day: int
+
+
+class FeeEnd(_Record, frozen=True, kw_only=True, tag="fee-end"):
+    """Ends a monthly fee."""
+
+    fee_id: str
+    last_day: int
+
+
+class AccountNames(_Record, frozen=True, kw_only=True, tag="account-names"):
+    """Renames accounts of the balanced journal. An empty name restores the default."""
+
+    partner: str
+    """Empty: for all partners."""
+    names: dict[AccountRole, str]
+
+
+Record = Entry | Reversal | PaymentTerm | MonthlyFee | FeeEnd | AccountNames

@@ -1,0 +1,157 @@
+"""Closes the ended periods of all partners, and lists those that have obstacles. It never overrides one.
+
+Source: docs/settle/books.md, "Close the period for all partners".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import date
+from typing import Final, Literal, TypeVar
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from ledger.errors import LedgerError
+from ledgerd.bookkeeping.requests import ShortText
+from ledgerd.bookkeeping.views import MoneyProblem
+from ledgerd.carrier_service.json_requests import read_json
+from ledgerd.carrier_service.money_routes import author_of, check_partner
+from ledgerd.carrier_service.service import SERVICE
+from ledgerd.http.routes import Content, Route
+from ledgerd.rating.periods import parse_period_days
+from ledgerd.settlement.accounts.lines import UNREAD_GAP
+from ledgerd.settlement.accounts.views import AccountPeriod, Payment, StatementReview
+from ledgerd.settlement.service.page_requests import BalanceRequest, WebPageRequest
+from ledgerd.settlement.service.page_service import PageService
+from ledgerd.settlement.service.stated_balances import StatedBalance
+
+T = TypeVar("T")
+
+
+class ClosingRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Which periods to close. Each partner keeps its own billing cycle."""
+
+    last_day: date
+    """Close the periods that end on or before this day."""
+    partner: str = ""
+    """Defaults to all partners."""
+    is_preview: bool = False
+    """Only list the periods."""
+    person: ShortText = ""
+    """Who closes the periods, if the token is shared."""
+
+
+class PeriodOutcome(msgspec.Struct, frozen=True):
+    """What became of one partner's period."""
+
+    partner: str
+    chain: str
+    period: str
+    state: Literal["ready", "closed", "sent", "blocked"]
+    """``ready`` occurs only in a preview. ``sent``: the statement awaits the partner's approval."""
+    payments: list[Payment]
+    obstacles: list[str]
+
+
+class ClosingReport(msgspec.Struct, frozen=True):
+    """The periods that were open."""
+
+    periods: list[PeriodOutcome]
+    problems: list[MoneyProblem]
+    """The chains whose periods may be missing from the list."""
+
+
+class _ChainCloser:
+    """Closes the periods of one chain, as a user would on each statement's page."""
+
+    def __init__(self, chain: str, pages: PageService, request: ClosingRequest, actor: str) -> None:
+        self._chain, self._pages, self._request, self._actor = chain, pages, request, actor
+
+    def add_to(self, report: ClosingReport) -> None:
+        """Close each account's periods, the earliest first. Raises LedgerError."""
+        overview, last_day = self._pages.read_chain_overview(), self._request.last_day.isoformat()
+        report.problems.extend(MoneyProblem(self._chain, f"{each.partner}: {each.text}") for each in overview.problems)
+        for account in (each for each in overview.accounts if self._request.partner in {"", each.partner}):
+            if UNREAD_GAP in account.gaps:
+                report.problems.append(MoneyProblem(self._chain, "the latest calls have not been read yet"))
+            is_awaiting_partner = False
+            for period in reversed(account.periods):
+                if period.last_day <= last_day and period.state not in {"agreed", "superseded"}:
+                    outcome = self._close(account.partner, period, is_awaiting_partner=is_awaiting_partner)
+                    is_awaiting_partner |= outcome.state == "sent"
+                    report.periods.append(outcome)
+
+    def _close(self, partner: str, period: AccountPeriod, *, is_awaiting_partner: bool) -> PeriodOutcome:
+        blocked = PeriodOutcome(
+            partner=partner,
+            chain=self._chain,
+            period=period.period,
+            state="blocked",
+            payments=period.payments,
+            obstacles=[],
+        )
+        try:
+            review = self._ask(WebPageRequest("review", partner, parse_period_days(period.period)), StatementReview)
+            if obstacles := _list_obstacles(review, is_awaiting_partner=is_awaiting_partner):
+                return replace(blocked, obstacles=obstacles)
+            if review.state == "draft":
+                if self._request.is_preview:
+                    return replace(blocked, state="ready", payments=review.payments)
+                step = BalanceRequest(partner, period.period, "send", review.digest)
+                self._ask(WebPageRequest("state", balance=step, actor=self._actor), StatedBalance)
+        except LedgerError as error:
+            return replace(blocked, obstacles=[error.what])
+        return replace(blocked, state="closed" if review.is_own_records else "sent", payments=review.payments)
+
+    def _ask(self, request: WebPageRequest, kind: type[T]) -> T:
+        response = self._pages.answer(request)
+        while response.task_id:
+            response = self._pages.answer(WebPageRequest("task", task_id=response.task_id))
+        if response.fault is not None:
+            raise LedgerError(response.fault.what)
+        return msgspec.json.decode(response.document, type=kind)
+
+
+def _list_obstacles(review: StatementReview, *, is_awaiting_partner: bool) -> list[str]:
+    obstacles = [obstacle.text for obstacle in review.obstacles]
+    if review.state == "received":
+        obstacles.append("the partner's statement awaits your approval")
+    has_adjustments = any(line.period != review.period or line.causes == ["note"] for line in review.lines)
+    if review.state == "draft" and is_awaiting_partner and has_adjustments:
+        obstacles.append("an earlier statement, which may bill the same adjustments, awaits the partner's approval")
+    return obstacles
+
+
+async def post_closing(request: web.Request) -> ClosingReport:
+    """Close the periods that have no obstacles, or only list them."""
+    service = request.app[SERVICE]
+    bearer = service.tokens.require(request, "settle")
+    asked, report = await read_json(request, ClosingRequest), ClosingReport([], [])
+    if asked.partner:
+        check_partner(request, asked.partner)
+    actor = author_of(bearer.name, asked.person).actor
+    for name, runner in sorted(service.chains.items()):
+        if name in service.closed or asked.partner not in {"", *runner.partners}:
+            continue
+        if runner.running is None or (pages := runner.settlement.pages) is None:
+            report.problems.append(MoneyProblem(name, "the chain is stopped or still starting"))
+            continue
+        try:
+            await asyncio.to_thread(_ChainCloser(name, pages, asked, actor).add_to, report)
+        except LedgerError as error:
+            report.problems.append(MoneyProblem(name, error.what))
+    return report
+
+
+CLOSING_ROUTE: Final = Route(
+    "POST",
+    "/v1/books/closing",
+    post_closing,
+    "postPeriodClosing",
+    "Close the period for all partners",
+    body=Content(ClosingRequest, example={"last_day": "2027-01-31"}),
+    roles=["settle"],
+    errors=[404, 503],
+)

@@ -1,0 +1,365 @@
+"""``ledgerctl books``: notes, fees, write-offs, suppliers' invoices, statements of account, and closing a period.
+
+Source: docs/settle/books.md.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Any, Literal
+from urllib.parse import quote, urlencode
+
+import typer
+
+from ledger.errors import ConfigError
+from ledgerd.cli.carrier.partner_days import resolve_partner_days
+from ledgerd.cli.common.books_client import connect, parse_day, parse_range, post, print_entry, save_export, warn_of
+from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.command_groups import CommandGroup
+from ledgerd.cli.common.options import Json
+from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
+
+books_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Enter notes and fees, and close the period.")
+
+Partner = Annotated[str, typer.Argument(help="Partner name.")]
+Amount = Annotated[str, typer.Argument(help="The amount without tax, e.g. 12.50.")]
+PartialAmount = Annotated[str, typer.Option(help="The amount. [default: all that is left]")]
+IssuedBy = Annotated[Literal["us", "partner"], typer.Option(help="Who issued it.")]
+Reference = Annotated[str, typer.Option(help="The document's number, or the reason.")]
+Period = Annotated[str, typer.Option(help="The period that it belongs to, e.g. 2027-01.")]
+InvoicedPeriod = Annotated[str, typer.Argument(help="The invoice's period, which must be closed, e.g. 2027-01.")]
+Day = Annotated[str, typer.Option("--date", metavar="DATE", help="The date of the entry, e.g. 2027-02-20.")]
+Currency = Annotated[str, typer.Option(help="Required if the account has several currencies.")]
+
+
+def _enter(home: Path | None, partner: str, day: str, *, period: str = "", **fields: str) -> None:
+    period, day = (resolve_partner_days(text, home, partner) for text in (period, day))
+    date = parse_day(day, "--date")
+    print_entry(post(home, "/v1/books/entries", partner=partner, period=period, date=date, **fields))
+
+
+@books_app.command()
+def statement(
+    partner: Partner,
+    period: Annotated[str, typer.Argument(help="A month, or a range such as 2027-01..2027-03. [default: all]")] = "",
+    out: Annotated[Path | None, typer.Option(metavar="FILE", help="Write a new .csv or .xlsx file instead.")] = None,
+    home: Home = None,
+    as_json: Json = False,
+) -> None:
+    """Show the statement of account with a partner. A negative balance is owed by you.
+
+    Example: ledgerctl books statement beta 2027-01..2027-03
+    """
+    path, query = f"/v1/books/accounts/{quote(partner, safe='')}", parse_range(period) if period else {}
+    if out is not None:
+        save_export(home, f"{path}/export", query, out, suffixes=(".csv", ".xlsx"))
+        return
+    account = connect(home).get(f"{path}?{urlencode(query)}")
+    if as_json:
+        print_json(account)
+        return
+    for sums in account["currencies"]:
+        print_rows([_statement_row(line) for line in sums["lines"]], empty="no entries")
+        print_line(
+            f"{sums['currency']}: opening balance {sums['opening_balance']} + charges {sums['charges']} + notes "
+            f"{sums['notes']} - payments {sums['payments']} = closing balance {sums['closing_balance']}"
+        )
+    for held in account["held"]:
+        print_line(f"Held back for {held['period']}: {held['amount']} {held['currency']}")
+    if account["monthly_fees"]:
+        _print_fees(account)
+    warn_of(account["problems"])
+
+
+def _statement_row(line: dict[str, Any]) -> dict[str, str]:
+    columns = ("date", "description", "period", "reference", "debit", "credit", "balance", "recorded_by")
+    row = {name: line[name] for name in columns} | {"id": line["id"] if line["is_reversible"] else ""}
+    has_digest = line["type"].startswith(("revenue", "cost"))
+    return row | {"reference": line["reference"][:8]} if has_digest else row
+
+
+def _print_fees(result: dict[str, Any]) -> None:
+    print_line("Monthly fees:")
+    print_rows(result["monthly_fees"], empty="none")
+
+
+@books_app.command()
+def credit_note(
+    partner: Partner,
+    amount: Amount,
+    issued_by: IssuedBy,
+    reference: Reference,
+    period: Period = "",
+    day: Day = "today",
+    currency: Currency = "",
+    home: Home = None,
+) -> None:
+    """Enter a credit note. A supplier's note first reduces what you hold back for its period.
+
+    Example: ledgerctl books credit-note beta 12.50 --issued-by us --period 2027-01 --reference CN-4
+    """
+    _enter(
+        home,
+        partner,
+        day,
+        kind="credit_note",
+        reference=reference,
+        currency=currency,
+        amount=amount,
+        creditor=issued_by,
+        period=period,
+    )
+
+
+@books_app.command()
+def debit_note(
+    partner: Partner,
+    amount: Amount,
+    issued_by: IssuedBy,
+    reference: Reference,
+    period: Period = "",
+    day: Day = "today",
+    currency: Currency = "",
+    home: Home = None,
+) -> None:
+    """Enter a debit note.
+
+    Example: ledgerctl books debit-note beta 12.50 --issued-by us --period 2027-01 --reference DN-2
+    """
+    _enter(
+        home,
+        partner,
+        day,
+        kind="debit_note",
+        reference=reference,
+        currency=currency,
+        amount=amount,
+        creditor=issued_by,
+        period=period,
+    )
+
+
+@books_app.command()
+def fee(
+    partner: Partner,
+    amount: Amount,
+    issued_by: IssuedBy,
+    reference: Reference,
+    period: Period = "",
+    day: Day = "today",
+    currency: Currency = "",
+    home: Home = None,
+) -> None:
+    """Enter a one-off fee.
+
+    Example: ledgerctl books fee beta 150 --issued-by us --reference "Trunk set-up"
+    """
+    _enter(
+        home,
+        partner,
+        day,
+        kind="fee",
+        reference=reference,
+        currency=currency,
+        amount=amount,
+        creditor=issued_by,
+        period=period,
+    )
+
+
+@books_app.command()
+def opening_balance(
+    partner: Partner,
+    amount: Amount,
+    owed_to: Annotated[Literal["us", "partner"], typer.Option(help="Who is owed the amount.")],
+    reference: Reference = "Previous books",
+    day: Day = "today",
+    currency: Currency = "",
+    home: Home = None,
+) -> None:
+    """Enter what was owed before the account began.
+
+    Example: ledgerctl books opening-balance beta 1200 --owed-to us --date 2026-12-31
+    """
+    _enter(
+        home,
+        partner,
+        day,
+        kind="opening_balance",
+        reference=reference,
+        currency=currency,
+        amount=amount,
+        creditor=owed_to,
+    )
+
+
+@books_app.command()
+def write_off(
+    partner: Partner,
+    reference: Reference,
+    period: Period = "",
+    amount: PartialAmount = "",
+    bank_charge: Annotated[bool, typer.Option("--bank-charge", help="Book it as a bank charge.")] = False,
+    day: Day = "today",
+    currency: Currency = "",
+    home: Home = None,
+) -> None:
+    """Write off what is outstanding for a period or, without a period, what is on account.
+
+    Example: ledgerctl books write-off beta --period 2027-01 --bank-charge --reference "Deducted from TR-17"
+    """
+    _enter(
+        home,
+        partner,
+        day,
+        kind="bank_charge" if bank_charge else "write_off",
+        reference=reference,
+        currency=currency,
+        amount=amount,
+        period=period,
+    )
+
+
+@books_app.command()
+def accept_invoice(
+    partner: Partner,
+    period: InvoicedPeriod,
+    amount: Amount,
+    reference: Reference,
+    hold_back: Annotated[
+        str, typer.Option(help="The disputed amount, or 'difference' for all above your own figure.")
+    ] = "",
+    day: Day = "today",
+    currency: Currency = "",
+    home: Home = None,
+) -> None:
+    """Accept a supplier's invoice at its amount, or hold back the disputed part.
+
+    Example: ledgerctl books accept-invoice gamma 2027-01 1040.20 --reference INV-88 --hold-back difference
+    """
+    _enter(
+        home,
+        partner,
+        day,
+        kind="invoice",
+        reference=reference,
+        currency=currency,
+        amount=amount,
+        period=period,
+        hold_back=hold_back,
+    )
+
+
+@books_app.command()
+def release(
+    partner: Partner,
+    period: InvoicedPeriod,
+    reference: Reference,
+    amount: PartialAmount = "",
+    day: Day = "today",
+    currency: Currency = "",
+    home: Home = None,
+) -> None:
+    """Concede an amount that you held back from an invoice, so that it becomes payable.
+
+    Example: ledgerctl books release gamma 2027-01 --reference "Agreed by e-mail"
+    """
+    _enter(home, partner, day, kind="release", reference=reference, currency=currency, amount=amount, period=period)
+
+
+@books_app.command()
+def monthly_fee(
+    partner: Partner,
+    amount: Amount,
+    issued_by: IssuedBy,
+    reference: Annotated[str, typer.Option(help="What the fee is for.")],
+    first_month: Annotated[str, typer.Option("--from", metavar="MONTH", help="The first month, e.g. 2027-01.")],
+    currency: Currency = "",
+    home: Home = None,
+) -> None:
+    """Add a fee that is booked whenever a month has ended.
+
+    Example: ledgerctl books monthly-fee beta 25 --issued-by us --from 2027-01 --reference "SIP trunk"
+    """
+    fields = {"amount": amount, "creditor": issued_by, "reference": reference, "currency": currency}
+    _print_fees(post(home, "/v1/books/monthly-fees", partner=partner, first_month=first_month, **fields))
+
+
+@books_app.command()
+def end_fee(
+    fee_id: Annotated[str, typer.Argument(metavar="ID", help="The monthly fee's ID.")],
+    month: Annotated[str, typer.Argument(help="The last month to charge.")],
+    home: Home = None,
+) -> None:
+    """End a monthly fee. Any later months that were booked are reversed.
+
+    Example: ledgerctl books end-fee 7be01c44 2027-06
+    """
+    _print_fees(post(home, f"/v1/books/monthly-fees/{quote(fee_id, safe='')}/end", last_month=month))
+
+
+@books_app.command()
+def reverse(
+    entry_id: Annotated[str, typer.Argument(metavar="ID", help="The entry's ID.")],
+    reason: Annotated[str, typer.Option(help="Why the entry is reversed.")],
+    home: Home = None,
+) -> None:
+    """Reverse an entry. The entry and its reversal both stay in the books.
+
+    Example: ledgerctl books reverse 7be01c44a2f0 --reason "Wrong partner"
+    """
+    entry = post(home, f"/v1/books/entries/{quote(entry_id, safe='')}/reversal", reason=reason)
+    print_line(f"{'Reversed' if entry['is_new'] else 'Already reversed'} entry {entry['id']}: {entry['description']}.")
+
+
+@books_app.command()
+def accounts(
+    partner: Annotated[str, typer.Argument(help="Partner name. [default: all]")] = "",
+    names: Annotated[
+        list[str] | None,
+        typer.Option("--set", metavar="ROLE=NAME", help="An empty name restores the default. Repeatable."),
+    ] = None,
+    home: Home = None,
+) -> None:
+    """Show or rename the accounts of the balanced journal.
+
+    Example: ledgerctl books accounts --set revenue=4400 --set bank=1800
+    """
+    accounts = connect(home).get(f"/v1/journal/accounts?{urlencode({'partner': partner})}")["names"]
+    changes = {}
+    for text in names or ():
+        role, separator, name = text.partition("=")
+        if not separator or role not in accounts:
+            raise ConfigError("expected ROLE=NAME", where=text, hint=f"The roles are {', '.join(accounts)}")
+        changes[role] = name
+    if changes:
+        accounts = post(home, "/v1/journal/accounts", names=changes, partner=partner)["names"]
+    print_rows([{"role": role, "account": name} for role, name in accounts.items()], empty="no accounts")
+
+
+@books_app.command()
+def close(
+    period: Annotated[str, typer.Argument(help="Close all periods up to the end of this month or day, e.g. 2027-01.")],
+    preview: Annotated[bool, typer.Option("--preview", help="Only list the periods and their obstacles.")] = False,
+    home: Home = None,
+    as_json: Json = False,
+) -> None:
+    """Close the period for all partners. Exits with status 1 if any has an obstacle.
+
+    A partner that runs ledgerd is sent its statement for approval.
+
+    Example: ledgerctl books close 2027-01 --preview
+    """
+    report = post(home, "/v1/books/closing", last_day=parse_range(period)["last_day"], is_preview=preview)
+    if as_json:
+        print_json(report)
+    else:
+        for row in report["periods"]:
+            payments = ["{pays} pays {to} {amount} {currency}".format(**payment) for payment in row["payments"]]
+            details = "; ".join(row["obstacles"] or payments)
+            print_line(escape_unprintable(f"{row['partner']} {row['period']} {row['state']}: {details}"))
+        if not report["periods"]:
+            print_line("There are no open periods to close.")
+        warn_of(report["problems"])
+    if report["problems"] or any(row["obstacles"] for row in report["periods"]):
+        raise typer.Exit(1)

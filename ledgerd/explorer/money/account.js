@@ -1,0 +1,79 @@
+// The statement of account with one partner, with the amounts that are held back and the monthly fees.
+
+import { fetchFile, fetchJson, queryString, viewUrl } from "../lib/api.js";
+import { emptyCell, field, pageHeading, save } from "../lib/components.js";
+import { h, setContent } from "../lib/dom.js";
+import { readOnlyNote, runForm, signingForm, textInput } from "../settlement/forms.js";
+import { amountText, listing, section } from "../settlement/parts.js";
+import { headlineAmount, headlineMoney, isZero, periodName } from "../settlement/settlement_api.js";
+import { buttons, doneBanner, grid, note, openForm, reversalForm, rowButton } from "./book_forms.js";
+import * as forms from "./entry_forms.js";
+import { missingBanners, owingText, periodNames } from "./positions.js";
+
+const ACTIONS = {
+  "Payment": forms.transferForm, "Note or fee": forms.noteForm, "Supplier's invoice": forms.invoiceForm,
+  "Write-off": forms.writeOffForm, "Monthly fee": forms.monthlyFeeForm, "Opening balance": forms.openingForm,
+};
+const DIGEST_DIGITS_SHOWN = 8;
+
+/**
+ * Show a partner's statement of account in `page`.
+ * @param {HTMLElement} page
+ * @param {{query: Record<string, string>, mayEdit: boolean}} choice
+ * @param {AbortSignal} signal
+ */
+export async function mountAccount(page, { query, mayEdit }, signal) {
+  const { partner } = query;
+  const range = { first_day: query.first_day, last_day: query.last_day };
+  const path = `v1/books/accounts/${encodeURIComponent(partner)}`;
+  const editor = h("div");
+  const action = (label, makeForm) => (mayEdit ? rowButton(label, () => openForm(editor, makeForm())) : null);
+  async function draw(message = "") {
+    const statement = await fetchJson(`${path}${queryString(range)}`, { signal });
+    const { periods, on_account: onAccount } = await fetchJson(`v1/payments${queryString({ partner })}`, { signal });
+    const account = { partner, periods, currencies: statement.currencies.map((each) => each.currency) };
+    const reverse = (line) => action("Reverse", () => reversalForm({ id: line.id, noun: "entry", text: `${line.description}, ${line.reference}` }, draw));
+    setContent(editor, query.invoice && mayEdit && !message ? forms.invoiceForm(account, draw, { period: query.invoice, currency: query.currency }) : null);
+    setContent(page, pageHeading("Statement of account", ` with ${partner}`), missingBanners(statement.problems), doneBanner(message),
+      mayEdit ? section("New entry", h("a", { href: viewUrl("payments", { partner }) }, "Due dates"),
+        h("div", { class: "tools" }, Object.entries(ACTIONS).map(([label, makeForm]) => action(label, () => makeForm(account, draw))))) : readOnlyNote(),
+      editor, statement.currencies.map((sums) => currencyPanel(partner, sums, onAccount.find((each) => each.currency === sums.currency), reverse)),
+      heldPanel(statement.held, (held) => [action("Enter the credit note", () => forms.heldCreditForm(account, held, draw)), " ", action("Release", () => forms.releaseForm(account, held, draw))]),
+      feesPanel(partner, statement.monthly_fees, (fee) => action("End", () => forms.feeEndForm(fee, draw))), rangeForm(partner, path, range));
+    /** @type {HTMLElement | null} */ (page.querySelector(".done"))?.focus();
+  }
+  await draw();
+}
+
+function currencyPanel(partner, sums, onAccount, reverse) {
+  const { currency, closing_balance: balance } = sums;
+  const figure = (amount) => headlineAmount(amount, currency).replace("-", "\u2212");
+  const side = (amount) => (isZero(amount) ? emptyCell() : figure(amount));
+  const referenceOf = ({ type, reference }) => (/^(revenue|cost)/.test(type) ? `Statement ${reference.slice(0, DIGEST_DIGITS_SHOWN)}` : reference);
+  const rows = sums.lines.map((line) => [line.date, [line.description, h("span", { class: "second" }, referenceOf(line))], periodNames(line.period) || emptyCell(),
+    side(line.debit), side(line.credit), figure(line.balance), line.recorded_by, (line.is_reversible && reverse(line)) || emptyCell()]);
+  if (!isZero(sums.brought_forward)) rows.unshift([emptyCell(), "Brought forward", emptyCell(), emptyCell(), emptyCell(), figure(sums.brought_forward), emptyCell(), emptyCell()]);
+  const owing = isZero(balance) ? "Nothing is owed" : owingText(balance.startsWith("-") ? "payable" : "receivable", partner, balance.replace("-", ""), currency);
+  return section(`Account in ${currency}`, h("strong", null, owing),
+    listing(`Totals in ${currency}`, ["Opening balance", "+ Charges", "+ Notes and write-offs", "\u2212 Payments", "= Closing balance"].map((name) => [name, "n"]),
+      [[sums.opening_balance, sums.charges, sums.notes, sums.payments, balance].map(figure)], ""),
+    listing(`Entries in ${currency}`, [["Date"], ["Entry", "long"], ["Period", "long"], ["Debit", "n"], ["Credit", "n"], ["Balance", "n"], ["Entered by", "long"], [""]], rows, "There are no entries."),
+    note(["A negative balance is owed by you. Calls appear once their period is closed.", onAccount ? ` ${headlineMoney(onAccount.amount, currency)} is on account.` : ""]));
+}
+
+const heldPanel = (held, actions) => (held.length ? section("Held back", null, listing("Amounts held back from invoices", [["Period", "long"], ["In doubt", "n"], ["", "long"]],
+  held.map((row) => [periodName(row.period), amountText(row.amount, row.currency), actions(row)]), "")) : null);
+
+const feesPanel = (partner, fees, end) => (fees.length ? section("Monthly fees", null,
+  listing("Monthly fees", [["Fee", "long"], ["Charged by"], ["Amount", "n"], ["First month"], ["Last month"], ["Entered by", "long"], [""]],
+    fees.map((fee) => [fee.reference, fee.creditor === "us" ? "You" : partner, amountText(fee.amount, fee.currency), periodName(fee.first_month),
+      periodNames(fee.last_month) || emptyCell(), fee.recorded_by, end(fee) ?? emptyCell()]), "")) : null);
+
+function rangeForm(partner, path, range) {
+  const download = (label, format) => rowButton(label, () => runForm(form, async () =>
+    save(`account-${partner}.${format}`, await fetchFile(`${path}/export${queryString({ ...Object.fromEntries(new FormData(form)), format })}`))));
+  const form = signingForm("Range and download", (values) => { location.hash = viewUrl("account", { partner, ...values }); },
+    grid(field("First day (optional)", textInput("first_day", { type: "date", value: range.first_day })), field("Last day (optional)", textInput("last_day", { type: "date", value: range.last_day }))),
+    buttons(h("button", null, "Show"), download("Download as Excel", "xlsx"), download("Download as CSV", "csv")));
+  return form;
+}

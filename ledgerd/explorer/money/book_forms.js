@@ -1,0 +1,38 @@
+// What the forms of the books have in common.
+
+import { fetchJson } from "../lib/api.js";
+import { field } from "../lib/components.js";
+import { h, setContent } from "../lib/dom.js";
+import { runForm, signingForm, textInput } from "../settlement/forms.js";
+
+const TEXT_LENGTH_MAX = 140;
+
+export const localToday = () => new Date().toLocaleDateString("sv");
+export const grid = (...fields) => h("div", { class: "fields-grid" }, fields);
+export const buttons = (...content) => h("p", { class: "filter-end" }, content);
+export const rowButton = (label, onclick) => h("button", { type: "button", onclick }, label);
+export const saveOrCancel = (label) => buttons(h("button", { class: "primary" }, label), rowButton("Cancel", ({ target }) => target.closest("form").remove()));
+export const note = (text) => h("p", { class: "note" }, text);
+export const doneBanner = (message) => (message ? h("p", { class: "banner done", role: "status", tabindex: "-1" }, message) : null);
+export const dateField = () => field("Date", textInput("date", { type: "date", value: localToday(), max: localToday(), required: true }));
+export const textField = (label, name) => field(label, textInput(name, { required: true, maxlength: TEXT_LENGTH_MAX }));
+export const amountField = (label, attributes = {}) => field(label, textInput("amount", { inputmode: "decimal", required: true, ...attributes }));
+
+/** A second click, or a retry after a lost response, repeats a form's id. */
+export const newRequestId = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
+
+/** Show a form in the place that a page keeps for one. */
+export function openForm(editor, form) {
+  setContent(editor, form);
+  form.querySelector("input, select").focus();
+}
+
+/** Return the form that reverses an entry. `noun` is its kind, and `text` describes it. */
+export function reversalForm({ id, noun, text }, done) {
+  const submit = (body, form) => runForm(form, async () => {
+    await fetchJson(`v1/books/entries/${id}/reversal`, { body });
+    await done(`Reversed: ${text}.`);
+  });
+  return signingForm(`Reverse: ${text}`, submit, grid(textField("Reason", "reason")),
+    note(`The ${noun} and its reversal both stay in the books.`), saveOrCancel(`Reverse the ${noun}`));
+}

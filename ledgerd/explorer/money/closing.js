@@ -1,0 +1,58 @@
+// Closes the period for all partners, and lists those that have obstacles.
+
+import { fetchJson } from "../lib/api.js";
+import { emptyCell, field, pageHeading } from "../lib/components.js";
+import { h, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { readOnlyNote, runForm, signingForm, textInput } from "../settlement/forms.js";
+import { capitalised, listing, paymentsText, statementPath, tag } from "../settlement/parts.js";
+import { periodName } from "../settlement/settlement_api.js";
+import { buttons, grid, note } from "./book_forms.js";
+import { missingBanners } from "./positions.js";
+
+const STATES = { blocked: ["blocked", "bad"], ready: ["ready", ""], sent: ["awaiting approval", "warn-tag"], closed: ["closed", "good"] };
+
+/**
+ * Show the closing of a period in `page`.
+ * @param {HTMLElement} page
+ * @param {{own: string, partners: string[], mayEdit: boolean}} carrier
+ * @param {AbortSignal} signal
+ */
+export function mountClosing(page, { own, partners, mayEdit }, signal) {
+  const result = h("div");
+  const check = ({ last_day: lastDay }, form) => runForm(form, async () => {
+    const reports = new Map();
+    const list = h("div");
+    // One request for each partner shows progress, and stays within a proxy's timeout.
+    const request = async (names, isPreview) => {
+      for (const partner of names) {
+        reports.set(partner, await fetchJson("v1/books/closing", { body: { last_day: lastDay, partner, is_preview: isPreview }, signal }));
+        setContent(list, reportList([...reports.values()], own));
+      }
+    };
+    const ready = () => [...reports.values()].flatMap((report) => report.periods).filter((row) => row.state === "ready");
+    const confirmation = h("div");
+    const close = (_, listForm) => runForm(listForm, async () => {
+      await request(new Set(ready().map((row) => row.partner)), false);
+      setContent(confirmation);
+    });
+    setContent(result, signingForm(`Periods up to ${periodName(lastDay)}`, close, list, confirmation));
+    await request(partners.toSorted(), true);
+    if (ready().length) {
+      setContent(confirmation, note("A closed period cannot be reopened: later changes appear on the next statement. Partners that run ledgerd are sent their statements for approval."),
+        buttons(h("button", { class: "primary" }, `Close ${f.plural(ready().length, "period")}`)));
+    }
+  });
+  const endOfLastMonth = f.utcDay(new Date().setUTCDate(0));
+  setContent(page, pageHeading("Close the period"), !mayEdit ? readOnlyNote() : signingForm("All partners", check,
+    grid(field("Periods that end on or before", textInput("last_day", { type: "date", value: endOfLastMonth, required: true }))),
+    buttons(h("button", null, "Check all partners"))), result);
+}
+
+function reportList(reports, own) {
+  const rows = reports.flatMap((report) => report.periods).toSorted((one, other) => Number(other.state === "blocked") - Number(one.state === "blocked"));
+  return [missingBanners(reports.flatMap((report) => report.problems)),
+    listing("Periods", [["Partner"], ["Period", "long"], ["Amount", "long"], ["State"], ["Obstacles", "long"]], rows.map((row) => [row.partner,
+      h("a", { href: `chains/${row.chain}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)), paymentsText(row.payments, own),
+      tag(STATES[row.state][0], STATES[row.state][1]), row.obstacles.map((text) => `${capitalised(text)}.`).join(" ") || emptyCell()]), "There are no open periods to close.")];
+}

@@ -1,0 +1,43 @@
+// The download of the journal, and the names of its accounts.
+
+import { fetchFile, fetchJson, queryString } from "../lib/api.js";
+import { field, save } from "../lib/components.js";
+import { h } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
+import { buttons, grid, note, rowButton, saveOrCancel } from "./book_forms.js";
+
+const FORMATS = [["xlsx", "Excel"], ["csv", "CSV"], ["xlsx balanced", "Balanced entries: Excel"], ["csv balanced", "Balanced entries: CSV"], ["journal", "Balanced entries: hledger"]];
+const ROLES = {
+  partner: "Partner's balance", bank: "Bank", revenue: "Call revenue", cost: "Call costs", fee_revenue: "Fee revenue", fee_cost: "Fee costs",
+  write_offs: "Write-offs", bank_charges: "Bank charges", opening: "Opening balances",
+};
+
+/** `onAccounts` opens the names of the accounts, if the user may change them. */
+export function journalForm(isIncomplete, onAccounts) {
+  const submit = (values) => runForm(form, async () => {
+    const [format, layout] = values.format.split(" ");
+    save(`journal-${values.first_day}-${values.last_day}.${format}`, await fetchFile(`v1/journal${queryString({ ...values, format, balanced: Boolean(layout) })}`));
+  });
+  const today = f.utcDay(Date.now());
+  const form = signingForm("Journal", submit,
+    grid(field("First day", textInput("first_day", { type: "date", value: `${today.slice(0, 7)}-01`, required: true })),
+      field("Last day", textInput("last_day", { type: "date", value: today, required: true })), field("Format", select("format", FORMATS, "xlsx"))),
+    isIncomplete ? h("label", { class: "accept" }, h("input", { type: "checkbox", name: "allow_incomplete", value: "true" }), h("span", null, "Export without the missing amounts")) : null,
+    note("All entries with all partners, for your accounting system, which issues the tax invoices. Balanced entries are dated in the period that they belong to."),
+    buttons(h("button", null, "Download the journal"), onAccounts ? rowButton("Account names", () => runForm(form, onAccounts)) : null));
+  return form;
+}
+
+/** Return the form for the accounts of one partner's entries, or of all. */
+export async function accountNamesForm(partner, done) {
+  const { names } = await fetchJson(`v1/journal/accounts${queryString({ partner })}`);
+  const submit = (values, form) => runForm(form, async () => {
+    const changed = Object.entries(values).filter(([role, name]) => name !== names[role]);
+    await fetchJson("v1/journal/accounts", { body: { partner, names: Object.fromEntries(changed) } });
+    await done("The account names were saved.");
+  });
+  return signingForm(`Account names for ${partner || "all partners"}`, submit,
+    grid(...Object.entries(ROLES).map(([role, label]) => field(label, textInput(role, { value: names[role] })))),
+    note("A name may be a number, and may contain {partner} and {currency}. An empty field restores the default."), saveOrCancel("Save the names"));
+}

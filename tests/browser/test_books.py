@@ -1,0 +1,72 @@
+"""A bookkeeper closes the period for all partners, and keeps a supplier's account."""
+
+import pytest
+from playwright.async_api import expect
+
+from tests.browser.kit import BROWSER
+from tests.browser.month_kit import Analyst
+from tests.integration.service.books_kit import FIRST, LAST_MONTH, SECOND, carrier_with_open_periods
+
+pytestmark = BROWSER
+MARKUP = "<img src=x>"
+
+
+@pytest.fixture
+def alpha(tmp_path, monkeypatch):
+    with carrier_with_open_periods(tmp_path, monkeypatch) as service:
+        yield service
+
+
+async def enter(page, button, result, **values):
+    await page.get_by_role("button", name=button, exact=True).first.click()
+    form = page.locator("form", has=page.get_by_role("button", name="Cancel"))
+    for name, value in values.items():
+        control = form.locator(f"[name={name}]")
+        is_select = await control.evaluate("control => control.tagName") == "SELECT"
+        await (control.select_option(value) if is_select else control.fill(value))
+    for box in await form.get_by_role("checkbox").all():
+        await box.check()
+    await page.screenshot(path=f"/tmp/books-{button[:4]}.png", full_page=True)
+    await form.locator("button.primary").click()
+    await form.wait_for(state="detached")
+    await expect(page.get_by_role("main")).to_contain_text(result)
+
+
+async def test_period_is_closed_and_the_account_is_kept(alpha, page, faults):
+    analyst = Analyst(page)
+    await page.goto(alpha.carrier.api_url)
+    await analyst.sign_in(alpha.carrier.read_admin_token())
+    faults[:] = [fault for fault in faults if "401" not in fault]
+    await page.get_by_role("link", name="Close the period").click()
+    await page.get_by_label("Periods that end").fill(SECOND)
+    await analyst.press("Check all partners")
+    await analyst.press("Close 4 periods")
+    await page.get_by_role("button", name="Close 4 periods").wait_for(state="detached")
+    await expect(page.get_by_role("cell", name="closed")).to_have_count(4)
+    await analyst.sees("Calls without a price", "beta pays you 111 JPY")
+    await page.screenshot(path="/tmp/books-close.png", full_page=True)
+
+    await page.get_by_role("link", name="Partners", exact=True).click()
+    await page.get_by_role("link", name="You owe gamma 20.00").wait_for()  # screenshot
+    await page.screenshot(path="/tmp/books-start.png", full_page=True)
+    await page.get_by_role("link", name="You owe gamma 20.00").click()
+    invoice = {"period": FIRST, "amount": "14", "dispute": "difference", "reference": MARKUP}
+    await enter(page, "Supplier's invoice", MARKUP, **invoice)
+    await enter(page, "Enter the credit note", "1.50 EUR", amount="2,50", reference="C1")
+    await enter(page, "Release", "You owe gamma 21.50", reference="Agreed")
+    await enter(page, "Payment", "0.02 EUR is on account", direction="sent", amount="21.52", reference="T1")
+    await enter(page, "Write-off", "Nothing is owed", amount="0.02", reference="Rounding")
+    opening = {"creditor": "partner", "amount": "100", "date": "2020-01-01", "reference": "Old books"}
+    await enter(page, "Opening balance", "You owe gamma 100.00", **opening)
+    fee = {"creditor": "partner", "amount": "25", "reference": "Trunk"}
+    await enter(page, "Monthly fee", "You owe gamma 125.00", first_month=LAST_MONTH, **fee)
+    await enter(page, "End", "The fee ends with", last_month=LAST_MONTH)
+    await enter(page, "Note or fee", "You owe gamma 150.00", kind="fee", **fee)
+    await enter(page, "Reverse", "You owe gamma 50.00", reason="Wrong partner")
+    assert (await analyst.download("Download as CSV")).endswith(b",-50.00\r\n")
+
+    await page.get_by_role("link", name="Due dates").click()
+    await enter(page, "Account names", "names were saved", partner="70001")
+    await page.get_by_label("First day").fill(FIRST)
+    await page.get_by_label("Format").select_option("Balanced entries: hledger")
+    assert b"    70001  " in await analyst.download("Download the journal")

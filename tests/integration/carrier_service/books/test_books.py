@@ -1,0 +1,88 @@
+"""A month's end by command and route: from calls to the closing balance, on the start page and in the exports."""
+
+import csv
+import json
+import shlex
+from decimal import Decimal
+
+import pytest
+from typer.testing import CliRunner
+
+from ledgerd.cli import ledgerctl
+from tests.integration.service.books_kit import FIRST, LAST_MONTH, SECOND, carrier_with_open_periods
+from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
+
+
+@pytest.fixture
+def alpha(tmp_path, monkeypatch):
+    with carrier_with_open_periods(tmp_path, monkeypatch) as service:
+        yield service
+
+
+def close_all(alpha):
+    result = CliRunner().invoke(ledgerctl.app, ["books", "close", SECOND, "--home", str(alpha.carrier.path)])
+    assert result.exit_code == 1
+    return result.output
+
+
+def start_page(alpha, column):
+    positions = alpha.request("GET", "/v1/money")["partners"]
+    return {
+        each["partner"]: Decimal(each[column]["receivable"]) - Decimal(each[column]["payable"]) for each in positions
+    }
+
+
+def test_all_views_have_the_same_closing_balance(alpha, tmp_path):
+    def run(line):
+        return alpha.command(*shlex.split(line))
+
+    def read(name):
+        return list(csv.DictReader((tmp_path / name).read_text().splitlines()))
+
+    output = close_all(alpha)
+    assert f"beta {FIRST} closed: beta pays alpha 111 JPY" in output
+    assert f"delta {SECOND} blocked: calls without a price" in output
+    assert (output.count(" closed:"), close_all(alpha).count(" closed:")) == (4, 0)
+
+    assert "of which 8 is on account" in run(
+        f"payments record beta {FIRST},{SECOND} --amount 230 --date today --reference T1"
+    )
+    run("books write-off beta --amount 3 --reference Rounding")
+    run("books opening-balance beta 1000 --owed-to us --date 2020-01-01")
+    run(f"books monthly-fee beta 500 --issued-by us --from {LAST_MONTH} --reference Trunk")
+    run("books debit-note beta 40 --issued-by us --reference D1")
+    run("payments record beta --direction received --amount 100 --date today --reference T2")
+    wrong = run("books fee beta 9 --issued-by partner --reference Wrong").split()[2].rstrip(":")
+    run(f"books reverse {wrong} --reason Mistake")
+    run(f"books end-fee {json.loads(run('books statement beta --json'))['monthly_fees'][0]['id']} {LAST_MONTH}")
+    assert "1000 + charges 722 + notes 43 - payments 330 = closing balance 1435" in run("books statement beta")
+
+    assert "0.02 EUR in gamma's favour" in run(f"books accept-invoice gamma {FIRST} 10.02 --reference I1")
+    run(f"books accept-invoice gamma {SECOND} 14 --hold-back difference --reference I2")
+    run(f"books credit-note gamma 2.50 --issued-by partner --period {SECOND} --reference C1")
+    run(f"books release gamma {SECOND} --amount 1 --reference Agreed")
+    assert "10.02 EUR sent" in run(f"payments record gamma {FIRST} --date today --reference T3")
+
+    expected = {"beta": 1435, "gamma": -11}
+    until_equal(lambda: start_page(alpha, "balance"), expected | {"delta": 0})
+    assert start_page(alpha, "in_doubt")["gamma"] == Decimal("-0.50")
+    run("books accounts --set partner=debtors:{partner}")
+    for arguments in ("plain.csv", "balanced.csv --balanced", "books.journal"):
+        run(f"payments journal 2020-01..2099-12 {tmp_path}/{arguments}")
+    assert f"\n{FIRST} (" in (tmp_path / "books.journal").read_text()
+    for name, balance in expected.items():
+        run(f"books statement {name} --out {tmp_path}/{name}.csv")
+        assert Decimal(read(f"{name}.csv")[-1]["balance"]) == balance
+        for file, column, value in (("plain.csv", "partner", name), ("balanced.csv", "account", f"debtors:{name}")):
+            rows = [row for row in read(file) if row[column] == value]
+            assert sum(Decimal(row["debit"]) - Decimal(row["credit"]) for row in rows) == balance
+    assert all(row["recorded_by"].endswith("(admin)") for row in read("plain.csv"))
+
+    words = run("token new auditor --role settle-read").split()
+    token = max((word for word in words if "/" not in word), key=len)
+    until(lambda: alpha.request("GET", "/v1/books/accounts/beta", token=token))
+    for path in ("entries", f"entries/{wrong}/reversal", "monthly-fees", "monthly-fees/1/end", "closing"):
+        with pytest.raises(RefusedError, match=r"^403"):
+            alpha.request("POST", f"/v1/books/{path}", {}, token=token)
+    with pytest.raises(RefusedError, match=r"^404"):
+        alpha.request("GET", "/v1/books/accounts/nobody")
