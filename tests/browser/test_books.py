@@ -26,7 +26,6 @@ async def enter(page, button, result, **values):
         await (control.select_option(value) if is_select else control.fill(value))
     for box in await form.get_by_role("checkbox").all():
         await box.check()
-    await page.screenshot(path=f"/tmp/books-{button[:4]}.png", full_page=True)
     await form.locator("button.primary").click()
     await form.wait_for(state="detached")
     await expect(page.get_by_role("main")).to_contain_text(result)
@@ -35,7 +34,9 @@ async def enter(page, button, result, **values):
 async def test_period_is_closed_and_the_account_is_kept(alpha, page, faults):
     analyst = Analyst(page)
     await page.goto(alpha.carrier.api_url)
-    await analyst.sign_in(alpha.carrier.read_admin_token())
+    await page.get_by_label("Token").fill(alpha.carrier.read_admin_token())
+    await analyst.press("Sign in")
+    await analyst.sees("Booked balance")
     faults[:] = [fault for fault in faults if "401" not in fault]
     await page.get_by_role("link", name="Close the period").click()
     await page.get_by_label("Periods that end").fill(SECOND)
@@ -44,11 +45,8 @@ async def test_period_is_closed_and_the_account_is_kept(alpha, page, faults):
     await page.get_by_role("button", name="Close 4 periods").wait_for(state="detached")
     await expect(page.get_by_role("cell", name="closed")).to_have_count(4)
     await analyst.sees("Calls without a price", "beta pays you 111 JPY")
-    await page.screenshot(path="/tmp/books-close.png", full_page=True)
 
     await page.get_by_role("link", name="Partners", exact=True).click()
-    await page.get_by_role("link", name="You owe gamma 20.00").wait_for()  # screenshot
-    await page.screenshot(path="/tmp/books-start.png", full_page=True)
     await page.get_by_role("link", name="You owe gamma 20.00").click()
     invoice = {"period": FIRST, "amount": "14", "dispute": "difference", "reference": MARKUP}
     await enter(page, "Supplier's invoice", MARKUP, **invoice)

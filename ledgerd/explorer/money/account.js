@@ -36,8 +36,8 @@ export async function mountAccount(page, { query, mayEdit }, signal) {
     setContent(editor, query.invoice && mayEdit && !message ? forms.invoiceForm(account, draw, { period: query.invoice, currency: query.currency }) : null);
     setContent(page, pageHeading("Statement of account", ` with ${partner}`), missingBanners(statement.problems), doneBanner(message),
       mayEdit ? section("New entry", h("a", { href: viewUrl("payments", { partner }) }, "Due dates"),
-        h("div", { class: "tools" }, Object.entries(ACTIONS).map(([label, makeForm]) => action(label, () => makeForm(account, draw))))) : readOnlyNote(),
-      editor, statement.currencies.map((sums) => currencyPanel(partner, sums, onAccount.find((each) => each.currency === sums.currency), reverse)),
+        buttons(Object.entries(ACTIONS).map(([label, makeForm]) => action(label, () => makeForm(account, draw))))) : readOnlyNote(),
+      editor, statement.currencies.map((sums) => currencyPanels(partner, sums, onAccount.find((each) => each.currency === sums.currency), reverse)),
       heldPanel(statement.held, (held) => [action("Enter the credit note", () => forms.heldCreditForm(account, held, draw)), " ", action("Release", () => forms.releaseForm(account, held, draw))]),
       feesPanel(partner, statement.monthly_fees, (fee) => action("End", () => forms.feeEndForm(fee, draw))), rangeForm(partner, path, range));
     /** @type {HTMLElement | null} */ (page.querySelector(".done"))?.focus();
@@ -45,7 +45,7 @@ export async function mountAccount(page, { query, mayEdit }, signal) {
   await draw();
 }
 
-function currencyPanel(partner, sums, onAccount, reverse) {
+function currencyPanels(partner, sums, onAccount, reverse) {
   const { currency, closing_balance: balance } = sums;
   const figure = (amount) => headlineAmount(amount, currency).replace("-", "\u2212");
   const side = (amount) => (isZero(amount) ? emptyCell() : figure(amount));
@@ -54,11 +54,12 @@ function currencyPanel(partner, sums, onAccount, reverse) {
     side(line.debit), side(line.credit), figure(line.balance), line.recorded_by, (line.is_reversible && reverse(line)) || emptyCell()]);
   if (!isZero(sums.brought_forward)) rows.unshift([emptyCell(), "Brought forward", emptyCell(), emptyCell(), emptyCell(), figure(sums.brought_forward), emptyCell(), emptyCell()]);
   const owing = isZero(balance) ? "Nothing is owed" : owingText(balance.startsWith("-") ? "payable" : "receivable", partner, balance.replace("-", ""), currency);
-  return section(`Account in ${currency}`, h("strong", null, owing),
+  return [section(`Balance in ${currency}`, h("strong", null, owing),
     listing(`Totals in ${currency}`, ["Opening balance", "+ Charges", "+ Notes and write-offs", "\u2212 Payments", "= Closing balance"].map((name) => [name, "n"]),
-      [[sums.opening_balance, sums.charges, sums.notes, sums.payments, balance].map(figure)], ""),
+      [[sums.opening_balance, sums.charges, sums.notes, sums.payments, balance].map(figure)], "")),
+  section(`Entries in ${currency}`, null,
     listing(`Entries in ${currency}`, [["Date"], ["Entry", "long"], ["Period", "long"], ["Debit", "n"], ["Credit", "n"], ["Balance", "n"], ["Entered by", "long"], [""]], rows, "There are no entries."),
-    note(["A negative balance is owed by you. Calls appear once their period is closed.", onAccount ? ` ${headlineMoney(onAccount.amount, currency)} is on account.` : ""]));
+    note(["A negative balance is owed by you. Calls appear once their period is closed.", onAccount ? ` ${headlineMoney(onAccount.amount, currency)} is on account.` : ""]))];
 }
 
 const heldPanel = (held, actions) => (held.length ? section("Held back", null, listing("Amounts held back from invoices", [["Period", "long"], ["In doubt", "n"], ["", "long"]],

@@ -44,7 +44,7 @@ export const partnerCells = (positions) => COLUMNS.map((column) => amountsIn(col
 /** Return the closing balances with a partner, as a link to its statement of account. */
 export function balanceCell(partner, positions) {
   const amounts = amountsIn({ fields: [["balance", ""]] }, positions);
-  return h("a", { href: viewUrl("account", { partner }), title: "Statement of account" }, amounts.length ? amounts : "Nothing owed");
+  return h("a", { href: viewUrl("account", { partner }), title: "Statement of account" }, amounts.length ? amounts : "No balance");
 }
 
 /** Return the names of periods that are separated by commas. */

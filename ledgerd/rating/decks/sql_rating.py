@@ -5,17 +5,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.rating.decks.price_conditions import CONDITION_SEPARATOR, FALLBACK_CONDITIONS
-from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
+from ledgerd.rating.decks.sql_charges import charge_sql
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
     from ledgerd.rating.decks.price_list import PriceList
 
-_UNITS_A_CALL: Final = 10 ** (RATE_PLACES - CALL_PLACES)
-"""Number of units of a price per minute (10^-8 of the currency) in one unit of the price of a call (10^-4)."""
 _USUAL: Final = ("rate", "fee", "minimum_s", "increment_s", "destination")
 """Columns of ``price_list`` that all prices have."""
+_UNUSED_TERMS: Final = {"first_rate": "NULL::BIGINT", "least": "NULL::BIGINT", "grace_s": "0", "included_s": "0"}
+"""The values of the other columns in a deck that does not use them, which are then not looked up."""
 
 
 def price_calls(
@@ -108,22 +108,8 @@ def _add_prices(
     }
     if not lengths:
         found = dict.fromkeys(found, "NULL")
-    after_minimum = "(greatest({} - minimum_s, 0) + increment_s - 1) // increment_s * increment_s"
-    charged_s = "(seconds - included_s)" if price_list.has_included else "seconds"
-    minimum = "coalesce(first_rate, rate) * minimum_s" if has_more_terms else "rate * minimum_s"
-    # Amounts are calculated in units of the price list times 60 seconds, and divided once, to be rounded once.
-    unit = 10 ** (CALL_PLACES - rounding.places)
-    whole = 60 * _UNITS_A_CALL * unit
-    time_charge = f"{minimum} + rate * ({after_minimum.format(charged_s)})"
-    if price_list.has_included:
-        time_charge = f"({time_charge}) * CAST(included_s = 0 OR seconds > included_s AS INTEGER)"
-    price = f"fee * 60 + {time_charge}"
-    price = f"greatest({price}, least * 60)" if has_more_terms else price
-    price = f"({price} + {whole - 1 if rounding.is_up else whole // 2}) // {whole} * {unit}"
-    # Invoices show the whole duration of a call, also if some of its seconds are included.
-    billed = f"minimum_s + {after_minimum.format('seconds')}"
-    if price_list.has_grace:
-        price, billed = (f"({value}) * CAST(seconds >= grace_s AS INTEGER)" for value in (price, billed))
+    found = _UNUSED_TERMS | found
+    price, billed = charge_sql(rounding)
     db.execute(f"""
         INSERT INTO {side}_price
         WITH found AS (SELECT row, seconds, {", ".join(f"{sql} AS {name}" for name, sql in found.items())}

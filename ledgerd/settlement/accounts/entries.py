@@ -67,6 +67,33 @@ class Entry(Wire, frozen=True):
         return self.first_day, self.last_day
 
 
+def make_entry(
+    days: Days,
+    causes: Cause,
+    charged_by: Side,
+    currency: str,
+    *,
+    reference: bytes | None = None,
+    calls: int = 0,
+    seconds: int = 0,
+    amount: int = 0,
+    unpriced: int = 0,
+) -> Entry:
+    """Return a line of a statement."""
+    return Entry(
+        first_day=days[0],
+        last_day=days[1],
+        causes=int(causes),
+        reference=reference,
+        charged_by=charged_by,
+        currency=currency,
+        calls=calls,
+        seconds=seconds,
+        amount=amount,
+        unpriced=unpriced,
+    )
+
+
 def other_side(side: Side) -> Side:
     """Return the other one of the two carriers."""
     return 0 if side else 1

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from ledgerd.rating.periods import Days
 from ledgerd.settlement.accounts.books import NOTHING, Basis, Books, CallGroup, Ruling, Sums
-from ledgerd.settlement.accounts.entries import ENTRIES_MAX, SIDES, Cause, Entry, Side, other_side
+from ledgerd.settlement.accounts.entries import ENTRIES_MAX, SIDES, Cause, Entry, Side, make_entry, other_side
 from ledgerd.settlement.accounts.rulings import DecidedCall, decide_calls, lump_sum, unconfirmed_price, unnamed_gain
 from ledgerd.settlement.accounts.tolerated import Tolerated, add_tolerated
 
@@ -105,8 +105,17 @@ def _net(entry: Entry) -> int:
 
 
 def _make_entry(key: _Key, causes: Cause, sums: Sums, reference: bytes | None = None) -> Entry:
-    calls, seconds, amount, unpriced, _ = sums
-    return Entry(*key.days, int(causes), reference, key.charged_by, key.currency, calls, seconds, amount, unpriced)
+    return make_entry(
+        key.days,
+        causes,
+        key.charged_by,
+        key.currency,
+        reference=reference,
+        calls=sums.calls,
+        seconds=sums.seconds,
+        amount=sums.amount,
+        unpriced=sums.unpriced,
+    )
 
 
 class _Poster:

@@ -70,7 +70,9 @@ def lump_sum(ruling: Ruling, sender: Side, posted: int) -> int:
     """
     if ruling.outcome != "settled":
         return 0
-    return ruling.result - max(sum(_shares(ruling)), posted) - (unnamed_gain(ruling) if sender == ruling.opener else 0)
+    for_named_calls = max(sum(_shares(ruling)), posted)
+    already_on_statement = unnamed_gain(ruling) if sender == ruling.opener else 0
+    return ruling.result - for_named_calls - already_on_statement
 
 
 def unnamed_gain(ruling: Ruling) -> int:
@@ -105,9 +107,9 @@ def _shares(ruling: Ruling) -> Iterator[int]:
     gained = given = 0
     for call in ruling.calls:
         gained += _gain(call, ruling.opener)
-        share = (ruling.result * gained // ruling.whole if ruling.whole else 0) - given
-        given += share
-        yield share
+        granted_so_far = ruling.result * gained // ruling.whole if ruling.whole else 0
+        yield granted_so_far - given
+        given = granted_so_far
 
 
 def _respondent_price(books: Books, ruling: Ruling, claimed: ClaimedCall, group: CallGroup | None) -> int:

@@ -19,7 +19,7 @@ from ledger.readable_json import to_readable
 from ledgerd.rating.currencies import PlacesOf, iso_places, two_places
 from ledgerd.rating.money import format_total, round_total
 from ledgerd.rating.periods import DAYS_MAX
-from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry
+from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry, make_entry
 from ledgerd.settlement.accounts.lines import (
     balances,
     describe_payments,
@@ -43,12 +43,14 @@ def statement_entries(statement: Statement, details: StatementDetails | None) ->
     period = statement.period
     days = period.first_day, period.last_day
     entries = [
-        Entry(*days, int(Cause.CALLS), None, side, period.currency, total.calls, total.seconds, total.amount, 0)
+        make_entry(
+            days, Cause.CALLS, side, period.currency, calls=total.calls, seconds=total.seconds, amount=total.amount
+        )
         for side in SIDES
         for total in [statement.charges[side].total]
     ]
     return entries + [
-        Entry(*days, int(Cause.DISPUTE), credit.dispute_id, credit.to, period.currency, 0, 0, credit.amount, 0)
+        make_entry(days, Cause.DISPUTE, credit.to, period.currency, reference=credit.dispute_id, amount=credit.amount)
         for credit in statement.credits
     ]
 

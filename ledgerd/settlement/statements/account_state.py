@@ -18,7 +18,7 @@ from ledgerd.rating.currencies import PlacesOf, iso_places, two_places
 from ledgerd.rating.periods import Calendar, Days, format_day
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis, Books, RateChange, Ruling
-from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry
+from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry, make_entry
 from ledgerd.settlement.accounts.lines import ID_DIGITS_SHOWN
 from ledgerd.settlement.accounts.obstacles import (
     Threshold,
@@ -180,9 +180,7 @@ class AccountState:
         for side in SIDES:
             currency = self.billing_on(days[1]).currencies[side]
             lines = [entry for entry in draft.entries if (entry.causes, entry.charged_by) == (Cause.CALLS, side)]
-            charged += [line for line in lines if line.calls] or [
-                Entry(*days, int(Cause.CALLS), None, side, currency, 0, 0, 0, 0)
-            ]
+            charged += [line for line in lines if line.calls] or [make_entry(days, Cause.CALLS, side, currency)]
         return draft._replace(entries=[*charged, *(entry for entry in draft.entries if entry.causes != Cause.CALLS)])
 
     def find_timing_obstacles(self, days: Days) -> Iterator[Obstacle]:

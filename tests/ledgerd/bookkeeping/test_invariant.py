@@ -34,7 +34,7 @@ def check_statement(history, account, first, last):
     assert running == closing
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 8))])
 def test_every_view_equals_the_model(tmp_path, seed):
     history = History(tmp_path / "books.json", seed, steps=60)
     books, journal = history.books, list_journal(history.books.read(), date.min, date.max)

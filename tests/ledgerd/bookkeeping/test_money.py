@@ -157,6 +157,7 @@ def test_days_add_up_to_the_rounded_sum_in_each_currency():
         assert [str(sum(column)) for column in zip(*rows, strict=True)] == ["10.04", "0.06"]
 
 
+@pytest.mark.slow
 def test_journal_and_columns_equal_periods_and_payments(tmp_path):
     draw, path = random.Random(1), tmp_path / "books.json"
     cents, paid, terms = Counter(), {}, {"beta": 30, "gamma": 20}
