@@ -154,7 +154,7 @@ async def test_a_deck_is_previewed_answered_confirmed_looked_up_and_undone(alpha
     until_equal(lambda: alpha.request("POST", "/v1/rates/lookup", {"number": "44"})["rates"][0]["upload"], 2)
     await look_up()
     await expect(page.get_by_role("region", name="Rates of customers")).to_contain_text("upload 2, row 3")
-    await main.get_by_role("link", name="beta").click()
+    await main.get_by_role("link", name="beta", exact=True).click()
     await press("Undo upload 2")
     await press("Undo")
     await expect(page.get_by_role("row", name="new.csv")).to_contain_text("undone")

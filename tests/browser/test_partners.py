@@ -162,10 +162,10 @@ async def test_one_page_covers_all_partners(page, faults, services):
     assert await page.evaluate(HIDDEN_CELLS) == []
     await page.set_viewport_size({"width": 1280, "height": 800})
 
-    await beta.get_by_role("link", name="beta").click()
+    await beta.get_by_role("link", name="beta", exact=True).click()
     await settle_and_pay(analyst, ours, theirs)
     await expect(beta).to_contain_text("You owe beta 1.80\xa0EUR")
-    await beta.get_by_role("link", name="beta").click()
+    await beta.get_by_role("link", name="beta", exact=True).click()
     await page.get_by_role("link", name="Ledger", exact=True).click()
     await page.get_by_role("navigation", name="Ledger").get_by_role("link", name="Records").click()
     # A plain link cannot send the token that this service requires.
