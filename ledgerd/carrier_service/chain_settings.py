@@ -50,6 +50,7 @@ from ledgerd.runtime.spelling import suggest_name
 from ledgerd.settlement.messages.own_records_client import open_settlement
 from ledgerd.settlement.service.alert_texts import AlertDelivery
 from ledgerd.settlement.service.alerts import Webhook, read_webhook
+from ledgerd.settlement.service.timestamping import TimestampAuthority
 from ledgerd.vault.reference_secrets import read_reference_secrets
 
 SETTLEMENT_POLL_S: Final = 10.0
@@ -75,6 +76,7 @@ class SettlementOptions(msgspec.Struct, frozen=True):
     webhook_format: Literal["auto", "json", "slack", "teams", "google-chat", "mattermost"] = "auto"
     balances: Literal["", "day", "month", "cycle"] = ""
     tolerance: str = "0.00"
+    timestamp_url: str = ""
 
 
 def read_platform(carrier: Carrier) -> AgentConfig:
@@ -203,6 +205,12 @@ def read_carrier_webhook(carrier: Carrier) -> Webhook | None:
     return read_webhook(carrier.path / options.webhook_file, options.webhook_format) if options.webhook_file else None
 
 
+def read_timestamp_authority(carrier: Carrier) -> TimestampAuthority | None:
+    """Return the time-stamping authority in ``[settlement]``, if there is one. Raises ConfigError."""
+    url = settlement_options(carrier).timestamp_url
+    return TimestampAuthority(url, f"{carrier.settings_file}: settlement.timestamp_url") if url else None
+
+
 def settlement_settings(chain: Chain, *, url: str, token: str, outbox: MailOutbox | None = None) -> SettleSettings:
     """Return the settings of a chain's settlement, which reads from the node at ``url``. Raises ConfigError."""
     carrier, keys = chain.carrier, ChainKeys.read(chain.path)
@@ -224,6 +232,7 @@ def settlement_settings(chain: Chain, *, url: str, token: str, outbox: MailOutbo
         balances=options.balances if options.balances and settlement.journal is None else None,
         tolerance=parse_amount(options.tolerance, f"{where}.tolerance"),
         govern_key=carrier.govern_key,
+        timestamps=read_timestamp_authority(carrier),
         look_s=SETTLEMENT_POLL_S,
         is_paced=True,
     )

@@ -52,6 +52,7 @@ class Request:
     body: bytes | None = None
     content_type: str = "application/json"
     bytes_max: int = RESPONSE_BYTES_MAX
+    accept: str = "application/json"
 
     def __post_init__(self) -> None:
         path = self.path if isinstance(self.path, str) else ""

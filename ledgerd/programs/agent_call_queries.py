@@ -22,13 +22,14 @@ from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.http.messages import Head, KnownToken, Reply, TokenCheck, check_query
 from ledgerd.programs.agent_trunks import TrunkAssignments
 from ledgerd.runtime.keyfile import Token
-from ledgerd.vault.call_destinations import find_destinations, find_parties, parse_query
+from ledgerd.vault.call_destinations import find_all_parties, find_destinations, find_parties, parse_query
 from ledgerd.vault.vault import Vault
 
 READING_ROLE: Final = "private"
 FIND_PATH: Final = b"/v1/records/find"
 CALLED_PATH: Final = b"/v1/records/called"
 PARTIES_PATH: Final = b"/v1/records/parties"
+ALL_PARTIES_PATH: Final = b"/v1/records/numbers"
 TRUNKS_PATH: Final = b"/v1/trunks"
 ASSIGN_PATH: Final = b"/v1/trunks/assign"
 ASSIGNING_ROLE: Final = "settle"
@@ -51,6 +52,7 @@ QUERIES: Final[dict[bytes, Callable[[Vault, CarrierProfile, bytes], bytes]]] = {
     FIND_PATH: _search,
     CALLED_PATH: _find_destinations,
     PARTIES_PATH: lambda vault, _profile, body: msgspec.json.encode(find_parties(vault, body)),
+    ALL_PARTIES_PATH: lambda vault, _profile, body: msgspec.json.encode(find_all_parties(vault, body)),
 }
 """For each path, a function that returns the JSON response to a request's body. It blocks, and raises LedgerError."""
 

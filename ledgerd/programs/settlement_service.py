@@ -66,6 +66,7 @@ from ledgerd.settlement.service.metrics import ServiceStatus, SettlementMetrics,
 from ledgerd.settlement.service.page_service import PageService
 from ledgerd.settlement.service.periodic_tasks import PeriodicTask, start_tasks
 from ledgerd.settlement.service.restored_calls import RestoredCalls
+from ledgerd.settlement.service.timestamping import TimestampAuthority, Timestamper
 from ledgerd.settlement.statements.day_closing import DayCloser
 from ledgerd.settlement.statements.own_calls import OwnCallCounter, OwnCalls
 
@@ -116,6 +117,8 @@ class SettleSettings:
     """Value of differences accepted in automatic balances, in 10^-4 of the currency."""
     govern_key: Path | None = None
     """The key that signs agreements made in the browser. It is read only then, so it may be offline."""
+    timestamps: TimestampAuthority | None = field(default=None, kw_only=True)
+    """Used only for an account that is based on our records alone."""
 
 
 class SettlementFollower:
@@ -592,6 +595,9 @@ def _periodic_tasks(
     yield PeriodicTask(prices, 60.0, "price notices: sending failed")
     yield PeriodicTask(following.send_confirmations, 5.0, "settlement: reading calls failed")
     yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
+    if settings.timestamps is not None and settlement.journal is not None:
+        stamper = Timestamper(settings.timestamps, settlement.journal, settlement.signer.clients[0])
+        yield PeriodicTask(stamper.stamp_due, 2.0, "time stamps: request failed")
     if limit is not None:
         yield PeriodicTask(partial(alert_differences, limit), 5.0, "settlement: reading calls failed")
     if settings.balances is not None:

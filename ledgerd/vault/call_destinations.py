@@ -118,6 +118,13 @@ class PartiesQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     record_key: Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]
 
 
+class AllPartiesQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A request for the numbers and Call-IDs of many calls with one partner."""
+
+    member_id: str
+    record_keys: Annotated[list[Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]], Meta(max_length=CALLS_MAX)]
+
+
 class CallParties(msgspec.Struct, frozen=True):
     """The numbers and the Call-ID of a call. A field is null if it was erased."""
 
@@ -132,7 +139,28 @@ def find_parties(vault: Vault, body: bytes) -> CallParties | None:
         query = msgspec.json.decode(body, type=PartiesQuery)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise FieldError(f"invalid request: {error}", where="body") from None
-    view = vault.private_view(bytes.fromhex(query.record_key))
+    return _read_parties(vault, bytes.fromhex(query.record_key))
+
+
+def find_all_parties(vault: Vault, body: bytes) -> list[CallParties | None]:
+    """Answer an ``AllPartiesQuery``, with called numbers as they are rated. Raises FieldError, StoreError."""
+    try:
+        query = msgspec.json.decode(body, type=AllPartiesQuery)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise FieldError(f"invalid request: {error}", where="body") from None
+    keys = list(map(bytes.fromhex, query.record_keys))
+    (stored, _), calls = vault.routes_and_callees(keys), []
+    for key in keys:
+        parties = _read_parties(vault, key)
+        if parties is not None and parties.callee:
+            routes = (route for route in decode_routes(stored.get(key, "")) if route.partner == query.member_id)
+            parties = replace(parties, callee=_corrected_callee(parties.callee.encode(), next(routes, None)).decode())
+        calls.append(parties)
+    return calls
+
+
+def _read_parties(vault: Vault, record_key: bytes) -> CallParties | None:
+    view = vault.private_view(record_key)
     if view is None:
         return None
     fields = (view.fields.get(name) for name in CallParties.__struct_fields__)

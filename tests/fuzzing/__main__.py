@@ -7,10 +7,10 @@ import sys
 import time
 from pathlib import Path
 
-from tests.fuzzing import cdrs, files, invitations, peers, signed_calls, web
+from tests.fuzzing import cdrs, files, invitations, peers, signed_calls, statements, web
 from tests.fuzzing.run import limit, run
 
-MODULES = (peers, web, signed_calls, cdrs, files, invitations)
+MODULES = (peers, web, signed_calls, cdrs, files, invitations, statements)
 TARGETS = {target.name: target for module in MODULES for target in module.TARGETS}
 
 

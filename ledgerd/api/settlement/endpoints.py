@@ -6,7 +6,10 @@ Source: docs/operate/settlement-service.md, "In the browser"; docs/develop/api.m
 from __future__ import annotations
 
 import asyncio
+import gzip
+import io
 import re
+from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from http import HTTPStatus
 from pathlib import Path
@@ -19,10 +22,12 @@ from ledger.errors import ConfigError, FieldError
 from ledger.texts import Setting, Text
 from ledgerd.agent.routing.seen_trunks import Assignment, PartnerTrunks
 from ledgerd.api.context import CONTEXT
+from ledgerd.audit.statements.page import render_verifier_page
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import ChangeNotAllowed, NotConfigured, NotFound
 from ledgerd.http.json_responses import json_response, raw_response
 from ledgerd.rating.periods import parse_period_days
+from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.calls.overview import ORDERS, CallQuery
 from ledgerd.settlement.service.page_requests import (
     NO_DAYS,
@@ -56,6 +61,7 @@ PDF: Final = "application/pdf"
 WORKBOOK: Final = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"
 BODY_BYTES_MAX: Final = 128 * 1024
 """Maximum size of a request: a claim may name a thousand records."""
+CHUNK_BYTES: Final = 2**20
 DIFFERENCES_MAX: Final = 2_000
 """Maximum number of calls in a response."""
 LATEST: Final = "latest"
@@ -116,6 +122,32 @@ async def get_statement_proof(request: web.Request) -> web.Response:
     return web.Response(body=file, content_type="application/zip", headers={"Content-Disposition": "attachment"})
 
 
+async def get_statement_cdrs(request: web.Request) -> web.Response:
+    """Return the calls of a statement in one direction as CSV, with their numbers. The token needs both roles."""
+    request_page, bearer = _authorized_query(request), request.app[CONTEXT].tokens.require(request, PRIVATE_ROLE)
+    direction, statement = _read_direction(request) or "incoming", _read_statement_request(request, "file", "cdrs")
+    reply = await _ask_service(request_page, msgspec.structs.replace(statement, calls=CallQuery(direction=direction)))
+    period = request.match_info["period"]
+    get_log("api").info(
+        "numbers exported", token=bearer.name, partner=statement.partner, period=period, direction=direction
+    )
+    headers = {"Content-Disposition": "attachment", "Cache-Control": "no-store"}
+    return web.Response(body=_unpack(reply.file), content_type="text/csv", charset="utf-8", headers=headers)
+
+
+async def _unpack(packed: bytes) -> AsyncIterator[bytes]:
+    with gzip.open(io.BytesIO(packed)) as file:
+        while chunk := await asyncio.to_thread(file.read, CHUNK_BYTES):
+            yield chunk
+
+
+async def get_statement_verifier(request: web.Request) -> web.Response:
+    """Return the page with which a partner verifies statements offline."""
+    _authorized_query(request)
+    page = await asyncio.to_thread(render_verifier_page)
+    return web.Response(body=page, content_type="text/html", headers={"Content-Disposition": "attachment"})
+
+
 def _open_and_delete(path: Path) -> BinaryIO:
     file = path.open("rb")
     path.unlink()
@@ -125,7 +157,7 @@ def _open_and_delete(path: Path) -> BinaryIO:
 def _read_statement_request(
     request: web.Request,
     view: Literal["review", "file"],
-    file: Literal["", "balance", "statement", "calls", "proof"] = "",
+    file: Literal["", "balance", "statement", "calls", "cdrs", "proof"] = "",
 ) -> WebPageRequest:
     partner, days = _path_partner(request), _read_period(request.match_info["period"])
     names = request.query.get("ours", ""), request.query.get("theirs", "")
@@ -295,16 +327,21 @@ def _read_page_request(request: web.Request, view: Literal["overview", "differen
     today = datetime.fromtimestamp(request.app[CONTEXT].parts.now_ms() / 1000, UTC).strftime("%Y-%m-%d")
     period, partner, after = query.get("period") or today, _read_partner(request), query.get("after", "")
     days = NO_DAYS if (period, view) == (LATEST, "overview") else _read_period(period)
-    order, direction = query.get("order", LATEST), query.get("direction", "")
+    order, direction = query.get("order", LATEST), _read_direction(request)
     if order.removeprefix("-") not in ORDERS:
         raise FieldError("invalid sort order", where="order", expected=", ".join(ORDERS), actual=order)
-    if direction not in DIRECTIONS:
-        raise FieldError("invalid direction", where="direction", expected=" or ".join(DIRECTIONS[1:]), actual=direction)
     if after and not _PLACE.fullmatch(after):
         raise FieldError("invalid record position", where="after", expected="TXID/INDEX", actual=after)
     limit = _read_number(request, "limit", 0, (1, DIFFERENCES_MAX))
     names = query.get("trunk", ""), query.get("destination", ""), query.get("reason", "")
     return WebPageRequest(view, partner, days, CallQuery(*names, direction, order, after, limit))
+
+
+def _read_direction(request: web.Request) -> str:
+    direction = request.query.get("direction", "")
+    if direction not in DIRECTIONS:
+        raise FieldError("invalid direction", where="direction", expected=" or ".join(DIRECTIONS[1:]), actual=direction)
+    return direction
 
 
 def _read_number(request: web.Request, name: str, default: int, span: tuple[int, int]) -> int:

@@ -18,7 +18,7 @@ from ledgerd.cli.verify import earlier_command_line
 from ledgerd.cli.verify.subcommands import archive, chain, compare, consistency, export, note, receipt, reference
 from ledgerd.cli.verify.target_detection import NOT_OK, UNREADABLE
 from ledgerd.cli.verify.verify_audit import print_message
-from ledgerd.cli.verify.verify_statement import statement
+from ledgerd.cli.verify.verify_statement import statement, statement_page
 
 
 class VerifyCommand(CommandGroup):
@@ -59,7 +59,7 @@ app = typer.Typer(
         "verified, 1 verification failed, 2 no verdict."
     ),
 )
-for _subcommand in (chain, receipt, statement, export, consistency, compare, archive, note, reference):
+for _subcommand in (chain, receipt, statement, statement_page, export, consistency, compare, archive, note, reference):
     app.command()(_subcommand)
 add_ca_file_option(app)
 complete_commands(app)

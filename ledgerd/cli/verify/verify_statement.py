@@ -5,49 +5,100 @@ Source: docs/settle/own-records.md, "The statement".
 
 from __future__ import annotations
 
-from dataclasses import asdict
-from typing import Annotated
+from contextlib import ExitStack
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import ConfigError, InvalidProof, LedgerError
 from ledgerd.cli.verify.subcommands import GenesisFile, JsonFile, print_verdict
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, load_genesis
+
+if TYPE_CHECKING:
+    from zipfile import ZipFile
+
+    from cryptography.x509 import Certificate
 
 
 def statement(
     file: Annotated[str, typer.Argument(help="The statement's ZIP file.")],
     genesis: GenesisFile = None,
     json_file: JsonFile = None,
+    earlier: Annotated[
+        list[str] | None,
+        typer.Option(metavar="FILE", help="An earlier statement, to check for gaps and double billing. Repeatable."),
+    ] = None,
+    timestamp_ca: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="The root certificates of time-stamping authorities (PEM).")
+    ] = None,
+    signed_only: Annotated[
+        bool, typer.Option("--signed-only", help="Reject the format of release 1.2.0, whose amount is not proven.")
+    ] = False,
 ) -> None:
-    """Check the calls and totals of a statement against its proof.
+    """Check the signature, calls, prices and totals of a statement.
 
-    Use the genesis file from the sender's first statement to check that later ones are from the same chain.
+    To confirm the issuer, pass an earlier statement, or the genesis file from the first one.
 
-    Example: ledger-verify statement statement-beta-2027-01.zip
+    Example: ledger-verify statement february.zip --earlier january.zip
     """
-    import zlib
-    from zipfile import BadZipFile, ZipFile
+    import msgspec
 
-    from ledger.genesis import genesis_from_json
-    from ledgerd.audit.statement_proof import GENESIS_FILE, LIMITS, verify_statement
+    from ledgerd.audit.statements.series import check_series
+    from ledgerd.audit.statements.verdict import describe_statement
+    from ledgerd.audit.statements.verify import verify_statement
+
+    trusted = load_genesis(None, file, genesis) if genesis else None
+    authorities = _read_certificates(timestamp_ca) if timestamp_ca else []
+    with ExitStack() as stack:
+        archives = {name: stack.enter_context(_open_archive(name)) for name in [*(earlier or ()), file]}
+        verified, current = [], file
+        try:
+            for current in earlier or ():
+                verified.append(verify_statement(archives[current], trusted))  # noqa: PERF401 - errors name the file
+            current = file
+            latest = verify_statement(archives[file], trusted, authorities)
+            series, is_signed = check_series(latest, verified), latest.facts.statement is not None
+            if signed_only and not is_signed:
+                raise InvalidProof("the statement is not signed")
+        except LedgerError as error:
+            report = {"ok": False, "file": current, "field": error.where, "what": error.what}
+            line = f"NOT OK: {current}: {error.sentence()}"
+            raise typer.Exit(print_verdict(NOT_OK, line, report, json_file)) from None
+    lines = describe_statement(latest.facts, series, is_pinned=trusted is not None)
+    report = {"ok": True, "is_signed": is_signed, **msgspec.to_builtins(latest.facts), **series._asdict()}
+    raise typer.Exit(print_verdict(OK, "\n  ".join(lines), report, json_file))
+
+
+def statement_page(file: Annotated[str, typer.Argument(help="The HTML file to write.")]) -> None:
+    """Write a web page that verifies statements offline.
+
+    Example: ledger-verify statement-page verify.html
+    """
+    from ledgerd.audit.statements.page import render_verifier_page
+    from ledgerd.cli.common.output import write_new_file
+
+    write_new_file(file, render_verifier_page(), force=False, is_private=False)
+    typer.echo(f"{file}: open it in a browser, and drop a statement on it")
+
+
+def _open_archive(file: str) -> ZipFile:
+    from zipfile import ZipFile
+
+    from ledgerd.audit.statements.verify import ARCHIVE_ERRORS
 
     try:
-        with ZipFile(file) as archive:
-            enclosed = archive.read(GENESIS_FILE)
-            trusted = load_genesis(None, file, genesis) if genesis else genesis_from_json(enclosed, where=GENESIS_FILE)
-            try:
-                facts = verify_statement(archive, trusted)
-            except LedgerError as error:
-                report = {"ok": False, "field": error.where, "what": error.what}
-                raise typer.Exit(print_verdict(NOT_OK, f"NOT OK: {error.sentence()}", report, json_file)) from None
-    except (OSError, KeyError, BadZipFile, zlib.error) as error:
+        return ZipFile(file)
+    except ARCHIVE_ERRORS as error:
         raise ConfigError("cannot read the statement", where=file, actual=str(error)) from None
-    recorded = f", all recorded by {facts.member_id} no later than {facts.recorded_by} UTC" * bool(facts.calls)
-    lines = [
-        f"OK: {facts.calls:,} call{'s' * (facts.calls != 1)} on chain {facts.chain_id}{recorded}",
-        *facts.totals,
-        *([f"Calls with a corrected duration, which is not proven: {facts.corrected:,}"] if facts.corrected else []),
-        LIMITS,
-    ]
-    raise typer.Exit(print_verdict(OK, "\n  ".join(lines), {"ok": True, **asdict(facts)}, json_file))
+
+
+def _read_certificates(path: Path) -> list[Certificate]:
+    from cryptography.x509 import load_pem_x509_certificates
+
+    try:
+        return load_pem_x509_certificates(path.read_bytes())
+    except OSError as error:
+        raise ConfigError(f"cannot read the certificates: {error.strerror}", where=str(path)) from None
+    except ValueError:
+        raise ConfigError("invalid certificate file", where=str(path), expected="PEM format") from None

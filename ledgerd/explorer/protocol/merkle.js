@@ -16,8 +16,13 @@ function nodeHash(left, right) {
 
 /** Return the root over items, each the data of one leaf. */
 export async function rootOf(items) {
-  if (!items.length) return sha256();
-  let level = await Promise.all(items.map(leafHash));
+  return rootOfLeaves(await Promise.all(items.map(leafHash)));
+}
+
+/** Return the root over leaf hashes. */
+export async function rootOfLeaves(leaves) {
+  if (!leaves.length) return sha256();
+  let level = leaves;
   while (level.length > 1) level = await levelAbove(level);
   return level[0];
 }

@@ -180,7 +180,7 @@ async function checkTransaction({ file, chainId }, note) {
 }
 
 /** Return whether record `index` is void; records beyond the end of the bitmap are not. */
-function isVoid(bitmap, index) {
+export function isVoid(bitmap, index) {
   const byte = Number(BigInt(index) >> 3n);
   return byte < bitmap.length && ((bitmap[byte] >> Number(BigInt(index) & 7n)) & 1) === 1;
 }

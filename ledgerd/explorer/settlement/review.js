@@ -67,7 +67,7 @@ function reviewView(review, disputes, session, onSigned) {
     review.signatures.length ? section("Signatures", null, signatureList(review.signatures, review.payments.map(neutralText).join(" and ") || "nothing to pay"),
       h("p", { class: "note" }, "Digest ", fullId(review.digest)),
       state === "sent" && session.maySign ? h("p", { class: "note" }, `Waiting for ${partner}. `, h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Prepare a new statement")) : null) : null,
-    filesPanel(review),
+    filesPanel(review, session),
   ];
 }
 
@@ -194,20 +194,25 @@ function approvalForm(review, own, onSigned) {
       isOurs ? null : h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Send your own statement instead")));
 }
 
-function filesPanel({ partner, period, state, is_own_records: isAlone }) {
+function filesPanel({ partner, period, state, is_own_records: isAlone }, { roles }) {
   const stored = (member) => readStored("localStorage", NAME_STORAGE_KEY + member);
   const nameField = (label, member) => field(label, h("textarea", { rows: 3, maxlength: 1000, oninput: ({ target }) => store("localStorage", NAME_STORAGE_KEY + member, target.value.trim()) }, stored(member)));
   const draft = state === "draft" ? "true" : "";
   const button = (label, ending, path) => downloadButton(label, `statement-${partner}-${period}.${ending}`, () => requestFile(path()));
   const proofPath = () => `/statements/${partner}/${period}/proof${queryString({ ours: stored(""), theirs: stored(partner) })}`;
+  const cdrButton = (label, direction) => downloadButton(label, `cdrs-${partner}-${period}-${direction}.csv`,
+    () => requestFile(`/statements/${partner}/${period}/cdrs${queryString({ draft, direction })}`));
   return section("Documents", null,
-    isAlone && state === "agreed" ? [h("p", { class: "downloads" }, button(`Statement for ${partner}, with proof (ZIP)`, "zip", proofPath)),
-      h("p", { class: "note" }, "It has the totals by destination and every call, and proves that their records have not changed since you signed them. " +
-        "You are the chain's only member, so it does not prove that the calls took place, or that your clock was right.")] : null,
+    isAlone && state === "agreed" ? [h("p", { class: "downloads" }, button(`Statement for ${partner}, with proof (ZIP)`, "zip", proofPath), " · ",
+      downloadButton("Offline verification page", "verify-statement.html", () => requestFile("/statement-verifier"))),
+    h("p", { class: "note" }, `The ZIP file lists every call. With the page, ${partner} can check your signature and each price, without installing anything. ` +
+        "This does not prove that the calls took place.")] : null,
     h("p", { class: "downloads" }, button("PDF", "pdf", () => `/statements/${partner}/${period}/pdf${queryString({ draft, ours: stored(""), theirs: stored(partner) })}`), " · ",
       button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, draft })}`), " · ",
       button("All calls (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`)),
     h("p", { class: "note" }, "The PDF, the workbook and the CSV file contain the lines above. The amount column in the CSV file adds " +
       "up to the total."),
+    roles.includes("private") ? [h("p", { class: "downloads" }, cdrButton(`CDRs from ${partner}, with numbers`, "incoming"), " · ", cdrButton(`CDRs to ${partner}, with numbers`, "outgoing")),
+      h("p", { class: "note" }, "These CSV files contain personal data. Each download is logged with your name.")] : null,
     h("details", { class: "own" }, h("summary", null, "Names, addresses and bank details for the PDF"), h("div", { class: "fields-grid" }, nameField("Yours", ""), nameField(partner, partner))));
 }

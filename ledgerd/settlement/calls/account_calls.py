@@ -174,19 +174,33 @@ def iter_calls(tables: DatabaseReader, partner: str, days: Days) -> Iterator[tup
             yield from rows
 
 
-def iter_own_calls(tables: DatabaseReader, partner: str, days: Days, after_height: int) -> Iterator[tuple[Any, ...]]:
-    """Yield our answered calls of a period that were recorded or corrected after a block, in the order of their start.
+class OwnCall(NamedTuple):
+    """Our record of an answered call."""
 
-    A row has the start, whether we charge, destination, seconds, price in 10^-4, currency, record, and whether it was
-    corrected.
-    """
+    start_ms: int
+    is_incoming: bool
+    destination: str
+    seconds: int
+    units: int | None
+    """Its price in 10^-4 of the currency."""
+    currency: str
+    record: str
+    is_corrected: bool
+    digits: str
+    """The first digits of the called number."""
+    product: str
+
+
+def iter_own_calls(tables: DatabaseReader, partner: str, days: Days, after_height: int) -> Iterator[list[OwnCall]]:
+    """Yield batches of our answered calls of a period that were recorded or corrected after a block, by their start."""
     for day in range(days[0], days[1] + 1):
         query = f"""SELECT start_ms, {IS_INCOMING}, {_NAME}, seconds_ours, CAST(price_ours * 10000 AS BIGINT),
-                coalesce(currency, ''), record_ours, is_corrected
+                coalesce(currency, ''), record_ours, is_corrected, ltrim(coalesce(prefix, ''), '0'),
+                coalesce(product, '')
             FROM book.call_row WHERE {billable_sql(tables, partner, (day, day))} AND height_ours > {after_height}
             ORDER BY start_ms, record_ours"""
         for rows in tables.fetch_batches(query, {"partner": partner}):
-            yield from rows
+            yield list(map(OwnCall._make, rows))
 
 
 def read_left_out(tables: DatabaseReader, days: Days) -> list[Gap]:

@@ -20,6 +20,7 @@ from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.vault.call_destinations import (
     CALLS_MAX,
     CLOCK_OFFSET_MS_MAX,
+    AllPartiesQuery,
     CallDestination,
     CallDestinations,
     CallParties,
@@ -28,6 +29,7 @@ from ledgerd.vault.call_destinations import (
 )
 
 BAD_REQUEST: Final = 400
+NOT_FOUND: Final = 404
 
 
 class AgentQueries:
@@ -84,16 +86,33 @@ class AgentQueries:
 
     def look_up_parties(self, record_key: str) -> CallParties | None:
         """Return the numbers and Call-ID of one of our records; None if no agent has it. Raises LedgerError."""
-        body = msgspec.json.encode(PartiesQuery(record_key))
         for agent in self.agents:
-            try:
-                parties = agent.post("/v1/records/parties", body, content_type="application/json")
-            except ApiFault as error:
-                get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
-                raise LedgerError("cannot retrieve the numbers from an agent", hint="Retry later") from None
-            if parties is not None:
+            if (parties := _request_parties(agent, "/v1/records/parties", PartiesQuery(record_key))) is not None:
                 return msgspec.convert(parties, CallParties)
         return None
+
+    def look_up_all_parties(self, partner: str, record_keys: list[str]) -> list[CallParties]:
+        """Return the numbers and Call-IDs of our records with a partner, as far as agents have them.
+
+        Raises LedgerError.
+        """
+        if not self.agents:
+            raise LedgerError("cannot retrieve the numbers, because no agent is configured")
+        calls = [CallParties(None, None, None)] * len(record_keys)
+        for agent in self.agents:
+            response = _request_parties(agent, "/v1/records/numbers", AllPartiesQuery(partner, record_keys))
+            of_agent = msgspec.convert(response, list[CallParties | None])
+            calls = [new or known for new, known in zip(of_agent, calls, strict=True)]
+        return calls
+
+
+def _request_parties(agent: Client, path: str, query: PartiesQuery | AllPartiesQuery) -> Any:
+    try:
+        return agent.post(path, msgspec.json.encode(query), content_type="application/json")
+    except ApiFault as error:
+        get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
+        hint = "Upgrade the agent" if error.status == NOT_FOUND else "Retry later"
+        raise LedgerError("cannot retrieve the numbers from an agent", hint=hint) from None
 
 
 def _query_agent(agent: Client, query: DestinationQuery) -> Any:

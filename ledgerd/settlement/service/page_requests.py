@@ -233,7 +233,7 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """Name of the token with which something is signed."""
     is_draft: bool = False
     """The statement that we would send, even if the period has one."""
-    file: Literal["", "balance", "statement", "calls", "proof", "workbook", "evidence", "deck"] = ""
+    file: Literal["", "balance", "statement", "calls", "cdrs", "proof", "workbook", "evidence", "deck"] = ""
     names: tuple[str, str] = ("", "")
     """Name, address and account of both carriers, for the PDF page of a balance. For a deck: who charges it."""
     task_id: str = ""

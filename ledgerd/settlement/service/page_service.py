@@ -63,6 +63,7 @@ from ledgerd.settlement.service import page_responses as responses
 from ledgerd.settlement.service.account_money import AccountMoneyReader
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.agent_trunks import assign_trunks, list_trunks
+from ledgerd.settlement.service.cdr_export import export_cdrs, read_charged_calls
 from ledgerd.settlement.service.page_agreements import AgreementPages
 from ledgerd.settlement.service.page_errors import NoSuchObject, body_fields, make_error_details
 from ledgerd.settlement.service.page_requests import NO_DAYS, RequestErrorDetails, WebPageRequest, WebPageResponse
@@ -367,6 +368,8 @@ class PageService:
             reviews = [self._review(msgspec.structs.replace(request, partner=name)) for name in partners]
             statements = [(review, read_signatures(self._settlement, review)) for review in reviews]
             return WebPageResponse(file=render_period_workbook(self._tables, request.days, request.partner, statements))
+        if request.file == "cdrs":
+            return WebPageResponse(file=self._export_cdrs(request))
         if request.file in {"calls", "proof"}:
             return WebPageResponse(export=str(self._export_calls(request)))
         review = self._review(request)
@@ -377,6 +380,11 @@ class PageService:
     def _read_names(self, request: WebPageRequest) -> dict[str, str]:
         typed = zip((self._settlement.member_id, request.partner), request.names, strict=True)
         return {member: normalize_name_and_address(text) for member, text in typed if text}
+
+    def _export_cdrs(self, request: WebPageRequest) -> bytes:
+        charged_by = request.partner if request.calls.direction == "outgoing" else self._settlement.member_id
+        calls = read_charged_calls(self._settlement, self._tables, self._review(request), charged_by)
+        return export_cdrs(calls, self._settlement, self._agents, request.partner)
 
     def _export_calls(self, request: WebPageRequest) -> Path:
         """Write every call of a statement to a file in the folder. The node deletes it; if it gave up, we do later."""

@@ -30,6 +30,7 @@ CSV_COLUMNS: Final = (
     *("kind", "start_utc", "description", "charged_by", "outcome", "seconds", "price", "amount", "currency"),
     *("seconds_ours", "seconds_theirs", "price_ours", "price_theirs", "record_ours", "record_theirs", "period"),
 )
+_NO_PARTNER_RECORD: Final = dict.fromkeys(("outcome", "seconds_theirs", "price_theirs", "record_theirs"), "")
 _STEPS: Final = {
     "open": "Opened",
     "accept": "Accepted",
@@ -99,7 +100,7 @@ def _csv_rows(review: StatementReview, calls: Iterable[PostedCall | BilledCalls]
         else:
             if not call.is_late and call.price is not None and payment is not None:
                 amount = signed_amount(call.price, call.charged_by, payment)
-            yield _call_row(call, key, amount)
+            yield _call_row(call, key, amount) | (_NO_PARTNER_RECORD if review.is_own_records else {})
         remaining[key] -= amount
     for line in review.lines:
         key = _Charges(line.period, line.charged_by, line.currency)

@@ -53,19 +53,30 @@ def render_period_workbook(
     import xlsxwriter
 
     balances, file = read_balances_by_partner(tables, days, partner), BytesIO()
+    is_own_records = any(review.is_own_records for review, _ in statements)
     with xlsxwriter.Workbook(file, {**TEXT_STAYS_TEXT, "remove_timezone": True, "in_memory": True}) as book:
         if statements:
             write_sheet(book, "Amount to pay", LINES, (row for review, _ in statements for row in _line_rows(review)))
             book.worksheets()[0].set_column(3, 3, 50)
             write_sheet(book, "Signatures", SIGNATURES, _signature_rows(statements))
-        write_sheet(book, "Balance", BALANCE, (row for balance in balances for row in _balance_rows(balance)))
         partners = sorted({balance.partner for balance in balances})
-        write_sheet(
-            book, "Statement", STATEMENT, (row for name in partners for row in _statement_rows(tables, name, days))
-        )
+        balance_rows = (row for balance in balances for row in _balance_rows(balance))
+        statement_rows = (row for name in partners for row in _statement_rows(tables, name, days))
         calls = read_differences(tables, days, partner, CallQuery(order="largest", most=CALLS_MAX))
-        write_sheet(book, "Differences", CALLS, map(_call_row, calls.differences))
+        for title, columns, rows in (
+            ("Balance", BALANCE, balance_rows),
+            ("Statement", STATEMENT, statement_rows),
+            ("Differences", CALLS, map(_call_row, calls.differences)),
+        ):
+            write_sheet(book, title, columns, _without_partner_cells(columns, rows) if is_own_records else rows)
     return file.getvalue()
+
+
+def _without_partner_cells(columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> Iterable[Sequence[Any]]:
+    """Yield rows with nothing in the columns that require the partner's records."""
+    omitted = {name for name in columns if name.endswith("_theirs")} | {"by the partner's", "difference"}
+    for row in rows:
+        yield [None if name in omitted else cell for name, cell in zip(columns, row, strict=False)]
 
 
 def _line_rows(review: StatementReview) -> Iterable[Sequence[Any]]:

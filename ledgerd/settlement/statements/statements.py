@@ -54,7 +54,7 @@ from ledgerd.settlement.messages.statement import (
 )
 from ledgerd.settlement.statements.account_doubts import find_doubts
 from ledgerd.settlement.statements.account_state import AccountState, open_account
-from ledgerd.settlement.statements.billed_calls import store_billed_calls
+from ledgerd.settlement.statements.closed_files import store_closed_files
 
 NO_APPROVAL: Final = Approval()
 PRICE_MESSAGES_MAX: Final = 256
@@ -174,7 +174,7 @@ def send_draft(
         partner, [*prices[:PRICE_MESSAGES_MAX], *messages, signed_step(digest, "send", actor, overrides)]
     )
     if settlement.journal is not None:
-        store_billed_calls(settlement.journal, digest, account, days, draft)
+        store_closed_files(settlement.journal, account, statement, details)
     settlement.submit_statement(StatementDigest(partner, *chain_days(days), digest))
     return SentStatement(digest, statement, details)
 

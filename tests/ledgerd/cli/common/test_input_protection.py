@@ -20,6 +20,7 @@ FILES = "files --ours ours.csv --theirs theirs.csv"
 NEVER_REPLACED = {
     ("ledgerctl records", "receipt"),
     ("ledgerctl partner statement", "file"),
+    ("ledger-verify statement-page", "file"),
     ("ledger-settle dispute evidence", "file"),
     ("ledger-settle agreement export-keys", "file"),
     ("ledger-settle agreement show", "save"),  # a directory

@@ -1,0 +1,1 @@
+"""Verifies the statement that a carrier gives to a partner without ledgerd."""

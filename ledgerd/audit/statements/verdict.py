@@ -1,0 +1,59 @@
+"""Says what a valid statement proves, and what it does not."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from ledger.util.time_units import HOUR_MS
+from ledgerd.audit.statements.series import SeriesFacts
+from ledgerd.audit.statements.verify import StatementFacts
+
+LIMITS: Final = (
+    "The proof does not show that the calls took place, that they went to the stated destinations, or that the "
+    "rates are those that you agreed. Keep this file to check the next statement against it."
+)
+UNSIGNED: Final = (
+    "This statement has the unsigned format of ledgerd 1.2.0. Anyone could have changed its prices, totals, parties "
+    "and PDF, or removed calls."
+)
+
+
+def describe_statement(facts: StatementFacts, series: SeriesFacts, *, is_pinned: bool) -> Iterator[str]:
+    """Yield the verdict, then its details. is_pinned: the recipient supplied the issuer's genesis."""
+    if (statement := facts.statement) is None:
+        yield "AMOUNT NOT PROVEN: only the start and duration of the listed calls were verified"
+        yield UNSIGNED
+    else:
+        period = f"{statement.first_day} to {statement.last_day} ({statement.time_zone})"
+        yield f"OK: statement {statement.number} for {statement.recipient}, {period}, signed by {statement.issuer}"
+        yield from (f"{due.pays} pays {due.to} {due.amount} {due.currency}" for due in statement.payments)
+        for charge in facts.not_recomputed:
+            yield f"Signed, but not recomputed (adjustments and calls without a rate): {charge}"
+        yield f"All {'other ' * bool(facts.not_recomputed)}prices match the rates in rates.csv."
+    yield f"Calls with a verified record: {facts.calls:,}, on chain {facts.chain_id}"
+    if facts.corrected:
+        yield f"Calls with a corrected duration, which is not proven: {facts.corrected:,}"
+    if series.earlier:
+        yield f"Earlier statements checked for gaps and double billing: {series.earlier:,}"
+    elif not is_pinned:
+        yield "The issuer's identity is not verified. Confirm the chain ID with it, or use --genesis or --earlier."
+    if series.billed_again:
+        yield f"Calls billed again as corrections, which the adjustments should credit: {series.billed_again:,}"
+    yield from (f"None of these statements covers {days}." for days in series.uncovered_days)
+    yield from _describe_times(facts)
+    yield LIMITS
+
+
+def _describe_times(facts: StatementFacts) -> Iterator[str]:
+    if facts.stamped_utc:
+        yield f"The time-stamping authority confirms that the statement existed at {facts.stamped_utc} UTC."
+    elif facts.statement is not None:
+        yield f"Closed at {facts.statement.closed_utc} UTC. This time is the issuer's own claim."
+    elif facts.calls:
+        yield f"Recorded by {facts.member_id} no later than {facts.recorded_by} UTC, which is the issuer's own claim."
+    if facts.stamped_calls:
+        hours = facts.stamp_delay_ms // HOUR_MS + 1
+        yield f"Calls time-stamped within {hours:,} h of their start: {facts.stamped_calls:,} of {facts.calls:,}"
+    elif facts.has_timestamps and not facts.stamped_utc:
+        yield "The file has time stamps. To verify them, use --timestamp-ca."

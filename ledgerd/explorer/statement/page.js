@@ -1,0 +1,88 @@
+// The offline page that verifies a statement. ledgerd/audit/statements/page.py builds it into one file.
+
+import { ProofError } from "../protocol/wire.js";
+import { Unreadable } from "./archive.js";
+import { checkSeries } from "./series.js";
+import { verifyStatement } from "./verify.js";
+
+const [statementInput, earlierInput] = document.querySelectorAll("input");
+const [result] = document.querySelectorAll("section");
+let latestRun = 0;
+
+const count = (number) => number.toLocaleString("en-GB");
+
+function show({ tone, lines }) {
+  result.className = tone;
+  result.replaceChildren(...lines.map((textContent, index) => Object.assign(document.createElement(index ? "p" : "h2"), { textContent })));
+}
+
+function* describeAmount({ statement, notRecomputed }) {
+  if (!statement) {
+    yield "Amount not proven: only the start and duration of the listed calls were verified";
+    yield "This statement has the unsigned format of ledgerd 1.2.0. Anyone could have changed its prices, totals, parties and PDF, or removed calls.";
+    return;
+  }
+  const { number, issuer, recipient, first_day, last_day, time_zone, payments } = statement;
+  yield `Valid: ${payments.map(({ pays, to, amount, currency }) => `${pays} pays ${to} ${amount} ${currency}`).join(", and ") || "nothing is owed"}`;
+  yield `Statement ${number} for ${recipient}, ${first_day} to ${last_day} (${time_zone}), signed by ${issuer}.`;
+  for (const charge of notRecomputed) yield `Signed, but not recomputed (adjustments and calls without a rate): ${charge}`;
+  yield `All ${notRecomputed.length ? "other " : ""}prices match the rates in rates.csv.`;
+}
+
+function* describe(facts, series, isPinned) {
+  yield* describeAmount(facts);
+  if (!isPinned) yield "The issuer's identity is not verified. Confirm the chain ID below with it, or add an earlier statement.";
+  yield `Calls with a verified record: ${count(facts.billed.size)}, on chain ${facts.chainId}`;
+  if (facts.corrected) yield `Calls with a corrected duration, which is not proven: ${count(facts.corrected)}`;
+  if (series.earlier) yield `Earlier statements checked for gaps and double billing: ${count(series.earlier)}`;
+  if (series.billedAgain) yield `Calls billed again as corrections, which the adjustments should credit: ${count(series.billedAgain)}`;
+  for (const days of series.uncoveredDays) yield `None of these statements covers ${days}.`;
+  yield facts.statement ? `Closed at ${facts.statement.closed_utc} UTC. This time is the issuer's own claim.` : "All times are the issuer's own claim.";
+  if (facts.hasTimestamps) yield "The file has time stamps, which this page does not verify. See README.txt in the file.";
+  yield "The proof does not show that the calls took place, that they went to the stated destinations, or that the rates are those that you agreed. Keep this file to check the next statement against it.";
+}
+
+function describeFailure(error, name) {
+  if (error instanceof Unreadable) return { tone: "warn", lines: [`Not checked: ${error.message}`, name] };
+  // Malformed contents surface as the errors of JSON.parse, DataView and the like.
+  const { what, where, expected, actual } = error instanceof ProofError ? error : new ProofError("a part of the statement is missing or unreadable", { actual: error.message });
+  const details = [where ? `${name}: ${where}` : name, expected && `Expected: ${expected}`, actual && `Found: ${actual}`].filter(Boolean);
+  return { tone: "bad", lines: [`Not valid: ${what}`, ...details, "Do not rely on this statement. Contact its issuer."] };
+}
+
+async function judge(files, trusted) {
+  const [file, ...surplus] = files;
+  let current = file;
+  try {
+    if (!crypto.subtle) throw new Unreadable("open this page from a saved file, or over HTTPS");
+    if (surplus.length) throw new Unreadable("drop one statement at a time, and the earlier ones in the second box");
+    const genesisFile = trusted.find(({ name }) => name.endsWith(".json"));
+    const genesis = await genesisFile?.text();
+    const earlier = [];
+    for (current of trusted.filter((other) => other !== genesisFile)) earlier.push(await verifyStatement(current, genesis));
+    current = file;
+    const facts = await verifyStatement(file, genesis);
+    const isPinned = trusted.length > 0;
+    return { tone: facts.statement && isPinned ? "good" : "warn", lines: [...describe(facts, checkSeries(facts, earlier), isPinned)] };
+  } catch (error) {
+    return describeFailure(error, current.name);
+  }
+}
+
+async function update() {
+  const run = ++latestRun;
+  const [files, trusted] = [statementInput, earlierInput].map((input) => [...(input.files ?? [])]);
+  show({ tone: "", lines: files.length ? ["Checking…"] : [] });
+  if (!files.length) return;
+  const verdict = await judge(files, trusted);
+  if (run === latestRun) show(verdict);
+}
+
+addEventListener("change", update);
+addEventListener("dragover", (event) => event.preventDefault());
+addEventListener("drop", (event) => {
+  event.preventDefault();
+  const isEarlier = event.composedPath().some((target) => target === earlierInput.parentElement);
+  (isEarlier ? earlierInput : statementInput).files = event.dataTransfer?.files ?? null;
+  update();
+});

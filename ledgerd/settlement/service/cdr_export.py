@@ -1,0 +1,111 @@
+"""Exports the calls of a statement with their telephone numbers, in a form that ``ledger-settle compare`` reads.
+
+Source: docs/settle/own-records.md, "CDRs with numbers".
+"""
+
+from __future__ import annotations
+
+import csv
+import gzip
+import io
+import re
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from itertools import islice
+from typing import Final, NamedTuple
+
+from ledger.cdr import CallRecord, read_record, record_key_of
+from ledger.errors import ConfigError
+from ledgerd.audit.statements.files import read_rows
+from ledgerd.remote import Client
+from ledgerd.settlement.accounts.views import PostedCall, StatementReview
+from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.service.agent_queries import AgentQueries
+from ledgerd.settlement.service.chain_records import group_by_transaction, read_transactions
+from ledgerd.settlement.service.page_requests import RESPONSE_BYTES_MAX
+from ledgerd.settlement.statements.account_views import iter_posted_calls
+from ledgerd.settlement.statements.closed_files import open_closed_table
+from ledgerd.tables.workbooks import escape_formula
+from ledgerd.vault.call_destinations import CALLS_MAX
+
+COLUMNS: Final = (
+    "call_id", "caller", "called", "start_time", "answer_time", "duration_seconds", "destination_name", "charge",
+    "currency", "record",
+)  # fmt: skip
+EXPORT_CALLS_MAX: Final = 300_000
+_PACKED_BYTES_MAX: Final = RESPONSE_BYTES_MAX * 2 // 3
+"""What fits in a response to the node, which has it in Base64."""
+_NUMBER: Final = re.compile(r"\+[0-9]+")
+
+
+class ChargedCall(NamedTuple):
+    """The cells that the account supplies for a call."""
+
+    seconds: int
+    destination: str
+    price: str
+    currency: str
+
+
+def read_charged_calls(
+    settlement: SettlementClient, tables: DatabaseReader, review: StatementReview, charged_by: str
+) -> Iterator[tuple[str, ChargedCall]]:
+    """Yield the calls that one party charges, with their records: as closed by us alone, or else as they are now."""
+    if settlement.journal is not None and review.state == "agreed":
+        for row in read_rows(open_closed_table(settlement.journal, "calls", review.digest)):
+            if row["record"] and row["charged_by"] == charged_by:
+                yield row["record"], ChargedCall(int(row["seconds"]), row["destination"], row["price"], row["currency"])
+        return
+    for call in iter_posted_calls(settlement, tables, review):
+        if not isinstance(call, PostedCall) or call.adjusted_period:
+            return
+        if call.record_ours and call.charged_by == charged_by:
+            destination, price = escape_formula(call.destination), call.price_ours or ""
+            yield call.record_ours, ChargedCall(call.seconds_ours or 0, destination, price, call.currency)
+
+
+def export_cdrs(
+    charged: Iterator[tuple[str, ChargedCall]], settlement: SettlementClient, agents: AgentQueries, partner: str
+) -> bytes:
+    """Return a gzipped CSV file, in the order of recording. Raises LedgerError.
+
+    It stays in memory, because an erasure would miss the numbers in a file that was left behind.
+    """
+    calls, packed = dict(islice(charged, EXPORT_CALLS_MAX + 1)), io.BytesIO()
+    if len(calls) <= EXPORT_CALLS_MAX:
+        with gzip.open(packed, "wt", compresslevel=6, encoding="utf-8", newline="") as file:
+            csv.writer(file).writerows(_list_rows(calls, settlement, agents, partner))
+        if packed.tell() <= _PACKED_BYTES_MAX:
+            return packed.getvalue()
+    hint = "Open a statement for fewer days, and export the period in parts"
+    raise ConfigError("the period has too many calls for one export", hint=hint)
+
+
+def _list_rows(
+    calls: Mapping[str, ChargedCall], settlement: SettlementClient, agents: AgentQueries, partner: str
+) -> Iterator[tuple[object, ...]]:
+    yield COLUMNS
+    records = _read_records(settlement.signer.clients[0], calls)
+    while batch := dict(islice(records, CALLS_MAX)):
+        keys = [record_key_of(settlement.member_id, record).hex() for record in batch.values()]
+        for (place, record), parties in zip(batch.items(), agents.look_up_all_parties(partner, keys), strict=True):
+            private = map(_as_cell, (parties.call_id, parties.caller, parties.callee))
+            times = map(_format_time, (record.setup_ms, record.answer_ms or record.setup_ms))
+            yield *private, *times, *calls[place], place
+
+
+def _read_records(client: Client, calls: Mapping[str, ChargedCall]) -> Iterator[tuple[str, CallRecord]]:
+    wanted = group_by_transaction(calls)
+    heights = (client.get(f"/v1/records/{tx_id}/{indexes[0]}/receipt")["height"] for tx_id, indexes in wanted.items())
+    for tx_id, transaction in read_transactions(client, wanted, min(heights, default=1)):
+        for index in wanted[tx_id]:
+            yield f"{tx_id}/{index}", read_record(transaction.items[index])
+
+
+def _as_cell(text: str | None) -> str:
+    return text if text and _NUMBER.fullmatch(text) else escape_formula(text or "")
+
+
+def _format_time(time_ms: int) -> str:
+    return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%S}.{time_ms % 1000:03}Z"
