@@ -33,7 +33,8 @@ COLUMNS: Final = (
     "call_id", "caller", "called", "start_time", "answer_time", "duration_seconds", "destination_name", "charge",
     "currency", "record",
 )  # fmt: skip
-EXPORT_CALLS_MAX: Final = 300_000
+EXPORT_CALLS_MAX: Final = 100_000
+"""More may take longer than the node waits for a response."""
 _PACKED_BYTES_MAX: Final = RESPONSE_BYTES_MAX * 2 // 3
 """What fits in a response to the node, which has it in Base64."""
 _NUMBER: Final = re.compile(r"\+[0-9]+")
