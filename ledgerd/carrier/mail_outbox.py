@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.storage.durable_files import replace_file, store_error_of
-from ledgerd.carrier.mail_server import TIMEOUT_S, Mail, MailServer
+from ledgerd.carrier.mail_server import TIMEOUT_S, Mail, MailServer, PermanentMailError, Refusal, refusal_of
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
 
@@ -51,7 +51,11 @@ def read_outbox(path: Path) -> OutboxState:
 
 
 class MailOutbox:
-    """Stores messages, and sends them in a thread of its own. Thread-safe."""
+    """Stores messages, and sends them in a thread of its own. Thread-safe.
+
+    Attributes:
+        failure: the latest permanent refusal. Its messages are not tried again until the next start.
+    """
 
     def __init__(self, path: Path, server: MailServer) -> None:
         """Start sending. Raises StoreError."""
@@ -61,6 +65,7 @@ class MailOutbox:
         except StoreDamaged:
             self._log.warning("mail: outbox is damaged", file=str(path.replace(path.with_suffix(".damaged"))))
             self._state = OutboxState()
+        self.failure, self._failed = "", set[str]()
         self._lock, self._woken, self._stopped = threading.Lock(), threading.Event(), threading.Event()
         self._thread = threading.Thread(target=self._run, name="mail", daemon=True)
         self._thread.start()
@@ -97,10 +102,11 @@ class MailOutbox:
                 self._woken.wait()
 
     def _send_waiting(self) -> str:
-        """Try to send all waiting messages; return the first problem."""
-        if not (waiting := self._state.waiting):
+        """Try to send the waiting messages; return the first problem that a retry may solve."""
+        waiting = [mail for mail in self._state.waiting if mail.id not in self._failed]
+        if not waiting:
             return ""
-        problems, refused = list[str](), dict[str, str]()
+        refusals, refused = dict[str, list[Refusal]](), dict[str, Refusal]()
         try:
             with self._server.connect() as connection:
                 for mail in waiting:
@@ -108,19 +114,30 @@ class MailOutbox:
                         break
                     try:
                         refused |= self._send(connection, mail, refused)
+                        refusals[mail.id] = list(refused.values())
                     except smtplib.SMTPDataError as error:
                         # A filter that rejects one message must not hold up the others.
-                        problems.append(f"the mail server rejected the message “{mail.subject}” ({error.smtp_code})")
+                        text, is_permanent = refusal_of(error)
+                        refusals[mail.id] = [
+                            Refusal(f"the message “{mail.subject}” was rejected: {text}", is_permanent)
+                        ]
         except LedgerError as error:
-            problems.append(error.sentence())
-        problem = next(iter([*problems, *refused.values()]), "")
+            refusal = Refusal(error.sentence(), isinstance(error, PermanentMailError))
+            refusals = {mail.id: refusals.get(mail.id, [refusal]) for mail in waiting}
+        for name, own in refusals.items():
+            if own and all(each.is_permanent for each in own):
+                self._failed.add(name)
+                self.failure = own[0].text
+                self._log.error("mail: sending failed", reason=self.failure)
+        temporary = next((each.text for own in refusals.values() for each in own if not each.is_permanent), "")
+        problem = temporary or self.failure
         with self._lock:
             # A round that was cut short does not show that the problem is gone.
             if problem != self._state.problem and (problem or not self._stopped.is_set()):
                 self._update(replace(self._state, problem=problem))
-        return problem
+        return temporary
 
-    def _send(self, connection: smtplib.SMTP, mail: Mail, skipped: dict[str, str]) -> dict[str, str]:
+    def _send(self, connection: smtplib.SMTP, mail: Mail, skipped: dict[str, Refusal]) -> dict[str, Refusal]:
         """Send a message to the recipients who lack it, except ``skipped``; return those who were refused."""
         everyone, accepted = self._server.settings.recipients, self._state.accepted.get(mail.id, [])
         recipients = [address for address in dict.fromkeys(everyone) if address not in {*accepted, *skipped}]

@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from email.message import EmailMessage
 from email.policy import SMTP
 from email.utils import format_datetime
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -28,6 +28,8 @@ from ledgerd.runtime.keyfile import read_small_file
 TIMEOUT_S: Final = 30.0
 DEFAULT_PORTS: Final = {"starttls": 587, "tls": 465, "none": 25}
 _AUTHENTICATED: Final = 235
+_CHALLENGE: Final = 334
+_PERMANENT: Final = 500
 _ADDRESS: Final = re.compile(r"[\w.!#$%&'*+/=?^`{|}~-]+@[\w-]+(\.[\w-]+)*", re.ASCII)
 _HOST: Final = re.compile(r"[\w-]{1,63}(\.[\w-]{1,63})*\.?|[0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:.]*", re.ASCII)
 
@@ -37,7 +39,8 @@ class MailSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     host: str
     port: Annotated[int, msgspec.Meta(ge=1, le=65_535)] | None = None
-    security: Literal["starttls", "tls", "none"] = "starttls"
+    security: Literal["starttls", "tls", "none"] | None = None
+    """None: ``tls`` on port 465, and otherwise ``starttls``."""
     ca_file: str = ""
     username: str = ""
     password_file: str = ""
@@ -55,12 +58,24 @@ class Mail(msgspec.Struct, frozen=True):
     body: str
 
 
+class Refusal(NamedTuple):
+    """Why a message was not delivered."""
+
+    text: str
+    is_permanent: bool
+
+
+class PermanentMailError(ConfigError):
+    """The server has refused the connection, the sign-in or the sender with a 5xx reply, so a retry will not help."""
+
+
 class MailServer:
     """Connects to the configured server. The password and the CA are read for each connection."""
 
     def __init__(self, carrier: Carrier, settings: MailSettings) -> None:
         self.settings, self._carrier = settings, carrier
-        self._port = settings.port or DEFAULT_PORTS[settings.security]
+        self._security = settings.security or ("tls" if settings.port == DEFAULT_PORTS["tls"] else "starttls")
+        self._port = settings.port or DEFAULT_PORTS[self._security]
         self.address = f"{settings.host}:{self._port}"
 
     @contextmanager
@@ -68,12 +83,12 @@ class MailServer:
         """Yield an authenticated connection. Raises ConfigError, also if the connection fails later."""
         settings, password, tls = self.settings, self._read_password(), self._make_tls_context()
         try:
-            if settings.security == "tls":
+            if self._security == "tls":
                 connection: smtplib.SMTP = smtplib.SMTP_SSL(settings.host, self._port, timeout=timeout_s, context=tls)
             else:
                 connection = smtplib.SMTP(settings.host, self._port, timeout=timeout_s)
             with closing(connection):
-                if settings.security == "starttls":
+                if self._security == "starttls":
                     connection.starttls(context=tls)
                 connection.ehlo_or_helo_if_needed()
                 if settings.username:
@@ -82,9 +97,12 @@ class MailServer:
                 with suppress(OSError):
                     connection.quit()
         except OSError as error:
-            raise ConfigError(_describe_failure(error), where=self.address) from None
+            refusal = refusal_of(error)
+            raise (PermanentMailError if refusal.is_permanent else ConfigError)(
+                refusal.text, where=self.address
+            ) from None
 
-    def send(self, connection: smtplib.SMTP, mail: Mail, recipients: Sequence[str]) -> dict[str, str]:
+    def send(self, connection: smtplib.SMTP, mail: Mail, recipients: Sequence[str]) -> dict[str, Refusal]:
         """Send a message; return the reason for each recipient that was refused. Raises OSError."""
         message = EmailMessage(SMTP.clone(cte_type="7bit"))
         message["From"], message["To"] = self.settings.sender, ", ".join(self.settings.recipients)
@@ -98,7 +116,10 @@ class MailServer:
         except smtplib.SMTPRecipientsRefused as error:
             # Nothing was sent, even if the server accepted some recipients before it closed the connection.
             refused = dict.fromkeys(recipients, next(iter(error.recipients.values()))) | error.recipients
-        return {address: f"the server refused {address}: {_reply_text(*reply)}" for address, reply in refused.items()}
+        return {
+            address: Refusal(f"the server refused {address}: {_reply_text(code, reply)}", code >= _PERMANENT)
+            for address, (code, reply) in refused.items()
+        }
 
     def _make_tls_context(self) -> ssl.SSLContext:
         file = self._carrier.path / self.settings.ca_file if self.settings.ca_file else None
@@ -141,7 +162,14 @@ def _log_in(connection: smtplib.SMTP, username: str, password: str) -> None:
         connection.login(username, password)
         return
     # smtplib encodes only ASCII; RFC 4616 specifies UTF-8.
-    code, reply = connection.docmd("AUTH PLAIN", base64.b64encode(f"\0{username}\0{password}".encode()).decode())
+    has_plain = "PLAIN" in connection.esmtp_features.get("auth", "").upper().split()
+    first, *further = (
+        base64.b64encode(text.encode()).decode()
+        for text in ([f"\0{username}\0{password}"] if has_plain else [username, password])
+    )
+    code, reply = connection.docmd("AUTH PLAIN" if has_plain else "AUTH LOGIN", first)
+    if further and code == _CHALLENGE:
+        code, reply = connection.docmd(*further)
     if code != _AUTHENTICATED:
         raise smtplib.SMTPAuthenticationError(code, reply)
 
@@ -151,12 +179,18 @@ def _reply_text(code: int, reply: bytes | str) -> str:
     return f"{code} {''.join(filter(str.isprintable, ' '.join(text.split())))}"
 
 
+def refusal_of(error: OSError) -> Refusal:
+    """Describe a failure, with the server's own reply if there is one."""
+    is_permanent = isinstance(error, smtplib.SMTPResponseException) and error.smtp_code >= _PERMANENT
+    return Refusal(_describe_failure(error), is_permanent)
+
+
 def _describe_failure(error: OSError) -> str:
     match error:
         case ssl.SSLCertVerificationError():
             return f"the mail server's certificate is not trusted: {error.verify_message}"
         case smtplib.SMTPAuthenticationError():
-            return f"the mail server rejected the username or password ({error.smtp_code})"
+            return f"the mail server refused the sign-in: {_reply_text(error.smtp_code, error.smtp_error)}"
         case smtplib.SMTPResponseException():
             return f"the mail server responded with {_reply_text(error.smtp_code, error.smtp_error)}"
     return f"the connection to the mail server failed: {str(error.strerror or error).rstrip('.')}"

@@ -37,4 +37,6 @@ def send_test(home: Home = None) -> None:
     if accepted := [address for address in recipients if address not in refused]:
         print_line(f"{server.address} accepted a test message for {', '.join(accepted)}.")
     if refused:
-        raise ConfigError("; ".join(refused.values()), where=f"{carrier.settings_file}: mail.recipients")
+        raise ConfigError(
+            "; ".join(each.text for each in refused.values()), where=f"{carrier.settings_file}: mail.recipients"
+        )

@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 
 from ledger.errors import ConfigError
 from ledgerd.carrier.mail_outbox import MailOutbox, read_outbox
-from ledgerd.carrier.mail_server import read_mail_server
+from ledgerd.carrier.mail_server import DEFAULT_PORTS, read_mail_server
 from ledgerd.carrier_service.notifications import Notifier
 from ledgerd.cli import ledgerctl
 from ledgerd.doctor.findings import Level
@@ -218,7 +218,7 @@ def test_command_sends_a_test_message(tmp_path, security, password):
         assert (result.exit_code, smtp.subjects()) == (0, ["Test message"]), result.output
         smtp.password = "changed"
         (finding,) = examine_mail(carrier, WAIT_S)
-        assert "rejected the username or password" in finding.what
+        assert "refused the sign-in: 535 5.7.8" in finding.what
 
 
 @pytest.mark.parametrize(
@@ -237,3 +237,24 @@ def test_password_goes_only_to_a_verified_server(tmp_path, offered, changes, pro
         with pytest.raises(ConfigError, match=problem), read_mail_server(carrier).connect():
             pass
         assert not smtp.logins
+
+
+def test_permanent_refusal_is_not_retried(tmp_path):
+    with SmtpServer(tmp_path) as smtp:
+        carrier = make_carrier(tmp_path, "alpha", mail=smtp.settings)
+        smtp.filtered = b"spam"
+        with closing(MailOutbox(carrier.outbox, read_mail_server(carrier))) as outbox:
+            outbox.add("spam", "spam", "")
+            assert until(lambda: outbox.failure).endswith("554 filtered")
+            smtp.filtered = b"\0"
+            outbox.add("later", "later", "")
+            assert until(smtp.subjects) == ["later"]
+        assert [mail.subject for mail in read_outbox(carrier.outbox).waiting] == ["spam"]
+
+
+def test_port_for_implicit_tls_needs_no_setting(tmp_path, monkeypatch):
+    with SmtpServer(tmp_path, "tls") as smtp:
+        monkeypatch.setitem(DEFAULT_PORTS, "tls", smtp.settings["port"])
+        settings = {name: value for name, value in smtp.settings.items() if name != "security"}
+        with read_mail_server(make_carrier(tmp_path, "alpha", mail=settings)).connect():
+            assert smtp.logins
