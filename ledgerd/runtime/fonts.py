@@ -44,17 +44,10 @@ def find_fonts(text: str, user_fonts: Iterable[Path] = (), folders: Iterable[Pat
     user_fonts: the user's font files, which are searched before those of the system. Raises ConfigError if a letter is
     in none of the fonts.
     """
-    letters_of_text = {letter for letter in text if not letter.isspace()}
-    if letters_of_text <= LATIN:
-        return []
-    wanted, found = set(map(ord, letters_of_text)), list[Font]()
-    for font, letters in _read_fonts([*user_fonts, *_font_files(font_folders() if folders is None else folders)]):
-        if wanted & letters:
-            found.append(font)
-            wanted -= letters
-        if not wanted:
-            return found
-    letters_left = "".join(sorted(map(chr, wanted)))[:20]
+    found, missing = cover_text(text, user_fonts, folders)
+    if not missing:
+        return found
+    letters_left = "".join(sorted(missing))[:20]
     raise ConfigError(
         "no installed font supports these characters",
         where=Setting("pdf"),
@@ -66,6 +59,23 @@ def find_fonts(text: str, user_fonts: Iterable[Path] = (), folders: Iterable[Pat
             otherwise=f"Ask the operator to install {FONT_PACKAGES}",
         ),
     )
+
+
+def cover_text(
+    text: str, user_fonts: Iterable[Path] = (), folders: Iterable[Path] | None = None
+) -> tuple[list[Font], set[str]]:
+    """Return fonts as ``find_fonts`` does, and the letters that none of them has."""
+    letters_of_text = {letter for letter in text if not letter.isspace()}
+    if letters_of_text <= LATIN:
+        return [], set()
+    wanted, found = set(map(ord, letters_of_text)), list[Font]()
+    for font, letters in _read_fonts([*user_fonts, *_font_files(font_folders() if folders is None else folders)]):
+        if wanted & letters:
+            found.append(font)
+            wanted -= letters
+        if not wanted:
+            break
+    return found, set(map(chr, wanted))
 
 
 def _font_files(folders: Iterable[Path]) -> Iterator[Path]:

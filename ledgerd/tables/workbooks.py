@@ -22,9 +22,18 @@ def escape_formula(value: str) -> str:
     return f"'{value}" if value.startswith(_FORMULA) else value
 
 
+def add_sheet(book: Workbook, title: str) -> Any:
+    """Add a sheet that writes every string as text. By default, ``{=1+1}`` is a formula whatever the options say."""
+    sheet = book.add_worksheet(title)
+    sheet.add_write_handler(
+        str, lambda own, row, column, text, *more: own.write_string(row, column, text, *more) if text else None
+    )
+    return sheet
+
+
 def write_sheet(book: Workbook, title: str, names: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
     """Add a sheet with a table. Its header stays in view and has filters. Decimal numbers are shown as amounts."""
-    sheet, header = book.add_worksheet(title), book.add_format({"bold": True})
+    sheet, header = add_sheet(book, title), book.add_format({"bold": True})
     formats = {
         Decimal: book.add_format({"num_format": MONEY}),
         datetime: book.add_format({"num_format": "yyyy-mm-dd hh:mm:ss"}),

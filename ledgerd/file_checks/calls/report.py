@@ -26,7 +26,7 @@ from ledgerd.rating.periods import parse_period
 from ledgerd.runtime.count_format import format_count
 from ledgerd.tables.table_file import Files
 from ledgerd.tables.time_columns import format_utc
-from ledgerd.tables.workbooks import MONEY, TEXT_STAYS_TEXT, escape_formula, write_sheet
+from ledgerd.tables.workbooks import MONEY, TEXT_STAYS_TEXT, add_sheet, escape_formula, write_sheet
 
 SHOWN_ROWS: Final = 12
 PAGE_ROWS: Final = 24
@@ -363,7 +363,7 @@ def write_comparison_workbook(result: ComparisonReport, path: Path) -> None:
 
     comparison, report = result.comparison, result.to_report(1)
     with xlsxwriter.Workbook(str(path), {**TEXT_STAYS_TEXT, "constant_memory": True}) as book:
-        sheet, money = book.add_worksheet("Summary"), book.add_format({"num_format": MONEY})
+        sheet, money = add_sheet(book, "Summary"), book.add_format({"num_format": MONEY})
         sheet.set_column(0, 0, 24)
         figures, charge = comparison.summary._asdict(), comparison.amount_charged
         figures |= {} if charge is None else {"amount_charged": format_total(charge)}

@@ -23,7 +23,7 @@ from ledgerd.file_checks.invoices.line_kinds import CHARGE_KINDS, OTHER_CURRENCY
 from ledgerd.file_checks.verdict.assumptions import mark_provisional
 from ledgerd.file_checks.verdict.report import Report, Table, assumption_sentences, reconciliation_table
 from ledgerd.rating.money import CALL_PLACES, format_total
-from ledgerd.tables.workbooks import TEXT_STAYS_TEXT, escape_formula, write_sheet
+from ledgerd.tables.workbooks import TEXT_STAYS_TEXT, add_sheet, escape_formula, write_sheet
 
 LINE_COLUMNS: Final = (
     "lines", "destination", "calls", "calls_ours", "minutes", "minutes_ours", "amount", "amount_ours", "difference",
@@ -276,7 +276,7 @@ def write_invoice_workbook(check: InvoiceCheck, path: Path) -> None:
             calls = ((*one[:7], Decimal(one.price_difference).scaleb(-CALL_PLACES)) for one in _differing_calls(check))
             rows = islice(calls, SHEET_ROWS_MAX)
             write_sheet(book, "Calls", CALL_COLUMNS, rows)
-        about = book.add_worksheet("About")
+        about = add_sheet(book, "About")
         for row, text in enumerate(
             [check.title, invoice_verdict(check), *map(str, invoice_notes(check)), *map(str, describe_reading(check))]
         ):

@@ -8,13 +8,12 @@ from typing import Final, NamedTuple
 
 from fpdf import FPDF, FontFace
 
-from ledger.errors import ConfigError
 from ledgerd.file_checks.web.checked_files import CheckedFiles, Line
 from ledgerd.file_checks.web.controls import capitalise
 from ledgerd.file_checks.web.findings import describe_reasons, format_amount, format_minutes, total_seconds
 from ledgerd.file_checks.web.messages import WritePackage
 from ledgerd.runtime.count_format import format_count
-from ledgerd.runtime.fonts import find_fonts
+from ledgerd.runtime.fonts import LATIN, cover_text, find_fonts
 
 LINES_MAX: Final = 8
 """Number of lines in the letter; the workbook has all."""
@@ -134,7 +133,7 @@ def _table_rows(checked: CheckedFiles) -> list[list[str]]:
 
 
 def render_letter(letter: Letter) -> bytes:
-    """Return a letter as a PDF. Raises ConfigError if no font has its characters."""
+    """Return a letter as a PDF. A character that no installed font has is written as its code, such as [U+4E2D]."""
     page = FPDF(format="A4")
     # By default, {nb} in any text is replaced by the number of pages.
     page.alias_nb_pages("")
@@ -142,12 +141,15 @@ def render_letter(letter: Letter) -> bytes:
     page.set_auto_page_break(auto=True, margin=18)
     page.set_title(letter.subject)
     page.add_page()
-    texts = [*letter[:4], *letter.opening, *letter.closing, *(cell for row in letter.rows for cell in row)]
-    family = _choose_font(page, _printable("".join(texts)))
+    whole = _printable(
+        "".join([*letter[:4], *letter.opening, *letter.closing, *(cell for row in letter.rows for cell in row)])
+    )
+    codes = {ord(character): f"[U+{ord(character):04X}]" for character in cover_text(whole)[1] - LATIN}
+    family = _choose_font(page, whole.translate(codes))
 
     def write(text: str, *, size: int = 10, style: str = "", align: str = "L", gap: float = 3) -> None:
         page.set_font(family, style, size)
-        page.multi_cell(0, LINE_MM, _printable(text), new_x="LMARGIN", new_y="NEXT", align=align)
+        page.multi_cell(0, LINE_MM, _printable(text).translate(codes), new_x="LMARGIN", new_y="NEXT", align=align)
         page.ln(gap)
 
     name, _, address = letter.sender.partition("\n")
@@ -160,7 +162,7 @@ def render_letter(letter: Letter) -> bytes:
         write(paragraph)
     if letter.rows:
         page.set_font(family, size=9)
-        _write_table(page, letter.rows)
+        _write_table(page, [[cell.translate(codes) for cell in row] for row in letter.rows])
     for paragraph in letter.closing[:-1]:
         write(paragraph)
     write(letter.closing[-1], size=8, gap=0)
@@ -173,13 +175,7 @@ def _printable(text: str) -> str:
 
 def _choose_font(page: FPDF, text: str) -> str:
     """Load fonts that have all characters of a text, and return the family to write in."""
-    try:
-        fonts = find_fonts(text)
-    except ConfigError as error:
-        hint = "Remove them, or ask the administrator to install a font that has them"
-        raise ConfigError(
-            "the server has no font for some characters in the letter", actual=error.actual, hint=hint
-        ) from None
+    fonts = find_fonts(text)
     if not fonts:
         return "helvetica"
     for number, font in enumerate(fonts):
