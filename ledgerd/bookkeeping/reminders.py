@@ -8,7 +8,7 @@ Source: docs/operate/notifications.md, "What is sent".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Final, NamedTuple
@@ -20,8 +20,10 @@ from ledgerd.bookkeeping.positions import DUE_SOON_DAYS
 from ledgerd.bookkeeping.views import MoneyOverview
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.periods import format_day, format_period, parse_period_days
+from ledgerd.runtime.keyfile import Token
 
 EXPIRY_NOTICE_MS: Final = 7 * DAY_MS
+TOKEN_NOTICE_MS: Final = 14 * DAY_MS
 SUMMARY_TASKS_MAX: Final = 10
 _FIRST, _LAST = "first", "last"
 _COLUMNS: Final = {
@@ -131,6 +133,22 @@ def expiry_reminders(partner: str, cause: str, left_ms: int, time_ms: int) -> It
         key=f"{format_day(end_ms // DAY_MS)} expiry {partner}",
         marks=(_FIRST, _LAST) if left_ms <= DAY_MS else (_FIRST,),
     )
+
+
+def token_reminders(tokens: Iterable[Token], time_ms: int) -> Iterator[Reminder]:
+    """Yield a notification for each token that expires within two weeks, or has expired within the last two."""
+    for token in tokens:
+        left_ms = token.ends_ms - time_ms
+        if token.ends_ms and abs(left_ms) <= TOKEN_NOTICE_MS:
+            yield Reminder(
+                event="token expires soon",
+                partner="",
+                title=f"The token {token.name} {'expires' if left_ms > 0 else 'expired'} on {_minute(token.ends_ms)}",
+                text="Requests with an expired token are refused, including CDRs. Replace it, and then revoke it.",
+                page="#/team",
+                key=f"{format_day(token.ends_ms // DAY_MS)} token {token.name}",
+                marks=(_FIRST, _LAST) if left_ms <= DAY_MS else (_FIRST,),
+            )
 
 
 def summary_key(day: int) -> str:

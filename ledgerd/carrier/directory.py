@@ -15,6 +15,7 @@
     books.json            agreed periods, entries, payments and payment terms
     books.payments        empty; shows that books.json must exist
     alerts.json           which notifications were sent
+    activity.jsonl        who changed trunks or access, and who saw numbers
     outbox.json           e-mail that has not been sent yet
     invitations/          invitations that were sent or received and are not complete
     chains/NAME/          see Chain
@@ -88,6 +89,8 @@ class CarrierSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The time of the daily summary in UTC; empty for none."""
     mail: dict[str, Any] = {}
     """The SMTP server for notifications."""
+    auth_proxy: dict[str, Any] = {}
+    """The reverse proxy for single sign-on."""
     node: dict[str, Any] = {}
     """Further options of node.toml, for the node of every chain."""
     settlement: dict[str, Any] = {}
@@ -201,6 +204,7 @@ class Carrier:
         self.trunks = path / "trunks.toml"
         self.profiles_path = path / "profiles"
         self.books = path / "books.json"
+        self.activity = path / "activity.jsonl"
         self.outbox = path / "outbox.json"
         self.invitations_path = path / "invitations"
         self.chains_path = path / "chains"

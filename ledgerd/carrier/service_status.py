@@ -54,6 +54,14 @@ class WaitingStatus(msgspec.Struct, frozen=True):
     """The time until the oldest leaves the record window of the partner's chain; negative afterwards."""
 
 
+class ServiceTask(msgspec.Struct, frozen=True):
+    """Something about the service itself that a person must fix."""
+
+    kind: Literal["token", "mail"]
+    text: str
+    remedy: str
+
+
 class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The state of the service."""
 
@@ -69,5 +77,6 @@ class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Settings that are not in use because they are invalid."""
     unassigned_left_ms: int | None = None
     """For how long assigning a trunk can still deliver the oldest call that has no partner's trunk."""
+    tasks: list[ServiceTask] = []
     disk: DiskUsage | None = None
     """The usage of the whole directory; None until it is measured."""

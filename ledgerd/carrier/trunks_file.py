@@ -16,6 +16,7 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file, store_error_of
 from ledger.texts import Command, Setting, Text
 from ledgerd.agent.routing.trunks import Direction, Trunk, direction_of, table_of, trunks_in
+from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.directory import Carrier, locked
 from ledgerd.cdr.partner_references import Partner, parse_partners
 from ledgerd.cdr.platforms.leg_direction import INCOMING
@@ -34,6 +35,7 @@ from ledgerd.runtime.toml_writer import update_toml
 
 PARTNERS: Final = "partners"
 TRUNKS: Final = "trunks"
+_RECORDED_KEYS: Final = ("direction", "product", "port", "tech_prefix", "number_format")
 _FIELD_AND_PATTERN: Final = re.compile(r"(?:(incoming|outgoing):)?([^=]+)=(.+)", re.DOTALL)
 
 
@@ -80,12 +82,22 @@ def _read_document(carrier: Carrier) -> dict[str, Any]:
 
 
 def _write_section(carrier: Carrier, section: str, tables: Mapping[str, Any]) -> None:
-    document = {name: content for name, content in (_read_document(carrier) | {section: tables}).items() if content}
+    before = _read_document(carrier)
+    document = {name: content for name, content in (before | {section: tables}).items() if content}
     try:
         text = toml_text(carrier.trunks.read_bytes(), str(carrier.trunks)) if carrier.trunks.exists() else ""
         replace_file(carrier.trunks, update_toml(text, document).encode())
     except OSError as error:
         raise store_error_of(error, carrier.trunks) from None
+    earlier = before.get(section, {})
+    for name in sorted(name for name in {*earlier, *tables} if earlier.get(name) != tables.get(name)):
+        verb, table = ("Saved", tables[name]) if name in tables else ("Removed", earlier[name])
+        if section == TRUNKS:
+            # Addresses and patterns may be a person's, and the activity is never erased.
+            settings = (f"{key.replace('_', ' ')} {table[key]}" for key in _RECORDED_KEYS if table.get(key))
+            record_activity(carrier, "trunks", ", ".join([f"{verb} the trunk {name}", *settings]), table["partner"])
+        else:
+            record_activity(carrier, "trunks", f"{verb} the assigned addresses and fields", name)
 
 
 def read_declared_trunks(carrier: Carrier) -> dict[str, TrunkDeclaration]:

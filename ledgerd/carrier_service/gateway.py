@@ -6,7 +6,6 @@ Source: docs/operate/service.md, "The API".
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Collection
 from functools import cache, partial
 from types import SimpleNamespace
@@ -14,7 +13,6 @@ from typing import Any, Final, Literal, cast
 
 import msgspec
 from aiohttp import hdrs, web
-from aiohttp.typedefs import Handler
 from msgspec.structs import replace
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from yarl import URL
@@ -26,6 +24,8 @@ from ledgerd.agent.routing.route_corrections import RouteQuery, correct_routes
 from ledgerd.agent.routing.withdrawn_calls import Release
 from ledgerd.carrier.reconciliation import Reconciliation
 from ledgerd.carrier.service_status import ServiceStatus
+from ledgerd.carrier_service.access.routes import ACCESS_ROUTES
+from ledgerd.carrier_service.access.sign_in import SIGN_IN, SignIn
 from ledgerd.carrier_service.books.entry_routes import BOOKS_ROUTES
 from ledgerd.carrier_service.books.journal_routes import JOURNAL_ROUTES
 from ledgerd.carrier_service.books.period_closing import CLOSING_ROUTE
@@ -46,7 +46,7 @@ from ledgerd.carrier_service.status import collect_metrics, service_status
 from ledgerd.carrier_service.transit_routes import TRANSIT_ROUTES
 from ledgerd.carrier_service.trunks.routes import TRUNK_ROUTES
 from ledgerd.http.access import BODY_MEMORY, BodyMemory, host_check_middleware, read_body
-from ledgerd.http.errors import NotFound, ServiceDown, Unauthorized
+from ledgerd.http.errors import NotFound, ServiceDown
 from ledgerd.http.json_responses import json_response, problem_middleware, raw_response
 from ledgerd.http.openapi import make_document
 from ledgerd.http.routes import Content, Parameter, Route, add_routes, file_response
@@ -54,8 +54,6 @@ from ledgerd.programs.agent_call_queries import QUERIES, READING_ROLE
 from ledgerd.schemas.types import Count, JsonObject, MemberName
 
 BODY_BYTES_MAX: Final = 1024 * 1024
-_OPEN_PATH: Final = re.compile(r"(?:/chains/[^/]+)?(?:/|/healthz|/explorer/.+)?")
-"""Matches the paths that need no token: the files of web pages, and health checks."""
 
 
 class ServiceHealth(msgspec.Struct):
@@ -66,8 +64,9 @@ class ServiceHealth(msgspec.Struct):
 
 def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Application:
     """Return the application of the API port. hosts: its names besides those of loopback. Raises ConfigError."""
-    app = web.Application(middlewares=[problem_middleware, host_check_middleware(hosts), _require_token])
-    app[SERVICE], app[BODY_MEMORY] = service, BodyMemory()
+    sign_in = SignIn(service)
+    app = web.Application(middlewares=[problem_middleware, host_check_middleware(hosts), sign_in.middleware])
+    app[SERVICE], app[BODY_MEMORY], app[SIGN_IN] = service, BodyMemory(), sign_in
     add_erasure_requests(app)
     add_invoice_checks(app)
     add_money(app)
@@ -87,15 +86,6 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
         ]
     )
     return app
-
-
-@web.middleware
-async def _require_token(request: web.Request, handler: Handler) -> web.StreamResponse:
-    service = request.app[SERVICE]
-    is_open = request.method in {hdrs.METH_GET, hdrs.METH_HEAD} and _OPEN_PATH.fullmatch(request.rel_url.raw_path)
-    if service.carrier.settings.token_for_reading and not is_open and service.tokens.roles_of(request) is None:
-        raise Unauthorized("a token is required", where="Authorization", expected="Bearer TOKEN")
-    return await handler(request)
 
 
 async def get_chains(request: web.Request) -> ServiceStatus:
@@ -240,6 +230,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         errors=[401, 503],
     ),
     *TRUNK_ROUTES,
+    *ACCESS_ROUTES,
     OVERVIEW_ROUTE,
     *MONEY_ROUTES,
     *BOOKS_ROUTES,

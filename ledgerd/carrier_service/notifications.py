@@ -97,6 +97,7 @@ class Notifier:
     async def _check_expiry(self, time_ms: int) -> None:
         if time_ms < self._expiry_check_ms:
             return
+        await self._send(reminders.token_reminders(self._service.tokens_in_force, time_ms))
         status = await service_status(self._service)
         calls = [(partner, waiting.reason, waiting.window_left_ms) for partner, waiting in status.waiting.items()]
         if status.unassigned_left_ms is not None:

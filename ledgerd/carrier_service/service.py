@@ -203,7 +203,7 @@ class CarrierService:
         for file in [file for file, contents in self._contents.items() if contents != before[file]]:
             try:
                 if file == self.carrier.tokens:
-                    self._reload_tokens()
+                    self.reload_tokens()
                 elif file == self.carrier.trunks:
                     self.reload_trunks()
                 else:
@@ -217,7 +217,8 @@ class CarrierService:
                 self.problems.pop(file, None)
                 self._log.info("file reloaded", what=file.name, file=str(file))
 
-    def _reload_tokens(self) -> None:
+    def reload_tokens(self) -> None:
+        """Read the tokens again. Raises ConfigError."""
         self.tokens_in_force = [*read_tokens(self.carrier.tokens), self._own_entry]
         self.tokens.set_tokens(self.tokens_in_force)
         self.intake.api.set_tokens(self.tokens_in_force)

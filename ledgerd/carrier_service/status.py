@@ -18,8 +18,9 @@ from ledgerd.agent.http_api import Metrics as AgentMetrics
 from ledgerd.agent.routing.held_calls import AMBIGUOUS
 from ledgerd.agent.routing.table import HOLD_MS
 from ledgerd.api.context import CONTEXT
+from ledgerd.bookkeeping.reminders import token_reminders
 from ledgerd.carrier.reconciliation import Reconciliation, Size
-from ledgerd.carrier.service_status import ChainStatus, ServiceStatus, WaitingStatus
+from ledgerd.carrier.service_status import ChainStatus, ServiceStatus, ServiceTask, WaitingStatus
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.destinations import chain_of_each_partner, takes_other_calls
 from ledgerd.carrier_service.reconcile import reconcile
@@ -94,9 +95,20 @@ async def service_status(service: CarrierService) -> ServiceStatus:
             if name not in {*service.trunks.owners, carrier.name} and (not chain.is_shared or name in chain.agreements)
         ),
         problems=problems,
+        tasks=_service_tasks(service, time_ms),
         unassigned_left_ms=None if unassigned_end_ms is None else unassigned_end_ms + shortest_ms - time_ms,
         disk=service.disk.usage if service.disk is not None else None,
     )
+
+
+def _service_tasks(service: CarrierService, time_ms: int) -> list[ServiceTask]:
+    tasks = [ServiceTask("token", each.title, each.text) for each in token_reminders(service.tokens_in_force, time_ms)]
+    if service.outbox is not None and (failure := service.outbox.failure):
+        remedy = (
+            "Ask your operator to correct the mail settings and restart the service, which sends the messages again."
+        )
+        tasks.append(ServiceTask("mail", f"E-mail could not be sent: {failure}", remedy))
+    return tasks
 
 
 def _kind(is_shared: bool, partners: Iterable[str]) -> str:

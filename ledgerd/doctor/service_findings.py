@@ -91,6 +91,9 @@ def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
         yield warn("chain", "service", "there is no open chain", "Run ledgerctl invite PARTNER, or ledgerctl join CODE")
     for problem in status.problems:
         yield bad("routing", "settings", problem, "Correct the file; it is not applied until you do")
+    for task in status.tasks:
+        if task.kind == "token":
+            yield warn("token", "service", task.text, task.remedy.removesuffix("."))
     for partner in status.without_trunks:
         todo = (
             f"Assign one on the service's web page, or with ledgerctl trunks assign {partner} TRUNK. If you had "

@@ -1,6 +1,6 @@
 // The start page of a carrier's service: all partners, and the trunks by which their calls are recognised.
 
-import { ApiError, fetchJson, parseHash, savedToken } from "./lib/api.js";
+import { ApiError, fetchJson, parseHash } from "./lib/api.js";
 import { errorBanner, pageHeading } from "./lib/components.js";
 import { h, setContent } from "./lib/dom.js";
 import { isAboutToken, showSignIn, signOut } from "./lib/sign_in.js";
@@ -16,24 +16,22 @@ import { mountPartners } from "./settlement/partners.js";
 import { mountReconciliation } from "./settlement/reconciliation.js";
 import { mountTransit } from "./settlement/transit.js";
 import { mountTrunks } from "./settlement/trunks.js";
+import { mountTeam } from "./team/team.js";
 
 const RETRY_MS = 3_000;
-const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Close the period"], ["transit", "Transit"], ["add-partner", "Add partner"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"]]);
+const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Close the period"], ["transit", "Transit"], ["add-partner", "Add partner"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"], ["team", "Team"]]);
 
 /** @param {string} selector @returns {any} */
 const element = (selector) => document.querySelector(selector);
 const main = element("main");
 let requests = new AbortController();
 
-/** Return the name and roles of the token; null while no chain can tell. */
-function readSession({ chains }, signal) {
-  const chain = chains.find((each) => each.state === "running" && each.partners.length);
-  return chain ? fetchJson(`chains/${chain.name}/v1/settlement/session`, { signal }).catch(() => null) : null;
-}
+/** Return the user's name and roles; null if nobody is signed in. */
+const readSession = (signal) => fetchJson("v1/session", { signal }).then((user) => (user.name ? user : null));
 
 function showAccount({ member, chains }, session) {
   setContent(element("#account"), h("span", null, session ? ["Signed in as ", h("strong", null, session.name), ` for ${member}`] : member),
-    savedToken() ? h("button", { type: "button", class: "plain", onclick: signOut }, "Sign out") : null);
+    session && !session.is_single_sign_on ? h("button", { type: "button", class: "plain", onclick: signOut }, "Sign out") : null);
   const links = chains.filter((chain) => chain.state === "running").map((chain) => h("a", { href: `chains/${chain.name}/` }, chain.name));
   setContent(element("#chains"), links.length ? ["Calls and blocks by chain: ", links.map((link, place) => [place ? " · " : "", link])] : null);
 }
@@ -47,7 +45,7 @@ async function show() {
   const page = h("div", { class: "settlement" });
   try {
     const status = await fetchJson("v1/chains", { signal });
-    const session = await readSession(status, signal);
+    const session = await readSession(signal);
     const partners = [...new Set(status.chains.flatMap((chain) => chain.partners))];
     const mayEdit = session?.roles.includes("settle") ?? true;
     const { partner } = parseHash(location.hash).query;
@@ -61,6 +59,7 @@ async function show() {
     else if (partner && ["Rates", "Add partner"].includes(title)) await mountPartnerRates(page, { partner, mayEdit });
     else if (title === "Rates") mountNumberRates(page, status);
     else if (title === "Add partner") mountAddPartner(page);
+    else if (title === "Team") await mountTeam(page, session);
     else if (title === "Erasure") mountErasure(page, signal);
     else mountPartners(page, status, signal);
     signal.throwIfAborted();

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from hashlib import sha256
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 from urllib.parse import urlsplit
 
 from aiohttp import hdrs, web
@@ -21,6 +21,7 @@ from ledgerd.http.errors import Forbidden, Overloaded, TooLarge, Unauthorized, U
 from ledgerd.runtime.keyfile import Token, with_included_roles
 
 LOOPBACK_HOSTS: Final = frozenset({"localhost", "127.0.0.1", "::1"})
+PRIVATE_ROLE: Final = "private"
 TOKEN_CHARACTERS_MAX: Final = 512
 BODIES_BYTES_MAX: Final = 256 * 1024 * 1024
 """Maximum size of all request bodies in memory: one body may have 64 MiB, and clients may send slowly."""
@@ -42,6 +43,26 @@ class Bearer(NamedTuple):
     name: str
     roles: frozenset[str]
     ends_ms: int
+    digest: str = ""
+    """The token's SHA-256; empty for a user whom a reverse proxy has signed in."""
+
+
+@dataclass(slots=True)
+class Visit:
+    """What a carrier's service and the API of its chains share about one request."""
+
+    user: Bearer | None
+    """Set if the request has a session or single sign-on instead of a token."""
+    saw_numbers: bool = False
+
+
+VISIT: Final = web.RequestKey("visit", Visit) if hasattr(web, "RequestKey") else cast("web.RequestKey[Visit]", "visit")
+"""Older versions of aiohttp take only strings as keys, and newer ones warn of them."""
+
+
+def token_digest(text: str) -> str:
+    """Return the SHA-256 by which a token is stored."""
+    return sha256(text.strip().encode("utf-8", "surrogateescape")).hexdigest()
 
 
 class Tokens:
@@ -55,30 +76,35 @@ class Tokens:
     def set_tokens(self, tokens: Sequence[Token]) -> None:
         """Replace the valid tokens."""
         self._tokens = [
-            (token.sha256.lower().encode(), Bearer(token.name, with_included_roles(token.roles), token.ends_ms))
+            Bearer(token.name, with_included_roles(token.roles), token.ends_ms, token.sha256.lower())
             for token in tokens
         ]
 
     def roles_of(self, request: web.Request) -> frozenset[str] | None:
         """Return the roles of the request's token, including implied ones; None without a token."""
-        bearer = self._bearer_of(request)
+        bearer = self.bearer_of(request)
         return None if bearer is None else bearer.roles
 
-    def _bearer_of(self, request: web.Request) -> Bearer | None:
+    def bearer_of(self, request: web.Request) -> Bearer | None:
         """Return the request's token; None without one.
 
         Raises Unauthorized for an unknown or expired token. How long this takes reveals nothing about valid tokens.
         """
+        if (visit := request.get(VISIT)) is not None and visit.user is not None:
+            return visit.user
         header = request.headers.get(hdrs.AUTHORIZATION)
         if header is None:
             return None
         scheme, _, text = header.partition(" ")
         if scheme.lower() != "bearer" or not text or len(text) > TOKEN_CHARACTERS_MAX:
             raise Unauthorized("invalid header format", where="Authorization", expected="Bearer TOKEN")
-        digest = sha256(text.strip().encode("utf-8", "surrogateescape")).hexdigest().encode()
+        return self.find(token_digest(text))
+
+    def find(self, digest: str) -> Bearer:
+        """Return the token with a SHA-256. Raises Unauthorized if it is unknown or has expired."""
         found: Bearer | None = None
-        for known, bearer in self._tokens:
-            if hmac.compare_digest(known, digest):
+        for bearer in self._tokens:
+            if hmac.compare_digest(bearer.digest, digest):
                 found = bearer
         if found is None:
             raise Unauthorized("invalid token", where="Authorization")
@@ -88,12 +114,21 @@ class Tokens:
 
     def require(self, request: web.Request, role: str) -> Bearer:
         """Return the request's token. Raises Unauthorized without a valid one, Forbidden if it lacks ``role``."""
-        bearer = self._bearer_of(request)
+        bearer = self.bearer_of(request)
         if bearer is None:
             raise Unauthorized("a token is required", where="Authorization", expected=f"Bearer TOKEN with role {role}")
         if role not in bearer.roles:
             raise Forbidden("the token does not have the required role", where="Authorization", expected=f"role {role}")
+        if role == PRIVATE_ROLE:
+            self.may_see_numbers(request)
         return bearer
+
+    def may_see_numbers(self, request: web.Request) -> bool:
+        """Return whether the request's user may see telephone numbers, and note that the response has some."""
+        is_allowed = PRIVATE_ROLE in (self.roles_of(request) or ())
+        if is_allowed and (visit := request.get(VISIT)) is not None:
+            visit.saw_numbers = True
+        return is_allowed
 
 
 def host_check_middleware(hosts: Collection[str]) -> Middleware:

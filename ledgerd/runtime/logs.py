@@ -159,9 +159,11 @@ _POSSIBLY_PRIVATE: Final = re.compile(r"[0-9]{5}|@", re.ASCII)
 
 
 def log_refusal(part: str, event: str, error: LedgerError) -> None:
-    """Log at the level ``debug`` that something was refused because of ``error``."""
+    """Log at the level ``debug`` that something was refused because of ``error``, and warn if access was denied."""
     if is_debugging():
         get_log(part).debug(event, **refusal_fields(error))
+    if error.code in {"unauthorized", "forbidden"}:
+        get_log(part).warning("access denied", **refusal_fields(error))
 
 
 def refusal_fields(error: LedgerError) -> dict[str, str]:

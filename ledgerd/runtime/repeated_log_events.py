@@ -21,6 +21,7 @@ from ledgerd.runtime.clock import steady_ms
 
 REPEATED_EVENTS: Final = frozenset(
     {
+        "access denied",
         # The node's
         "repair of a damaged file failed, trying again",
         "repair waits for other nodes",

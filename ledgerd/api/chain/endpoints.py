@@ -77,9 +77,8 @@ async def get_transaction_statuses(request: web.Request) -> schemas.Promises:
 async def get_record(request: web.Request) -> schemas.Record:
     """Return a record with its status and flags; tokens with the role private also get its private part."""
     context = request.app[CONTEXT]
-    roles = context.tokens.roles_of(request)
+    is_private = context.tokens.may_see_numbers(request)
     tx_id, index = record_position(request)
-    is_private = roles is not None and "private" in roles
     return await record_document(context, tx_id, index, distance_km=distance_km(request), is_private=is_private)
 
 

@@ -92,7 +92,7 @@ async def get_check(request: web.Request) -> CheckResult:
     tokens = request.app[SERVICE].tokens
     tokens.require(request, "settle-read")
     chain, check = _find_check(request)
-    findings = await _read_part(chain, check, FINDINGS) if "private" in (tokens.roles_of(request) or ()) else None
+    findings = await _read_part(chain, check, FINDINGS) if tokens.may_see_numbers(request) else None
     return CheckResult(check, None if findings is None else msgspec.json.decode(findings))
 
 

@@ -118,7 +118,7 @@ async def get_proposals(request: web.Request) -> TrunkProposals:
 def _describer_for(request: web.Request) -> CallDescriber:
     service = request.app[SERVICE]
     service.tokens.require(request, "settle-read")
-    return CallDescriber(partial(quote_calls, service), "private" in (service.tokens.roles_of(request) or ()))
+    return CallDescriber(partial(quote_calls, service), service.tokens.may_see_numbers(request))
 
 
 def _check_partner(service: CarrierService, partner: str) -> None:

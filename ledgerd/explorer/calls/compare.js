@@ -1,7 +1,7 @@
 // Shows one call as two carriers recorded it, side by side: the seconds that each bills, and the differences.
 // The chain does not link the records of one call: the user names the second one, or picks a suggestion.
 
-import { fetchJson, queryString, savedToken, viewUrl } from "../lib/api.js";
+import { fetchJson, queryString, mayBeSignedIn, viewUrl } from "../lib/api.js";
 import { sipResponseText } from "./call_list.js";
 import { choiceLinks, downloadButtons, muted, pageHeading, panel } from "../lib/components.js";
 import { h, link, setContent, table } from "../lib/dom.js";
@@ -76,7 +76,7 @@ async function otherRecordForm(mine, signal) {
 
 /** Return the place of the other record of a call with a partner, if this reader may see settlement; else null. */
 async function partnersRecord(mine, signal) {
-  if (!savedToken()) return null;
+  if (!mayBeSignedIn()) return null;
   const call = await requestSettlement(`/calls/${positionOf(mine)}`, { signal }).catch(() => null);
   return [call?.record_ours, call?.record_theirs].find((place) => place && place !== positionOf(mine)) ?? null;
 }

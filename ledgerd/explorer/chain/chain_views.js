@@ -1,6 +1,6 @@
 // The views of blocks, transactions, members, keys and search results.
 
-import { fetchJson, savedToken, viewUrl } from "../lib/api.js";
+import { fetchJson, mayBeSignedIn, viewUrl } from "../lib/api.js";
 import {
   downloadButtons, fullId, localAndUtcTime, pageHeading, panel, shortIdLink, stateTag, utcTimeCell, voteStatus,
 } from "../lib/components.js";
@@ -219,7 +219,7 @@ const about = {
 
 /** Search the settlement pages as well, if the user is signed in there. */
 async function searchSettlement(text, signal) {
-  if (!savedToken() || text.length < SEARCH_LETTERS) return [];
+  if (!mayBeSignedIn() || text.length < SEARCH_LETTERS) return [];
   return (await import("../settlement/search.js")).searchSettlement(text, signal);
 }
 

@@ -13,7 +13,7 @@ export class ApiError extends Error {
 
 /** Return the node's answer at `path`; `options` are those of fetch. Throws Error if the node does not answer. */
 export async function request(path, options = {}) {
-  return fetch(path, { cache: "no-store", credentials: "omit", ...options }).catch((error) => {
+  return fetch(path, { cache: "no-store", credentials: isServed() ? "same-origin" : "omit", ...options }).catch((error) => {
     throw error.name === "AbortError" ? error : new Error("The node is not responding.");
   });
 }
@@ -23,7 +23,7 @@ export async function request(path, options = {}) {
  * Throws ApiError for an error status, and Error if the node does not answer.
  */
 export async function fetchAnswer(path, { signal, token = savedToken(), body, method = body ? "POST" : "GET" } = {}) {
-  const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...(body && { "Content-Type": "application/json" }) };
+  const headers = { "X-Requested-With": "ledgerd", ...(token && { Authorization: `Bearer ${token}` }), ...(body && { "Content-Type": "application/json" }) };
   const response = await request(path, { signal, headers, method, ...(body && { body: JSON.stringify(body) }) });
   if (!response.ok) throw new ApiError(response.status, await response.json().catch(() => null));
   return response;
@@ -36,6 +36,10 @@ export const fetchFile = async (path, options) => (await fetchAnswer(path, optio
 
 /** Return the start page of the carrier's service that runs this chain; "" if the node runs on its own. */
 export const serviceUrl = () => (/\/chains\/[^/]+\/$/.test(location.pathname) ? "../../" : "");
+
+/** Return whether a carrier's service has served this page. It keeps the sign-in in a cookie, which scripts cannot read. */
+export const isServed = () => Boolean(serviceUrl() || document.querySelector("nav.service"));
+export const mayBeSignedIn = () => isServed() || Boolean(savedToken());
 
 const RETRY_MS = 3_000;
 

@@ -1,8 +1,10 @@
 // The sign-in form, and downloads from a node that requires a token.
 
-import { ApiError, fetchAnswer, savedToken, saveToken } from "./api.js";
+import { ApiError, fetchAnswer, isServed, mayBeSignedIn, savedToken, saveToken, serviceUrl } from "./api.js";
 import { pageHeading, save } from "./components.js";
 import { h, notify, setContent } from "./dom.js";
+
+const sessionPath = () => `${serviceUrl()}v1/session`;
 
 /** Show the current view again. The router handles its errors and its title. */
 export const reloadPage = () => dispatchEvent(new HashChangeEvent("hashchange"));
@@ -17,24 +19,28 @@ export const isAboutToken = (error) => error instanceof ApiError && [401, 403].i
  * @param {any} error why the node refused the request
  */
 export function showSignIn(main, title, error) {
-  const problem = savedToken() && error.message.replace(/^Authorization: /, "").replace(/^./, (first) => first.toUpperCase());
+  const problem = (savedToken() || error.status === 403) && error.message.replace(/^Authorization: /, "").replace(/^./, (first) => first.toUpperCase());
   const input = h("input", {
     name: "token", type: "password", placeholder: "lt_…", autocomplete: "off", required: true, "aria-invalid": problem ? "true" : null, "aria-describedby": "token-note",
   });
-  const onsubmit = (event) => {
+  const onsubmit = async (event) => {
     event.preventDefault();
-    saveToken(input.value.trim());
+    const token = input.value.trim();
+    // If the token is refused, the view's own request shows why.
+    const hasSession = isServed() && await fetchAnswer(sessionPath(), { method: "POST", token }).catch(() => null);
+    saveToken(hasSession ? "" : token);
     reloadPage();
   };
   setContent(main, pageHeading(title), h("form", { class: "panel own token", "aria-label": "Sign in", onsubmit },
     problem ? h("p", { class: "warn", role: "alert" }, problem) : h("p", null, "This data is confidential. Sign in with your access token."),
     h("div", { class: "other" }, h("label", null, h("span", null, "Token"), input), h("button", { class: "primary" }, "Sign in")),
     h("p", { class: "note", id: "token-note" }, "You can get a token from your operator. The Settlement pages " +
-      "require the settle-read or settle role. You stay signed in until you sign out or close this tab.")));
+      `require the settle-read or settle role. You stay signed in ${isServed() ? "for 12 hours, or until you sign out" : "until you sign out or close this tab"}.`)));
 }
 
-export function signOut() {
+export async function signOut() {
   saveToken("");
+  if (isServed()) await fetchAnswer(sessionPath(), { method: "DELETE" }).catch((error) => isAboutToken(error) || notify(`You are still signed in. ${error.message}`));
   // Loading the page again also discards the figures in its memory.
   location.reload();
 }
@@ -44,7 +50,7 @@ export function authoriseApiLinks() {
   document.addEventListener("click", async (event) => {
     const anchor = event.target instanceof Element ? event.target.closest("a") : null;
     const path = anchor?.getAttribute("href") ?? "";
-    if (!anchor || !savedToken() || !/^(v1\/|metrics|openapi\.json)/.test(path)) return;
+    if (!anchor || !mayBeSignedIn() || !/^(v1\/|metrics|openapi\.json)/.test(path)) return;
     event.preventDefault();
     anchor.setAttribute("aria-busy", "true");
     try {

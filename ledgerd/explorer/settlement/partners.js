@@ -97,7 +97,7 @@ function overview(status, { books, reconciled, money, isCurrent }) {
   const offers = new Map(running.flatMap((chain) => openOffers(chain, books.get(chain.name))));
   const amounts = money?.totals ? money : null;
   const tasks = byStake(withOneProposal([...(amounts?.tasks ?? []).map(moneyTask),
-    ...status.chains.flatMap((chain) => chainTasks(chain, running.includes(chain) && books.get(chain.name), status.member)), ...trunkTasks(status), ...callTasks(reconciled, status)], offers));
+    ...status.chains.flatMap((chain) => chainTasks(chain, running.includes(chain) && books.get(chain.name), status.member)), ...trunkTasks(status), ...status.tasks.map(serviceTask), ...callTasks(reconciled, status)], offers));
   const isLoading = !reconciled || running.some((chain) => !books.has(chain.name));
   const positions = Map.groupBy(amounts?.partners ?? [], (position) => position.partner);
   const rows = [...new Set([...status.chains.flatMap((chain) => chain.partners), ...positions.keys()])].sort()
@@ -175,4 +175,9 @@ function agreementText({ agreement, offers }, { kind }) {
   const noun = kind === "own" ? "Account" : "Agreement";
   if (agreement) return agreement.last_day ? `${noun} until ${f.dayName(agreement.last_day)}` : `${noun} from ${f.dayName(agreement.first_day)}`;
   return offers.some((offer) => offer.state === "open") ? "Offer pending" : "No agreement";
+}
+
+/** @param {{kind: string, text: string, remedy: string}} task */
+function serviceTask({ kind, text, remedy }) {
+  return { title: text, detail: remedy, isUrgent: true, ...(kind === "token" ? { kind: "Access", href: "#/team", action: "Review" } : { kind: "E-mail" }) };
 }

@@ -41,6 +41,7 @@ async def test_refusals_are_in_the_debug_log(monkeypatch: pytest.MonkeyPatch) ->
         await Desk().ask(b"[" + CDR + b"," + BAD + b"]")
     assert [(one["event"], one["code"], one.get("field")) for one in events] == [
         ("request refused", "unauthorized", "Authorization"),
+        ("access denied", "unauthorized", "Authorization"),
         ("record refused", "field", "end_time"),
     ]
 

@@ -1,0 +1,1 @@
+"""Who may use the service: browser sessions, single sign-on, tokens, and the record of what each user did."""

@@ -1,0 +1,71 @@
+"""Lists who did what. Rates and the books keep their own history, and the rest is in ``activity.jsonl``.
+
+Source: docs/operate/access.md, "Activity".
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator
+from itertools import chain
+from typing import Final
+
+from ledgerd.bookkeeping.books import CarrierBooks
+from ledgerd.bookkeeping.records import Entry, FeeEnd, MonthlyFee, PaymentTerm, Reversal
+from ledgerd.carrier.activity import Activity, read_activity
+from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.own_chains import read_own_partner
+from ledgerd.carrier_service.own_rates import OwnRates
+from ledgerd.rating.money import format_amount
+
+LISTED_MAX: Final = 500
+
+
+def list_activity(carrier: Carrier, books: CarrierBooks, search: str, until_ms: int) -> list[Activity]:
+    """Return the latest activity up to a time that has all words of a search. Blocks; raises LedgerError."""
+    words = search.casefold().split()
+
+    def is_wanted(each: Activity) -> bool:
+        text = f"{each.actor} {each.subject} {each.partner} {each.text}".casefold()
+        return 0 < each.time_ms <= until_ms and all(word in text for word in words)
+
+    everything = chain(read_activity(carrier), _rate_changes(carrier), _book_entries(books))
+    return heapq.nlargest(LISTED_MAX, filter(is_wanted, everything), key=lambda each: each.time_ms)
+
+
+def _rate_changes(carrier: Carrier) -> Iterator[Activity]:
+    for partner in filter(None, (read_own_partner(each.settlement) for each in carrier.chains() if not each.is_closed)):
+        for upload in OwnRates(carrier, partner).list_uploads().uploads:
+            rates = " ".join(filter(None, [upload.direction, upload.product, "rates"]))
+            verb, source = (
+                "Amended" if upload.mode == "amend" else "Set",
+                f"upload {upload.number} {upload.file}".strip(),
+            )
+            text = f"{verb} the {rates} from {upload.start} ({source})"
+            yield Activity(time_ms=upload.time_ms, actor=upload.actor, subject="rates", partner=partner, text=text)
+            if upload.undone_ms:
+                yield Activity(
+                    time_ms=upload.undone_ms,
+                    actor=upload.undone_by,
+                    subject="rates",
+                    partner=partner,
+                    text=f"Undid {source}",
+                )
+
+
+def _book_entries(books: CarrierBooks) -> Iterator[Activity]:
+    described: dict[str, tuple[str, str]] = {}
+    for record in books.log:
+        if isinstance(record, Entry | MonthlyFee):
+            kind = record.kind.replace("-", " ") if isinstance(record, Entry) else "monthly fee"
+            what = f"{kind} of {format_amount(record.face_amount)} {record.currency} ({record.reference})"
+            described[record.id] = record.partner, what
+            partner, text = record.partner, f"Recorded the {what}"
+        elif isinstance(record, Reversal | FeeEnd):
+            partner, what = described[record.entry_id if isinstance(record, Reversal) else record.fee_id]
+            text = f"{'Reversed' if isinstance(record, Reversal) else 'Ended'} the {what}"
+        elif isinstance(record, PaymentTerm):
+            partner, text = record.partner, f"Set the payment term to {record.days} days"
+        else:
+            partner, text = record.partner, "Changed the journal's accounts"
+        yield Activity(time_ms=record.time_ms, actor=record.actor, subject="books", partner=partner, text=text)
