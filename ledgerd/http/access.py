@@ -90,7 +90,8 @@ class Tokens:
 
         Raises Unauthorized for an unknown or expired token. How long this takes reveals nothing about valid tokens.
         """
-        if (visit := request.get(VISIT)) is not None and visit.user is not None:
+        visit: Visit | None = request.get(VISIT)
+        if visit is not None and visit.user is not None:
             return visit.user
         header = request.headers.get(hdrs.AUTHORIZATION)
         if header is None:

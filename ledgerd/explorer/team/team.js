@@ -50,10 +50,10 @@ async function accessSections(ownName, onChanged) {
   });
 
   await draw();
-  return [section("Access", null, list), signingForm("Give access", create,
+  return [section("Access", null, list), signingForm("Give access", create, created,
     h("div", { class: "fields-grid wide" }, field("Name", textInput("name", { required: true, maxlength: 64 })), field("Permissions", select("roles", LEVELS)),
       field("Days of validity (optional)", textInput("days", { type: "number", min: 1, max: 3_660 }))),
-    h("p", { class: "filter-end" }, h("button", null, "Create token")), created)];
+    h("p", { class: "filter-end" }, h("button", null, "Create token")))];
 }
 
 /** @param {HTMLElement} page @param {{name: string, roles: string[]} | null} session */
