@@ -3,6 +3,7 @@
 import csv
 import json
 import shlex
+from base64 import b64encode
 from decimal import Decimal
 
 import pytest
@@ -32,6 +33,15 @@ def start_page(alpha, column):
     }
 
 
+def check_invoice(alpha):
+    text = (
+        f"Billing period: {SECOND} to {SECOND}\n\nDestination,Calls,Minutes,Rate,Amount EUR\nFrance,1,100,0.14,14.00\n"
+    )
+    file = {"name": "invoice.csv", "data": b64encode(text.encode()).decode()}
+    result = alpha.request("POST", "/v1/chains/gamma-own/invoice-checks", {"partner": "gamma", "file": file})
+    assert result["check"]["state"] == "disputed", result["outcome"]["findings"]["questions"]
+
+
 def test_all_views_have_the_same_closing_balance(alpha, tmp_path):
     def run(line):
         return alpha.command(*shlex.split(line))
@@ -58,6 +68,8 @@ def test_all_views_have_the_same_closing_balance(alpha, tmp_path):
     assert "1000 + charges 722 + notes 43 - payments 330 = closing balance 1435" in run("books statement beta")
 
     assert "0.02 EUR in gamma's favour" in run(f"books accept-invoice gamma {FIRST} 10.02 --reference I1")
+    check_invoice(alpha)
+    assert start_page(alpha, "in_doubt")["gamma"] == 4
     run(f"books accept-invoice gamma {SECOND} 14 --hold-back difference --reference I2")
     run(f"books credit-note gamma 2.50 --issued-by partner --period {SECOND} --reference C1")
     run(f"books release gamma {SECOND} --amount 1 --reference Agreed")

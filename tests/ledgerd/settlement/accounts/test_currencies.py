@@ -8,7 +8,7 @@ import pytest
 from ledger.codec import decode, encode
 from ledgerd.closing.archive_file import ArchivedStatement
 from tests.ledgerd.settlement.accounts import steps
-from tests.ledgerd.settlement.carriers_kit import Carriers, at, deck
+from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, at, deck
 
 
 @pytest.mark.slow
@@ -43,3 +43,14 @@ def test_decimals_change_once_both_carriers_support_them(tmp_path, currency, rat
         for digest, details in mail.details.items():
             archived = encode(ArchivedStatement(mail.statements[digest], details))
             assert decode(archived, ArchivedStatement).details == details
+
+
+@pytest.mark.slow
+def test_new_terms_apply_from_their_first_day(tmp_path):
+    with closing(Carriers(tmp_path, at(34))) as pair:
+        pair.start(deck("1.00"))
+        for day in (1, 2):
+            pair.call(f"call-{day}", at(day), 60)
+        pair.agree_terms(deck("2.00"), FIRST_DAY + 1, currency="USD")
+        assert steps.drafts(pair, "2027-01-01") == {"alpha pays beta 1.00 EUR."}
+        assert steps.drafts(pair, "2027-01-02") == {"alpha pays beta 2.00 USD."}

@@ -1,0 +1,34 @@
+"""Closing the period with a partner that runs ledgerd sends statements, and signs none of the partner's."""
+
+from contextlib import closing
+from datetime import date
+
+import pytest
+
+from ledgerd.carrier_service.books.period_closing import ClosingReport, ClosingRequest, _ChainCloser
+from ledgerd.settlement.service.page_service import PageService
+from tests.ledgerd.settlement.accounts import steps
+from tests.ledgerd.settlement.accounts.kit import start_with
+from tests.ledgerd.settlement.carriers_kit import Carriers, at
+
+
+@pytest.mark.slow
+def test_statement_is_sent_once_and_a_received_one_is_listed(tmp_path):
+    with closing(Carriers(tmp_path, at(34))) as pair:
+        start_with(pair, cycle="day")
+        for day in (1, 2, 3):
+            pair.call(f"call-{day}", at(day), 60 * day)
+        steps.send(pair, pair.beta, "2027-01-01")
+
+        def close(*, is_preview=False):
+            steps.sync(pair)
+            report, height = ClosingReport([], []), len(pair.chain.blocks)
+            pages = PageService(pair.alpha.tables, pair.alpha.client, tmp_path)
+            _ChainCloser("beta", pages, ClosingRequest(date(2027, 1, 2), is_preview=is_preview), "ann").add_to(report)
+            assert report.periods[0].obstacles == ["the partner's statement awaits your approval"]
+            return [period.state for period in report.periods], len(pair.chain.blocks) > height
+
+        assert close(is_preview=True) == (["blocked", "ready"], False)
+        assert close() == (["blocked", "sent"], True)
+        assert close() == (["blocked", "sent"], False)
+        assert steps.agree(pair, pair.beta, "2027-01-02") == "alpha pays beta 2.00 EUR."
