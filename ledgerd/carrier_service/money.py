@@ -133,7 +133,7 @@ class MoneyKeeper:
         running, problems = self._find_running()
         for name, (follower, height) in running.items():
             # Periods end and records become overdue without a new block.
-            version = id(follower), height, follower.change_count, now_ms() // MINUTE_MS
+            version = id(follower), height, follower.read_money_version(), now_ms() // MINUTE_MS
             is_changed = name not in self._readings or self._readings[name].version != version
             if is_changed and only in {"", name} and name not in self._tasks:
                 self._tasks[name] = asyncio.create_task(self._read(name, follower, height, version))

@@ -218,6 +218,13 @@ class SettlementFollower:
                     offers.append(OpenOffer(partner, offer.terms.hex(), offer.first_day, offer.expires_ms))
         return offers
 
+    def read_money_version(self) -> tuple[int, int | None]:
+        """Return a value that changes with ``change_count``, and as soon as we have closed a period alone."""
+        # If the account's files are damaged, reading it reports that.
+        with suppress(LedgerError):
+            return self.change_count, self._settlement.revision
+        return self.change_count, None
+
     def read_money(self, height: int, timeout_s: float) -> list[AccountFacts]:
         """Return the amounts of all accounts, after waiting for the records up to a block."""
         import duckdb

@@ -6,6 +6,7 @@ from decimal import Decimal
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledgerd.bookkeeping.double_entry import check_account_names, list_postings, render_hledger
@@ -54,6 +55,8 @@ def test_one_payment_offsets_and_settles_several_periods(books, amount, left):
     before, payment = books.outstanding(), books.pay("2027-03, 2027-01,2027-02", amount)
     assert books.outstanding() == {"2026-12": "7.00"} | left
     books.reverse(payment.id)
+    shown = describe_payment(books.read(), payment)
+    assert (shown.reversed_by, shown.reversed_on, shown.reversal_reason) == ("ann", "2027-04-10", "mistake")
     assert books.outstanding() == before
 
 
@@ -138,6 +141,9 @@ def test_monthly_fee_is_booked_once_for_each_month_that_has_ended(books):
         (("write_off",), {"creditor": "us"}, "does not apply"),
         (("invoice", "1"), {}, "a period is required"),
         (("invoice", "1", "2027-01-H1"), {}, "closed periods"),
+        (("invoice", "1", "2027-01-H2"), {}, "closed periods"),
+        (("invoice", "1", "2027-03-01..2027-03-16"), {}, "closed periods"),
+        (("invoice", "1.230", "2027-01"), {}, "ambiguous"),
         (("invoice", "1", "2027-02-01"), {}, "closed periods"),
         (("invoice", "1", "2027-01"), {"hold_back": "2"}, "exceeds the amount"),
         (("release", "", "2027-01"), {}, "nothing is held back"),
@@ -145,6 +151,7 @@ def test_monthly_fee_is_booked_once_for_each_month_that_has_ended(books):
 )
 def test_invalid_entry_is_refused(books, arguments, fields, message):
     books.close("2027-01", cost=10)
+    books.close("2027-03-H1", cost=10)
     opening = books.add("opening_balance", "5", creditor="us")
     with pytest.raises(ConfigError, match=message):
         books.add(*arguments, **fields)
@@ -163,6 +170,7 @@ def test_accounts_are_renamed_for_all_partners_or_one(books):
     books.close("2027-01", cost=2)
     books.close("2027-01", 3, partner="gamma")
     lines = render_hledger(list_postings(books.read(), date.min, date.max)).decode().splitlines()
+    assert sum(line.startswith("2027-01-31 ") for line in lines) == 2
     postings = [" ".join(line.split()) for line in lines if line.startswith(" ")]
     assert postings == ["10001 -2.00 EUR", "5900 2.00 EUR", "D gamma 3.00 EUR", "4400 -3.00 EUR"]
     for name in ("a  5 EUR", "(virtual)", "a;b", "=A1", "{other}"):
@@ -190,3 +198,62 @@ def test_books_of_release_1_2_0_keep_their_journal(books, tmp_path):
         books.pay("2027-01", "0.50", partner="gamma")
     assert books.statement("gamma", "JPY").closing_balance == "-10"
     assert journal() == expected
+
+
+def test_only_an_identical_entry_or_payment_is_a_repeat(books):
+    books.currencies = ("CLF",)
+    for _ in range(2):
+        for kind, amount in (("fee", "100"), ("fee", "20"), ("debit_note", "100")):
+            books.add(kind, amount, creditor="us", reference="R")
+        for direction, amount in (("received", "0.0001"), ("sent", "0.0001"), ("received", "3")):
+            books.pay(amount=amount, direction=direction, reference="R")
+        assert (len(books.read().log), books.statement(currency="CLF").closing_balance) == (6, "217.0000")
+    assert books.read().currencies("beta") == {"CLF"}
+
+
+def test_entries_are_dated_from_the_start_of_their_period_until_tomorrow(books):
+    books.close("2027-01", 10)
+    for day in (date(2027, 1, 1), date(2027, 4, 11)):
+        books.add("fee", "3", "2027-01", creditor="us", date=day)
+        books.pay("2027-01", "1", date=day)
+    with pytest.raises(ConfigError, match="in the future"):
+        books.pay("2027-01", date=date(2027, 4, 12))
+    assert books.outstanding() == {"2027-01": "14.00"}
+
+
+def test_an_invoice_below_our_calls_and_fees_leaves_nothing_to_hold_back(books):
+    books.close("2027-01", cost=100)
+    books.add("fee", "5", "2027-01", creditor="partner")
+    for _ in range(2):
+        books.add("invoice", "102", "2027-01", hold_back="difference", reference="INV")
+    assert (books.column("balance"), books.column("in_doubt")) == (-102, 0)
+
+
+def test_our_own_credit_note_does_not_cancel_what_we_hold_back(books):
+    books.close("2027-01", 50, 100)
+    books.add("invoice", "110", "2027-01", hold_back="10")
+    books.add("credit_note", "4", "2027-01", creditor="us")
+    books.add("credit_note", "1", "2027-01", creditor="partner")
+    assert (books.column("balance"), books.column("in_doubt")) == (-54, -9)
+    assert [line.description for line in books.statement().lines] == [
+        "Calls charged to beta",
+        "Calls charged by beta",
+        "Adjustment to the invoice total of 110.00, less 10.00 held back",
+        "Credit note to beta",
+        "Credit note from beta for 1.00, of which 1.00 was held back",
+    ]
+
+
+def test_a_period_that_was_agreed_twice_counts_once(books):
+    books.close("2027-01", 10)
+    books.add_periods([replace(books.read().periods[0], digest="earlier", superseded_day=1)])
+    assert books.outstanding() == {"2027-01": "10.00"}
+
+
+def test_an_ended_fee_books_no_further_month(books):
+    fee = books.add_monthly_fee("25", "2027-01")
+    books.book_fees()
+    books.append(lambda contents: end_fee(contents, fee, "2027-01", books.author))
+    books.today = date(2027, 8, 1)
+    books.book_fees()
+    assert books.outstanding() == {"2027-01": "25.00"}

@@ -26,7 +26,7 @@ def check_statement(history, account, first, last):
     assert (opening - running, charges, notes, -payments) == tuple(sums.values())
     assert opening + charges + notes - payments == closing == history.total(account, last=last)
     head, *rows, foot = statement_rows([statement])
-    assert (head[-1], foot[-1]) == (running, closing)
+    assert (head[-1], foot[-1], foot[4]) == (running, closing, account[1])
     assert [row[0] for row in rows] == sorted(row[0] for row in rows)
     for *_, debit, credit, balance in rows:
         running += debit - credit

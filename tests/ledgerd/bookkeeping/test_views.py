@@ -62,6 +62,7 @@ def test_the_smallest_amounts_keep_their_direction(books):
     books.reverse(books.add("write_off", period="2027-01").id)
     shown = [describe_payment(books.read(), books.pay(period)) for period in ("2027-01", "2027-02")]
     assert [(each.direction, each.amount) for each in shown] == [("received", "0.0001"), ("sent", "0.0001")]
+    assert [describe_debt(debt).direction for debt in books.balances().debts] == ["receivable", "payable"]
     rows = list_journal(books.read(), date.min, date.max)
     assert [(row.debit * 10_000, row.credit * 10_000) for row in rows] == [(1, 0), (0, 1), *[(0, 1), (1, 0)] * 2]
     assert (books.read().currencies("beta"), books.read().currencies("gamma")) == ({"CLF"}, set())
@@ -86,7 +87,7 @@ def test_periods_become_tasks_a_week_before_we_must_pay_or_once_they_are_overdue
     ]
     (total,), _ = sum_positions(books.balances(), {})
     assert (total.overdue, total.unpaid) == (Owed("4.50", "0.00"), Owed("8.00", "48.00"))
-    assert total.balance == Owed("0.00", "35.50")
+    assert (total.partner, total.balance) == ("", Owed("0.00", "35.50"))
 
 
 def test_open_amounts_have_a_column_and_a_task(books):

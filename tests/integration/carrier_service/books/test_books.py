@@ -49,7 +49,9 @@ def test_all_views_have_the_same_closing_balance(alpha, tmp_path):
     def read(name):
         return list(csv.DictReader((tmp_path / name).read_text().splitlines()))
 
+    assert alpha.request("GET", "/v1/payments")["periods"] == []
     output = close_all(alpha)
+    assert len(alpha.request("GET", "/v1/payments")["periods"]) == 4
     assert f"beta {FIRST} closed: beta pays alpha 111 JPY" in output
     assert f"delta {SECOND} blocked: calls without a price" in output
     assert (output.count(" closed:"), close_all(alpha).count(" closed:")) == (4, 0)

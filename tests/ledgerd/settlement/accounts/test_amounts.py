@@ -123,6 +123,7 @@ def test_open_parts_are_the_days_that_no_statement_has():
         ([call(100, 40, height=11)], {"rate_changes": [RateChange(11, 0)]}, [(LATE | RATE, -30)]),
         ([call(100, 70, height=11)], {}, []),
         ([call(100, 80), call(100, 5, height=11)], {}, [(LATE, 5), (RECOUNT, 10)]),
+        ([call(100, Sums(1, 61, 80)), call(100, 5, height=11)], {}, [(LATE, 15)]),
         ([], {}, [(RECOUNT, -70)]),
         ([call(100, UNPRICED)], {"rate_changes": [RateChange(11, 103, is_notice=True)]}, [(RATE, -70)]),
         ([call(100, UNPRICED)], {"rate_changes": [RateChange(10, 103), RateChange(11, 104)]}, []),
@@ -274,6 +275,11 @@ def test_new_prices_that_widen_an_accepted_difference_are_reported():
     conceded = [claim(60, 100, 0, outcome="lapsed", day=102)]
     assert repriced(call(100, 60, 130, records=RECORDS), rulings=conceded) == {"EUR": 30}
     assert repriced(call(100, 125, 130, records=RECORDS), rulings=conceded) == {"EUR": 5}
+    assert repriced(call(100, 60, 130, records=RECORDS), call(101, 0, 4), rulings=conceded) == {"EUR": 34}
+    assert repriced(call(100, 60, 130, records=RECORDS), rulings=[claim(60, 100, 0, day=102)]) == {}
+    assert repriced(call(100, 60, 130, outcome="matched")) == {}
+    both_ways = [closed(line(100), line(100, side=0), sender=1)]
+    assert draft(call(100, 60, 130), call(100, 120, 80, charged_by=0), statements=both_ways).repriced == {"EUR": 50}
 
 
 def test_what_the_partner_gains_on_its_word_alone_is_reported():
@@ -287,3 +293,58 @@ def test_what_the_partner_gains_on_its_word_alone_is_reported():
     assert [draft(disputed, rulings=understated, sender=side).unconfirmed for side in (0, 1)] == [{}, {"EUR": 5}]
     final = {"statements": [closed(line(100), sender=1)], "final_before_day": 101}
     assert draft(rulings=[claim(80, 50, 10, opener=1, day=102)], **final).unconfirmed == {"EUR": 30}
+    our_call = ClaimedCall(0, RECORDS, (60, 60), (50, 80))
+    assert draft(rulings=[theirs._replace(day=102, calls=[our_call], whole=-60)], **final).unconfirmed == {"EUR": 60}
+    assert draft(disputed, rulings=[theirs], sender=1).unconfirmed == {}
+    understated.append(claim(3, 0, 1, opener=1, calls=[], dispute_id=b"2"))
+    assert draft(disputed, rulings=understated, sender=1).unconfirmed == {"EUR": 8}
+
+
+@pytest.mark.parametrize(
+    ("changes", "claimed", "expected"),
+    [
+        ({"heights": (21, 5)}, {"records": (None, "b")}, {"EUR": 80}),
+        ({"heights": (20, 5)}, {"records": (None, "b")}, {"EUR": 20}),
+        ({"heights": (21, 5), "is_corrected": True}, {"records": (None, "b")}, {"EUR": 20}),
+        ({"charged_by": 0}, {"charged_by": 0, "amounts": (45, 25)}, {"EUR": 15}),
+        ({"charged_by": 0, "currency": "USD"}, {"charged_by": 0}, {"USD": 60}),
+    ],
+)
+def test_a_claimed_price_is_compared_with_our_record_at_the_time_of_the_claim(changes, claimed, expected):
+    theirs = claim(80, 100, 10, opener=1, day=106)
+    ours = claim(0, 0, 0, calls=[ClaimedCall(1, ("x", None), (0, 0), (0, 0))], dispute_id=b"1")
+    rulings = [ours, theirs._replace(calls=[theirs.calls[0]._replace(**claimed)])]
+    disputed = call(103, 60, 100, records=RECORDS, **changes)
+    assert draft(disputed, rulings=rulings, rate_changes=[RateChange(21, 0)]).unconfirmed == expected
+
+
+@pytest.mark.parametrize(
+    ("day", "billed_before", "result", "is_reported"),
+    [(100, 100, 20, False), (100, 100, 10, True), (100, 90, 20, True), (103, 0, 20, True)],
+)
+def test_an_unconfirmed_price_is_reported_whenever_its_call_is_billed(day, billed_before, result, is_reported):
+    facts = {"statements": [closed(line(billed_before), sender=1)], "rate_changes": [RateChange(21, 0)], "sender": 1}
+    shown = draft(call(day, 60, 100, records=RECORDS), rulings=[claim(80, 100, result, opener=1)], **facts)
+    assert shown.unconfirmed == ({"EUR": 20} if is_reported else {})
+
+
+def test_a_claim_that_repeats_a_decided_call_gains_no_more_than_its_result():
+    prices = {"x": (10, 0), "y": (0, 20), "z": (0, 10)}
+    calls = [ClaimedCall(1, (name, None), (60, 60), amounts) for name, amounts in prices.items()]
+    groups = [call(103, *amounts, records=(name, None)) for name, amounts in prices.items()]
+    rulings = [claim(10, 0, 0, calls=calls[:1], dispute_id=b"1"), claim(0, 20, 20, calls=calls)]
+    assert total(*groups, rulings=rulings, sender=1) == 30 - 20
+
+
+def test_two_claimed_records_that_are_paired_later_replace_their_call_once():
+    calls = [ClaimedCall(1, ("a", None), (60, 0), (60, 0)), ClaimedCall(1, (None, "b"), (0, 60), (0, 100))]
+    assert total(call(103, 60, 100, records=RECORDS, height=21), rulings=[claim(60, 100, 40, calls=calls)]) == 60
+
+
+def test_the_result_of_a_claim_without_a_difference_has_its_own_line():
+    assert billed(call(103, 60, records=RECORDS), rulings=[claim(60, 60, 7)]) == [(CALLS, 60), (DISPUTE, -7)]
+
+
+def test_a_call_that_can_no_longer_be_billed_makes_no_difference():
+    corrected = call(100, 60, 100, height=11, is_corrected=True)
+    assert draft(corrected, statements=[closed()], final_before_day=101).differences == {}
