@@ -245,13 +245,16 @@ class NumberEvidence:
             if len(digits.lstrip("0")) > EXTENSION_DIGITS_MAX + 1 and not complete_numbers([digits])
         ]
         suggested = []
+        # Calls abroad with 011 were dialled in North America, wherever the callers' numbers are from.
+        has_011 = any(digits.startswith("011") and DialPlan().read(digits) > 0 for digits in every)
+        is_dialled_elsewhere = has_011 and self.callers_country != "1"
         for country, least, evidence in (
             (other_country, VALID, "the other file contains the same numbers with that code"),
             (self.callers_country, POSSIBLE - RIVAL_MARGIN, "they fit the numbering plan of the callers' country"),
         ):
             if country and fit(country) >= least and fit(country) > as_written + RIVAL_MARGIN:
                 # Beside callers in national format, those with a country code may be the foreign ones.
-                if country == other_country or not callers:
+                if country == other_country or not (callers or is_dialled_elsewhere):
                     guesses.append(Guess(COUNTRY, self._describe(country, numbers[0]), evidence=evidence))
                     return self._with_bare_lengths(plan._replace(country=country))
                 suggested.append(country)

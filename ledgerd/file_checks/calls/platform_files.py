@@ -24,6 +24,7 @@ from ledgerd.agent.intake.document_reader import gunzip_reader, read_documents, 
 from ledgerd.cdr.joining import merge_groups
 from ledgerd.cdr.platforms.base import Adapter, decode_or_none
 from ledgerd.cdr.platforms.mapping.adapter import EXPORT, MappedAdapter, read_mapping
+from ledgerd.cdr.platforms.mapping.mapped_call import make_mapped_call
 from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import ADAPTER_FACTORIES
@@ -153,9 +154,21 @@ def _read_calls(adapter: Adapter, files: Sequence[Path], counts: Counter[str]) -
 def _parse_call(adapter: Adapter, document: bytes) -> SourceCall | None:
     try:
         source = adapter.parse(document)
+        return _with_stated_setup(adapter, source) if isinstance(source, SourceCall) else None
     except EncodingError:
         return None
-    return source if isinstance(source, SourceCall) else None
+
+
+def _with_stated_setup(adapter: Adapter, call: SourceCall) -> SourceCall:
+    """Return an unanswered call with the start in its row. A preset that counts back from the end omits ringing."""
+    if call.answer_ms or not isinstance(adapter, MappedAdapter):
+        return call
+    setup = adapter.mapping.clocks.get("setup")
+    if setup is None or not setup.is_fallback:
+        return call
+    from_start = replace(adapter.mapping, clocks={"setup": setup})
+    stated = make_mapped_call(from_start, msgspec.json.decode(call.raw), call.raw)
+    return msgspec.structs.replace(call, setup_ms=min(stated.setup_ms, call.setup_ms))
 
 
 def _own_fields(call: SourceCall) -> dict[str, Any]:

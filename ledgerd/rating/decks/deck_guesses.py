@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -57,10 +57,10 @@ def is_rated_by_lrn(reader: PriceListReader) -> bool:
     return any(map(_LRN.search, (reader.column_name("prefix"), reader.sheet.title, *reader.sheet.above)))
 
 
-def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt]) -> Iterator[Guess]:
-    """Yield a guess for each doubtful column of a deck."""
+def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt], given: Collection[str]) -> Iterator[Guess]:
+    """Yield a guess for each doubtful column of a deck. given: the fields whose columns the user has named."""
     file = Path(reader.sheet.name).name
-    if reader.has_surcharge:
+    if reader.has_surcharge and "surcharge" not in given:
         name = reader.column_name("surcharge")
         assumed = f"column {name} is a surcharge per minute for callers from other regions"
         doubts = [*doubts, ColumnDoubt(assumed, {"fee": name}, {"surcharge": name})]

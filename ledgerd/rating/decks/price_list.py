@@ -326,7 +326,8 @@ def _load_deck(
     claimed = {found[0] for field, found in columns.candidates.items() if field not in {"origin", "status"}}
     comments = unused.read_comments(db, rows, claimed | columns.doubted | doubts.keys())
     figures = [*noted, *doubts.values(), *unused.note_guesses(seconds, comments)]
-    guesses = [*column_guesses(reader, columns.doubts), *figures, *rounding_guesses(reader, decimals), *times, *codes]
+    on_columns = column_guesses(reader, columns.doubts, choices.price_columns)
+    guesses = [*on_columns, *figures, *rounding_guesses(reader, decimals), *times, *codes]
     return _Deck(reader, reading, guesses=guesses, notes=notes, unused=figures, unit_note=unit_note)
 
 

@@ -104,3 +104,9 @@ async def test_an_old_row_does_not_hide_the_other_calls_of_a_known_platform(tmp_
     watching = Watching(FileFollower, tmp_path, preset_adapter("avaya-ip-office@UTC"))
     assert seconds(await watching.new_calls()) == [100, 100]
     await watching.watch.close()
+
+
+def test_the_callers_country_is_not_assumed_for_numbers_dialled_with_011(tmp_path):
+    numbers = [f"{start}{n}" for start in ("0113319900123", "212555012") for n in range(5)]
+    (tmp_path / "calls.csv").write_text(HEADER + "".join(row(100).replace("+33199001234", n) for n in numbers))
+    assert "--country 1" in str(connect(tmp_path / "calls.csv").exception)
