@@ -37,10 +37,12 @@ class Group(NamedTuple):
 GROUPS: Final = {
     "rating": Group(
         "ledgerd/rating",
-        "money currencies rate_layers schedule/pricer decks/sql_charges",
-        "test_rounding.py test_rate_layers.py test_charges.py",
+        "money currencies periods rate_layers schedule/pricer schedule/met_conditions decks/sql_charges",
+        "test_rounding.py test_rate_layers.py test_charges.py test_periods.py schedule/test_met_conditions.py",
     ),
-    "accounts": Group("ledgerd/settlement/accounts", "lines books rulings posting", "test_amounts.py"),
+    "accounts": Group(
+        "ledgerd/settlement/accounts", "lines books rulings posting obstacles", "test_amounts.py test_obstacles.py"
+    ),
     "bookkeeping": Group(
         "ledgerd/bookkeeping",
         "books balances payments adjustments monthly_fees requests movements account_statement journal double_entry "

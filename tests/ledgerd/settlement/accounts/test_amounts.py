@@ -5,71 +5,32 @@ import pytest
 from ledgerd.rating.currencies import iso_places
 from ledgerd.settlement.accounts.books import (
     Basis,
-    BilledStatement,
     Books,
-    CallGroup,
     ClaimedCall,
     RateChange,
-    Ruling,
     Sums,
 )
-from ledgerd.settlement.accounts.entries import Cause, make_entry
 from ledgerd.settlement.accounts.lines import describe_payments, make_lines, make_payments
-from ledgerd.settlement.accounts.posting import deviation, draft_statement
+from ledgerd.settlement.accounts.posting import deviation
 from ledgerd.settlement.accounts.tolerated import Tolerated
-
-CALLS, LATE, CORRECTION, RATE, RECOUNT, DISPUTE, NOTE = Cause
-CLOSED, OPEN = (100, 102), (103, 105)
-MEMBERS, RECORDS, DISPUTE_ID = ("alpha", "beta"), ("a", "b"), b"d" * 32
-UNPRICED = Sums(1, 60, 0, 1, 60)
-
-
-def call(day, ours, theirs=None, *, height=5, **changes):
-    """A call of a minute that the partner charges for, at a price by each carrier's record."""
-    theirs = ours if theirs is None else theirs
-    recorded = tuple(each if isinstance(each, Sums) else Sums(1, 60, each) for each in (ours, theirs))
-    group = CallGroup(
-        day=day,
-        charged_by=1,
-        currency="EUR",
-        outcome="matched" if ours == theirs else "differs",
-        heights=(height, height),
-        is_corrected=False,
-        recorded=recorded,
-        calls=1,
-        apart=abs(recorded[0].amount - recorded[1].amount),
-    )
-    return group._replace(**changes)
-
-
-def line(amount, causes=CALLS, days=CLOSED, side=1, **more):
-    size = {"reference": DISPUTE_ID} if causes in {DISPUTE, NOTE} else {"calls": 1, "seconds": 60}
-    return make_entry(days, causes, side, more.pop("currency", "EUR"), amount=amount, **size | more)
-
-
-def closed(*entries, sender=0, days=CLOSED, height=10, **changes):
-    return BilledStatement(bytes(days), days, Basis(sender), height, entries)._replace(**changes)
-
-
-def claim(ours, theirs, result, *, opener=0, day=OPEN[1], **changes):
-    """A settled dispute about the call with ``RECORDS``."""
-    claimed = ClaimedCall(1, RECORDS, (60, 60), (ours, theirs))
-    ruling = Ruling(
-        dispute_id=DISPUTE_ID,
-        opener=opener,
-        outcome="settled",
-        day=day,
-        currency="EUR",
-        height=20,
-        calls=[claimed],
-        whole=theirs - ours,
-        result=result,
-    )
-    return ruling._replace(**changes)
-
-
-def draft(*groups, sender=0, is_legacy=False, days=OPEN, **facts):
-    return draft_statement(Books(0, groups, **facts), days, Basis(sender, is_legacy))
+from tests.ledgerd.settlement.accounts.small_books import (
+    CALLS,
+    CORRECTION,
+    DISPUTE,
+    LATE,
+    MEMBERS,
+    NOTE,
+    OPEN,
+    RATE,
+    RECORDS,
+    RECOUNT,
+    UNPRICED,
+    call,
+    claim,
+    closed,
+    draft,
+    line,
+)
 
 
 def billed(*groups, **facts):
@@ -348,3 +309,13 @@ def test_the_result_of_a_claim_without_a_difference_has_its_own_line():
 def test_a_call_that_can_no_longer_be_billed_makes_no_difference():
     corrected = call(100, 60, 100, height=11, is_corrected=True)
     assert draft(corrected, statements=[closed()], final_before_day=101).differences == {}
+
+
+def test_a_corrected_call_that_loses_its_price_is_stated_even_if_it_was_free():
+    (entry,) = draft(call(100, UNPRICED, height=11, is_corrected=True), statements=[closed(line(0))]).entries
+    assert (entry.amount, entry.unpriced) == (0, 1)
+
+
+def test_a_line_names_its_causes_and_its_dispute():
+    lines = make_lines([line(1, LATE | RATE), line(1, DISPUTE)], MEMBERS)
+    assert [each.text.split(" for ")[0] for each in lines] == ["Late calls and rate changes", "Dispute 64646464"]
