@@ -15,7 +15,7 @@ from ledger.errors import ConfigError
 from ledger.partner_references import UNKNOWN_ORIGIN
 from ledgerd.carrier_service.rate_drafts import DraftRates
 from ledgerd.carrier_service.rate_review.traffic import TRAFFIC_DAYS, RecentTraffic
-from ledgerd.carrier_service.rate_review.views import SampleCall, TrafficCost
+from ledgerd.carrier_service.rate_review.views import RatedSample, TrafficCost
 from ledgerd.rating.decks.price_conditions import HOURS, describe_condition
 from ledgerd.rating.money import format_price, format_total
 from ledgerd.rating.rate_layers import FOREVER_MS
@@ -98,9 +98,9 @@ class DeckEffects:
         calls = weight * len(traffic.prefixes)
         return TrafficCost(calls=calls, before=before, after=after, difference=difference, unpriced=unpriced)
 
-    def samples(self) -> list[SampleCall]:
+    def samples(self) -> list[RatedSample]:
         """Return calls that the deck prices: to the busiest of its codes, and then to others."""
-        samples = dict[str, SampleCall]()
+        samples = dict[str, RatedSample]()
         busiest = (digits for digits, _ in self.called.most_common())
         for digits in (*busiest, *self._draft.deck.price_list.sample_prefixes):
             if len(samples) == len(SAMPLE_SECONDS):
@@ -109,7 +109,7 @@ class DeckEffects:
             rate, units = self._after.price(digits, seconds, self._time_ms)
             if rate and rate.upload == self._draft.upload.number and rate.prefix not in samples:
                 old_units = self._before.price(digits, seconds, self._time_ms).units
-                samples[rate.prefix] = SampleCall(
+                samples[rate.prefix] = RatedSample(
                     prefix=rate.prefix,
                     destination=describe_destination(rate),
                     seconds=seconds,

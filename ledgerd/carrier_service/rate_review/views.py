@@ -32,7 +32,7 @@ class OpenDeckQuestion(Struct, frozen=True):
     answers: list[DeckAnswer]
 
 
-class SampleCall(Struct, frozen=True):
+class RatedSample(Struct, frozen=True):
     """What a call would cost. A charge is null if there is no rate."""
 
     prefix: str
@@ -93,7 +93,7 @@ class DeckPreview(Struct, frozen=True):
     columns: list[DeckPart]
     notes: list[DeckPart]
     remarks: list[str]
-    samples: list[SampleCall]
+    samples: list[RatedSample]
     changes: CodeChanges
     cost: TrafficCost
     warnings: list[str]

@@ -211,7 +211,15 @@ async def test_the_port_for_partners_shows_no_chain_and_no_api(carriers):
 
 def test_the_services_responses_fit_its_openapi_document(carriers):
     document = carriers.alpha.get("/openapi.json")
-    for path in ("/v1/chains", "/v1/trunks", "/v1/overview", "/v1/money", "/v1/payments", "/healthz"):
+    for path in (
+        "/v1/chains",
+        "/v1/trunks",
+        "/v1/overview",
+        "/v1/money",
+        "/v1/payments",
+        "/v1/journal/accounts",
+        "/healthz",
+    ):
         schema = document["paths"][path]["get"]["responses"]["200"]["content"]["application/json"]["schema"]
         assert list(faults(carriers.alpha.get(path), schema, document=document)) == []
 
