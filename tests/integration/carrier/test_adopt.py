@@ -178,6 +178,7 @@ def test_an_adopted_carrier_keeps_its_calls_and_reaches_the_same_balance(tmp_pat
 
         assert done.returncode == 0, done.stderr
         alpha = Party(Carrier.open(tmp_path / "alpha"), stack)
+        alpha.run("ledgerctl", "trunks", "assign", "alpha", "10.0.0.0/8")
         alpha.start()
         old.send(NEW, SETTLED)
         old.post(acc_lines(INCOMPLETE)[1:], "kamailio-acc")

@@ -247,7 +247,10 @@ def test_the_call_from_the_readmes_program_is_billed(machines):
     for command in set_up:
         alpha.run(command)
     alpha.read(alpha.start(serve.removesuffix("&")), r"(http://127.0.0.1:8080/)\n")
-    assert alpha.run("python3 program.py") == "final\n"
+    # The service prints its URL before its chains have started, and the client waits for them.
+    assert re.fullmatch(
+        r"(trying again: beta-own: this chain is not running.*\n)*final\n", alpha.run("python3 program.py")
+    )
     command, balance = re.search(r"`(ledger-settle account beta)` shows `(.*?)`", readme).groups()
     assert balance == "alpha pays beta 0.85 EUR"  # ten minutes at 0.085 EUR
     wait_for(lambda: balance in alpha.run_when_in_step(command), alpha.everything)
