@@ -17,7 +17,7 @@ from msgspec import Meta
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, far_end_direction, leg_direction
 from ledgerd.cdr.platforms.leg_direction import Direction as Direction  # noqa: PLC0414 - part of this module's interface
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.cdr.trunks.call_sides import parse_call_documents
+from ledgerd.cdr.trunks.call_sides import bare_address, parse_call_documents
 from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TRUNK_CHARACTERS_MAX
 
 _TRUNK_FIELD: Final = re.compile(
@@ -77,7 +77,7 @@ def trunks_of_cdr(source_address: str, raw: str) -> list[Trunk]:
     """Return the trunks of a call from its ``SourceCall.source_address`` and its CDR."""
     documents = parse_call_documents(raw)
     direction = leg_direction(documents[0]) or INCOMING
-    trunks = [Trunk(ADDRESS_FIELD, source_address, direction)] if source_address else []
+    trunks = [Trunk(ADDRESS_FIELD, bare_address(source_address), direction)] if source_address else []
     for document in documents:
         trunks += _trunks_of_document(document)
     return list(dict.fromkeys(trunks))
@@ -94,7 +94,7 @@ def direction_of(field: str) -> Direction:
 def _trunks_of_document(document: Mapping[str, object]) -> list[Trunk]:
     trunks = []
     if isinstance(target := document.get("dst_ip"), str) and 0 < len(target) <= TRUNK_CHARACTERS_MAX:
-        trunks.append(Trunk(ADDRESS_FIELD, target, OUTGOING))
+        trunks.append(Trunk(ADDRESS_FIELD, bare_address(target), OUTGOING))
     for prefix, fields in (("", document), ("variables.", document.get("variables"))):
         if not isinstance(fields, dict):
             continue

@@ -20,6 +20,7 @@ from ledgerd.cdr.trunks.number_formats import (
     EXIT_CODES,
     IMPOSSIBLE,
     INTERNATIONAL,
+    NATIONAL,
     POSSIBLE,
     SEPARATED_PREFIX,
     VALID,
@@ -86,6 +87,9 @@ class NumberReader:
             return {INCOMING: received, OUTGOING: sent}
         if sent.dialled == received.dialled and not outward.tech_prefix and _describes_numbers(inward):
             # The CDR has only the number that was received, or it was passed on unchanged.
+            if sides.dialled and (sides.request_uri or sides.dial_target) and _formats_disagree(received, sent):
+                readings = (read_as(received.digits, rule.number_format) for rule in (inward, outward))
+                return {INCOMING: received._replace(number="", readings=list(filter(None, readings))), OUTGOING: sent}
             sent = received
         elif sent.dialled == received.dialled and not _describes_numbers(inward):
             received = sent
@@ -103,6 +107,7 @@ class NumberReader:
         if sent is received:
             received = sent = _unless_prefixed(received, sent, inward if inward.is_declared else outward)
         else:
+            received, sent = _with_country_of(received, sent), _with_country_of(sent, received)
             received, sent = _unless_prefixed(received, sent, inward), _unless_prefixed(sent, received, outward)
         # The caller chooses the To header, so it counts only if the call was sent to that number.
         is_trusted = bool(sides.dialled) or (received.is_in_doubt and _ends_alike(received, sent))
@@ -138,7 +143,8 @@ class NumberReader:
         if not received.digits or (received.number == sent.number if are_read else _ends_alike(received, sent)):
             return False
         asked = f"sip:{received.number or received.digits}@"
-        return find_callee(asked, sides.request_uri, self.region) == asked
+        request_uri = f"sip:{target}@" if (target := sides.dial_target) else sides.request_uri
+        return find_callee(asked, request_uri, self.region) == asked
 
     def _infer(self, called: CalledNumber, other: CalledNumber, side: _Side, caller: str) -> CalledNumber:
         """Read a number that is in no declared format. other: the call's other side."""
@@ -189,8 +195,31 @@ def _as_declared(candidates: Sequence[str], rule: TrunkRule) -> CalledNumber:
         digits = rest if rest and rule.is_declared else bare
         if len(bare) >= DIGITS_MIN and bare.removeprefix("+").isdecimal():
             has_format = rule.number_format or digits.startswith("+")
-            return CalledNumber(dialled, digits, international_number(digits, rule.number_format) if has_format else "")
+            number = international_number(digits, rule.number_format) if has_format else ""
+            is_misread = rule.number_format.startswith(NATIONAL) and _is_only_international(digits, number)
+            return CalledNumber(dialled, digits, "" if is_misread else number)
     return CalledNumber()
+
+
+def _is_only_international(digits: str, as_national: str) -> bool:
+    """Return whether digits have an impossible length for a national number, and are a valid international one."""
+    return fit_of(as_national[1:]) == IMPOSSIBLE and any(each.fit == VALID for each in find_readings(digits, ()))
+
+
+def _formats_disagree(received: CalledNumber, sent: CalledNumber) -> bool:
+    """Return whether the same digits are another valid number in the outgoing trunk's format."""
+    are_different = received.number not in {"", sent.number}
+    return received.digits == sent.digits and are_different and fit_of(sent.number[1:]) == VALID
+
+
+def _with_country_of(called: CalledNumber, other: CalledNumber) -> CalledNumber:
+    """Replace an unknown number by the valid one at the call's other side, if its digits are that in national form."""
+    if called.number in {"", other.number} or fit_of(called.number[1:]) == VALID:
+        return called
+    region = region_of(other.number)
+    national = read_as(called.digits, NATIONAL + region) if region else None
+    is_confirmed = national is not None and national.fit == VALID and national.number == other.number
+    return called._replace(number=other.number) if is_confirmed else called
 
 
 def _unless_prefixed(called: CalledNumber, other: CalledNumber, rule: TrunkRule) -> CalledNumber:

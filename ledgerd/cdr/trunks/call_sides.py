@@ -13,9 +13,13 @@ from ledgerd.cdr.numbers import DIGITS_MIN
 from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction, may_be_outgoing_leg
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.dial_targets import number_sent_by_dial
 from ledgerd.cdr.trunks.number_formats import dial_string
 
-_SENT_TO: Final = re.compile(r'"dst_ip"\s*:\s*"([0-9A-Fa-f.:]+)"', re.ASCII)
+_SENT_TO: Final = re.compile(r'"dst_ip"\s*:\s*"([0-9A-Fa-f.:\[\]]+)"', re.ASCII)
+_WRAPPED_ADDRESS: Final = re.compile(
+    r"\[?(?:::ffff:)?([0-9]+(?:\.[0-9]+){3})\]?(?::[0-9]+)?|\[([0-9a-f:]+)\](?::[0-9]+)?", re.IGNORECASE
+)
 _DIAL_STRINGS: Final = re.compile(r"[0-9#*+]{7,}")
 _PORT_FIELDS: Final = {INCOMING: ("src_port",), OUTGOING: ("dst_port",)}
 _FAR_END_PORT: Final = ("variables", "sip_network_port")
@@ -50,8 +54,8 @@ class CallSides(NamedTuple):
     def address(self, side: str) -> str:
         """Return the IP address at a side; empty if it is unknown."""
         if is_outgoing_leg(self.raw):
-            return self.source_address if side == OUTGOING else ""
-        return self.source_address if side == INCOMING else _address_sent_to(self.raw)
+            return bare_address(self.source_address) if side == OUTGOING else ""
+        return bare_address(self.source_address if side == INCOMING else _address_sent_to(self.raw))
 
     def port(self, side: str) -> str | None:
         """Return the SIP port at a side; None if it is unknown."""
@@ -70,8 +74,17 @@ class CallSides(NamedTuple):
 
     @property
     def dialled(self) -> str:
-        """The number in the Request-URI as it was received, if the CDR has that besides the one that was sent on."""
-        return dial_string(self.field(("dialled",)) or "") if "dialled" in self.raw else ""
+        """The number as it was received, if the CDR has that besides the one that was sent on."""
+        if "dialled" in self.raw and (request_uri := self.field(("dialled",))):
+            return dial_string(request_uri)
+        return dial_string(self.field(("dst",)) or "") if self.dial_target else ""
+
+    @property
+    def dial_target(self) -> str:
+        """The number that Asterisk sent on; empty if the CDR does not show it."""
+        if "lastdata" not in self.raw or self.field(("lastapp",)) != "Dial":
+            return ""
+        return number_sent_by_dial(self.field(("lastdata",)) or "", self.field(("dstchannel",)) or "")
 
     def called(self, side: str, *, seeks_prefix: bool = True) -> list[str]:
         """Return the dial strings that may have been used at a side, the likeliest first.
@@ -80,6 +93,8 @@ class CallSides(NamedTuple):
         """
         if side == INCOMING and (dialled := self.dialled):
             return [dialled]
+        if side == OUTGOING and (target := self.dial_target):
+            return [target]
         callee, requested = dial_string(self.callee), dial_string(self.request_uri)
         own_leg = leg_direction(parse_cdr(self.raw)) if requested else ""
         if self.is_recorded:
@@ -91,7 +106,7 @@ class CallSides(NamedTuple):
         elif requested and not own_leg:
             candidates = [requested]
         else:
-            # The number that was sent may be in any field, such as the arguments of Asterisk's Dial().
+            # The number that was sent may be in any field, such as the arguments of FreeSWITCH's bridge.
             candidates = [callee, *self._spellings_of(callee)] if seeks_prefix else [callee]
         return list(filter(None, candidates))
 
@@ -99,6 +114,12 @@ class CallSides(NamedTuple):
         """Return the dial strings in the CDR that end like a number."""
         texts = _DIAL_STRINGS.findall(unquote(self.raw)) if number else []
         return [text for text in texts if text.endswith(number[-DIGITS_MIN:])]
+
+
+def bare_address(text: str) -> str:
+    """Return an IP address without brackets, a port, or the prefix with which IPv6 sockets show IPv4 peers."""
+    wrapped = _WRAPPED_ADDRESS.fullmatch(text) if ":" in text else None
+    return (wrapped[1] or wrapped[2]) if wrapped else text
 
 
 @lru_cache(maxsize=1)  # Several questions about one call follow each other.

@@ -174,9 +174,14 @@ def _parse_strings(value: Any, where: str) -> list[str]:
 
 def _parse_network(text: str, where: str | Setting) -> Network:
     try:
-        return ip_network(text.strip())
+        network = ip_network(text.strip())
     except ValueError:
         raise ConfigError("invalid address", where=where, expected=_ADDRESS_EXAMPLES, actual=text) from None
+    # A call from ::ffff:192.0.2.1 is matched as one from 192.0.2.1.
+    if isinstance(network, IPv6Network) and (mapped := network.network_address.ipv4_mapped) is not None:
+        host_bits = network.max_prefixlen - network.prefixlen
+        return IPv4Network((mapped, mapped.max_prefixlen - host_bits))
+    return network
 
 
 def _format_network(network: Network) -> str:

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, far_end_direction
 from ledgerd.cdr.trunks.call_sides import CallSides, is_outgoing_leg, parse_cdr
 from ledgerd.cdr.trunks.declarations import TrunkRule
-from ledgerd.cdr.trunks.number_formats import remove_prefix
+from ledgerd.cdr.trunks.number_formats import VALID, read_as, remove_prefix
 from ledgerd.cdr.trunks.specificity import most_specific
 
 CACHED_MAX: Final = 4_096
@@ -102,6 +102,7 @@ class TrunkMatcher:
                 self._by_address.clear()
             try:
                 address = ip_address(text)
+                address = getattr(address, "ipv4_mapped", None) or address
                 indexes = [index for index, rule in enumerate(self.rules) if address in (rule.network or ())]
             except ValueError:
                 indexes = []
@@ -110,7 +111,7 @@ class TrunkMatcher:
 
     def _find_matches(self, sides: CallSides) -> Iterator[_Match]:
         for side in _SIDES:
-            called = None
+            called, matching = None, dict[int, TrunkRule]()
             for index in self._candidates_at(sides.address(side)):
                 rule = self.rules[index]
                 if rule.direction not in {"", side} or (rule.port and sides.port(side) != str(rule.port)):
@@ -120,6 +121,9 @@ class TrunkMatcher:
                     if not any(remove_prefix(text, rule.tech_prefix, rule.number_format) for text in called):
                         continue
                 if _has_fields(sides, rule):
+                    matching[index] = rule
+            for index, rule in matching.items():
+                if not called or not any(_cuts_into_number(rule, other, called) for other in matching.values()):
                     yield index, side
         for index in self._assigned_fields:
             if _has_fields(sides, rule := self.rules[index]):
@@ -182,6 +186,22 @@ class TrunkMatcher:
         for each in sorted(named, key=lambda each: each.rule.partner == self._carrier):
             by_partner.setdefault(each.rule.partner, each)
         return list(by_partner.values())
+
+
+def _cuts_into_number(rule: TrunkRule, other: TrunkRule, called: Sequence[str]) -> bool:
+    """Return whether a trunk's prefix is only another's and the start of the number, as 771 is in 77 1 212 555 0123."""
+    if not 0 < len(other.tech_prefix) < len(rule.tech_prefix) or not rule.tech_prefix.startswith(other.tech_prefix):
+        return False
+    are_alike = (rule.network, rule.port, rule.fields) == (other.network, other.port, other.fields)
+    # Without a format, what follows the longer prefix may be a national number.
+    is_decidable = are_alike and bool(rule.number_format)
+    return is_decidable and not _leaves_valid_number(rule, called) and _leaves_valid_number(other, called)
+
+
+def _leaves_valid_number(rule: TrunkRule, called: Sequence[str]) -> bool:
+    numbers = (remove_prefix(text, rule.tech_prefix, rule.number_format) for text in called)
+    readings = (read_as(number, rule.number_format) for number in numbers if number)
+    return any(reading is not None and reading.fit == VALID for reading in readings)
 
 
 def _has_fields(sides: CallSides, rule: TrunkRule) -> bool:

@@ -138,3 +138,46 @@ def test_plans_that_share_an_address_are_detected(seed):
         for number in draw.sample(list(EXAMPLES), 15)
     ]
     assert set(detect_plans(dict.fromkeys(numbers, ""), ["DE"])) == plans
+
+
+INTERNATIONAL = {"number_format": "international"}
+
+
+@pytest.mark.parametrize("number", ["+1 2125550123", "+1 9175550123", "+1 6502530000", "+34 612345678"])
+def test_national_number_on_an_international_trunk_takes_its_country_from_the_other_side(number):
+    code, national = number[1:].split()
+    for to, sent in ((national, code + national), (code + national, national)):
+        sides = reader_for("DE", INTERNATIONAL, INTERNATIONAL)(to, sent, dialled=to)
+        assert [called.number for called in sides] == [f"+{code}{national}"] * 2
+
+
+@pytest.mark.parametrize("region", ["GB", "US", "ES"])
+@pytest.mark.parametrize("number", [FRENCH, "5521987654321", f"00{FRENCH}"])
+def test_international_number_on_a_national_trunk_is_not_domestic(region, number):
+    assert reader_for("DE", {"number_format": f"national:{region}"})(number)[0].number == f"+{number.lstrip('0')}"
+
+
+def test_supplier_reads_an_unchanged_number_in_its_own_format():
+    read = reader_for("DE", {"number_format": "national:DE"}, INTERNATIONAL)
+    received, sent = read("4532123456", "4532123456", dialled="4532123456")
+    assert (received.number, sent.number) == ("", "+4532123456")
+    assert [each.number for each in received.readings] == ["+494532123456", "+4532123456"]
+    assert [called.number for called in read("4532123456")] == ["+494532123456"] * 2
+
+
+@pytest.mark.parametrize("supplier", [None, INTERNATIONAL])
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        (f"PJSIP/{FRENCH}@gamma,60,b(a^s^1)", FRENCH),
+        (f"SIP/gamma/{FRENCH}", FRENCH),
+        (f"PJSIP/gamma/sip:+{FRENCH}@192.0.2.2:5060", FRENCH),
+        (f"PJSIP/12125550123@delta&PJSIP/{FRENCH}@gamma", FRENCH),
+        (f"PJSIP/{FRENCH}", "442079460100"),
+        ("PJSIP/201@gamma", "442079460100"),
+    ],
+)
+def test_supplier_has_the_number_that_asterisk_dialled(supplier, arguments, expected):
+    row = {"dst": "02079460100", "lastapp": "Dial", "lastdata": arguments, "dstchannel": "PJSIP/gamma-0000001a"}
+    sides = reader_for("GB", None, supplier)(row["dst"], **row)
+    assert [called.number for called in sides] == ["+442079460100", f"+{expected}"]

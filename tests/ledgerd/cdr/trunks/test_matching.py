@@ -77,3 +77,40 @@ def test_sensitive_number_is_recognised_behind_a_tech_prefix():
 def test_invalid_trunk_is_refused(settings, message):
     with pytest.raises(ConfigError, match=message):
         rules_of_declaration("name", TrunkDeclaration(partner="beta", **settings))
+
+
+@pytest.mark.parametrize(
+    ("dialled", "prefix"), [("7712125550123", "77"), ("77133612345678", "771"), ("771999123456789", "771")]
+)
+def test_longer_prefix_does_not_take_the_start_of_a_number(dialled, prefix):
+    trunks = [(each, HOST | {"tech_prefix": each, "number_format": "international"}) for each in ("77", "771")]
+    (trunk,) = references_of(trunks).match(CallSides("192.0.2.1", "{}", dialled)).trunks
+    assert (trunk.rule.name, trunk.rivals) == (prefix, ())
+
+
+@pytest.mark.parametrize("prefix", ["", "9901", "9902"])
+def test_customers_prefix_does_not_select_the_suppliers_trunk_on_asterisk(prefix):
+    supplier = {"direction": "outgoing", "fields": {"dstchannel": "PJSIP/gamma-*"}}
+    references = references_of([(f"p{each}", supplier | {"tech_prefix": each}) for each in ("", "9901", "9902")])
+    row = {"dst": "990133612345678", "dstchannel": "PJSIP/gamma-01", "lastapp": "Dial"}
+    raw = json.dumps(row | {"lastdata": f"PJSIP/{prefix}33612345678@gamma"})
+    (trunk,) = references.match(CallSides("", raw, row["dst"])).trunks
+    assert (trunk.rule.tech_prefix, trunk.rivals) == (prefix, ())
+
+
+@pytest.mark.parametrize(
+    ("declared", "written"),
+    [
+        ("2001:db8::2", "[2001:db8::2]"),
+        ("2001:db8::2", "[2001:DB8::2]:5060"),
+        ("192.0.2.1", "192.0.2.1:5060"),
+        ("192.0.2.1", "::ffff:192.0.2.1"),
+        ("::ffff:192.0.2.0/120", "::ffff:192.0.2.1"),
+    ],
+)
+def test_address_matches_however_it_is_written(declared, written):
+    references = references_of(
+        [(side, {"address": [declared], "direction": side}) for side in ("incoming", "outgoing")]
+    )
+    matched = references.match(CallSides(written, json.dumps({"dst_ip": written})))
+    assert [trunk.rule.name for trunk in matched.trunks] == ["incoming", "outgoing"]
