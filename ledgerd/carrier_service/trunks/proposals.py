@@ -65,7 +65,7 @@ def _propose(
     """Yield a trunk for each tech prefix that calls with one address or field value have."""
     side, known, counts = source.direction, dict[str, str](), Counter[str]()
     for tried in calls:
-        dialled = max(CallSides.of_call(tried.call).called(side), key=len, default="")
+        dialled = max(CallSides.of_call(tried.call).as_written().called(side), key=len, default="")
         other = tried.called[OUTGOING if side == INCOMING else INCOMING]
         counts[dialled] += 1
         if dialled:

@@ -81,6 +81,8 @@ class NumberReader:
     def read_called(self, sides: CallSides, matched: MatchedTrunks, caller: str = "") -> dict[str, CalledNumber]:
         """Return the called number at INCOMING and at OUTGOING."""
         inward, outward = _rule_at(matched, INCOMING), _rule_at(matched, OUTGOING)
+        if (row := sides.as_written()) is not sides and _overrides_profile(row.callee, sides.callee, inward, outward):
+            sides = row
         received = _as_declared(sides.called(INCOMING), inward)
         sent = _as_declared(sides.called(OUTGOING, seeks_prefix=bool(outward.tech_prefix)), outward)
         if received.number == sent.number and 0 < len(sent.number) <= PREFIXED_DIGITS_MIN + SURPLUS_DIGITS:
@@ -185,6 +187,19 @@ def _rule_at(matched: MatchedTrunks, side: str) -> TrunkRule:
 
 def _describes_numbers(rule: TrunkRule) -> bool:
     return bool(rule.tech_prefix or rule.number_format)
+
+
+def _overrides_profile(written: str, by_profile: str, inward: TrunkRule, outward: TrunkRule) -> bool:
+    """Return whether a call's trunks explain a number in an export, whose profile has one format for all rows."""
+    if inward.tech_prefix or (outward.tech_prefix and written.startswith(outward.tech_prefix)):
+        return True
+    number_format = inward.number_format or outward.number_format
+    reading = read_as(written, number_format) if number_format else None
+    if reading is None:
+        return False
+    # The profile may remove a tech prefix that the trunk does not declare.
+    has_no_prefix = by_profile.endswith(written.lstrip("+0"))
+    return reading.fit == VALID or (has_no_prefix and bool(inward.number_format))
 
 
 def _as_declared(candidates: Sequence[str], rule: TrunkRule) -> CalledNumber:

@@ -22,6 +22,7 @@ _WRAPPED_ADDRESS: Final = re.compile(
 )
 _DIAL_STRINGS: Final = re.compile(r"[0-9#*+]{7,}")
 _PORT_FIELDS: Final = {INCOMING: ("src_port",), OUTGOING: ("dst_port",)}
+_AS_WRITTEN: Final = "called_as_written"
 _FAR_END_PORT: Final = ("variables", "sip_network_port")
 
 
@@ -50,6 +51,11 @@ class CallSides(NamedTuple):
         sides = cls(address, raw, callee, is_recorded=True)
         to, request_uri = sides.field(("to",)), sides.field(("ruri",))
         return cls(address, raw, to, request_uri or "") if to else sides
+
+    def as_written(self) -> CallSides:
+        """Return an export's call with the number in its row, instead of that number as the file's profile reads it."""
+        written = dial_string(self.field((_AS_WRITTEN,)) or "") if _AS_WRITTEN in self.raw else ""
+        return self._replace(callee=written, is_recorded=False) if written else self
 
     def address(self, side: str) -> str:
         """Return the IP address at a side; empty if it is unknown."""

@@ -117,7 +117,7 @@ class TrunkMatcher:
                 if rule.direction not in {"", side} or (rule.port and sides.port(side) != str(rule.port)):
                     continue
                 if rule.tech_prefix:
-                    called = sides.called(side) if called is None else called
+                    called = sides.as_written().called(side) if called is None else called
                     if not any(remove_prefix(text, rule.tech_prefix, rule.number_format) for text in called):
                         continue
                 if _has_fields(sides, rule):

@@ -109,13 +109,13 @@ class ExportFile(PricedFiles):
         trunk_column = next((column.name for column in self.file.roles.named_columns("trunk")), "")
         two_way = {name for name in ("trunk", trunk_column, *trunk_fields) if not _ONE_SIDE.search(name)}
         # Equal rows may be two calls in the same second, which the file check counts too.
-        cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells,
+        cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.called_text,
                 row_number() OVER (PARTITION BY {fields} ORDER BY texts.rowid), {fields}
             FROM ours_text texts LEFT JOIN export_call call ON call.row = texts.rowid
                 LEFT JOIN ours_excluded excluded ON excluded.row = texts.rowid
             WHERE call.row IS NOT NULL OR (kind = '{UNREADABLE}' AND why <> '{NOT_A_CALL}') ORDER BY 1""")
         while batch := cursor.fetchmany(BATCH_ROWS):
-            for number, why, cells, occurrence, *values in batch:
+            for number, why, cells, called_text, occurrence, *values in batch:
                 document: dict[str, Any] = {name: cell.strip() for name, cell in zip(names, cells, strict=True) if cell}
                 if not any(map(document.get, trunk_fields)):
                     document["trunk"] = document.get(trunk_column, source)
@@ -124,6 +124,7 @@ class ExportFile(PricedFiles):
                     # An inbound call must not match the trunk on which a supplier bills outbound ones.
                     document = {f"incoming_{name}" if name in two_way else name: document[name] for name in document}
                 document["as_read"] = None if why else _describe_call(call, occurrence)
+                document["called_as_written"] = (called_text or "").strip()
                 yield ExportRow(number, f"a row {why}" if why else "", msgspec.Raw(msgspec.json.encode(document)))
 
 

@@ -1,0 +1,37 @@
+"""An export has the calls of many trunks, each with its own number format."""
+
+import json
+from contextlib import closing
+
+from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
+from ledgerd.cdr.trunks.call_numbers import NumberReader
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.file_checks.exports.export_file import ExportFile
+from ledgerd.file_checks.verdict.choices import Choices
+
+CALLS = {
+    "british": ({"number_format": "national:GB"}, "02079460100", "+442079460100"),
+    "american": ({"number_format": "national:US"}, "2125550123", "+12125550123"),
+    "danish": ({"number_format": "international"}, "4532123456", "+4532123456"),
+    "prefixed": ({"tech_prefix": "7702"}, "770233612345678", "+33612345678"),
+    "undeclared": ({}, "030901820", "+4930901820"),
+}
+
+
+def test_trunks_format_and_prefix_override_the_files_country(tmp_path):
+    path = tmp_path / "calls.csv"
+    rows = (f"2026-11-20T10:00:00Z,{written},60,{name}\n" for name, (_, written, _) in CALLS.items())
+    path.write_text("Start time,Called number,Duration (s),Ingress trunk\n" + "".join(rows))
+    declared = {
+        name: TrunkDeclaration(partner=name, direction="incoming", fields={"Ingress trunk": name}, **settings)
+        for name, (settings, _, _) in CALLS.items()
+    }
+    references, numbers = PartnerReferences(parse_partners({}, declared), ()), {}
+    with closing(ExportFile(path, Choices(country="49"))) as export:
+        for row in export.rows("calls"):
+            raw = bytes(row.document).decode()
+            sides = CallSides("", raw, json.loads(raw)["as_read"]["called"])
+            matched = references.match(sides)
+            numbers[matched.at("incoming").rule.name] = NumberReader("").read_called(sides, matched)["incoming"].number
+    assert numbers == {name: number for name, (_, _, number) in CALLS.items()}
