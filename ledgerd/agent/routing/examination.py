@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from ledger.errors import LedgerError
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSide
-from ledgerd.agent.routing.quotes import PriceCalls, Quote, QuotedCall
+from ledgerd.agent.routing.quotes import PriceCalls, Quote, QuotedCall, without_rates
 from ledgerd.agent.routing.table import AGREEMENT_WAIT_MS, Route
 from ledgerd.cdr.call_routes import CallRoute, talk_seconds
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
@@ -76,7 +77,12 @@ def judge_calls(calls: Sequence[ReadCall], price_calls: PriceCalls, now_ms: int)
         if called.is_in_doubt or read.route.unknown_side
         for priced in read.to_price(route, direction)
     ]
-    prices = dict(zip(wanted, price_calls(wanted), strict=True)) if wanted else {}
+    try:
+        quotes = price_calls(wanted) if wanted else []
+    except LedgerError:
+        # One partner's damaged rates must not stop all calls. Its account reports them, and a doubt stays open.
+        quotes = without_rates(wanted)
+    prices = dict(zip(wanted, quotes, strict=True))
     return [_judge(read, prices, now_ms) for read in calls]
 
 

@@ -356,3 +356,16 @@ async def test_steady_calls_wait_for_their_group_unless_one_is_an_emergency_call
         assert len(alpha.spools["beta"]) == 1
         await alpha.post(cdr("urgent", "", "beta") | {"to": "urn:service:sos"})
         await until_delivered(3)
+
+
+async def test_unreadable_rates_stop_no_call(tmp_path):
+    def fail(_calls):
+        raise StoreFull("the disk is full")
+
+    async with Installation(tmp_path, price_calls=fail) as alpha:
+        alpha.assign("beta")
+        alpha.connect("beta")
+        await alpha.post(cdr("call", "", "beta"))
+        assert await alpha.settle() == {"beta": ["call"]}
+        (side,) = alpha.router.held.count_by_day((0, 10**6), 0).open_sides
+        assert (side.problem, side.currency) == ("no_customer", "")
