@@ -130,7 +130,8 @@ def decide_routes(linking: PartnerReferences, sides: CallSides, partners: Sequen
 
 def slip_for_corrected(encoded: bytes, document: bytes, corrected: bytes) -> bytes:
     """Return the slip of a document that an operator has edited, without the numbers that were changed."""
-    if not encoded or document == corrected:
+    has_numbers = b"+" in encoded
+    if not has_numbers or document == corrected:
         return encoded
 
     def unless_changed(number: str) -> str:
