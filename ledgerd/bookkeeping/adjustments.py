@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
@@ -210,6 +210,21 @@ class _Adjuster:
         return _Effect(amount, on_balance=-amount, on_held=-amount)
 
 
+def accepted_invoices(entries: Iterable[Entry], account: AccountKey) -> list[Entry]:
+    """Return the supplier's invoices among some entries."""
+    return [entry for entry in entries if entry.kind == "invoice" and (entry.partner, entry.currency) == account]
+
+
+def _invoice_that_replaced(books: CarrierBooks, entry: Entry) -> Entry | None:
+    """An invoice is booked as its difference from the calls and fees before it, so those fees must stay."""
+    if (entry.kind, entry.creditor) != ("fee", "partner"):
+        return None
+    later_entries = books.entries_in_force[books.entries_in_force.index(entry) :]
+    invoices = accepted_invoices(later_entries, AccountKey(entry.partner, entry.currency))
+    _, fee_day = entry.periods[0]
+    return next((invoice for invoice in invoices if _is_within((fee_day, fee_day), invoice.periods[0])), None)
+
+
 def make_reversal(books: CarrierBooks, entry: Entry, reason: str, author: Author) -> list[Reversal]:
     """Return the reversal of an entry, or nothing if it was reversed before. Raises ConfigError."""
     if entry.id in books.reversals:
@@ -218,5 +233,8 @@ def make_reversal(books: CarrierBooks, entry: Entry, reason: str, author: Author
         key = AccountKey(entry.partner, entry.currency), entry.periods[0]
         if compute_balances(books, author.today).held.get(key, 0) != entry.held:
             raise ConfigError("a credit note or release refers to this invoice", hint="Reverse that entry first")
+    if (invoice := _invoice_that_replaced(books, entry)) is not None:
+        problem = f"the accepted invoice for {format_period(invoice.periods[0])} has replaced this fee"
+        raise ConfigError(problem, hint="Reverse the invoice first, or enter the supplier's credit note")
     day, reason = max(author.today, entry.day), require_text(reason, "reason")
     return [Reversal(entry_id=entry.id, day=day, reason=reason, actor=author.actor, time_ms=author.time_ms)]

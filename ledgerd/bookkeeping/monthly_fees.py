@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
-from ledgerd.bookkeeping.adjustments import charge_by, make_reversal
+from ledgerd.bookkeeping.adjustments import accepted_invoices, charge_by, make_reversal
+from ledgerd.bookkeeping.balances import AccountKey
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.records import Entry, FeeEnd, MonthlyFee, Record, Share
 from ledgerd.bookkeeping.requests import Author, MonthlyFeeRequest, choose_currency, parse_money, require_text
@@ -49,7 +50,21 @@ def start_fee(
     ended = last_days(books)
     running = (other for other in books.records(MonthlyFee) if other.id not in ended)
     is_repeat = any(replace(other, id=fee.id, actor=fee.actor, time_ms=fee.time_ms) == fee for other in running)
-    return [] if is_repeat else [fee]
+    if is_repeat:
+        return []
+    if fee.creditor == "partner":
+        _refuse_invoiced_months(books, fee)
+    return [fee]
+
+
+def _refuse_invoiced_months(books: CarrierBooks, fee: MonthlyFee) -> None:
+    """An accepted invoice includes the supplier's fees, so a backdated fee would be owed twice."""
+    for invoice in accepted_invoices(books.entries_in_force, AccountKey(fee.partner, fee.currency)):
+        first_day, last_day = invoice.periods[0]
+        _, fee_day = period_of(max(first_day, fee.first_day), "month")
+        if fee_day <= last_day:
+            problem = f"an invoice for {format_period(invoice.periods[0])} has already been accepted"
+            raise ConfigError(problem, where=_FIRST_MONTH, hint="Start the fee later, or reverse the invoice first")
 
 
 def end_fee(books: CarrierBooks, fee: MonthlyFee, last_month: str, author: Author) -> list[Record]:

@@ -16,7 +16,7 @@ from ledgerd.carrier.activity import Activity, read_activity
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.own_chains import read_own_partner
 from ledgerd.carrier_service.own_rates import OwnRates
-from ledgerd.rating.money import format_amount
+from ledgerd.rating.currencies import format_money
 
 LISTED_MAX: Final = 500
 
@@ -57,8 +57,9 @@ def _book_entries(books: CarrierBooks) -> Iterator[Activity]:
     described: dict[str, tuple[str, str]] = {}
     for record in books.log:
         if isinstance(record, Entry | MonthlyFee):
-            kind = record.kind.replace("-", " ") if isinstance(record, Entry) else "monthly fee"
-            what = f"{kind} of {format_amount(record.face_amount)} {record.currency} ({record.reference})"
+            kind = record.kind.replace("_", " ") if isinstance(record, Entry) else "monthly fee"
+            amount = format_money(record.face_amount, record.currency)
+            what = f"{kind} of {amount} {record.currency} ({record.reference})"
             described[record.id] = record.partner, what
             partner, text = record.partner, f"Recorded the {what}"
         elif isinstance(record, Reversal | FeeEnd):

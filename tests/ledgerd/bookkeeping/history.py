@@ -118,6 +118,7 @@ class History:
             return
         fees = self._account, self._months[month], "charges", "expenses:fees"
         ours -= sum(fact.amount for fact in self.facts if fact[:4] == fees)
+        self._reversible = {entry_id: fact for entry_id, fact in self._reversible.items() if fact[:4] != fees}
         part = self._amount(total := self._amount())
         text, held = self.draw.choice([("", 0), (str(part), part), ("difference", max(total - ours, 0))])
         self.books.add("invoice", str(total), month, hold_back=text, **self._fields())

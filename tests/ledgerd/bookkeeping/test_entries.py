@@ -16,6 +16,7 @@ from ledgerd.bookkeeping.positions import describe_payment, list_on_account
 from ledgerd.bookkeeping.records import AccountNames
 from ledgerd.bookkeeping.table_files import render_csv
 from ledgerd.bookkeeping.views import OnAccount
+from ledgerd.carrier_service.access.history import _book_entries
 from tests.ledgerd.bookkeeping.kit import Books
 
 RELEASED = Path(__file__).with_name("release_1_2_0")
@@ -257,3 +258,31 @@ def test_an_ended_fee_books_no_further_month(books):
     books.today = date(2027, 8, 1)
     books.book_fees()
     assert books.outstanding() == {"2027-01": "25.00"}
+
+
+def test_changing_fees_cannot_alter_an_accepted_invoice(books):
+    books.close("2027-02", cost=100)
+    fee = books.add_monthly_fee("25", "2027-01", creditor="partner")
+    books.book_fees()
+    invoice = books.add("invoice", "130", "2027-02")
+    with pytest.raises(ConfigError, match="has replaced this fee"):
+        books.reverse(f"{fee.id}-2027-02")
+    with pytest.raises(ConfigError, match="has replaced this fee"):
+        end_fee(books.read(), fee, "2027-01", books.author)
+    for month in ("2027-01", "2027-02"):
+        with pytest.raises(ConfigError, match="already been accepted"):
+            books.add_monthly_fee("5", month, creditor="partner")
+    books.add_monthly_fee("5", "2027-03", creditor="partner")
+    books.book_fees()
+    books.reverse(f"{fee.id}-2027-01")
+    books.reverse(books.add("fee", "7", "2027-02", creditor="partner").id)
+    assert books.outstanding() == {"2027-02": "-130.00", "2027-03": "-30.00"}
+    books.reverse(invoice.id)
+    books.reverse(f"{fee.id}-2027-02")
+    assert books.outstanding()["2027-02"] == "-100.00"
+
+
+def test_activity_shows_an_entry_in_words_with_its_currencys_decimals(books):
+    books.currencies = ("JPY",)
+    books.add("credit_note", "330", creditor="us", reference="CN-1")
+    assert [each.text for each in _book_entries(books.read())] == ["Recorded the credit note of 330 JPY (CN-1)"]
