@@ -224,7 +224,7 @@ def describe_stored(draft: DraftRates, zone: str) -> Iterator[str]:
     remarks.append(describe_conditions(upload.terms.conditions))
     if upload.terms.rounding != CallRounding():
         remarks.append(f"calls are {describe_rounding(upload.terms.rounding)}")
-    for text in (Text(remark).plain() for remark in remarks if remark):
+    for text in filter(None, (Text(remark).plain() for remark in remarks)):
         yield text if text.startswith(upload.file) else f"{upload.file}: {text}"
 
 

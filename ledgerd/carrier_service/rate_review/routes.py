@@ -63,7 +63,9 @@ def traffic_of(service: CarrierService, tariff: Tariff) -> RecentTraffic:
     """Return the recent calls in an account that is based on our records alone. Blocks; raises StoreError."""
     runner = own_runner_of(service, tariff.partner)
     follower = None if runner is None else runner.settlement.follower
-    return RecentTraffic(is_known=False) if follower is None else read_traffic(follower.tables, tariff)
+    if follower is None or not follower.caught_up.is_set():
+        return RecentTraffic(is_known=False)
+    return read_traffic(follower.tables, tariff)
 
 
 def _review(service: CarrierService, partner: str, body: DeckPreviewRequest) -> DeckReview:

@@ -38,6 +38,9 @@ _DATE: Final = re.compile(r"[0-9]{1,4}([./-])(?:[0-9]{1,2}|[A-Za-z]{3})\1[0-9]{2
 _CHANGE: Final = re.compile(
     r"(?:in|de)creased?|no change|unchanged|new(?: code)?|deleted?|removed?|closed|blocked", re.IGNORECASE
 )
+_ZONE_CELL: Final = re.compile(
+    r"(?:UTC|GMT) ?(?:[+-][0-9:]+)?|[A-Z]{1,2}[ESD]T|(?:Europe|America|Asia|Africa|Australia)/\w+"
+)
 _CLOCK: Final = re.compile(r"[0-9]{1,2}:[0-9]{2}(?!.*[0-9]{4})")
 _TIME_OF_DAY: Final = re.compile(rf"{_CLOCK.pattern}.*|[0-9]{{1,2}}[.h]?[0-9]{{2}}|0\.[0-9]+")
 NOT_CHARGED: Final = re.compile(
@@ -332,6 +335,13 @@ class DeckColumns:
                 beside = self.candidates[date][0] + 1
                 if beside in self._unclaimed(_CLOCK.match):
                     self.candidates[time] = [beside]
+        # "Zone" usually names a destination, but not after a date and with cells such as EST.
+        last = self.candidates.get("from_time") or self.candidates.get("valid_from")
+        if last and "timezone" not in {*self.candidates, *self._given} and last[0] + 1 < len(self._names):
+            beside = last[0] + 1
+            if self._share(beside, _ZONE_CELL.fullmatch) >= FITTING_SHARE:
+                self._keep("destination", lambda column: column != beside)
+                self.candidates["timezone"] = [beside]
 
     def _doubt(self, column: int, assumed: str, other: Mapping[str, str]) -> None:
         name = self._names[column]

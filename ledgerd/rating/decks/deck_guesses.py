@@ -173,7 +173,8 @@ def time_guesses(reader: PriceListReader) -> Iterator[Guess]:
         if validity.zone in stated.zones:
             stated.record(stated.zones[validity.zone], f"times are in {describe_zone(validity.zone)}")
         unapplied += [text for zone, text in stated.zones.items() if zone != validity.zone]
-        for text in [] if validity.zone else stated.unknown_zones()[:1]:
+        names = filter(None, map(reader.column_name, ("valid_from", "from_time")))
+        for text in [] if validity.zone else stated.unknown_zones(names)[:1]:
             zone = validity.applied_zone or "UTC"
             reading = f'{file} names a time zone in "{text[:160]}" that is not recognised, so dates are in {zone}'
             advice = Text("specify it with ", Setting("deck_timezone"))
@@ -196,6 +197,7 @@ def time_guesses(reader: PriceListReader) -> Iterator[Guess]:
         unapplied += list(stated.dates.values())[1 if validity.effective_ms else 0 :]
         later = [text for date, text in stated.increase_dates.items() if date not in stated.dates]
         unapplied += later[1 if reader.column_name("status") else 0 :]
+        unapplied += stated.unread_dates(marks_increases=bool(reader.column_name("status")))
     for text in dict.fromkeys(unapplied):
         stated.record(text, "not applied")
         yield note_question(f'{file} contains the note "{text[:160]}", which is not applied', text)

@@ -35,19 +35,21 @@ STATUSES_MAX: Final = 20
 """A column with more different texts than this contains comments."""
 
 _NO_DATE: Final = re.compile(rf"{NO_TIME}|asap|now|immediate.*|current|sofort|open|.*\b9999\b.*", re.IGNORECASE)
-_SUBJECT: Final = "((code|prefix|destination|rate|to be|pending) )*"
+_SUBJECT: Final = "((new|code change) ?[-:,/] ?)?((code|prefix|destination|rate|to be|pending) )*"
 _CLOSED: Final = (
     f"{_SUBJECT}(del|delet.*|remov.*|discontinu.*|withdrawn|clos(e|ed|ing|ure)( .*)?|expired|inactive|disabled|"
     "terminated|cancell?ed|ceased|gelöscht)"
 )
 _BLOCKED: Final = (
-    f"{_SUBJECT}(block.*|barred|suspend.*|not (available|offered|supported)|unavailable|no (route|service)|reject.*|"
+    f"{_SUBJECT}(block(ed|ing)?( ?[-:(,].*| (code|prefix|destination|route|for|due|by|from|until).*)?|barred|"
+    "suspend.*|not (available|offered|supported)|unavailable|no (route|service)|reject.*|"
     "forbidden|gesperrt)"
 )
 _HARMLESS: Final = re.compile(
     rf"{NO_VALUE}|[\W0-9]*|.*(?:creas|new|change|current|same|add|updat|modif|pending|equal|exist|unblock).*|"
     "active|enabled|open|ok|up|down|inc|dec|n/?c|sa|[adinus]|yes|no|true|false|available|live|valid"
 )
+_MAY_END: Final = re.compile(r"\b(?:block|delet|remov|clos|barred|discontinu)")
 _YES: Final = "('true', 'yes', 't', 'y', '1')"
 
 
@@ -135,7 +137,9 @@ class RowValidity:
                 rows = self._db.execute(f"""SELECT DISTINCT {cell} FROM price_list_text
                     WHERE {cell} <> '' AND regexp_matches({self._cell("prefix")}, '^[+0-9]')
                     AND NOT regexp_full_match({cell}, '{_CLOSED}|{_BLOCKED}') ORDER BY 1 LIMIT {STATUSES_MAX}""")
-                unknown += [text for (text,) in rows.fetchall() if not _HARMLESS.fullmatch(text)]
+                unknown += [
+                    text for (text,) in rows.fetchall() if _MAY_END.search(text) or not _HARMLESS.fullmatch(text)
+                ]
         return unknown
 
     # -- dates ---------------------------------------------------------------------------------------------------------

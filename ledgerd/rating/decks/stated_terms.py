@@ -6,7 +6,7 @@ Each sentence is kept with the effect that it had, so that no text changes a pri
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple, TypeVar
 
@@ -43,12 +43,31 @@ _NAMES_ZONE: Final = re.compile(
 )
 _EFFECTIVE: Final = re.compile(
     r"\b(?:effective|valid from|valid as of|with effect|takes? effect|appl\w+ from|start date|gültig ab|w\.e\.f)"
-    r"(?![^0-9]{0,8}\b(?:until|to|till|through)\b)[^0-9]{0,25}?"
+    r"(?![^0-9]{0,8}\b(?:until|to|till|through)\b)(?:(?!immediate)[^0-9]){0,25}?"
     r"((?:[0-9]{1,4}[./-][0-9]{1,2}[./-][0-9]{2,4}|[0-9]{1,2}(?:st|nd|rd|th|\.)?[ -][^\W\d]{3,9},?[ -][0-9]{2,4}|"
     r"\b[^\W\d]{3,9} [0-9]{1,2}(?:st|nd|rd|th)?,? [0-9]{4}))"
     r"(?:(?:,? ?|T| at )([0-9]{1,2}:[0-9]{2}(?::[0-9]{2})?(?: ?[ap]m)?))?",
     re.IGNORECASE,
 )
+_ABOUT_VALIDITY: Final = re.compile(
+    r"\b(?:effective|valid|effect|expir\w+|gültig|(?:rates?|prices?) (?:from|as of|start\w*))\b", re.IGNORECASE
+)
+_MONTH: Final = (
+    r"(?:jan|feb|m[aä]r|apr|ma[yi]|jun|jul|aug|sep|o[ck]t|nov|de[cz])(?:uary?|ruary?|ch|il|ust|t?ember|ober|[eiytz])?\b"
+)
+_ANY_DATE: Final = re.compile(
+    rf"[0-9](?:st|nd|rd|th|\.)?(?: of)?[ -]{_MONTH}|\b{_MONTH}\.? [0-9]|\b[0-9]{{1,4}}([./-])[0-9]{{1,2}}\1[0-9]{{2}}|"
+    r"\bat [0-9]{1,2} ?[ap]m\b",
+    re.IGNORECASE,
+)
+_DELAYED_INCREASES: Final = re.compile(r"increases?\b.{0,40}\beffect.{0,20}\b(?:[0-9]+|seven) days", re.IGNORECASE)
+_OF_EARLIER_DECK: Final = re.compile(r"(?:replaces?|supersedes?) (?:the|our|those) \w+(?: list)? $", re.IGNORECASE)
+_NOT_ABOUT_THIS_FILE: Final = re.compile(
+    r"\b(?:is not|isn't|not (?:an?|the)|available|portal|website|download\w*|request|contact|refer|see|appl\w+ to|"
+    r"under amendment|(?<=other )terms|remains? blocked)\b",
+    re.IGNORECASE,
+)
+"""In a sentence that mentions a full deck or an amendment, these words deny it or point to another document."""
 _SCOPES: Final = {
     AMENDMENT: re.compile(
         r"(?<!to )(?<!any )\bamendment\b|\bpartial\b(?! min| sec)|\bchanges only\b|\bonly (?:the )?change[sd]\b|"
@@ -113,13 +132,26 @@ class StatedTerms:
         clause_start = 0
         for match in _EFFECTIVE.finditer(text):
             clause, clause_start = text[clause_start : match.end()].lower(), match.end()
+            if _OF_EARLIER_DECK.search(text[: match.start()]):
+                continue
+            clause = clause.rpartition("immediate")[2]
             dates = self.increase_dates if "increase" in clause and "decrease" not in clause else self.dates
             day = re.sub(r"(?<=[0-9])(?:st|nd|rd|th)", "", match[1])
             dates.setdefault(f"{day} {match[2] or ''}".strip(), text)
 
-    def unknown_zones(self) -> list[str]:
-        """Return the sentences that name a time zone which cannot be identified."""
-        texts = (text for text, _ in self.sentences if _is_about_times(text))
+    def unread_dates(self, *, marks_increases: bool) -> list[str]:
+        """Return the sentences that say when rates apply, with a date, time or delay that was not understood."""
+        texts = (text for text, _ in self.sentences if _ABOUT_VALIDITY.search(text))
+        return [
+            text
+            for text in texts
+            if (_ANY_DATE.search(_EFFECTIVE.sub("", text)) and not _OTHER_TIMES.search(text))
+            or (marks_increases and not self.increase_dates and _DELAYED_INCREASES.search(text))
+        ]
+
+    def unknown_zones(self, column_names: Iterable[str]) -> list[str]:
+        """Return the sentences and column names with a time zone that cannot be identified."""
+        texts = [*column_names, *(text for text, _ in self.sentences if _is_about_times(text))]
         return [text for text in texts if _NAMES_ZONE.search(text) and not find_zone(text)]
 
     def record(self, text: str, effect: str) -> None:
@@ -165,4 +197,4 @@ def _is_about_times(text: str) -> bool:
 
 def _find_scope(text: str) -> str | None:
     scopes = [scope for scope, pattern in _SCOPES.items() if pattern.search(text)]
-    return scopes[0] if len(scopes) == 1 else None
+    return scopes[0] if len(scopes) == 1 and not _NOT_ABOUT_THIS_FILE.search(text) else None

@@ -211,3 +211,61 @@ def test_a_third_rate_beside_two_jurisdictions_is_never_dropped(tmp_path, name, 
 def test_without_a_header_the_statuses_show_which_price_is_the_new_one(rate, prices):
     deck = f"France,33,0.02,0.02,No Change,2026-01-05,1/1\nUnited Kingdom,44,{prices},Decrease,2026-12-01,1/1\n"
     assert rate(deck) == ([6], ())
+
+
+@pytest.mark.parametrize(
+    "note",
+    [
+        "The full A-Z is available on our portal",
+        "This is not the full A-Z",
+        "This is not an amendment",
+        "All other terms and conditions remain unchanged",
+        "These changes apply to our full price list",
+    ],
+)
+def test_mention_of_another_document_does_not_decide_the_scope(tmp_path, note):
+    assert read(tmp_path, f"{note}\n{DECK}")[0].scope == ""
+
+
+@pytest.mark.parametrize(
+    "note",
+    [
+        "Effective Monday 14th of December 2026",
+        "Effective 00:00 GMT on 14 December 2026",
+        "Effective 14 December",
+        "New rates from 14 December 2026",
+        "Effective 14 December 2026 at 6pm GMT",
+        "Valid until 20.12.2026",
+        "Increases take effect after 7 days",
+    ],
+)
+def test_date_that_is_not_understood_is_a_question(tmp_path, note):
+    (question,) = read(tmp_path, f"{note}\n{HEADER},Status\n447,UK,0.06,1/1,Increase\n")[0].questions
+    assert note in str(question.statement())
+
+
+def test_immediate_decreases_do_not_wait_for_the_increases(rate):
+    note = "Decreases are effective immediately and increases effective 14 December 2026"
+    deck = f"{note}\n{HEADER},Status\n44,UK,0.01,1/1,Decrease\n447,Mobile,0.06,1/1,Increase\n"
+    assert rate(deck, "10T10:00", "15T10:00") == ([1, 6], ())
+
+
+def test_zone_beside_a_date_is_applied_or_asked_about(rate):
+    rows = "447,UK,0.01,1/1,2026-11-20,00:00,EST\n447,UK,0.06,1/1,2026-12-20,18:30,EST\n"
+    assert rate(f"{HEADER},Date,Time,Zone\n{rows}", "20T23:00", "20T23:31") == ([1, 6], ())
+    _, (question,) = rate(f"{HEADER},Effective Date (CST)\n447,UK,0.01,1/1,2026-11-20\n")
+    assert "not recognised" in str(question.statement())
+
+
+@pytest.mark.parametrize(
+    ("status", "action", "questions"),
+    [
+        ("New - blocked", "block", 0),
+        ("Code change - deleted", "close", 0),
+        ("Block removed", "rate", 1),
+        ("New but blocked", "rate", 1),
+    ],
+)
+def test_compound_status_is_understood_or_asked_about(tmp_path, status, action, questions):
+    deck, rows = read(tmp_path, f"{HEADER},Status\n44,UK,0.01,1/1,\n447,Mobile,0.06,1/1,{status}\n")
+    assert (rows[1][2], len(deck.questions)) == (action, questions)
