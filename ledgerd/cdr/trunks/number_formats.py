@@ -79,7 +79,8 @@ def remove_prefix(dialled: str, tech_prefix: str, number_format: str) -> str | N
         return None
     if is_whole_number:
         reading = read_as(rest, number_format or INTERNATIONAL)
-        return rest if reading is not None and reading.fit == VALID else None
+        needed = POSSIBLE if len(rest) > NATIONAL_DIGITS_MAX else VALID
+        return rest if reading is not None and reading.fit >= needed else None
     return rest
 
 

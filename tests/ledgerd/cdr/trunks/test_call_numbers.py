@@ -108,6 +108,7 @@ def test_unknown_number_keeps_its_prefix(number):
         ({}, None, f"77%23{FRENCH}", f"+{FRENCH}", ("", FRENCH)),
         ({}, {}, "+442079460101", f"+{FRENCH}", (FRENCH, FRENCH)),
         ({}, None, f"+{FRENCH}", "desk", (FRENCH, FRENCH)),
+        ({"tech_prefix": "9118", "number_format": "00"}, None, "911800681892364", "", ("681892364", "681892364")),
         ({"tech_prefix": "7702"}, None, "77021234567", "", ("77021234567", "77021234567")),
     ],
 )
