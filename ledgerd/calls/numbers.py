@@ -11,7 +11,8 @@ from hashlib import sha256
 from typing import Final
 
 from ledgerd.cdr.emergency import is_emergency_call
-from ledgerd.cdr.numbers import ANONYMOUS, CACHED_PARTIES, normalize_party
+from ledgerd.cdr.numbers import ANONYMOUS, CACHED_PARTIES, is_valid_by_chance, normalize_party
+from ledgerd.cdr.trunks.number_formats import NATIONAL, VALID, dial_string, fit_of, international_number
 
 WITHHELD: Final = ""
 """Stands for a number that the caller withholds."""
@@ -40,6 +41,11 @@ def digits_of(text: str, region: str = "") -> str | None:
     if text[:1] == "+" and 8 <= len(text) <= 16 and text[1] != "0" and text.isascii() and text[1:].isdigit():
         # Most proxies write numbers so.
         return text[1:]
+    dialled = dial_string(text.strip()) if region else ""
+    national = international_number(dialled, NATIONAL + region) if dialled.isdecimal() else ""
+    if national and is_valid_by_chance(dialled, national) and fit_of(national[1:]) == VALID:
+        # The members' number ranges decide between this and ``read_number_lacking_plus``.
+        return national[1:]
     party = normalize_party(text.strip(), region)
     if party in ("", ANONYMOUS):
         return WITHHELD
