@@ -197,7 +197,7 @@ def time_guesses(reader: PriceListReader) -> Iterator[Guess]:
         unapplied += list(stated.dates.values())[1 if validity.effective_ms else 0 :]
         later = [text for date, text in stated.increase_dates.items() if date not in stated.dates]
         unapplied += later[1 if reader.column_name("status") else 0 :]
-        unapplied += stated.unread_dates(marks_increases=bool(reader.column_name("status")))
+        unapplied += stated.unread_dates(marks_increases=validity.marks_increases())
     for text in dict.fromkeys(unapplied):
         stated.record(text, "not applied")
         yield note_question(f'{file} contains the note "{text[:160]}", which is not applied', text)

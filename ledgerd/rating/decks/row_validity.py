@@ -50,6 +50,7 @@ _HARMLESS: Final = re.compile(
     "active|enabled|open|ok|up|down|inc|dec|n/?c|sa|[adinus]|yes|no|true|false|available|live|valid"
 )
 _MAY_END: Final = re.compile(r"\b(?:block|delet|remov|clos|barred|discontinu)")
+_INCREASED: Final = ".*increas.*|inc|i|up"
 _YES: Final = "('true', 'yes', 't', 'y', '1')"
 
 
@@ -129,6 +130,11 @@ class RowValidity:
         tests = [f"{cell} = 'inbound'" for cell, _ in self._statuses()]
         return f"coalesce({' OR '.join(['FALSE', *tests])}, FALSE)"
 
+    def marks_increases(self) -> bool:
+        """Return whether some row's status is an increase."""
+        query = f"FROM price_list_text WHERE {self._says_sql(_INCREASED)} LIMIT 1"
+        return "status" in self._columns and bool(self._db.execute(query).fetchall())
+
     def unknown_statuses(self) -> list[str]:
         """Return the statuses that may close or block a code, but are read as an ordinary rate."""
         unknown = list[str]()
@@ -178,7 +184,7 @@ class RowValidity:
         """Return the SQL of the time at which a row takes effect; null if it has none."""
         own = self._time_sql("valid_from", "from_time")
         if "status" in self._columns and (later := self._read_stated_date(self._stated.increase_dates, "increases")):
-            return f"coalesce({own}, CASE WHEN {self._says_sql('.*increas.*|inc|i|up')} THEN {later} END)"
+            return f"coalesce({own}, CASE WHEN {self._says_sql(_INCREASED)} THEN {later} END)"
         return own
 
     @cached_property
