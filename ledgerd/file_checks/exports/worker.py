@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import ConfigError, EncodingError, FieldError
+from ledger.texts import Command, Text
 from ledgerd.agent.intake.document_reader import PIECE_DOCUMENTS, DocumentChunk, Read
 from ledgerd.cdr.platforms.base import FoundDocument
 from ledgerd.cdr.platforms.mapping.adapter import export_adapter
@@ -27,7 +28,12 @@ from ledgerd.runtime.process_channel import Channel, ChildProcess
 
 MEMORY_MIB: Final = 500
 COPY_BYTES: Final = 1 << 20
-_HINT: Final = "Run ledger-agent connect again to see the details and update the profile"
+_HINT: Final = Text(
+    "Run ",
+    Command("ledger-agent connect"),
+    " again to see the details and update the profile",
+    otherwise="Ask your operator to connect this source again",
+)
 
 
 class _Job(msgspec.Struct):

@@ -39,12 +39,12 @@ from ledgerd.settlement.statements.closed_files import Table, closed_digests, op
 
 _HOW_TO_VERIFY: Final = (
     "statement.pdf has the amount to pay, destinations.csv the totals by destination, and calls.csv every call. To "
-    "verify this ZIP file, drop it on ledgerd's offline verification page, or run ledger-verify with the subcommand "
-    "statement."
+    "verify this ZIP file, drop it on ledgerd's offline verification page, or run its verifier, ledger-verify, "
+    "with the subcommand statement."
 )
 _SIGNED: Final = (
     "rates.csv has the rates of these calls. The issuer has signed all files. Any .tsr files are RFC 3161 time stamps, "
-    "which ledger-verify checks against the authority's root certificate. statement.tsr is for statement.json, and "
+    "which the verifier checks against the authority's root certificate. statement.tsr is for statement.json, and "
     "openssl ts can verify it too."
 )
 
