@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import tomllib
 from collections.abc import Sequence
@@ -15,10 +16,12 @@ from ledger.errors import ConfigError
 from ledger.genesis import genesis_from_json
 from ledgerd.config.options import parse_address
 from ledgerd.setup.cluster import Cluster, ClusterNode
+from ledgerd.setup.free_ports import reserve_port
 
 PYTHONS: Final = ("bin/python", ".venv/bin/python")
 """Where a folder has the interpreter that finds the release: an environment, or a project's folder with one in it."""
 FOUND_S: Final = 60.0
+FOUND_ATTEMPTS: Final = 20
 
 
 class Release:
@@ -36,6 +39,15 @@ class Release:
 
     def found(self, directory: Path, names: Sequence[str], *, slot_ms: int, epoch_slots: int) -> Cluster:
         """Have it make a network, as its operators did. Raises ConfigError where it does not."""
+        for _ in range(FOUND_ATTEMPTS):
+            cluster = self._found_once(directory, names, slot_ms=slot_ms, epoch_slots=epoch_slots)
+            # The release may have chosen ports that another process has reserved, and holds no reservation itself.
+            if all(reserve_port(address.port) for node in cluster.nodes for address in (node.api, node.listen)):
+                return cluster
+            shutil.rmtree(directory)
+        raise ConfigError("the earlier release found no free ports", where=self._python)
+
+    def _found_once(self, directory: Path, names: Sequence[str], *, slot_ms: int, epoch_slots: int) -> Cluster:
         options = {"--members": ",".join(names), "--slot-ms": str(slot_ms), "--epoch-slots": str(epoch_slots)}
         words = [word for option in options.items() for word in option]
         done = subprocess.run(
