@@ -1,4 +1,4 @@
-"""Reads the called number at each side of a call, by the trunk at that side. It never guesses a country.
+"""Reads the called number at each side of a call, by the trunk at that side.
 
 Source: docs/operate/trunks.md, "Number formats".
 """
