@@ -103,7 +103,7 @@ class DeadLetterHandler:
 
     def mark_for_retry(self, dead: Sequence[DeadLetter]) -> None:
         """Mark dead letters for retry, as if the operator had requested it."""
-        letters = [QueueEvent("retry", letter_id(one.document), self._now_ms()) for one in dead]
+        letters = [QueueEvent("retry", letter_id(one.document, one.slip), self._now_ms()) for one in dead]
         self._thread.submit(self._letters.add, letters)
 
     async def retry_ended_calls(self, ledger_ms: int) -> None:

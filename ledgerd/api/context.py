@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Final, cast
 
 from aiohttp import web
 
@@ -78,5 +79,9 @@ class Context:
 
 
 CONTEXT: web.AppKey[Context] = web.AppKey("context", Context)
-CDR_INTAKE: web.AppKey[RecordStore] = web.AppKey("cdr intake")
-"""If the application has it, posted CDRs are passed to it, instead of being recorded by the node."""
+CDR_INTAKE: web.AppKey[Callable[[str], RecordStore]] = web.AppKey("cdr intake")
+"""If the application has it, it returns for a ``VIEWED_PARTNER`` what takes posted CDRs in place of the node."""
+VIEWED_PARTNER: Final = (
+    web.RequestKey("view", str) if hasattr(web, "RequestKey") else cast("web.RequestKey[str]", "view")
+)
+"""If it is not empty, a request to the carrier's chain is only about the account with this partner."""

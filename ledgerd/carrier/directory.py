@@ -45,6 +45,10 @@ from ledger.genesis import Endpoint, Genesis, genesis_from_json, genesis_to_json
 from ledger.storage.durable_files import replace_file, store_error_of, sync_directory
 from ledgerd.carrier.endpoint import parse_endpoint
 from ledgerd.carrier.location import HOME_VARIABLE, SETTINGS_FILE, home_path, is_initialised
+from ledgerd.carrier.own_chains import (
+    OWN_SUFFIX,
+    account_names,
+)
 from ledgerd.config.option_values import convert_table
 from ledgerd.config.options import parse_address, read_toml
 from ledgerd.runtime.keyfile import (
@@ -137,11 +141,15 @@ class ChainKeys:
 
 
 class Chain:
-    """The directory ``chains/NAME``. NAME is local: the partner's name, or the name of a shared chain."""
+    """The directory ``chains/NAME``. NAME is local: the partner's name, or the name of a shared chain.
 
-    def __init__(self, carrier: Carrier, name: str) -> None:
-        self.carrier = carrier
-        self.name = name
+    Attributes:
+        partner: set if this is that partner's view of the carrier's chain, which has its own name and the same files.
+    """
+
+    def __init__(self, carrier: Carrier, name: str, partner: str = "") -> None:
+        self.carrier, self.partner = carrier, partner
+        self.name = partner + OWN_SUFFIX if partner else name
         self.path = carrier.chains_path / name
         self.settings_file = self.path / "chain.toml"
         self.genesis_file = self.path / "genesis.json"
@@ -158,6 +166,19 @@ class Chain:
     def api_url(self) -> str:
         """The URL of this chain's API, to which ``/v1/...`` is appended."""
         return f"{self.carrier.api_url}/chains/{self.name}"
+
+    @property
+    def is_carriers_own(self) -> bool:
+        """Whether this is the carrier's chain, which has the accounts of all partners without ledgerd."""
+        return self.path.name == self.carrier.name + OWN_SUFFIX
+
+    def view_of(self, partner: str) -> Chain:
+        """Return a partner's view of the carrier's chain; any other chain itself."""
+        return Chain(self.carrier, self.path.name, partner) if self.is_carriers_own else self
+
+    def name_for(self, partner: str) -> str:
+        """Return the name of ``view_of(partner)``."""
+        return partner + OWN_SUFFIX if partner and self.is_carriers_own else self.name
 
     @property
     def is_closed(self) -> bool:
@@ -208,6 +229,7 @@ class Carrier:
         self.outbox = path / "outbox.json"
         self.invitations_path = path / "invitations"
         self.chains_path = path / "chains"
+        self.own_chain = Chain(self, self.name + OWN_SUFFIX)
 
     @classmethod
     def open(cls, home: Path | None = None) -> Carrier:
@@ -259,14 +281,17 @@ class Carrier:
         return [Chain(self, name) for name in sorted(names) if not name.startswith(".")]
 
     def chain(self, name: str = "") -> Chain:
-        """Return the chain with a name; without one, the only open chain. Raises ConfigError."""
+        """Return the chain or view with a name; without one, the only open chain. Raises ConfigError."""
         chains = self.chains()
         if not chains:
             hint = "Create a chain with ledgerctl invite PARTNER, or join one with ledgerctl join CODE"
             raise ConfigError(f"{self.name} has no chain yet", where=str(self.chains_path), hint=hint)
+        views = [self.own_chain.view_of(partner) for partner in account_names(self.own_chain.settlement)]
         if name:
-            found = [each for each in chains if each.name == name]
+            chains = [*views, *chains]
+            found = [each for each in chains if each.name == name][:1]
         else:
+            chains = [views[0] if each.is_carriers_own and len(views) == 1 else each for each in chains]
             found = [each for each in chains if not each.is_closed] or chains
         if len(found) != 1:
             what = "no such chain" if name else f"{self.name} has several chains, so --chain is required"

@@ -1,10 +1,13 @@
-"""Finds the chains that keep the account of a partner that does not run ledgerd.
+"""Finds the accounts of partners that do not run ledgerd.
+
+They are on the carrier's chain, whose only member is the carrier. Release 1.2.0 had such a chain for each account.
 
 Source: docs/settle/own-records.md, "What is stored".
 """
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -15,10 +18,13 @@ if TYPE_CHECKING:
 
 JOURNAL_DIRECTORY: Final = "own-records"
 PARTNER_FILE: Final = "partner"
+ACCOUNTS_DIRECTORY: Final = "accounts"
+OWN_SUFFIX: Final = "-own"
+"""Follows the carrier's name in that of its chain, and a partner's name in that of its view of this chain."""
 
 
 def read_own_partner(folder: Path) -> str:
-    """Return the partner whose account a settlement folder keeps by our records alone; empty if there is none."""
+    """Return the partner whose account is in a folder; empty if the folder is not that of an account."""
     path = folder / JOURNAL_DIRECTORY / PARTNER_FILE
     try:
         return path.read_text().strip()
@@ -28,7 +34,31 @@ def read_own_partner(folder: Path) -> str:
         raise store_error_of(error, path) from None
 
 
+def keeps_own_accounts(settlement: Path) -> bool:
+    """Return whether a settlement folder is for accounts that are based on our records alone. Raises StoreError."""
+    return (settlement / ACCOUNTS_DIRECTORY).is_dir() or bool(read_own_partner(settlement))
+
+
+def account_names(settlement: Path) -> list[str]:
+    """Return the partners that have such an account in a settlement folder, in order. Raises StoreError."""
+    try:
+        return sorted(name for name in os.listdir(settlement / ACCOUNTS_DIRECTORY) if not name.startswith("."))  # noqa: PTH208
+    except (FileNotFoundError, NotADirectoryError):
+        return [partner] if (partner := read_own_partner(settlement)) else []
+    except OSError as error:
+        raise store_error_of(error, settlement) from None
+
+
+def account_folders(settlement: Path) -> dict[str, Path]:
+    """Return the folder of each such account, by partner. Raises StoreError."""
+    if partner := read_own_partner(settlement):
+        return {partner: settlement}
+    return {name: settlement / ACCOUNTS_DIRECTORY / name for name in account_names(settlement)}
+
+
 def find_own_chain(carrier: Carrier, partner: str) -> Chain | None:
-    """Return the open chain on which a partner's account is based on our records alone; None if there is none."""
+    """Return a partner's view of the open chain that has its account; None if there is none."""
+    if partner in account_names(carrier.own_chain.settlement):
+        return carrier.own_chain.view_of(partner)
     chains = (chain for chain in carrier.chains() if not chain.is_closed)
     return next((chain for chain in chains if partner and read_own_partner(chain.settlement) == partner), None)

@@ -21,6 +21,8 @@ class ChainStatus(msgspec.Struct, kw_only=True):
     partners: list[str]
     state: str
     """``starting``, ``running``, ``failed`` or ``closed``."""
+    view_of: str = ""
+    """For a partner without ledgerd, the name of the carrier's chain, of which this is that partner's view."""
     chain_id: str = ""
     error: str = ""
     settlement_error: str = ""

@@ -27,7 +27,10 @@ from ledgerd.agent.routing.table import ChainReferences, Cover, RoutingTable
 from ledgerd.api.context import CDR_INTAKE, CONTEXT
 from ledgerd.carrier.directory import Chain
 from ledgerd.carrier.mail_outbox import MailOutbox
-from ledgerd.carrier.own_chains import read_own_partner
+from ledgerd.carrier.own_chains import (
+    account_names,
+    keeps_own_accounts,
+)
 from ledgerd.carrier_service.chain_settings import agent_settings, node_config, read_links, settlement_settings
 from ledgerd.carrier_service.closing_notice import recall_closing, remember_closing
 from ledgerd.carrier_service.destinations import cover_of_agreements
@@ -46,7 +49,7 @@ from ledgerd.runtime.keyfile import Token, make_private_directory, read_secret
 from ledgerd.runtime.logs import get_log
 from ledgerd.runtime.threads import run_in_thread
 from ledgerd.runtime.ticks import poll_until
-from ledgerd.settlement.messages.own_journal import OwnJournal
+from ledgerd.settlement.messages.own_accounts import OwnAccounts
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.vault.vault import Vault
 from p2p.farewells import Farewells
@@ -96,15 +99,19 @@ class ChainRunner:
         api: serves the requests to the chain's API; None while nothing does.
         linking: the partners and agreements with which the agent builds records.
         link_keys: whether ``linking`` has the keys of the latest agreements.
-        journal: set if the chain keeps the account of a partner that is not a member.
-        handover_ms: from when that partner's calls belong on another chain.
+        accounts: set if the chain keeps the accounts of partners that are not members.
+        handovers: by such partner, from when its calls belong on another chain.
+        unreadable: those whose journals are damaged. Their calls wait.
     """
 
     def __init__(self, chain: Chain, platform: AgentConfig, host: ChainHost) -> None:
         self.chain, self.platform = chain, platform
         self.genesis: Genesis | None = None
         # Until its files can be read, a chain counts as the private one of the partner that it is named after.
-        self.is_shared, self.partners = False, frozenset({chain.name} - {chain.carrier.name})
+        self.is_shared, self.partners = (
+            False,
+            frozenset({chain.name} - {chain.carrier.name, chain.carrier.own_chain.name}),
+        )
         self.error = self.settlement_error = ""
         self.running: RunningNode | None = None
         self.api: web.AppRunner | None = None
@@ -116,9 +123,10 @@ class ChainRunner:
         self._host = host
         self._database_lock = asyncio.Lock()
         self._is_declared_shared = False
-        self.journal: OwnJournal | None = None
-        self.handover_ms: int | None = None
-        self._journal_length = 0
+        self.accounts: OwnAccounts | None = None
+        self.handovers: dict[str, int] = {}
+        self.unreadable = frozenset[str]()
+        self._revisions: dict[str, int] = {}
         self._starts: AgreementStarts = {}
         self._url = f"{host.local_url}/chains/{chain.name}"
         self._log = get_log("service").bind(chain=chain.name)
@@ -129,6 +137,17 @@ class ChainRunner:
     def agent(self) -> Agent | None:
         """The chain's agent, while it can take calls."""
         return None if self.running is None or self.stop.is_set() else self.running.agent
+
+    @property
+    def sole_partner(self) -> str:
+        """The partner whose calls are the only ones that the chain can have; otherwise empty."""
+        return "" if self.is_shared or self.chain.is_carriers_own else next(iter(self.partners), "")
+
+    @property
+    def held_partners(self) -> frozenset[str]:
+        """The partners whose calls must wait although the chain runs."""
+        unknown_to_agent = self.partners - self.linking.members if self.linking is not None else frozenset()
+        return self.link_keys.held_partners | self.unreadable | unknown_to_agent
 
     @property
     def agreements(self) -> list[str]:
@@ -192,24 +211,30 @@ class ChainRunner:
         self._log.error("settlement failed, restarting it", error=self.settlement_error, **_traceback_of(error))
 
     def _read_files(self) -> None:
-        self._is_declared_shared = self.chain.read_settings().shared
-        if partner := read_own_partner(self.chain.settlement):
-            self.partners = frozenset({partner})
-            self.journal = OwnJournal(self.chain.settlement, read_secret(self.chain.member_secret))
-        self.genesis = self.chain.read_genesis()
+        chain = self.chain
+        if keeps_own_accounts(chain.settlement):
+            self.partners = frozenset(account_names(chain.settlement))
+            self.accounts = OwnAccounts(chain.settlement, read_secret(chain.member_secret), chain.carrier.name)
+        self._is_declared_shared = chain.read_settings().shared
+        self.genesis = chain.read_genesis()
         self._set_members([member.member_id for member in self.genesis.members])
-        self.read_journal()
+        self.read_accounts()
 
-    def read_journal(self) -> None:
-        """Apply new steps of an account that is based on our records alone. Raises StoreError."""
-        if self.journal is not None and (length := len(self.journal.entries())) != self._journal_length:
-            self._journal_length, self.handover_ms = length, self.journal.handover_ms
-            self.settlement.woken.set()
+    def read_accounts(self) -> None:
+        """Apply new accounts that are based on our records alone, and their new steps. Raises StoreError."""
+        if self.accounts is None or (revisions := self.accounts.revisions()) == self._revisions:
+            return
+        handovers = {name: self.accounts.of(name).journal.handover_ms for name, steps in revisions.items() if steps}
+        self.handovers = {name: from_ms for name, from_ms in handovers.items() if from_ms is not None}
+        self.partners, self.unreadable = frozenset(revisions), frozenset(revisions.keys() - handovers.keys())
+        self._revisions = revisions
+        self.settlement.woken.set()
+        self._host.routes_changed.set()
 
     def _set_members(self, members: Sequence[str]) -> None:
-        if self.journal is None:
+        if self.accounts is None:
             self.partners = frozenset(members) - {self.chain.carrier.name}
-        self.is_shared = self._is_declared_shared or len(self.partners) > 1
+            self.is_shared = self._is_declared_shared or len(self.partners) > 1
 
     async def _run_once(self) -> None:
         is_rebuild_off = self.config is not None and self.config.rebuild == "no"
@@ -265,11 +290,12 @@ class ChainRunner:
 
         def has_news() -> bool:
             nonlocal seen
-            self.read_journal()
+            self.read_accounts()
             # Each block, at least the heartbeat, also has the files read again.
             before, seen = seen, (node.engine.head.slot, _version_of(links), farewells.absence, self.settlement.starts)
             is_current = self.linking is not None and self.linking.everyone is self._host.trunks.references
-            return seen != before or not is_current or bool(self.link_keys.held_partners)
+            has_new_partners = self.linking is not None and self.linking.members != self.partners
+            return seen != before or not is_current or has_new_partners or bool(self.link_keys.held_partners)
 
         try:
             while await _wait_for_news(has_news, ends):
@@ -312,7 +338,8 @@ class ChainRunner:
             links,
             self.is_shared and self.platform.links_on == "all",
             everyone=everyone,
-            sole_partner="" if self.is_shared else next(iter(self.partners), ""),
+            tags_accounts=self.chain.is_carriers_own,
+            sole_partner=self.sole_partner,
             members=self.partners,
         )
 
@@ -367,7 +394,7 @@ class ChainRunner:
         if option != "--api":
             return await serve_app(stack, app, address, option, tls, limits, clients)
         if CONTEXT in app and (writer := app[CONTEXT].writer) is not None:
-            app[CDR_INTAKE] = RoutedIntake(self.chain.name, writer, lambda: self._host.router)
+            app[CDR_INTAKE] = lambda partner: RoutedIntake(self.chain.name, writer, lambda: self._host.router, partner)
         runner = web.AppRunner(app, shutdown_timeout=STOP_SECONDS)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)

@@ -105,6 +105,7 @@ def read_routing(carrier: Carrier, platform: AgentConfig) -> RoutingTable:
         keeps_other_calls=bool(carrier.settings.other_calls),
         leg=leg,
         declared=read_declared_trunks(carrier),
+        own_chain=carrier.own_chain.name,
     )
 
 
@@ -229,7 +230,7 @@ def settlement_settings(chain: Chain, *, url: str, token: str, outbox: MailOutbo
         webhook=read_carrier_webhook(carrier),
         delivery=AlertDelivery(f"{carrier.page_url}chains/{chain.name}/", outbox),
         # Only a person closes a period that no partner approves.
-        balances=options.balances if options.balances and settlement.journal is None else None,
+        balances=options.balances if options.balances and not settlement.is_own_records else None,
         tolerance=parse_amount(options.tolerance, f"{where}.tolerance"),
         govern_key=carrier.govern_key,
         timestamps=read_timestamp_authority(carrier),

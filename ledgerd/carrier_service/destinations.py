@@ -32,9 +32,9 @@ class ChainFacts(NamedTuple):
     """The partners whose latest agreement may need link keys that this carrier lacks."""
     chain_id: bytes = b""
     is_own_records: bool = False
-    """Whether its one partner is not a member."""
-    handover_ms: int | None = None
-    """From when that partner's calls belong on another chain."""
+    """Whether its partners are not members."""
+    handovers: Mapping[str, int] = MappingProxyType({})
+    """By such partner, from when its calls belong on another chain."""
 
 
 def cover_of_agreements(links: Sequence[ReferenceSecret], starts: AgreementStarts) -> dict[str, Cover]:
@@ -65,7 +65,7 @@ def chain_of_each_partner(chains: Sequence[ChainFacts]) -> dict[str, ChainFacts]
         own = [chain for chain in chains if partner in chain.partners]
         # An account that is based on our records alone keeps the calls until it is handed over.
         alone = [chain for chain in own if chain.is_own_records and not chain.is_closed]
-        if alone and alone[0].handover_ms is None:
+        if alone and partner not in alone[0].handovers:
             chosen[partner] = alone[0]
             continue
         own = [chain for chain in own if not chain.is_own_records]
@@ -88,19 +88,19 @@ def destinations_of(chains: Sequence[ChainFacts], carrier: str, other_calls: str
         if chain.is_ready and partner not in chain.without_keys
     }
     for chain in chains:
-        if chain.handover_ms is not None:
-            (partner,) = chain.partners
+        for partner in chain.handovers:
             later = found.pop(partner, None)
-            if later is not None and (chain.is_closed or (chain.is_ready and not chain.without_keys)):
-                found[partner] = _handed_over(chain, chain.handover_ms, later)
+            if later is not None and (chain.is_closed or (chain.is_ready and partner not in chain.without_keys)):
+                found[partner] = _handed_over(chain, partner, later)
     if any(chain.name == other_calls and chain.is_ready and takes_other_calls(chain) for chain in chains):
         found[carrier] = Destination(other_calls, ALWAYS)
     return found
 
 
-def _handed_over(chain: ChainFacts, handover_ms: int, later: Destination) -> Destination:
+def _handed_over(chain: ChainFacts, partner: str, later: Destination) -> Destination:
     """Return the destination of a partner whose calls before a time stay in the account based on our records alone."""
-    spans = [(first, min(end, handover_ms)) for cover in chain.agreements.values() for first, end in cover]
+    handover_ms = chain.handovers[partner]
+    spans = [(first, min(end, handover_ms)) for first, end in chain.agreements.get(partner, ())]
     spans = [*(() if chain.is_closed else spans), *((max(first, handover_ms), end) for first, end in later.cover)]
     cover = tuple((first, end) for first, end in spans if first < end)
     return Destination(later.chain, cover, "" if chain.is_closed else chain.name, handover_ms)
@@ -108,4 +108,4 @@ def _handed_over(chain: ChainFacts, handover_ms: int, later: Destination) -> Des
 
 def takes_other_calls(chain: ChainFacts) -> bool:
     """Return whether a chain may receive calls without a partner. A partner's private chain never does."""
-    return not chain.is_closed and (chain.is_shared or not chain.partners)
+    return not chain.is_closed and not chain.is_own_records and (chain.is_shared or not chain.partners)

@@ -22,6 +22,8 @@ from ledgerd.agent.agent import Agent
 from ledgerd.agent.http_api import AgentHttpApi
 from ledgerd.agent.routing.route_corrections import RouteQuery, correct_routes
 from ledgerd.agent.routing.withdrawn_calls import Release
+from ledgerd.api.context import VIEWED_PARTNER
+from ledgerd.api.records.agent_vault_search import find_calls
 from ledgerd.carrier.reconciliation import Reconciliation
 from ledgerd.carrier.service_status import ServiceStatus
 from ledgerd.carrier_service.access.routes import ACCESS_ROUTES
@@ -117,7 +119,7 @@ async def post_release(request: web.Request) -> web.Response:
     service.tokens.require(request, "settle")
     release = await read_json(request, Release, bytes_max=BODY_BYTES_MAX)
     # A client that disconnects must not let the router continue while the calls are being stored.
-    fates = await asyncio.shield(pass_on(service, request.match_info["chain"], _agent_of(request), release))
+    fates = await asyncio.shield(pass_on(service, _runner_of(request).chain.name, _agent_of(request), release))
     return json_response(dict(fates))
 
 
@@ -145,16 +147,17 @@ async def get_metrics(request: web.Request) -> web.Response:
 
 
 async def _add_slash(request: web.Request) -> web.StreamResponse:
-    raise web.HTTPFound(f"{_runner_of(request).chain.name}/")
+    raise web.HTTPFound(f"{_runner_of(request).chain.name_for(_viewed_partner(request))}/")
 
 
 async def forward_to_chain(request: web.Request) -> web.StreamResponse:
     """Pass a request to a chain's API, without ``/chains/NAME`` in its path."""
     runner, url = _runner_of(request), request.rel_url
     if runner.api is None or runner.api.server is None:
-        raise _not_running(runner)
+        raise _not_running(request)
     path = "/" + url.raw_path.split("/", 3)[3]
     inner = request.clone(rel_url=URL.build(path=path, query_string=url.raw_query_string, encoded=True))
+    inner[VIEWED_PARTNER] = _viewed_partner(request)
     return await runner.api.server.request_handler(inner)
 
 
@@ -172,12 +175,15 @@ async def post_agent_query(request: web.Request) -> web.Response:
     if query is None:
         raise web.HTTPNotFound
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
+    if request.match_info["query"] == "find":
+        partner = _viewed_partner(request)
+        return raw_response(await asyncio.to_thread(find_calls, agent.vault, agent.profile.region, body, partner))
     return raw_response(await asyncio.to_thread(partial(query, agent.vault, agent.profile, body)))
 
 
 def _runner_of(request: web.Request) -> ChainRunner:
     service, name = request.app[SERVICE], request.match_info["chain"]
-    runner = service.chains.get(name)
+    runner, _ = service.find_chain(name)
     if runner is None:
         raise NotFound(
             "this chain is closed" if name in service.closed else "no such chain", where="chain", actual=name
@@ -185,15 +191,19 @@ def _runner_of(request: web.Request) -> ChainRunner:
     return runner
 
 
+def _viewed_partner(request: web.Request) -> str:
+    return request.app[SERVICE].find_chain(request.match_info["chain"])[1]
+
+
 def _agent_of(request: web.Request) -> Agent:
     runner = _runner_of(request)
     if runner.running is None or runner.running.agent is None:
-        raise _not_running(runner)
+        raise _not_running(request)
     return runner.running.agent
 
 
-def _not_running(runner: ChainRunner) -> ServiceDown:
-    return ServiceDown("this chain is not running", where=runner.chain.name, hint="Retry in a few seconds")
+def _not_running(request: web.Request) -> ServiceDown:
+    return ServiceDown("this chain is not running", where=request.match_info["chain"], hint="Retry in a few seconds")
 
 
 @cache

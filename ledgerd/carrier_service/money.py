@@ -6,6 +6,7 @@ Source: docs/settle/payments.md.
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Collection, Hashable
 from collections.abc import Set as AbstractSet
 from decimal import Decimal
@@ -67,7 +68,11 @@ class MoneyKeeper:
 
     def _make_overview(self, problems: list[MoneyProblem], unread: AbstractSet[str] = frozenset()) -> MoneyOverview:
         books, today = self.books.read(), now_ms() // DAY_MS
-        accounts = {name: self._with_disputes(name, each.accounts, problems) for name, each in self._readings.items()}
+        accounts = defaultdict[str, list[AccountFacts]](list)
+        for name, reading in self._readings.items():
+            chain = Chain(self._service.carrier, name)
+            for account in self._with_disputes(name, reading.accounts, problems):
+                accounts[chain.name_for(account.partner)].append(account)
         balances = compute_balances(books, today)
         totals, partners = sum_positions(balances, accounts)
         unsynced = {name for name, facts in accounts.items() if not all(each.is_synced for each in facts)}
@@ -79,7 +84,7 @@ class MoneyKeeper:
             tasks=find_tasks(balances.debts, accounts, today),
             problems=problems,
             updating=sorted(unsynced | unread | self._tasks.keys()),
-            loading=sorted({*unread, *self._tasks} - accounts.keys()),
+            loading=sorted({*unread, *self._tasks} - self._readings.keys()),
         )
 
     def _with_disputes(

@@ -77,7 +77,9 @@ class Notifier:
                     self._offers[name] = await asyncio.to_thread(follower.read_open_offers)
                     accounts = await self._money.read_accounts(name)
                     await self._send(
-                        each for one in accounts or () for each in reminders.statement_reminders(name, one)
+                        each
+                        for one in accounts or ()
+                        for each in reminders.statement_reminders(runner.chain.name_for(one.partner), one)
                     )
                     if accounts is not None and all(account.is_synced for account in accounts):
                         self._versions[name] = version
@@ -104,7 +106,7 @@ class Notifier:
             calls.append(("", "no partner", status.unassigned_left_ms))
         for name, runner in self._service.chains.items():
             if runner.agent is not None and (left_ms := runner.agent.window_left_ms) is not None:
-                partner = name if runner.is_shared else min(runner.partners, default=name)
+                partner = runner.sole_partner or name
                 calls.append((partner, "the chain has not confirmed them", left_ms))
         expiring = [reminder for row in calls for reminder in reminders.expiry_reminders(*row, now_ms())]
         # Old calls also wait briefly after a start or an import, so two checks in a row must find them.

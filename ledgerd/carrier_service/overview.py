@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -89,13 +90,34 @@ class OverviewKeeper:
         names = self._running_chains()
         return ServiceOverview(
             money=money,
-            chains={name: self._chains[name] for name in names if name in self._chains},
+            chains={view: part for name in names if name in self._chains for view, part in self._split(name).items()},
             reconciliation=self._reconciliation,
             money_error=money_error,
-            chain_errors={name: self._errors[name] for name in names if name in self._errors},
+            chain_errors={
+                view: self._errors[name] for name in names if name in self._errors for view in self._views(name)
+            },
             reconciliation_error=self._errors.get(_RECONCILIATION, ""),
             is_current=not (is_previous or self._tasks or (money is not None and money.updating)),
         )
+
+    def _views(self, name: str) -> set[str]:
+        """Return the names under which users know a chain."""
+        runner = self._service.chains[name]
+        return {runner.chain.name_for(partner) for partner in runner.partners}
+
+    def _split(self, name: str) -> dict[str, ChainOverview]:
+        """Return the overview of a chain, or of each partner's view of the carrier's chain."""
+        whole, chain = self._chains[name], self._service.chains[name].chain
+        if not chain.is_carriers_own:
+            return {name: whole}
+        views = defaultdict[str, ChainOverview](lambda: ChainOverview([], [], [], []))
+        for account in whole.accounts:
+            views[chain.name_for(account.partner)].accounts.append(account)
+        for problem in whole.problems:
+            views[chain.name_for(problem.partner)].problems.append(problem)
+        for terms in whole.partners:
+            views[chain.name_for(terms.partner)].partners.append(terms)
+        return views
 
     def forget(self) -> None:
         """Discard the last reading, which may name a trunk that was erased since."""

@@ -1,7 +1,6 @@
 """Adds a partner that does not run ledgerd. A running service picks it up.
 
-Its calls are recorded on a chain whose only member is this carrier. Each such partner has its own, so that its calls
-are routed, corrected and erased exactly like those on a private chain, and a proof reveals nothing about any other.
+Its calls are recorded on the carrier's chain, which is created with the first such partner.
 
 Source: docs/settle/own-records.md, "Add a partner".
 """
@@ -12,8 +11,6 @@ import dataclasses
 import tempfile
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
-from itertools import chain as concatenate
-from itertools import count
 from pathlib import Path
 from typing import Final
 
@@ -21,12 +18,17 @@ import msgspec
 
 from ledger.codec import MemberId
 from ledger.errors import ConfigError
+from ledger.storage.durable_files import sync_directory
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.routing.table import HOLD_MS
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys, ChainSettings, locked
-from ledgerd.carrier.own_chains import find_own_chain, read_own_partner
+from ledgerd.carrier.own_chains import (
+    ACCOUNTS_DIRECTORY,
+    OWN_SUFFIX,
+    account_names,
+    find_own_chain,
+)
 from ledgerd.carrier.trunks_file import write_trunks
 from ledgerd.carrier_service.rate_drafts import (
     DIRECTIONS,
@@ -60,7 +62,9 @@ from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.settlement.messages.own_schedule import OwnSchedule
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 
-PARAMETERS: Final = msgspec.structs.replace(DEFAULT_PARAMETERS, epoch_slots=120)
+HISTORY_MS: Final = 366 * DAY_MS
+"""How old a call may be when it is recorded on the carrier's chain: the most that the protocol allows."""
+PARAMETERS: Final = msgspec.structs.replace(DEFAULT_PARAMETERS, epoch_slots=120, record_window_ms=HISTORY_MS)
 """A restored node that has no peer to ask does not sign for an epoch, so the epoch is short."""
 
 
@@ -81,8 +85,21 @@ def found_own_chain(carrier: Carrier, name: str, keys: ChainKeys, settlement: Pa
     founder = Founder(
         carrier.name, 100, keys.node.public_key, keys.submit.public_key, carrier.read_govern_public_key(), ""
     )
-    genesis = make_genesis(name, [founder], genesis_time_ms=now_ms(), parameters=PARAMETERS)
+    genesis = make_genesis(name[:32], [founder], genesis_time_ms=now_ms(), parameters=PARAMETERS)
     return carrier.add_chain(name, genesis, keys, ChainSettings(), settlement)
+
+
+def ensure_own_chain(carrier: Carrier) -> Chain:
+    """Return the carrier's chain, and create it if necessary. Needs the lock of the invitations; raises LedgerError."""
+    chain = carrier.own_chain
+    if not chain.path.exists():
+        with tempfile.TemporaryDirectory(prefix=".", dir=carrier.chains_path) as staging:
+            settlement = Path(staging, "settlement")
+            make_private_directory(settlement)
+            make_private_directory(settlement / ACCOUNTS_DIRECTORY)
+            sync_directory(settlement)
+            found_own_chain(carrier, chain.name, ChainKeys.generate(), settlement)
+    return chain
 
 
 def add_partner(
@@ -95,28 +112,30 @@ def add_partner(
     payment_days: int,
     actor: str,
 ) -> PartnerSaved:
-    """Create a partner's chain with its terms, and assign its trunks. Raises LedgerError."""
+    """Create a partner's account with its terms, and assign its trunks. Raises LedgerError."""
     terms = _with_defaults(terms)
     with draft_first_rates(carrier, partner, terms, request) as drafts:
         offer, priced = _draft_account(carrier.name, partner, terms, drafts)
         check_answered(priced)
-        with (
-            locked(carrier.invitations_path),
-            tempfile.TemporaryDirectory(prefix=".", dir=carrier.chains_path) as staging,
-        ):
+        with locked(carrier.invitations_path):
             _check_is_new(carrier, partner)
-            keys, folder = ChainKeys.generate(), Path(staging, "settlement")
-            make_private_directory(folder)
-            journal, key_store = OwnJournal(folder, keys.secret), KeyStore(folder, keys.secret)
-            journal.create(partner)
-            store = OwnSchedule(journal, carrier.name, partner).store
-            store.create()
-            stored = store_drafts(store, priced, actor)
-            store_terms(journal, key_store, offer, actor=actor, payment_days=payment_days, rate_steps=len(stored))
-            if trunks:
-                write_trunks(carrier, partner, trunks, keep=True)
-            remember_answers(carrier, stored)
-            chain = found_own_chain(carrier, _unused_chain_name(carrier, partner), keys, folder)
+            chain = ensure_own_chain(carrier).view_of(partner)
+            secret, accounts = read_secret(chain.member_secret), chain.settlement / ACCOUNTS_DIRECTORY
+            with tempfile.TemporaryDirectory(prefix=".", dir=carrier.chains_path) as staging:
+                folder = Path(staging, partner)
+                make_private_directory(folder)
+                journal, keys = OwnJournal(folder, secret), KeyStore(chain.settlement, secret)
+                journal.create(partner)
+                store = OwnSchedule(journal, carrier.name, partner).store
+                store.create()
+                stored = store_drafts(store, priced, actor)
+                if trunks:
+                    write_trunks(carrier, partner, trunks, keep=True)
+                store_terms(journal, keys, offer, actor=actor, payment_days=payment_days, rate_steps=len(stored))
+                remember_answers(carrier, stored)
+                sync_directory(folder)
+                folder.rename(accounts / partner)
+                sync_directory(accounts)
     return describe_saved(chain, stored, offer.first_day, terms.billing_timezone)
 
 
@@ -149,7 +168,7 @@ def _with_defaults(terms: ProposedTerms) -> ProposedTerms:
     if terms.timezone:
         parse_zone(terms.timezone, Setting("timezone"))
     # By default, the account covers every call that a chain still accepts.
-    first_day = terms.first_day or format_day((now_ms() - HOLD_MS) // DAY_MS - 1)
+    first_day = terms.first_day or format_day((now_ms() - HISTORY_MS) // DAY_MS - 1)
     return msgspec.structs.replace(terms, first_day=first_day, billing_timezone=parse_billing_zone(terms))
 
 
@@ -167,11 +186,6 @@ def _draft_account(
     roundings = {draft.upload.terms.rounding for draft in drafts}
     rounding = roundings.pop() if len(roundings) == 1 else CallRounding()
     return draft_terms(own, partner, terms, currencies=currencies, rounding=rounding), priced
-
-
-def _unused_chain_name(carrier: Carrier, partner: str) -> str:
-    names = concatenate([f"{partner[:28]}-own"], (f"{partner[:24]}-own-{number}" for number in count(2)))
-    return next(name for name in names if name != carrier.name and not Chain(carrier, name).path.exists())
 
 
 def require_own_chain(carrier: Carrier, partner: str) -> Chain:
@@ -197,12 +211,16 @@ def _check_is_new(carrier: Carrier, partner: str) -> None:
     """Raise ConfigError if there is, or was, an account with the partner: both could bill the same call."""
     for chain in carrier.chains():
         keys = KeyStore(chain.settlement, read_secret(chain.member_secret))
-        links = keys.read_reference_keys()
+        # On the carrier's chain, an interrupted attempt may have left keys without an account.
+        links = [] if chain.is_carriers_own else keys.read_reference_keys()
         if not chain.is_closed and keys.has_pending_key(partner):
             what = f"you have already offered {partner} an agreement, on the chain {chain.name}"
             raise ConfigError(what, where=Setting("partner", option="NAME"))
-        if read_own_partner(chain.settlement) == partner or any(link.member_id == partner for link in links):
-            what = f"there is already an account with {partner}, on the chain {chain.name}"
+        if partner in account_names(chain.settlement) or any(link.member_id == partner for link in links):
+            what = f"there is already an account with {partner}, on the chain {chain.name_for(partner)}"
+            raise ConfigError(what, where=Setting("partner", option="NAME"))
+        if chain.name == partner + OWN_SUFFIX:
+            what = f"this name is not available, because there is a chain named {chain.name}"
             raise ConfigError(what, where=Setting("partner", option="NAME"))
 
 

@@ -14,6 +14,9 @@ import msgspec
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.own_chains import (
+    account_folders,
+)
 from ledgerd.carrier_service.own_partners import PartnerSaved, describe_saved, require_own_chain
 from ledgerd.carrier_service.rate_drafts import (
     DIRECTIONS,
@@ -72,7 +75,8 @@ class OwnRates:
     def __init__(self, carrier: Carrier, partner: str) -> None:
         self._carrier, self._partner, self._chain = carrier, partner, require_own_chain(carrier, partner)
         secret = read_secret(self._chain.member_secret)
-        self._journal, self._keys = OwnJournal(self._chain.settlement, secret), KeyStore(self._chain.settlement, secret)
+        self._journal = OwnJournal(account_folders(self._chain.settlement)[partner], secret)
+        self._keys = KeyStore(self._chain.settlement, secret)
         self._schedule = OwnSchedule(self._journal, carrier.name, partner)
 
     def draft(self, request: RateRequest) -> AbstractContextManager[list[DraftRates]]:

@@ -171,7 +171,7 @@ async def post_resume(request: web.Request) -> HandoverState:
     if (runner := own_runner_of(service, partner)) is None:
         raise NotFound("no partner with this name has an account based on your records alone", actual=partner)
     try:
-        await asyncio.shield(cancel_handover(service, runner))
+        await asyncio.shield(cancel_handover(service, runner, partner))
     except ConfigError as error:
         raise FieldError.from_error(error) from None
     return HandoverState(partner, None)
@@ -183,10 +183,10 @@ async def post_handover(request: web.Request) -> web.Response:
     if (runner := own_runner_of(service, body.partner)) is not None and body.from_ms is not None:
         service.tokens.require(request, "settle")
         try:
-            await asyncio.shield(hand_over(service, runner, body.from_ms))
+            await asyncio.shield(hand_over(service, runner, body.partner, body.from_ms))
         except ConfigError as error:
             raise FieldError.from_error(error) from None
-    return json_response(HandoverState(body.partner, None if runner is None else runner.handover_ms))
+    return json_response(HandoverState(body.partner, None if runner is None else runner.handovers.get(body.partner)))
 
 
 PARTNER_ROUTES: Final = (

@@ -100,7 +100,7 @@ class _NewPartners:
             (each.partner for each in routes if each.partner != self.partner and each.trunk_direction in ends), ""
         )
         chain = table.destinations[new].chain_at(call.setup_ms) if new in table.destinations else ""
-        if chain == self.chain:
+        if chain == self.chain and chain != table.own_chain:
             return "same_chain"
         if new and time_ms - call.end_ms >= self.windows_ms.get(chain, HOLD_MS):
             return "too_old"

@@ -10,10 +10,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
+from ledger.cdr import record_keys_of_calls
 from ledger.errors import LedgerError
 from ledgerd.agent.routing.router import Router
+from ledgerd.agent.routing.table import Route
 from ledgerd.agent.routing.trunks import trunks_of_call
 from ledgerd.api.record_intake import IncomingRecord, Outcome, StoredRecordResult, VaultWriter, outcome_of_repeat
+from ledgerd.carrier.own_chains import (
+    OWN_SUFFIX,
+)
+from ledgerd.cdr.account_tags import commitment_in_account
 from ledgerd.cdr.platforms.base import DocumentKind, FoundDocument
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.runtime.clock import now_ms, steady_ms
@@ -26,12 +32,13 @@ POLL_S: Final = 0.1
 class RoutedIntake:
     """Stores the CDRs of a request in the router's spool, and returns the records that they get on one chain."""
 
-    def __init__(self, chain: str, writer: VaultWriter, router: Callable[[], Router]) -> None:
-        """writer: for the chain's vault. router: returns the present router."""
-        self._chain, self._writer, self._router = chain, writer, router
+    def __init__(self, chain: str, writer: VaultWriter, router: Callable[[], Router], partner: str) -> None:
+        """writer: for the chain's vault. router: returns the present router. partner: that of the view, if any."""
+        self._chain, self._writer, self._router, self._partner = chain, writer, router, partner
 
     async def store(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
         """Store CDRs durably; return the result of each, in order. Raises StoreError."""
+        incoming = [self._in_account(record) for record in incoming]
         known = await self._writer.find([record.record_key for record in incoming])
         outcomes, new, first = dict[int, Outcome](), dict[int, IncomingRecord](), dict[bytes, int]()
         for index, record in enumerate(incoming):
@@ -63,15 +70,23 @@ class RoutedIntake:
         view = await self._writer.private_view(record.record_key)
         raw = view.fields.get("raw") if view is not None else None
         other = record.after_conflict(raw.value) if raw is not None and record.after_conflict is not None else None
-        return other and replace(other, cdr=record.cdr)
+        return other and self._in_account(replace(other, cdr=record.cdr))
+
+    def _in_account(self, incoming: IncomingRecord) -> IncomingRecord:
+        """Return a record with the key that it gets on this chain."""
+        router = self._router()
+        if self._chain != router.table.own_chain:
+            return incoming
+        accounts = (delivery.account for delivery in _route_of(router, incoming).deliveries if delivery.account)
+        commitment = commitment_in_account(incoming.record.call_commitment, self._partner or next(accounts, ""))
+        (record_key,) = record_keys_of_calls(router.table.carrier, [(commitment, incoming.record.leg)])
+        return replace(incoming, record_key=record_key)
 
     def _why_not_recorded_here(self, router: Router, record: IncomingRecord) -> str:
         """Return why the router does not pass a CDR to this chain at once; empty if it does."""
-        call = router.adapters.by_kind[DocumentKind.KAMAILIO].parse(record.cdr)
-        assert isinstance(call, SourceCall)
-        route = router.table.route(call, trunks_of_call(call), now_ms(), (), ())
-        chains = [delivery.chain for delivery in route.deliveries]
-        if self._chain in chains:
+        route = _route_of(router, record)
+        chains = [each.account + OWN_SUFFIX if each.account else each.chain for each in route.deliveries]
+        if any(each.chain == self._chain and self._partner in {"", each.account} for each in route.deliveries):
             return ""
         if chains:
             return f"the call is recorded on chain {chains[0]}"
@@ -92,6 +107,12 @@ class RoutedIntake:
                 if (row := rows.get(record.record_key)) is not None and row.tx_id is not None:
                     found[index] = outcome_of_repeat(record, row.content, row.tx_id, row.index)
         return found
+
+
+def _route_of(router: Router, record: IncomingRecord) -> Route:
+    call = router.adapters.by_kind[DocumentKind.KAMAILIO].parse(record.cdr)
+    assert isinstance(call, SourceCall)
+    return router.table.route(call, trunks_of_call(call), now_ms(), (), ())
 
 
 def _without_position(record: IncomingRecord, reason: str) -> StoredRecordResult:

@@ -23,6 +23,9 @@ from ledgerd.agent.routing.router import Router
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys
 from ledgerd.carrier.mail_outbox import MailOutbox
 from ledgerd.carrier.mail_server import read_mail_server
+from ledgerd.carrier.own_chains import (
+    OWN_SUFFIX,
+)
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.chain_settings import read_platform, read_routing
 from ledgerd.carrier_service.closing_notice import announce_closing
@@ -115,6 +118,13 @@ class CarrierService:
         """Yield the router, which is neither replaced nor routes calls meanwhile."""
         async with self._intake_lock, self.router.stepping:
             yield self.router
+
+    def find_chain(self, name: str) -> tuple[ChainRunner | None, str]:
+        """Return the open chain with a name, or the carrier's chain and the partner whose view has that name."""
+        own, partner = self.chains.get(self.carrier.own_chain.name), name.removesuffix(OWN_SUFFIX)
+        if own is not None and partner != name and partner in own.partners:
+            return own, partner
+        return self.chains.get(name), ""
 
     def record_windows(self) -> dict[str, int]:
         """Return for how many milliseconds after its end each running chain accepts a call."""
@@ -305,10 +315,10 @@ def _facts_of(runner: ChainRunner) -> ChainFacts:
         runner.partners,
         founded_ms,
         runner.cover,
-        without_keys=runner.link_keys.held_partners,
+        without_keys=runner.held_partners,
         chain_id=chain_id_of(runner.genesis) if runner.genesis is not None else b"",
-        is_own_records=runner.journal is not None,
-        handover_ms=runner.handover_ms,
+        is_own_records=runner.accounts is not None,
+        handovers=runner.handovers,
     )
 
 

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Iterable, Iterator
 from typing import Final, Literal
 
+from msgspec.structs import replace
 from prometheus_client import ProcessCollector
 from prometheus_client.core import GaugeMetricFamily, Metric
 
@@ -44,7 +45,9 @@ async def service_status(service: CarrierService) -> ServiceStatus:
     in_doubt = await service.read_router(lambda router: router.held.partners_with_numbers_in_doubt()) if waiting else ()
     carrier, facts = service.carrier, list(service.chain_facts())
     time_ms, windows_ms = now_ms(), {name: runner.record_window_ms for name, runner in service.chains.items()}
-    chains = [_chain_status(runner) for runner in service.chains.values() if runner.chain.name not in service.closed]
+    chains = [
+        each for name, runner in service.chains.items() if name not in service.closed for each in _with_views(runner)
+    ]
     chains += [
         ChainStatus(
             name=name,
@@ -115,12 +118,31 @@ def _kind(is_shared: bool, partners: Iterable[str]) -> str:
     return "shared" if is_shared else "private" if partners else "own"
 
 
+def _with_views(runner: ChainRunner) -> Iterator[ChainStatus]:
+    """Yield the state of a chain and, for the carrier's chain, that of each partner's view."""
+    status = _chain_status(runner)
+    if not runner.chain.is_carriers_own:
+        yield status
+        return
+    yield replace(status, partners=[], agreements=[])
+    for partner in status.partners:
+        yield replace(
+            status,
+            name=runner.chain.name_for(partner),
+            view_of=status.name,
+            partners=[partner],
+            agreements=[partner] if partner in status.agreements else [],
+            handover_ms=runner.handovers.get(partner),
+            dead_letters=0,
+        )
+
+
 def _chain_status(runner: ChainRunner) -> ChainStatus:
     running = runner.running
     status = ChainStatus(
         name=runner.chain.name,
-        kind="own" if runner.journal else _kind(runner.is_shared, runner.partners),
-        handover_ms=runner.handover_ms,
+        kind="own" if runner.accounts else _kind(runner.is_shared, runner.partners),
+        handover_ms=runner.handovers.get(runner.sole_partner),
         partners=sorted(runner.partners),
         state="running" if running is not None else "failed" if runner.error else "starting",
         chain_id=chain_id_of(runner.genesis).hex() if runner.genesis is not None else "",

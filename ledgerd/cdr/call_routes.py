@@ -89,6 +89,10 @@ class RoutingSlip(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """For each route, the called number as its trunk understood it; empty to take it from the CDR."""
     caller: str = ""
     """The same for the caller's number."""
+    account: str = ""
+    """On the carrier's chain, the partner whose side of the call this is."""
+    is_further_side: bool = False
+    """Whether the call has another record on that chain, which has its energy."""
 
     def apply_numbers(self, private: list[bytes], route: int) -> None:
         """Put the numbers of one of its routes into a record's private fields, which begin with caller and callee."""
@@ -147,6 +151,11 @@ def slip_for_corrected(encoded: bytes, document: bytes, corrected: bytes) -> byt
 def talk_seconds(call: SourceCall) -> int:
     """Return the duration of a call, rounded up as it is billed; 0 if it was not answered or is a streaming session."""
     return max(0, -((call.answer_ms - call.end_ms) // 1000)) if call.answer_ms and call.stream is None else 0
+
+
+def account_of_slip(encoded: bytes) -> str:
+    """Return the account that a slip names; empty if it names none, or is empty itself."""
+    return decode_slip(encoded).account if encoded else ""
 
 
 @lru_cache(maxsize=1_024)

@@ -26,6 +26,7 @@ from ledger.partner_references import (
     secret_for_references,
 )
 from ledger.util.time_units import DAY_MS
+from ledgerd.cdr.account_tags import ACCOUNT_TAG_BYTES, account_tag
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration, TrunkRule, rules_of_assignments, rules_of_declaration
@@ -86,12 +87,14 @@ class PartnerReferences:
         is_for_all: records of calls without a partner get a random reference, so that nobody can count calls with
             partners.
         carrier: the name under which ``partners`` has the carrier's own trunks; empty if it has none.
+        tags_accounts: whether references begin with ``account_tag``.
     """
 
     partners: tuple[Partner, ...]
     links: tuple[ReferenceSecret, ...]
     is_for_all: bool = False
     carrier: str = ""
+    tags_accounts: bool = False
     matcher: TrunkMatcher = field(init=False, compare=False, repr=False)
     do_trunks_decide: ClassVar[bool] = False
     """Whether the trunks are expected to show the direction of each call. Otherwise its leg may."""
@@ -157,7 +160,10 @@ class PartnerReferences:
                     known = [call._replace(origin=origin) for call, origin in zip(known, origins, strict=True)]
                 names = [(record_keys[place], calls[place].setup_ms) for place in places]
                 key = _key_of(link, day)
-                made |= zip(places, make_references(key, names, compute_reference_tokens(key, known)), strict=True)
+                references = make_references(key, names, compute_reference_tokens(key, known))
+                if self.tags_accounts:
+                    references = [account_tag(member_id) + each[ACCOUNT_TAG_BYTES:] for each in references]
+                made |= zip(places, references, strict=True)
         if self.is_for_all:
             made |= {place: secrets.token_bytes(LINK_BYTES) for place in range(len(records)) if place not in made}
         return [
@@ -165,7 +171,7 @@ class PartnerReferences:
         ]
 
 
-_key_of = lru_cache(maxsize=64)(ReferenceSecret.key_of)
+_key_of = lru_cache(maxsize=4_096)(ReferenceSecret.key_of)
 
 
 def _referenced_call(call: SourceCall, called: bytes) -> ReferencedCall:

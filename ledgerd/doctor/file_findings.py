@@ -15,7 +15,9 @@ from typing import Final
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.carrier.directory import Carrier, Chain
-from ledgerd.carrier.own_chains import read_own_partner
+from ledgerd.carrier.own_chains import (
+    keeps_own_accounts,
+)
 from ledgerd.carrier.trunks_file import read_declared_trunks, read_trunks
 from ledgerd.config.options import load_agent_config
 from ledgerd.doctor.findings import Finding, bad, warn
@@ -23,8 +25,7 @@ from ledgerd.http.certificates import read_certificate
 from ledgerd.runtime.keyfile import read_key, read_secret, read_token, read_tokens
 from ledgerd.runtime.spool_files import FORMAT_LINE
 from ledgerd.settlement.messages.key_store import KeyStore
-from ledgerd.settlement.messages.own_journal import OwnJournal
-from ledgerd.settlement.messages.own_schedule import OwnSchedule
+from ledgerd.settlement.messages.own_accounts import OwnAccounts
 from ledgerd.vault.key_files import check_key_file_lengths
 
 RESTORE: Final = "Restore this file from your latest backup. See docs/operate/troubleshooting.md, A file is damaged"
@@ -129,11 +130,11 @@ def _check_settlement_keys(chain: Chain) -> None:
     except LedgerError:
         return
     store = KeyStore(chain.settlement, secret)
-    if partner := read_own_partner(chain.settlement):
-        journal = OwnJournal(chain.settlement, secret)
-        journal.read_entry(1)
-        if journal.rate_steps:
-            OwnSchedule(journal, chain.carrier.name, partner).read()
+    if keeps_own_accounts(chain.settlement):
+        for account in OwnAccounts(chain.settlement, secret, chain.carrier.name).read().values():
+            account.journal.read_entry(1)
+            if account.journal.rate_steps:
+                account.schedule.read()
     elif store.links.exists() and not store.mailboxes:
         raise StoreDamaged("the mailbox key is missing, so agreed rates and statements cannot be read")
 

@@ -64,7 +64,7 @@ def _examine_running(carrier: Carrier, token: str, *, timeout_s: float, chain_na
             return [bad("answer", carrier.api_url, "the service is not responding", "Start it with ledgerd serve")]
         todo = f"Check that the program at this address is ledgerd serve, running with the directory {carrier.path}"
         return [bad("answer", carrier.api_url, f"unexpected response: {error}", todo)]
-    chains = [chain for chain in status.chains if chain_name in {"", chain.name}]
+    chains = [chain for chain in status.chains if (chain.name == chain_name if chain_name else not chain.view_of)]
     examine_chain = partial(_examine_chain, carrier, timeout_s=timeout_s, is_brief=not chain_name)
     with use_default_tokens({carrier.api_url: token}), ThreadPoolExecutor(CONCURRENT_CHAINS_MAX) as threads:
         of_chains = [finding for findings in threads.map(examine_chain, chains) for finding in findings]
@@ -83,7 +83,7 @@ def _examine_running(carrier: Carrier, token: str, *, timeout_s: float, chain_na
 
 def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
     """Yield the findings about the service's settings, and about calls that reach no chain."""
-    open_count = sum(chain.state != "closed" for chain in status.chains)
+    open_count = sum(chain.state != "closed" and not chain.view_of for chain in status.chains)
     yield good(
         "answer", "service", f"ledgerd {status.version} for {status.member}, {format_count(open_count, 'chain')}"
     )
@@ -126,7 +126,7 @@ def _check_waiting(partner: str, waiting: WaitingStatus) -> Finding:
 
 
 def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, is_brief: bool) -> list[Finding]:
-    chain, about = Chain(carrier, status.name), f"chain {status.name}"
+    chain, about = Chain(carrier, status.view_of or status.name), f"chain {status.name}"
     if status.state == "closed":
         return [good("chain", about, "closed")]
     if status.state == "starting":

@@ -16,7 +16,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
-from functools import partial
+from functools import cache, partial
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final
@@ -138,9 +138,9 @@ class SettlementFollower:
         self._matching = LiveMatcher(
             self.tables,
             AgentQueries(settings.agents).look_up_numbers,
-            is_own_records=self._settlement.journal is not None,
+            is_own_records=self._settlement.is_own_records,
         )
-        self._revision = 0
+        self._revisions: dict[str, int] = {}
         self._agents = len(settings.agents)
         self._restored = RestoredCalls(
             settings.folder, self.tables, AgentQueries(settings.agents).look_up_numbers, settings.settlement.member_id
@@ -222,7 +222,7 @@ class SettlementFollower:
         """Return a value that changes with ``change_count``, and as soon as we have closed a period alone."""
         # If the account's files are damaged, reading it reports that.
         with suppress(LedgerError):
-            return self.change_count, self._settlement.revision
+            return self.change_count, sum(self._settlement.revisions().values())
         return self.change_count, None
 
     def read_money(self, height: int, timeout_s: float) -> list[AccountFacts]:
@@ -283,8 +283,8 @@ class SettlementFollower:
         self._is_stale |= not self._links and final_height != self.progress.final_height
         self.progress.final_height = final_height
         self._is_stale |= self._settlement.key_store.read_reference_keys() != self._links
-        before, self._revision = self._revision, self._settlement.revision
-        self._is_stale |= before != self._revision
+        before, self._revisions = self._revisions, self._settlement.revisions()
+        self._is_stale |= before != self._revisions
         if self._is_stale or self._is_overdue(now_ms()):
             self._read_height = self._position = None
         if final_height != self._read_height:
@@ -602,9 +602,14 @@ def _periodic_tasks(
     yield PeriodicTask(prices, 60.0, "price notices: sending failed")
     yield PeriodicTask(following.send_confirmations, 5.0, "settlement: reading calls failed")
     yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
-    if settings.timestamps is not None and settlement.journal is not None:
-        stamper = Timestamper(settings.timestamps, settlement.journal, settlement.signer.clients[0])
-        yield PeriodicTask(stamper.stamp_due, 2.0, "time stamps: request failed")
+    if (authority := settings.timestamps) is not None and settlement.is_own_records:
+        stamper_of = cache(lambda journal: Timestamper(authority, journal, settlement.signer.clients[0]))
+
+        def stamp_due() -> None:
+            for partner in sorted(settlement.partners()):
+                stamper_of(settlement.journal_of(partner)).stamp_due()
+
+        yield PeriodicTask(stamp_due, 2.0, "time stamps: request failed")
     if limit is not None:
         yield PeriodicTask(partial(alert_differences, limit), 5.0, "settlement: reading calls failed")
     if settings.balances is not None:

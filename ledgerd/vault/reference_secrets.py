@@ -43,13 +43,22 @@ def read_reference_secrets(path: Path, member_secret: bytes) -> list[ReferenceSe
 
     Raises ConfigError if the file is another member's or cannot be read, StoreDamaged if it is invalid.
     """
+    return decrypt_reference_secrets(read_links_file(path), path, member_secret)
+
+
+def read_links_file(path: Path) -> bytes:
+    """Return the contents of the file; empty if it does not exist. Raises ConfigError."""
     try:
         with path.open("rb") as file:
-            data = file.read(BYTES_MAX)
+            return file.read(BYTES_MAX)
     except FileNotFoundError:
-        return []
+        return b""
     except OSError as error:
         raise ConfigError(f"cannot be read: {error.strerror}", where=str(path)) from None
+
+
+def decrypt_reference_secrets(data: bytes, path: Path, member_secret: bytes) -> list[ReferenceSecret]:
+    """Return the secrets in the contents of a file. Raises as ``read_reference_secrets`` does."""
     cipher, found = AESGCM(derive_key(member_secret, "links")), []
     for number, text in enumerate(data.splitlines(), 1):
         try:

@@ -20,6 +20,7 @@ from ledger.commitment import SALTS_BYTES, encode_private_parts
 from ledger.partner_references import ORIGIN_SINCE
 from ledger.rules.record_flags import flags_of
 from ledgerd.agent.building.build_results import BuiltRecord, content_hash_input, national_number_warning
+from ledgerd.cdr.account_tags import commitment_in_account
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.call_routes import CallRoute, decide_routes, decode_slip, encode_routes
 from ledgerd.cdr.kamailio_records import DraftRecord, make_drafter
@@ -90,6 +91,8 @@ class KamailioRecordBuilder:
         parts = encode_private_parts(private, secrets.token_bytes(SALTS_BYTES * len(found)))
         caller_fields, callee_fields, other_fields, commitments = zip(*parts, strict=True)
         known_as = hmac_each(self._record_key, b"", identities, CALL_COMMITMENT_BYTES)
+        if self._linking is not None and self._linking.tags_accounts:
+            known_as = list(map(commitment_in_account, known_as, [own[0].partner if own else "" for own in routes]))
         datas = list(
             map(b"".join, zip(map(heads.__getitem__, legs), commitments, repeat(_COMMITMENT), known_as, tails))
         )

@@ -16,6 +16,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from ledgerd.agent.spool.frames import attach_slip, detach_slip
+from ledgerd.cdr.call_routes import account_of_slip
 from ledgerd.vault.vault import Vault
 
 _SCHEMA: Final = (
@@ -149,8 +150,8 @@ class PendingDocuments:
             VALUES (?, ?, ?, ?, ?, ?, ?)"""
         added = 0
         for new in documents:
-            name = self._document_hash(new.kind, new.document)
-            call = self._vault.content_hash(b"call/" + new.call)
+            name = self._document_hash(new.kind, new.document, new.slip)
+            call = self._vault.content_hash(b"call/" + new.call + account_of_slip(new.slip).encode())
             kind, data = attach_slip(new.kind, new.document, new.slip)
             body = self._vault.encrypt_with_member_secret(data, name)
             if db.execute(insert, (name, call, new.role, kind, new.taken_ms, new.due_ms, body)).rowcount:
@@ -188,10 +189,11 @@ class PendingDocuments:
         delete = "DELETE FROM waiting INDEXED BY waiting_finished_due WHERE body IS NULL AND due_ms <= ?"
         db.execute(delete, (now_ms,))
 
-    def delete_finished(self, db: sqlite3.Connection, kind: int, document: bytes) -> None:
+    def delete_finished(self, db: sqlite3.Connection, kind: int, document: bytes, slip: bytes) -> None:
         """Delete a finished document in the open transaction of ``db``. If it is sent again, it counts as new."""
-        name = self._document_hash(kind, document)
+        name = self._document_hash(kind, document, slip)
         db.execute("DELETE FROM waiting WHERE document = ? AND body IS NULL", (name,))
 
-    def _document_hash(self, kind: int, document: bytes) -> bytes:
-        return self._vault.content_hash(b"document/%d/" % kind + document)
+    def _document_hash(self, kind: int, document: bytes, slip: bytes) -> bytes:
+        # The carrier's chain gets the same documents once for each side of a call.
+        return self._vault.content_hash(b"document%b/%d/" % (account_of_slip(slip).encode(), kind) + document)

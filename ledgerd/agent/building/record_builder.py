@@ -37,6 +37,7 @@ from ledgerd.agent.building.kamailio_record_builder import KamailioRecordBuilder
 from ledgerd.agent.building.pending_documents import DocumentRole, PendingDocument
 from ledgerd.agent.building.transit_calls import route_by_present_trunks, split_transit_call
 from ledgerd.agent.spool.frames import Frame
+from ledgerd.cdr.account_tags import commitment_in_account
 from ledgerd.cdr.builder import CarrierProfile, encoded_private_fields, fit_protocol_version, make_record
 from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_slip, encode_routes
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION
@@ -116,6 +117,12 @@ class RecordBuilder:
         is_whole = kamailio is not None and not times.report_wait_ms(kamailio.name)
         version = chain.rules.version
         self._quick = KamailioRecordBuilder(kamailio, profile, member_id, self._names, version) if is_whole else None
+        self._quick_without_energy = None
+        if is_whole and profile.energy is not None and profile.linking is not None and profile.linking.tags_accounts:
+            without_energy = replace(profile, energy=None)
+            self._quick_without_energy = KamailioRecordBuilder(
+                kamailio, without_energy, member_id, self._names, version
+            )
 
     def build_all(self, frames: Sequence[Frame], now_ms: int) -> list[BuildResult]:
         """Return the build result of each document, in order. ``now_ms``: the time by the ledger's clock."""
@@ -136,8 +143,21 @@ class RecordBuilder:
         """Return the build results of ordinary documents, None for each that ``_build_unusual`` has to build."""
         if self._quick is None or not any(frame.kind == _KAMAILIO for frame in frames):
             return [None] * len(frames)
+        if self._quick_without_energy is None:
+            return self._build_with(self._quick, frames, now_ms)
+        are_further = [bool(frame.slip) and decode_slip(frame.slip).is_further_side for frame in frames]
+        first_frames, further_frames = list[Frame](), list[Frame]()
+        for frame, is_further in zip(frames, are_further, strict=True):
+            (further_frames if is_further else first_frames).append(frame)
+        first = iter(self._build_with(self._quick, first_frames, now_ms))
+        further = iter(self._build_with(self._quick_without_energy, further_frames, now_ms))
+        return [next(further if is_further else first) for is_further in are_further]
+
+    def _build_with(
+        self, quick: KamailioRecordBuilder, frames: Sequence[Frame], now_ms: int
+    ) -> Sequence[BuiltRecord | None]:
         documents = [frame.document if frame.kind == _KAMAILIO else b"" for frame in frames]
-        datas, made = self._quick.draft(documents, [frame.slip for frame in frames])
+        datas, made = quick.draft(documents, [frame.slip for frame in frames])
         check = partial(
             are_encoded_records_valid, rules=self._chain.rules, parameters=self._chain.parameters, now_ms=now_ms
         )
@@ -238,6 +258,8 @@ class RecordBuilder:
                 slip = decode_slip(encoded) if encoded else RoutingSlip(())
                 routed, routes = (call, slip.routes) if encoded else route_by_present_trunks(call, linking)
                 slip.apply_numbers(values[place], 0)
+                if slip.is_further_side:
+                    profiles[place] = replace(profiles[place], energy=None)
                 first, onward = split_transit_call(routed, routes, profiles[place].leg)
                 legs[place], stored[place] = (first, bare), _stored_routes(routes[:1])
                 if onward is not None and call.stream is None:
@@ -270,6 +292,9 @@ class RecordBuilder:
         known_as = call_commitments(
             self._profile.record_key, [(call.call_id, call.from_tag, call.invite_cseq) for call, _ in calls]
         )
+        linking = self._profile.linking
+        if linking is not None and linking.tags_accounts:
+            known_as = list(map(commitment_in_account, known_as, [call.partner for call, _ in calls]))
         drafts = [
             make_record(call, profile, part[-1], name)
             for (call, _), profile, part, name in zip(calls, profiles, parts, known_as, strict=True)
@@ -283,7 +308,6 @@ class RecordBuilder:
             names.party_hashes([own[1] for own in values]),
         )
         keys, marks = record_keys(self._member_id, records), names.short_call_id_hashes([own[2] for own in values])
-        linking = self._profile.linking
         if linking is not None and self._chain.rules.version >= LINKS_SINCE_VERSION:
             origins = [own[0] for own in values] if self._chain.rules.version >= ORIGIN_SINCE else []
             known = [call for call, _ in calls]

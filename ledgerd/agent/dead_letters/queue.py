@@ -30,7 +30,7 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import store_error_of, sync_directory, write_all
-from ledgerd.cdr.call_routes import slip_for_corrected
+from ledgerd.cdr.call_routes import account_of_slip, slip_for_corrected
 from ledgerd.cdr.platforms.base import DocumentKind
 
 ID_BYTES: Final = 8
@@ -115,9 +115,9 @@ def letters_file(spool: Path) -> Path:
     return spool / "dead" / "letters.jsonl"
 
 
-def letter_id(data: bytes) -> str:
-    """Return the id of the dead letter that contains ``data``."""
-    return sha256(data).digest()[:ID_BYTES].hex()
+def letter_id(data: bytes, slip: bytes = b"") -> str:
+    """Return the id of the dead letter that contains ``data``. Each side of a call has its own."""
+    return sha256(data + account_of_slip(slip).encode()).digest()[:ID_BYTES].hex()
 
 
 def dead_letter_event(
@@ -125,7 +125,7 @@ def dead_letter_event(
 ) -> QueueEvent:
     """Return the event that adds a dead letter."""
     # If the documents are lost, there is only the reason.
-    id_ = letter_id(data or reason.encode())
+    id_ = letter_id(data or reason.encode(), slip)
     return QueueEvent("dead", id_, time_ms, stage, reason, *_text_or_base64(data), kind, slip.decode())
 
 

@@ -506,7 +506,7 @@ class Delivery:
         def delete_finished(db: sqlite3.Connection) -> None:
             counts = CountChanges()
             for letter in dead:
-                self._waiting.delete_finished(db, letter.kind, letter.document)
+                self._waiting.delete_finished(db, letter.kind, letter.document, letter.slip)
                 counts.add_slip(REJECTED, letter.slip)
             counts.save(db, now_ms)
 

@@ -24,7 +24,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from ledger.cdr import read_records, talk_ms
+from ledger.cdr import LinkedRecord, read_records, talk_ms
 from ledger.codec import decode, encode
 from ledger.crypto import PrivateKey
 from ledger.emergency_priority import URGENT_RECORDS_MAX, is_urgent_record, may_be_urgent
@@ -40,6 +40,7 @@ from ledger.transaction import (
     tx_id_of,
 )
 from ledgerd.agent.building.build_results import content_hash_input
+from ledgerd.cdr.account_tags import account_tag
 from ledgerd.cdr.call_routes import RoutingSlip, decode_routes, encode_slip
 from ledgerd.cdr.joining import has_several_documents
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
@@ -370,7 +371,13 @@ class OriginalDocuments:
             return b""
         (record,) = read_records([item.data])
         partners = tuple(route.partner for route in routes)
-        return encode_slip(RoutingSlip(routes, record.setup_ms, -(-talk_ms(record) // 1000), partners))
+        link = record.link if isinstance(record, LinkedRecord) else b""
+        account = next((route.partner for route in routes if link.startswith(account_tag(route.partner))), "")
+        is_further_side = bool(account) and record.energy is None
+        seconds = -(-talk_ms(record) // 1000)
+        return encode_slip(
+            RoutingSlip(routes, record.setup_ms, seconds, partners, account=account, is_further_side=is_further_side)
+        )
 
     def find(self, item: SignableRecord) -> tuple[bytes, bool]:
         """Return the original document of a record, and whether the record can be rebuilt from it.

@@ -119,11 +119,18 @@ class RoutedCall:
         partners = [route.partner for route in delivery.routes if route.partner in delivery.partners and self.seconds]
         called = tuple([self.called.get(route.partner, "") for route in delivery.routes])
         slip = RoutingSlip(
-            delivery.routes, self.setup_ms, self.seconds, tuple(partners), called=called, caller=self.caller
+            delivery.routes,
+            self.setup_ms,
+            self.seconds,
+            tuple(partners),
+            called=called,
+            caller=self.caller,
+            account=delivery.account,
+            is_further_side=delivery.is_further_side,
         )
         stored = [attach_slip(*self.documents[0], encode_slip(slip))]
         if len(self.documents) > 1:
-            uncounted = encode_slip(RoutingSlip(delivery.routes, called=called, caller=self.caller))
+            uncounted = encode_slip(msgspec.structs.replace(slip, setup_ms=0, seconds=0, counted_for=()))
             stored += [attach_slip(*other, uncounted) for other in self.documents[1:]]
         return stored
 

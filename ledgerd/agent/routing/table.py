@@ -103,6 +103,9 @@ class Delivery(NamedTuple):
     """The chain has the call with the partner that it went to. Sending it again would record that twice."""
     completes_loop: bool = False
     """Both routes are with one partner, which already has the first."""
+    account: str = ""
+    """With ``is_further_side``, as in ``RoutingSlip``."""
+    is_further_side: bool = False
 
 
 class Route(NamedTuple):
@@ -124,8 +127,11 @@ class Route(NamedTuple):
     def held_for(self, partners: Collection[str]) -> Route:
         """Return the route without its deliveries to some partners."""
         held = [each for each in self.deliveries if any(partner in partners for partner in each.partners)]
+        kept = [each for each in self.deliveries if each not in held]
+        if any(each.account and not each.is_further_side for each in held):
+            kept = [each._replace(is_further_side=False) for each in kept]
         return self._replace(
-            deliveries=tuple(each for each in self.deliveries if each not in held),
+            deliveries=tuple(kept),
             waits_for=self.waits_for.union(*(each.partners for each in held)),
         )
 
@@ -144,6 +150,7 @@ class RoutingTable:
         keeps_other_calls: whether calls without a partner go to a chain, which may not be running.
         leg: of calls whose CDR names none.
         declared: the declared trunks, by name.
+        own_chain: the carrier's chain, on which each partner gets its own record of a call.
     """
 
     carrier: str
@@ -152,6 +159,7 @@ class RoutingTable:
     keeps_other_calls: bool = False
     leg: Leg = Leg.ORIGINATING
     declared: Mapping[str, TrunkDeclaration] = field(default_factory=dict)
+    own_chain: str = ""
     references: PartnerReferences = field(init=False, compare=False)
     _directions: ChainReferences = field(init=False, compare=False)
     _owners: dict[Trunk, str] = field(init=False, compare=False, default_factory=dict)
@@ -248,18 +256,21 @@ class RoutingTable:
         partners = list(dict.fromkeys(route.partner for route in routes))
         if not partners and not sent and self.keeps_other_calls and not call.is_attempt:
             partners = [self.carrier]
-        by_chain: dict[str, list[str]] = {}
+        by_record: dict[tuple[str, str], list[str]] = {}
         for partner in partners:
-            destination = self.destinations.get(partner)
-            by_chain.setdefault(destination.chain_at(call.setup_ms) if destination else "", []).append(partner)
+            by_record.setdefault(self._place_of(partner, call.setup_ms), []).append(partner)
+        has_own_record = any(self._place_of(partner, call.setup_ms)[1] for partner in sent)
         deliveries, waits_for = list[Delivery](), set[str]()
-        for chain, members in by_chain.items():
+        for (chain, account), members in by_record.items():
             new = tuple(name for name in members if name not in sent)
             if not all(self.accepts(name, call.setup_ms, call.end_ms, now_ms) for name in new):
                 waits_for.update(new)
             elif new:
                 own_routes = tuple(route for route in routes if route.partner in members)
-                deliveries.append(self._delivery(chain, own_routes, new, sent, call.setup_ms))
+                delivery = self._delivery(chain, own_routes, new, () if account else sent, call.setup_ms)
+                if account:
+                    delivery, has_own_record = delivery._replace(account=account, is_further_side=has_own_record), True
+                deliveries.append(delivery)
         unassigned = set() if call.is_sensitive or len(ends) == 2 else self._unassigned_sides(call, matched, trunks)
         directions = tuple(route.direction(leg) for route in routes)
         unknown = unassigned - {"", *directions} if len(decided) == len(routes) == 1 else ()
@@ -273,6 +284,12 @@ class RoutingTable:
             unknown_side=min(unknown, default=""),
         )
 
+    def _place_of(self, partner: str, setup_ms: int) -> tuple[str, str]:
+        """Return the running chain for a partner's call and, if that is the carrier's chain, the account."""
+        destination = self.destinations.get(partner)
+        chain = destination.chain_at(setup_ms) if destination else ""
+        return chain, partner if chain and chain == self.own_chain else ""
+
     def _complete_loop(
         self, call: SourceCall, matched: MatchedTrunks, routes: Sequence[CallRoute], delivered: CallRoute, now_ms: int
     ) -> Route:
@@ -281,9 +298,11 @@ class RoutingTable:
         is_ready = self.accepts(partner, call.setup_ms, call.end_ms, now_ms)
         # The agent recognises the first record, and adds the second.
         own = delivered, *(route for route in routes if is_ready and route.direction(leg) != delivered.direction(leg))
-        chain = self.destinations[partner].chain_at(call.setup_ms) if is_ready else ""
+        chain, account = self._place_of(partner, call.setup_ms)
         return Route(
-            deliveries=(Delivery(chain, own, (partner,), (), completes_loop=True),) if is_ready else (),
+            deliveries=(Delivery(chain, own, (partner,), (), completes_loop=True, account=account),)
+            if is_ready
+            else (),
             routes=own,
             directions=tuple(route.direction(leg) for route in own),
             waits_for=frozenset(() if is_ready else [partner]),

@@ -11,7 +11,7 @@ from aiohttp import web
 from ledger.emergency_priority import URGENT_BYTES_MAX
 from ledger.errors import AllowanceExceeded, EncodingError, LedgerError
 from ledger.transaction import TRANSACTION_BYTES_MAX
-from ledgerd.api.context import CDR_INTAKE, CONTEXT, Context
+from ledgerd.api.context import CDR_INTAKE, CONTEXT, VIEWED_PARTNER, Context
 from ledgerd.api.ingest.batch import refused_view, split_kamailio_cdrs, split_records, store_documents
 from ledgerd.api.ingest.record_parsing import parse_json_record, parse_kamailio_record
 from ledgerd.api.record_intake import IncomingRecord, RecordIntake, VaultWriter
@@ -88,7 +88,9 @@ async def post_kamailio(request: web.Request) -> web.Response:
 
     with count_body_memory(request, body):
         entries, is_array = split_kamailio_cdrs(body)
-        return await store_documents(request.app.get(CDR_INTAKE, ingest), entries, parse, is_array=is_array)
+        intake_for = request.app.get(CDR_INTAKE)
+        store = ingest if intake_for is None else intake_for(request.get(VIEWED_PARTNER, ""))
+        return await store_documents(store, entries, parse, is_array=is_array)
 
 
 async def post_transactions(request: web.Request) -> web.Response:

@@ -19,6 +19,7 @@ from ledger.readable_json import parse_json
 from ledgerd.api.ingest.record_parsing import private_part_view
 from ledgerd.api.records.filters import TIME_MS_MAX
 from ledgerd.api.records.private_search import CALLS_MAX, parse_search
+from ledgerd.cdr.call_routes import decode_routes
 from ledgerd.vault.key_files import month_of
 from ledgerd.vault.stored_spellings import calls_of_party
 from ledgerd.vault.vault import NumberedRecord, Vault
@@ -32,12 +33,14 @@ RecordWithCursor = tuple[str, NumberedRecord]
 """A record, preceded by the value of ``after`` with which a search continues after this record."""
 
 
-def find_calls(vault: Vault, region: str, body: bytes) -> bytes:
+def find_calls(vault: Vault, region: str, body: bytes, partner: str = "") -> bytes:
     """Return the calls that match the search in ``body``, as JSON. Raises EncodingError, StoreError.
 
     Each call has ``record_key``, ``private``, ``tx_id`` and ``index``; the last two are null until the record is on
     the ledger. If ``has_more`` is true, a search with the returned ``after`` continues with older calls. ``from``
     and ``until`` select whole months, because the vault stores only the month of a call.
+
+    partner: if it is set, only the calls with it.
     """
     document = parse_json(body)
     after = document.pop("after", None) if isinstance(document, dict) else None
@@ -65,6 +68,8 @@ def find_calls(vault: Vault, region: str, body: bytes) -> bytes:
         field = view.fields.get("call_id")
         if search.call_id and (field is None or field.value != search.call_id):
             continue
+        if partner and not _is_with(vault, record.record_key, partner):
+            continue
         if len(results) == RESPONSE_CALLS_MAX:
             return _encode_response(results, last_cursor)
         last_cursor = cursor
@@ -77,6 +82,10 @@ def find_calls(vault: Vault, region: str, body: bytes) -> bytes:
             }
         )
     return _encode_response(results, calls[CALLS_MAX - 1][0] if len(calls) > CALLS_MAX else next_cursor)
+
+
+def _is_with(vault: Vault, record_key: bytes, partner: str) -> bool:
+    return any(route.partner == partner for route in decode_routes(vault.routes_of([record_key]).get(record_key, "")))
 
 
 def _encode_response(calls: Sequence[dict[str, object]], after: str | None) -> bytes:

@@ -20,6 +20,7 @@ from ledger.errors import FieldError
 from ledger.models.tables import CODECS
 from ledger.streaming_session import StreamMethod
 from ledgerd.api.records.columns import ENERGY_MJ, MOS_MILLI, TALK_MS
+from ledgerd.cdr.account_tags import account_tag
 from ledgerd.runtime.clock import parse_time_ms
 from ledgerd.runtime.spelling import TEXT_MAX, suggest_name
 
@@ -57,6 +58,11 @@ class Filters:
         """Return the filters for only the calls set up at ``from_ms`` or later."""
         conditions = (*self.conditions, Condition("setup_ms >= ?", (from_ms,)))
         return replace(self, conditions=conditions, from_ms=max(self.from_ms, from_ms))
+
+    def in_account(self, partner: str) -> Filters:
+        """Return the filters for only one partner's records on the carrier's chain."""
+        is_partners = Condition("starts_with(link, ?)", (account_tag(partner).hex(),))
+        return replace(self, conditions=(*self.conditions, is_partners), dimensions=None)
 
     def where(self, *more: Condition) -> Condition:
         """Return all conditions and ``more``, combined with AND."""

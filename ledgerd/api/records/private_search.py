@@ -17,18 +17,19 @@ from typing import Final
 
 from aiohttp import web
 
-from ledger.cdr import CallRecord, read_record, record_key_of
+from ledger.cdr import CallRecord, LinkedRecord, read_record, record_key_of
 from ledger.errors import EncodingError, FieldError, LedgerError
 from ledger.readable_json import parse_json
 from ledger.transaction import Transaction
 from ledgerd.api import views
 from ledgerd.api.backend import Backend
 from ledgerd.api.chain.endpoints import record_document
-from ledgerd.api.context import CONTEXT
+from ledgerd.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.api.records.filters import FOREVER_MS, TIME_MS_MAX, Condition, read_time_ms
 from ledgerd.api.records.record_endpoints import QUERIES, TABLE
 from ledgerd.api.records.search_pages import ORDERS, first_keys, read_rows
 from ledgerd.api.records.table.record_table import RecordTable
+from ledgerd.cdr.account_tags import account_tag
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import NotConfigured
@@ -75,7 +76,7 @@ async def post_find(request: web.Request) -> OwnRecords:
     region = context.parts.profile.region if context.parts.profile is not None else ""
     criteria = parse_search(parse_json(body), region)
     await request.app[QUERIES].catch_up()
-    search = _SearchRun(context.node, context.writer.vault, request.app[TABLE], region)
+    search = _SearchRun(context.node, context.writer.vault, request.app[TABLE], region, request.get(VIEWED_PARTNER, ""))
     positions = await asyncio.to_thread(lambda: list(islice(search.find(criteria), FOUND_MAX + 1)))
     records = [await record_document(context, *position, is_private=True) for position in positions[:FOUND_MAX]]
     looked_back_to_ms = search.looked_back_to_ms
@@ -119,7 +120,8 @@ class _SearchRun:
             were searched.
     """
 
-    def __init__(self, node: Backend, vault: Vault, table: RecordTable, region: str) -> None:
+    def __init__(self, node: Backend, vault: Vault, table: RecordTable, region: str, partner: str) -> None:
+        self._tag = account_tag(partner) if partner else b""
         self.looked_back_to_ms: int | None = None
         self._node, self._vault, self._table, self._region = node, vault, table, region
         self._transaction = lru_cache(maxsize=8)(lambda tx_id: views.find_transaction(node, tx_id)[1])
@@ -142,7 +144,8 @@ class _SearchRun:
             except LedgerError:
                 # The vault may be older than the data of this node.
                 continue
-            if not search.from_ms <= record.setup_ms < search.until_ms:
+            is_in_view = (record.link if isinstance(record, LinkedRecord) else b"").startswith(self._tag)
+            if not is_in_view or not search.from_ms <= record.setup_ms < search.until_ms:
                 continue
             if record.setup_ms < begins_ms:
                 return

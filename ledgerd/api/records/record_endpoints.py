@@ -12,7 +12,7 @@ from typing import Final
 from aiohttp import hdrs, web
 
 from ledger.errors import FieldError
-from ledgerd.api.context import CONTEXT
+from ledgerd.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.api.records.filters import Filters, read_filters
 from ledgerd.api.records.parquet_export import make_parquet_part
 from ledgerd.api.records.query_runner import QueryRunner
@@ -94,7 +94,8 @@ async def get_export(request: web.Request) -> web.Response:
 
 def filters_of(request: web.Request) -> Filters:
     """Return the filters in the query of a request. Raises FieldError."""
-    return read_filters(request.query, request.app[CONTEXT].node.engine.head.chain.state.members)
+    filters = read_filters(request.query, request.app[CONTEXT].node.engine.head.chain.state.members)
+    return filters.in_account(partner) if (partner := request.get(VIEWED_PARTNER)) else filters
 
 
 def _parse_height(request: web.Request, name: str) -> int | None:

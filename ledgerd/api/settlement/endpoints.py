@@ -21,7 +21,7 @@ from aiohttp import web
 from ledger.errors import ConfigError, FieldError
 from ledger.texts import Setting, Text
 from ledgerd.agent.routing.seen_trunks import Assignment, PartnerTrunks
-from ledgerd.api.context import CONTEXT
+from ledgerd.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.audit.statements.page import render_verifier_page
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import ChangeNotAllowed, NotConfigured, NotFound
@@ -78,7 +78,9 @@ async def get_session(request: web.Request) -> Session:
     reply = await _ask_service(_authorized_query(request), WebPageRequest("session"))
     bearer = request.app[CONTEXT].tokens.require(request, READING_ROLE)
     member = msgspec.json.decode(reply.document, type=ServiceMember)
-    return Session(bearer.name, sorted(bearer.roles), member.member_id, member.own_records)
+    return Session(
+        bearer.name, sorted(bearer.roles), member.member_id, request.get(VIEWED_PARTNER) or member.own_records
+    )
 
 
 async def get_accounts(request: web.Request) -> web.Response:
@@ -205,7 +207,8 @@ async def post_rate_notice(request: web.Request) -> web.Response:
 
 async def get_agreements(request: web.Request) -> web.Response:
     """Return the agreement and the offers with each other member."""
-    return await _service_response(_authorized_query(request), WebPageRequest("agreements"))
+    partner = request.get(VIEWED_PARTNER, "")
+    return await _service_response(_authorized_query(request), WebPageRequest("agreements", partner))
 
 
 async def get_offer(request: web.Request) -> web.Response:
@@ -472,8 +475,8 @@ def _path_partner(request: web.Request) -> str:
 
 
 def _read_partner(request: web.Request) -> str:
-    """Return the partner in the query; empty for all."""
-    partner = request.query.get("partner", "")
+    """Return the partner in the query, or that of the view; empty for all."""
+    partner = request.query.get("partner") or request.get(VIEWED_PARTNER, "")
     if partner:
         _check_partner(partner)
     return partner

@@ -14,7 +14,9 @@ from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.records import Entry, FeeEnd, MonthlyFee, PaymentTerm, Reversal
 from ledgerd.carrier.activity import Activity, read_activity
 from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.own_chains import read_own_partner
+from ledgerd.carrier.own_chains import (
+    account_names,
+)
 from ledgerd.carrier_service.own_rates import OwnRates
 from ledgerd.rating.currencies import format_money
 
@@ -34,7 +36,9 @@ def list_activity(carrier: Carrier, books: CarrierBooks, search: str, until_ms: 
 
 
 def _rate_changes(carrier: Carrier) -> Iterator[Activity]:
-    for partner in filter(None, (read_own_partner(each.settlement) for each in carrier.chains() if not each.is_closed)):
+    for partner in sorted(
+        {name for each in carrier.chains() if not each.is_closed for name in account_names(each.settlement)}
+    ):
         for upload in OwnRates(carrier, partner).list_uploads().uploads:
             rates = " ".join(filter(None, [upload.direction, upload.product, "rates"]))
             verb, source = (

@@ -86,8 +86,8 @@ class SignIn:
 
     async def _record(self, request: web.Request, visit: Visit) -> None:
         carrier, path = self._service.carrier, request.path
-        runner = self._service.chains.get(chain[1]) if (chain := _CHAIN.match(path)) else None
-        partner = min(runner.partners, default="") if runner is not None and not runner.is_shared else ""
+        runner, partner = self._service.find_chain(chain[1] if (chain := _CHAIN.match(path)) else "")
+        partner = partner or (runner.sole_partner if runner is not None else "")
         if visit.saw_numbers and not path.startswith("/v1/erasure"):
             text = next((text for part, text in _READINGS.items() if part in path), "Viewed a call")
             await asyncio.to_thread(record_activity, carrier, "numbers", f"{text} ({path})", partner)

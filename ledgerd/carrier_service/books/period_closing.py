@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from ledger.errors import LedgerError
 from ledgerd.bookkeeping.requests import ShortText
 from ledgerd.bookkeeping.views import MoneyProblem
+from ledgerd.carrier.directory import Chain
 from ledgerd.carrier_service.json_requests import read_json
 from ledgerd.carrier_service.money_routes import author_of, check_partner
 from ledgerd.carrier_service.service import SERVICE
@@ -66,16 +67,21 @@ class ClosingReport(msgspec.Struct, frozen=True):
 class _ChainCloser:
     """Closes the periods of one chain, as a user would on each statement's page."""
 
-    def __init__(self, chain: str, pages: PageService, request: ClosingRequest, actor: str) -> None:
+    def __init__(self, chain: Chain, pages: PageService, request: ClosingRequest, actor: str) -> None:
         self._chain, self._pages, self._request, self._actor = chain, pages, request, actor
 
     def add_to(self, report: ClosingReport) -> None:
         """Close each account's periods, the earliest first. Raises LedgerError."""
         overview, last_day = self._pages.read_chain_overview(), self._request.last_day.isoformat()
-        report.problems.extend(MoneyProblem(self._chain, f"{each.partner}: {each.text}") for each in overview.problems)
+        report.problems.extend(
+            MoneyProblem(self._chain.name_for(each.partner), f"{each.partner}: {each.text}")
+            for each in overview.problems
+        )
         for account in (each for each in overview.accounts if self._request.partner in {"", each.partner}):
             if UNREAD_GAP in account.gaps:
-                report.problems.append(MoneyProblem(self._chain, "the latest calls have not been read yet"))
+                report.problems.append(
+                    MoneyProblem(self._chain.name_for(account.partner), "the latest calls have not been read yet")
+                )
             is_awaiting_partner = False
             for period in reversed(account.periods):
                 if period.last_day <= last_day and period.state not in {"agreed", "superseded"}:
@@ -86,7 +92,7 @@ class _ChainCloser:
     def _close(self, partner: str, period: AccountPeriod, *, is_awaiting_partner: bool) -> PeriodOutcome:
         blocked = PeriodOutcome(
             partner=partner,
-            chain=self._chain,
+            chain=self._chain.name_for(partner),
             period=period.period,
             state="blocked",
             payments=period.payments,
@@ -139,7 +145,7 @@ async def post_closing(request: web.Request) -> ClosingReport:
             report.problems.append(MoneyProblem(name, "the chain is stopped or still starting"))
             continue
         try:
-            await asyncio.to_thread(_ChainCloser(name, pages, asked, actor).add_to, report)
+            await asyncio.to_thread(_ChainCloser(runner.chain, pages, asked, actor).add_to, report)
         except LedgerError as error:
             report.problems.append(MoneyProblem(name, error.what))
     return report

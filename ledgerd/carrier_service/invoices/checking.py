@@ -19,7 +19,6 @@ from ledger.errors import ConfigError
 from ledger.state.validation import record_keys
 from ledgerd.api.views import find_transaction
 from ledgerd.carrier.invoice_checks import FINDINGS, PACKAGE, CheckSummary, FileKind, StoredChecks
-from ledgerd.carrier.own_chains import read_own_partner
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.invoices import worker
 from ledgerd.carrier_service.invoices.account_files import AccountCalls, uploads_in_force, write_rates
@@ -130,7 +129,7 @@ def _ask_about_decks(
     runner: ChainRunner, profile: PartnerProfile, prepared: _Prepared, result: worker.JobResult
 ) -> list[Question]:
     """Save the answers about rate decks, and return what is still open. Agreed rates leave nothing open."""
-    if not read_own_partner(runner.chain.settlement):
+    if runner.accounts is None:
         return []
     uploads = uploads_in_force(prepared.agreements, result.span_ms, prepared.products)
     if result.is_rounded_up:

@@ -43,7 +43,7 @@ def add_invoice_checks(app: web.Application) -> None:
 
 
 def _runner_of(request: web.Request) -> ChainRunner:
-    if (runner := request.app[SERVICE].chains.get(request.match_info["chain"])) is None:
+    if (runner := request.app[SERVICE].find_chain(request.match_info["chain"])[0]) is None:
         raise NotFound("no such chain", where="chain", actual=request.match_info["chain"])
     return runner
 
@@ -84,7 +84,9 @@ async def post_check(request: web.Request) -> CheckResult:
 async def get_checks(request: web.Request) -> CheckList:
     """Return the checks on a chain."""
     request.app[SERVICE].tokens.require(request, "settle-read")
-    return CheckList(StoredChecks(_runner_of(request).chain.settlement).read()[::-1])
+    checks = StoredChecks(_runner_of(request).chain.settlement).read()
+    _, partner = request.app[SERVICE].find_chain(request.match_info["chain"])
+    return CheckList([check for check in reversed(checks) if partner in {"", check.partner}])
 
 
 async def get_check(request: web.Request) -> CheckResult:

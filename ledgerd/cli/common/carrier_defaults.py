@@ -95,6 +95,8 @@ class _Command:
         if self.address and not any(name in given for name in self.addresses):
             is_list = self.parameters[self.address].default is None
             values[self.address] = [chain.api_url] if is_list else chain.api_url
+        if chain.partner and self.files and "partner" in self.parameters:
+            values["partner"] = chain.partner
         if "agent_token_file" in self.parameters:
             values["agent"] = [f"{chain.api_url}/agent"]
         # A command that signs as a member takes --genesis to mean that there is no node to ask.

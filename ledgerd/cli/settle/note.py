@@ -99,7 +99,7 @@ def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
     notes = read_notes(settlement, partner)
     if at.as_json:
         print_json(msgspec.to_builtins(notes))
-    elif settlement.journal is not None:
+    elif settlement.is_own_records:
         typer.echo(f"The notes with {partner} are in your books:\n  ledgerctl books statement {partner}")
     else:
         _print_notes(notes)
@@ -119,7 +119,7 @@ def _propose(
 
     days, actor = parse_period_days(period), current_user()
     settlement = at.open()
-    if settlement.journal is not None:
+    if settlement.is_own_records:
         settlement.check_member(partner)
         _enter_in_books(
             at, kind=f"{kind}_note", partner=partner, period=period, amount=amount, reference=reason, currency=currency

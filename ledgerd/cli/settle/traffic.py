@@ -12,6 +12,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from ledgerd.carrier.own_chains import (
+    keeps_own_accounts,
+)
 from ledgerd.cli.common.day_names import resolve_days, stored_billing_today
 from ledgerd.cli.settle.agreement import Partner
 from ledgerd.cli.settle.run import Folder
@@ -33,7 +36,6 @@ def traffic(
     """
     import msgspec
 
-    from ledgerd.carrier.own_chains import read_own_partner
     from ledgerd.cli.common.output import print_json, print_rows
     from ledgerd.settlement.calls.billing_totals import balances_by_currency, line_amounts
     from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
@@ -57,7 +59,7 @@ def traffic(
         return
     typer.echo(f"Calls with {partner} from {first} to {last}, {found.time_zone}")
     amounts = zip(lines, line_amounts(lines, "ours"), line_amounts(lines, "theirs"), strict=True)
-    is_alone = bool(read_own_partner(folder))
+    is_alone = keeps_own_accounts(folder)
     rows = [_table_row(*each) for each in amounts]
     if is_alone:
         rows = [{name: cell for name, cell in row.items() if not name.startswith("their ")} for row in rows]

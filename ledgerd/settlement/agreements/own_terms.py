@@ -81,14 +81,15 @@ def store_terms(
         offers = [each.offered.offer for each in _read_messages(journal) if each.offered is not None]
         days = sorted({max(draft.first_day, offer.first_day) for offer in offers} | {draft.first_day})
         messages = list[MessageContents]()
-        earlier_links = [link for link in keys.read_reference_keys() if link.number <= len(offers)]
-        links = list(earlier_links)
-        # The latest agreement that has begun applies, so those of later days are stated again.
-        for number, day in enumerate(days, len(offers) + 1):
-            messages += _agreement_messages(replace(draft, first_day=day), number, actor)
-            secret = _secret_of_day(earlier_links, draft.partner, day)
-            links.append(ReferenceSecret(draft.partner, number, day, None, secret))
         with keys.changing:
+            stored = keys.read_reference_keys()
+            earlier_links = [link for link in stored if link.member_id != draft.partner or link.number <= len(offers)]
+            links = list(earlier_links)
+            # The latest agreement that has begun applies, so those of later days are stated again.
+            for number, day in enumerate(days, len(offers) + 1):
+                messages += _agreement_messages(replace(draft, first_day=day), number, actor)
+                secret = _secret_of_day(earlier_links, draft.partner, day)
+                links.append(ReferenceSecret(draft.partner, number, day, None, secret))
             keys.write_reference_keys(links)
         encoded = [encode(each) for each in messages]
         journal.append(

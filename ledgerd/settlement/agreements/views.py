@@ -6,6 +6,7 @@ Source: docs/settle/partners.md, "Agree with a partner".
 from __future__ import annotations
 
 import csv
+from collections.abc import Collection
 from datetime import UTC, datetime
 from decimal import Decimal
 from heapq import nlargest
@@ -144,11 +145,11 @@ class OfferDetails(msgspec.Struct, frozen=True):
     problem: str
 
 
-def list_agreements(settlement: SettlementClient) -> list[PartnerAgreements]:
-    """Return the agreement and the offers with every other member of the chain."""
+def list_agreements(settlement: SettlementClient, only: Collection[str] | None = None) -> list[PartnerAgreements]:
+    """Return the agreement and the offers with every other member of the chain, or only with some."""
     correspondents, partners = settlement.partners(), []
     members = {member["member_id"] for member in settlement.signer.get("/v1/members")["members"]}
-    for partner in sorted((members | correspondents) - {settlement.member_id}):
+    for partner in sorted((members | correspondents) - {settlement.member_id} if only is None else only):
         entry = settlement.agreement_with(partner)
         mail = settlement.correspondence(partner) if partner in correspondents else Correspondence([], {}, 0)
         offers = [_summarize(partner, received, entry, mail) for received in reversed(mail.offers)]

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum
 from functools import lru_cache
 from itertools import compress
-from operator import eq, not_
+from operator import not_
 from typing import Final, NamedTuple
 
 from ledger.block import BodyItem, SealedHeader, is_void
@@ -36,6 +36,7 @@ from ledger.state.validation import record_keys
 from ledger.transaction import Kind, Transaction, tx_id_of
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
+from ledgerd.cdr.account_tags import ACCOUNT_TAG_BYTES, account_tag
 from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED
 from ledgerd.cdr.platforms.quality.heard_audio import find_audio_fault
 
@@ -156,6 +157,8 @@ class RecordsToMatchReader:
         for link in sorted(links, key=lambda link: (link.member_id, -link.number)):
             self._links_by_partner.setdefault(link.member_id, []).append(link)
         self._keys: dict[tuple[str, int], list[_DayKey]] = {}
+        is_alone = len(genesis.members) == 1
+        self._accounts = {account_tag(partner): partner for partner in self._links_by_partner if is_alone}
 
     def read(self, block: RawBlock) -> BlockRecords:
         """Return the block's records of calls with partners, and our own that name no partner. Raises EncodingError."""
@@ -186,15 +189,17 @@ class RecordsToMatchReader:
         records = read_records(transaction.items)
         is_ours, keys, tx_id = sender == self._own, record_keys(sender, records), tx_id_of(transaction.envelope).hex()
         counting = [index for index in range(len(records)) if not (void and is_void(void, index))]
-        days = defaultdict[int, dict[int, LinkedRecord]](dict)
+        days = defaultdict[tuple[int, str], dict[int, LinkedRecord]](dict)
         for index in counting:
             if isinstance(record := records[index], LinkedRecord):
-                days[record.setup_ms // DAY_MS][index] = record
+                account = self._accounts.get(record.link[:ACCOUNT_TAG_BYTES], "") if is_ours else ""
+                days[record.setup_ms // DAY_MS, account][index] = record
         found, named = list[RecordToMatch](), dict[int, str]()
-        for day, linked in days.items():
+        for (day, account), linked in days.items():
             names = [keys[index] + record.setup_ms.to_bytes(8) for index, record in linked.items()]
             links = [record.link for record in linked.values()]
-            for key, opened in _open_references(self._keys_of(sender, day), list(linked), names, links):
+            day_keys, skipped = self._keys_of(account or sender, day), ACCOUNT_TAG_BYTES if account else 0
+            for key, opened in _open_references(day_keys, list(linked), names, links, skipped):
                 for index, hashes in opened:
                     if agreement := self._agreement_at(key.partner, linked[index].setup_ms):
                         named[index], place = key.partner, f"{tx_id}/{index}"
@@ -249,15 +254,16 @@ key_of_day = lru_cache(maxsize=4_096)(ReferenceSecret.key_of)
 
 
 def _open_references(
-    keys: Sequence[_DayKey], indexes: list[int], names: list[bytes], references: list[bytes]
+    keys: Sequence[_DayKey], indexes: list[int], names: list[bytes], references: list[bytes], skipped: int
 ) -> Iterator[tuple[_DayKey, Iterator[tuple[int, _Hashes]]]]:
     """Yield each key that opens some partner references, with the index and the contents of each.
 
     names: as for ``reference_tags``. A reference does not say for which partner it is, so each key is tried.
+    skipped: how many bytes of each tag name an account instead.
     """
-    tags = [reference[:TAG_BYTES] for reference in references]
+    tags = [reference[skipped:TAG_BYTES] for reference in references]
     for key in keys:
-        fits = list(map(eq, reference_tags(key.key, names), tags))
+        fits = list(map(bytes.endswith, reference_tags(key.key, names), tags))
         if not any(fits):
             continue
         contents = decrypt_references(key.key, list(compress(names, fits)), list(compress(references, fits)))

@@ -25,7 +25,13 @@ from ledger.partner_references import ReferenceSecret, first_secret
 from ledger.state.agreements import pair_of
 from ledger.state_entries import AgreementEntry
 from ledgerd.vault.key_files import derive_key
-from ledgerd.vault.reference_secrets import read_reference_secrets, replace_private_file, write_reference_secrets
+from ledgerd.vault.reference_secrets import (
+    decrypt_reference_secrets,
+    read_links_file,
+    read_reference_secrets,
+    replace_private_file,
+    write_reference_secrets,
+)
 
 NONCE_BYTES: Final = 12
 FILE_BYTES_MAX: Final = 16 << 20
@@ -78,6 +84,8 @@ class KeyStore:
         self._path, self.links = folder / "keys", folder / "links"
         self._secret = member_secret
         self._cipher = AESGCM(derive_key(member_secret, "settlement"))
+        self._links_read: tuple[bytes, list[ReferenceSecret]] = (b"", [])
+        """The contents of ``links`` when it was last decrypted, and its keys."""
         self._read()
 
     @property
@@ -149,7 +157,11 @@ class KeyStore:
 
     def read_reference_keys(self) -> list[ReferenceSecret]:
         """Return the partner-reference keys for all partners. Raises ConfigError, StoreDamaged."""
-        return read_reference_secrets(self.links, self._secret)
+        data, (known, links) = read_links_file(self.links), self._links_read
+        if data != known:
+            links = decrypt_reference_secrets(data, self.links, self._secret)
+            self._links_read = data, links
+        return list(links)
 
     def write_reference_keys(self, links: list[ReferenceSecret]) -> None:
         """Store the partner-reference keys for all partners; they replace those that were stored before."""

@@ -1,6 +1,6 @@
 """Stores the terms, corrections and closed periods of an account with a partner that does not run ledgerd.
 
-A chain carries these only between two members, so they are files in the settlement folder: one for each step, encrypted
+A chain carries these only between two members, so they are files in the account's folder: one for each step, encrypted
 with the member secret, and never changed. They are primary data.
 
 Source: docs/settle/own-records.md, "What is stored".
@@ -60,7 +60,7 @@ class OwnJournal:
     """The steps of one account. Any thread can use it, and so can several processes."""
 
     def __init__(self, folder: Path, member_secret: bytes) -> None:
-        """folder: the settlement folder."""
+        """folder: the account's folder."""
         self.path = folder / JOURNAL_DIRECTORY
         self._cipher = AESGCM(derive_key(member_secret, "own-records"))
         self._entries: list[JournalEntry] = []
@@ -88,6 +88,9 @@ class OwnJournal:
     def entries(self) -> list[JournalEntry]:
         """Return all steps, the earliest first. Raises StoreError, also if one is missing."""
         known = self._entries
+        # The service asks this of hundreds of accounts every second.
+        if known and not os.access(f"{self.path}/{len(known) + 1:08}", os.F_OK):
+            return known
         try:
             count = max((int(name) for name in os.listdir(self.path) if name.isdecimal()), default=0)  # noqa: PTH208
         except OSError as error:

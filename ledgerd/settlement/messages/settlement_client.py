@@ -184,10 +184,10 @@ class SettlementClient:
         key_store: the store of private keys.
         folder: the directory of the keys, the messages and the database.
         is_standalone: whether the node is known not to be part of a carrier's service.
-        journal: set if the account is based on our records alone; see ``OwnRecordsClient``.
+        is_own_records: whether the accounts are based on our records alone; see ``OwnRecordsClient``.
     """
 
-    journal: OwnJournal | None = None
+    is_own_records = False
 
     def __init__(
         self, signer: TransactionSubmitter, submit_signer: TransactionSubmitter, folder: Path, member_secret: bytes
@@ -219,14 +219,18 @@ class SettlementClient:
         client.signer = signer
         return client
 
-    def changing(self) -> AbstractContextManager[None]:
-        """Return the lock to hold while a statement is made. A chain orders steps without one."""
-        return nullcontext()
+    def journal_of(self, partner: str) -> OwnJournal | None:  # noqa: ARG002
+        """Return the journal of an account that is based on our records alone; None if the chain has its steps."""
+        return None
 
-    @property
-    def revision(self) -> int:
-        """Return a number that grows with each step that is not on the chain."""
-        return 0 if self.journal is None else len(self.journal.entries())
+    def changing(self, partner: str) -> AbstractContextManager[None]:
+        """Return the lock to hold while a statement is made. A chain orders steps without one."""
+        journal = self.journal_of(partner)
+        return nullcontext() if journal is None else journal.changing()
+
+    def revisions(self) -> dict[str, int]:
+        """Return, by partner, the number of steps that are not on the chain."""
+        return {}
 
     def has_mailbox(self, member_id: str) -> bool:
         """Return whether a member has published a key for encrypted messages."""
@@ -406,8 +410,7 @@ class SettlementClient:
 
     def correspondence(self, partner: str) -> Correspondence:
         """Return the decrypted messages between this member and a partner that are in final blocks."""
-        mail, unread, stated = Correspondence([], {}, 0), 0, []
-        parts = dict[bytes, dict[int, PriceListPart | ConditionalPrices]]()
+        messages, unread = dict[bytes, ReceivedMessage](), 0
         for row in self._read_pages():
             if partner not in (row["sender"], row["addressee"]):
                 continue
@@ -416,6 +419,16 @@ class SettlementClient:
                 unread += 1
                 continue
             message = ReceivedMessage(row["sender"], row["height"], contents, row.get("time_ms") or 0)
+            messages[bytes.fromhex(row["tx_id"])] = message
+        return self._sort_messages(partner, messages, unread)
+
+    def _sort_messages(
+        self, partner: str, messages: Mapping[bytes, ReceivedMessage], unread: int = 0
+    ) -> Correspondence:
+        mail, stated = Correspondence([], {}, 0), []
+        parts = dict[bytes, dict[int, PriceListPart | ConditionalPrices]]()
+        for tx_id, message in messages.items():
+            contents = message.contents
             if contents.offered is not None:
                 mail.offers.append(ReceivedOffer(message.sender, message.height, contents.offered))
             elif part := contents.prices or contents.conditional:
@@ -423,7 +436,7 @@ class SettlementClient:
             elif contents.stated is not None:
                 stated.append((message, contents.stated))
             else:
-                mail.others[bytes.fromhex(row["tx_id"])] = message
+                mail.others[tx_id] = message
         # Messages of one block are listed by id, so the details of a statement may come after it.
         details = [(message.height, each) for _, message, each in mail.account_messages(StatementDetails)]
         for message, sent in stated:

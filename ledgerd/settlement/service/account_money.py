@@ -6,7 +6,7 @@ Source: docs/settle/payments.md, "Who owes whom".
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from decimal import Decimal
 from threading import Lock
@@ -38,7 +38,7 @@ class AccountMoneyReader:
     def __init__(self, settlement: SettlementClient, tables: CallDatabase, change_count: Callable[[], int]) -> None:
         """change_count: returns a number that grows whenever calls, agreements or messages have changed."""
         self._settlement, self._tables, self._change_count = settlement, tables, change_count
-        self._facts: dict[str, tuple[Hashable, AccountFacts]] = {}
+        self._facts: dict[str, tuple[object, AccountFacts]] = {}
         """The amounts that ``read_account`` last found, with their version: the start page needs both."""
         self._sums: dict[str, OpenDaySums] = {}
         self._lock = Lock()
@@ -68,11 +68,11 @@ class AccountMoneyReader:
             return describe_account(self._settlement, account)
 
     def _facts_of(self, account: AccountState) -> AccountFacts:
-        journal = self._settlement.journal
+        journal = self._settlement.journal_of(account.partner)
         return account_facts(account, None if journal is None else journal.payment_days)
 
-    def _version(self, final_height: int) -> Hashable:
-        changes = self._change_count(), self._settlement.revision, self._tables.read_position()
+    def _version(self, final_height: int) -> object:
+        changes = self._change_count(), self._settlement.revisions(), self._tables.read_position()
         # Periods end without a new block.
         return final_height, changes, now_ms() // MINUTE_MS
 

@@ -53,8 +53,8 @@ def read_charged_calls(
     settlement: SettlementClient, tables: DatabaseReader, review: StatementReview, charged_by: str
 ) -> Iterator[tuple[str, ChargedCall]]:
     """Yield the calls that one party charges, with their records: as closed by us alone, or else as they are now."""
-    if settlement.journal is not None and review.state == "agreed":
-        for row in read_rows(open_closed_table(settlement.journal, "calls", review.digest)):
+    if (journal := settlement.journal_of(review.partner)) is not None and review.state == "agreed":
+        for row in read_rows(open_closed_table(journal, "calls", review.digest)):
             if row["record"] and row["charged_by"] == charged_by:
                 yield row["record"], ChargedCall(int(row["seconds"]), row["destination"], row["price"], row["currency"])
         return

@@ -58,7 +58,7 @@ class AgreementPages:
         self._settlement, self._govern_key = settlement, govern_key
         self._relay = SignatureRelay()
         self.readers: dict[str, Callable[[WebPageRequest], object]] = {
-            "agreements": lambda _: self._list(),
+            "agreements": lambda request: self._list(request.partner),
             "offer": lambda request: self._describe(request.partner, request.subject),
             "signature": self._exchange_signature,
         }
@@ -78,9 +78,10 @@ class AgreementPages:
     def _has_key(self) -> bool:
         return self._govern_key is not None and os.access(self._govern_key, os.R_OK)
 
-    def _list(self) -> Agreements:
+    def _list(self, partner: str = "") -> Agreements:
         settlement = self._settlement
-        return Agreements(list_agreements(settlement), settlement.has_mailbox(settlement.member_id), self._has_key())
+        agreements = list_agreements(settlement, [partner] if partner else None)
+        return Agreements(agreements, settlement.has_mailbox(settlement.member_id), self._has_key())
 
     def _describe(self, partner: str, offer_id: str) -> OfferDetails:
         details = describe_offer(self._settlement, partner, offer_id)

@@ -53,7 +53,7 @@ def write_proven_statement(
     path: Path, settlement: SettlementClient, review: StatementReview, names: Mapping[str, str]
 ) -> None:
     """Write a new ZIP file. names: as for ``render_statement_pdf``. Raises LedgerError."""
-    journal, client, digest = settlement.journal, settlement.signer.clients[0], review.digest
+    journal, client, digest = settlement.journal_of(review.partner), settlement.signer.clients[0], review.digest
     if journal is None or review.state != "agreed":
         what = "proof is available only for a closed period of an account that is based on your records alone"
         raise ConfigError(what, where=f"{review.partner}, {review.period}")

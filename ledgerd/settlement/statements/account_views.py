@@ -80,7 +80,7 @@ def describe_account(settlement: SettlementClient, account: AccountState) -> Acc
         notes=[summarize_note(settlement.member_id, partner, case) for case in account.notes],
         corrections=list_corrections(partner, account.mail),
         is_own_records=account.mail.is_own_records,
-        payment_days=None if settlement.journal is None else settlement.journal.payment_days,
+        payment_days=None if (journal := settlement.journal_of(partner)) is None else journal.payment_days,
     )
 
 

@@ -56,7 +56,7 @@ class OwnCallCounter:
             query = """SELECT (SELECT count(*) FROM book.event), (SELECT count(*) FROM book.applied), reread_height
                 FROM book.about"""
             (state,) = self._tables.fetch_rows(query)
-            state = state[0] + self._settlement.revision, *state[1:]
+            state = state[0] + sum(self._settlement.revisions().values()), *state[1:]
             partners = sorted({each.partner for each in terms})
             return [calls for partner in partners for calls in self._count_partner(partner, terms, days, state)]
 

@@ -124,7 +124,7 @@ def send_statement(
 
     If the account is based on our records alone, this closes the period.
     """
-    with settlement.changing(), open_account(settlement, tables, partner) as account:
+    with settlement.changing(partner), open_account(settlement, tables, partner) as account:
         draft = account.draft(days, Basis(account.own))
         overrides = _apply_approval(account.find_obstacles(days, draft), approval)
         if approval.digest not in {"", draft_digest(draft)}:
@@ -141,7 +141,7 @@ def send_draft(
     if not overrides:
         # The partner could agree at once to a statement that is sent only for a dispute.
         raise_first(find_unconfirmed(draft, account.threshold_on(days[1])))
-    if settlement.journal is None:
+    if not settlement.is_own_records:
         _check_age(days)
     is_iso = is_iso_agreed(account.mail) and has_unusual_places(entry.currency for entry in draft.entries)
     details = (IsoStatementDetails if is_iso else StatementDetails)(
@@ -173,8 +173,8 @@ def send_draft(
     settlement.send_messages(
         partner, [*prices[:PRICE_MESSAGES_MAX], *messages, signed_step(digest, "send", actor, overrides)]
     )
-    if settlement.journal is not None:
-        store_closed_files(settlement.journal, account, statement, details)
+    if (journal := settlement.journal_of(partner)) is not None:
+        store_closed_files(journal, account, statement, details)
     settlement.submit_statement(StatementDigest(partner, *chain_days(days), digest))
     return SentStatement(digest, statement, details)
 

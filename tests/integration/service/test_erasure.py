@@ -298,7 +298,7 @@ def test_erasure_leaves_no_trace_in_hashed_days_and_changes_no_amount(tmp_path, 
         erased = {
             "intake": {"held_calls": 1, "trunks": 2},
             "chain beta": {"records": 4, "trunks": 2},
-            "chain gamma-own": {"records": 1},
+            "chain alpha-own": {"records": 1},
         }
         assert erase(alpha, "--dry-run") == erase(alpha) == (0, erased, [])
         assert DIGITS not in json.dumps(alpha.request("GET", "/v1/overview?previous=true"))

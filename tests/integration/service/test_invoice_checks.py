@@ -111,7 +111,7 @@ def test_uploaded_files_are_checked_against_the_account(alpha, monkeypatch):
     )
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
         assert number(300).encode() in ZipFile(io.BytesIO(response.read())).read("calls.csv")
-    stored = list(alpha.carrier.chains_path.glob("beta-own/settlement/invoice-checks/*"))
+    stored = list(alpha.carrier.chains_path.glob("alpha-own/settlement/invoice-checks/*"))
     assert stored
     assert not any(b"442079460" in file.read_bytes() or b"calls.csv" in file.read_bytes() for file in stored)
 

@@ -184,7 +184,7 @@ def add_partners_after_their_calls(alpha, beta, gamma, folder):
     assert transit_routes(alpha, DAYS[0]) == [("beta", "gamma", "UK", 1, 100, "2.00", "1.00", "1.00")]
     period = f"{DAYS[0] - timedelta(1)}..{DAYS[0]}"
     assert f"Margin in {period}: 1.00 EUR." in settle_output(alpha, f"transit {period}")
-    assert "omit --chain" in settle_output(alpha, f"transit {period} --chain beta-own")
+    assert "2.00 EUR  1.00 EUR  1.00" in settle_output(alpha, f"transit {period} --chain beta-own")
     assert (beta.read()["is_own_records"], beta.read()["payment_days"]) == (True, 14)
     with pytest.raises(RefusedError, match="already an account"):
         alpha.request("POST", "/v1/partners", request)

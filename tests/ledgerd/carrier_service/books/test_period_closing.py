@@ -5,6 +5,8 @@ from datetime import date
 
 import pytest
 
+from pathlib import Path
+from ledgerd.carrier.directory import Carrier, CarrierSettings, Chain
 from ledgerd.carrier_service.books.period_closing import ClosingReport, ClosingRequest, _ChainCloser
 from ledgerd.settlement.service.page_service import PageService
 from tests.ledgerd.settlement.accounts import steps
@@ -24,7 +26,8 @@ def test_statement_is_sent_once_and_a_received_one_is_listed(tmp_path):
             steps.sync(pair)
             report, height = ClosingReport([], []), len(pair.chain.blocks)
             pages = PageService(pair.alpha.tables, pair.alpha.client, tmp_path)
-            _ChainCloser("beta", pages, ClosingRequest(date(2027, 1, 2), is_preview=is_preview), "ann").add_to(report)
+            chain = Chain(Carrier(Path(), CarrierSettings(name="alpha")), "beta")
+        _ChainCloser(chain, pages, ClosingRequest(date(2027, 1, 2), is_preview=is_preview), "ann").add_to(report)
             assert report.periods[0].obstacles == ["the partner's statement awaits your approval"]
             return [period.state for period in report.periods], len(pair.chain.blocks) > height
 

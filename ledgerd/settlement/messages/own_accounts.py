@@ -1,0 +1,92 @@
+"""The accounts in a settlement folder that are based on our records alone.
+
+Source: docs/settle/own-records.md, "What is stored".
+"""
+
+from __future__ import annotations
+
+from hashlib import sha256
+from pathlib import Path
+from threading import Lock
+
+from ledger.codec import decode, encode
+from ledger.errors import ConfigError, StoreError
+from ledger.texts import Setting
+from ledgerd.carrier.own_chains import account_folders, account_names
+from ledgerd.runtime.spelling import suggest_name
+from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.own_journal import OwnJournal
+from ledgerd.settlement.messages.own_schedule import OwnSchedule
+from ledgerd.settlement.messages.settlement_client import ReceivedMessage
+
+
+def message_id(entry: int, index: int, message: bytes) -> bytes:
+    """Return the ID of a message in a journal. entry: the number of its step."""
+    return sha256(encode([entry, index, message])).digest()
+
+
+class OwnAccount:
+    """The journal and the rates of one partner. Any thread can use it."""
+
+    def __init__(self, folder: Path, member_secret: bytes, own: str, partner: str) -> None:
+        self.journal = OwnJournal(folder, member_secret)
+        self.schedule = OwnSchedule(self.journal, own, partner)
+        self._own = own
+        self._decoded: tuple[int, dict[bytes, ReceivedMessage]] = (0, {})
+        """A number of steps, and their messages."""
+
+    def messages(self) -> dict[bytes, ReceivedMessage]:
+        """Return the messages in the journal by ID, the earliest first. Raises StoreError."""
+        entries, (count, messages) = self.journal.entries(), self._decoded
+        if len(entries) > count:
+            messages = messages | {
+                message_id(number, index, each): ReceivedMessage(
+                    self._own, entry.height, decode(each, MessageContents), entry.time_ms
+                )
+                for number, entry in enumerate(entries[count:], count + 1)
+                for index, each in enumerate(entry.messages)
+            }
+            self._decoded = len(entries), messages
+        return messages
+
+    @property
+    def revision(self) -> int:
+        """The number of steps; 0 while the journal cannot be read."""
+        try:
+            return len(self.journal.entries())
+        except StoreError:
+            return 0
+
+
+class OwnAccounts:
+    """Finds accounts, also those that another process has added. Any thread can use it."""
+
+    def __init__(self, settlement: Path, member_secret: bytes, own: str) -> None:
+        self._settlement, self._secret, self._own = settlement, member_secret, own
+        self._accounts: dict[str, OwnAccount] = {}
+        self._lock = Lock()
+
+    def read(self) -> dict[str, OwnAccount]:
+        """Return all accounts, by partner. Raises StoreError."""
+        with self._lock:
+            if account_names(self._settlement) != list(self._accounts):
+                self._accounts = {
+                    partner: self._accounts.get(partner) or OwnAccount(folder, self._secret, self._own, partner)
+                    for partner, folder in account_folders(self._settlement).items()
+                }
+            return self._accounts
+
+    def find(self, partner: str) -> OwnAccount | None:
+        """Return a partner's account; None if it has none. Raises StoreError."""
+        return self._accounts.get(partner) or self.read().get(partner)
+
+    def of(self, partner: str) -> OwnAccount:
+        """Return a partner's account. Raises ConfigError if it has none."""
+        if (account := self.find(partner)) is None:
+            where, expected = Setting("partner", option="MEMBER"), suggest_name(partner, list(self._accounts))
+            raise ConfigError("no such partner", where=where, expected=expected, actual=partner)
+        return account
+
+    def revisions(self) -> dict[str, int]:
+        """Return the ``revision`` of each account. Raises StoreError."""
+        return {partner: account.revision for partner, account in self.read().items()}
