@@ -189,7 +189,7 @@ def query(one, chain, text):
 
 
 def read_database(one, chain, text):
-    with open_database(Chain(one.carrier, chain).settlement) as tables:
+    with open_database(one.carrier.chain(chain).settlement) as tables:
         return tables.fetch_rows(text)
 
 

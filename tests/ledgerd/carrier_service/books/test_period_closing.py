@@ -2,10 +2,10 @@
 
 from contextlib import closing
 from datetime import date
+from pathlib import Path
 
 import pytest
 
-from pathlib import Path
 from ledgerd.carrier.directory import Carrier, CarrierSettings, Chain
 from ledgerd.carrier_service.books.period_closing import ClosingReport, ClosingRequest, _ChainCloser
 from ledgerd.settlement.service.page_service import PageService
@@ -27,7 +27,7 @@ def test_statement_is_sent_once_and_a_received_one_is_listed(tmp_path):
             report, height = ClosingReport([], []), len(pair.chain.blocks)
             pages = PageService(pair.alpha.tables, pair.alpha.client, tmp_path)
             chain = Chain(Carrier(Path(), CarrierSettings(name="alpha")), "beta")
-        _ChainCloser(chain, pages, ClosingRequest(date(2027, 1, 2), is_preview=is_preview), "ann").add_to(report)
+            _ChainCloser(chain, pages, ClosingRequest(date(2027, 1, 2), is_preview=is_preview), "ann").add_to(report)
             assert report.periods[0].obstacles == ["the partner's statement awaits your approval"]
             return [period.state for period in report.periods], len(pair.chain.blocks) > height
 
