@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from threading import RLock
@@ -78,10 +78,19 @@ class BooksFile:
                 self.append(lambda _: [entry])
             return entry, is_new
 
-    def set_initial_term(self, partner: str, days: int) -> None:
-        """Keep the terms with which a partner was added. All other terms take precedence."""
-        term = PaymentTerm(partner=partner, days=days, first_day=0, actor="", time_ms=0)
-        self.append(lambda books: [] if term in books.log else [term])
+    def set_initial_terms(self, days_by_partner: Mapping[str, int]) -> None:
+        """Keep the terms with which partners were added. All other terms take precedence."""
+        terms = [
+            PaymentTerm(partner=partner, days=days, first_day=0, actor="", time_ms=0)
+            for partner, days in days_by_partner.items()
+        ]
+
+        def missing(books: CarrierBooks) -> list[PaymentTerm]:
+            known = {record for record in books.log if isinstance(record, PaymentTerm)}
+            return [term for term in terms if term not in known]
+
+        if terms:
+            self.append(missing)
 
     def _write(self, books: CarrierBooks) -> None:
         with self._reporting_errors():

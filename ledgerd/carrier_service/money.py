@@ -180,9 +180,9 @@ class MoneyKeeper:
         try:
             async with self._turn:
                 accounts = await asyncio.to_thread(follower.read_money, height, SYNC_WAIT_S)
-            for account in accounts:
-                if account.term_days is not None:
-                    self.books.set_initial_term(account.partner, account.term_days)
+            self.books.set_initial_terms(
+                {each.partner: each.term_days for each in accounts if each.term_days is not None}
+            )
             self.books.add_periods(period for account in accounts for period in account.billed)
             self._readings[name] = _Reading(version if all(each.is_synced for each in accounts) else None, accounts)
         finally:

@@ -46,6 +46,8 @@ from ledgerd.settlement.calls.live_matching import LiveMatcher
 from ledgerd.settlement.calls.partner_records import BlockRecords, ChainEvent, RecordsToMatchReader, RecordToMatch
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.calls.rereading import (
+    EARLY_MS,
+    find_unapplied,
     finish_rereading,
     reread_height,
     start_rereading,
@@ -54,7 +56,7 @@ from ledgerd.settlement.calls.rereading import (
 )
 from ledgerd.settlement.disputes.time_shifts import confirm_shifts
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.service.account_money import AccountMoneyReader
+from ledgerd.settlement.service.account_reader import AccountReader
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.alert_texts import AlertDelivery
 from ledgerd.settlement.service.alerts import AlertSender, Webhook, send_difference_alerts
@@ -155,7 +157,7 @@ class SettlementFollower:
         """Whether the terms of some agreements are missing."""
         self._closer = DayCloser(self._settlement, self.tables)
         self._counter = OwnCallCounter(self._settlement, self.tables)
-        self.accounts = AccountMoneyReader(self._settlement, self.tables, lambda: self.change_count)
+        self.accounts = AccountReader(self._settlement, self.tables, lambda: self.change_count)
         self._terms_reads = self._events_read = 0
         self._read_height: int | None = None
         """The node's final block when the last step ended; None if that step left something to do."""
@@ -210,7 +212,7 @@ class SettlementFollower:
     def read_open_offers(self) -> list[OpenOffer]:
         """Return the partners' offers that await our response. Raises LedgerError."""
         offers = []
-        for partner in sorted(self._settlement.partners()):
+        for partner in () if self._settlement.is_own_records else sorted(self._settlement.partners()):
             entry, mail = self._settlement.agreement_with(partner), self._settlement.correspondence(partner)
             for received in mail.offers:
                 if received.sender == partner and offer_state(received, entry, mail) == "open":
@@ -232,7 +234,7 @@ class SettlementFollower:
         # If the database is closed or damaged, each account reports that.
         with suppress(duckdb.Error):
             self.wait_until_synced(height, timeout_s)
-        return [self.accounts.read(partner, height) for partner in sorted(self.billing_zones())]
+        return self.accounts.read_money(sorted(self.billing_zones()), height)
 
     def is_bound_to(self, partner: str) -> bool:
         """Return whether we have had an agreement with a partner, or it can accept our offer. Raises LedgerError."""
@@ -347,6 +349,7 @@ class SettlementFollower:
             self._log.info("reading calls again", from_height=first_height)
             self._read_blocks(client, first_height, self.tables.read_position().height)
             finish_rereading(self.tables)
+            self.is_incomplete |= bool(self._matching.unreadable)
 
     def _report_overdue_records(self, client: Client, height: int) -> None:
         """Report calls for which the partner's record is overdue, even if an idle chain has no new blocks."""
@@ -368,7 +371,9 @@ class SettlementFollower:
                 "no agreement found", hint="The service starts settling as soon as an agreement is accepted"
             )
         self._matching.set_terms(agreed.terms)
-        node = partial(height_since, client), partial(self._check_block, client)
+        self._matching.unreadable = set(agreed.unreadable)
+        added_ms = self._earliest_record_ms(agreed.terms)
+        node = (lambda time_ms: height_since(client, max(time_ms, added_ms))), partial(self._check_block, client)
         start_rereading(self.tables, self._restored.with_changes(agreed.terms), first_days, *node)
         try:
             terms = with_added_agents(self.tables, agreed.terms, self._agents, now_ms() // DAY_MS)
@@ -381,6 +386,18 @@ class SettlementFollower:
         self._closer.note_messages()
         self._terms_reads += 1
         self._is_stale, self.is_incomplete = False, bool(agreed.problems) or not links
+
+    def _earliest_record_ms(self, terms: Sequence[PartnerTerms]) -> int:
+        """Return a time before which no block has a record of the accounts whose terms have changed.
+
+        A new account covers a year, but its calls were recorded only after it was added.
+        """
+        journals = [self._settlement.journal_of(partner) for partner, _ in find_unapplied(self.tables, terms)]
+        if not journals or not all(journals) or self._restored.is_watching:
+            return 0
+        added_ms = min(journal.entries()[0].time_ms for journal in journals if journal is not None)
+        # If it is later, the clock was wrong.
+        return added_ms - EARLY_MS if added_ms <= now_ms() else 0
 
     def _check_block(self, client: Client, height: int) -> None:
         """Raise LedgerError if a node has archived a block, or joined after it."""
@@ -440,6 +457,7 @@ class SettlementFollower:
     ) -> None:
         differences = self._matching.add_records(records, height, time_ms, events)
         self._events_read += len(events)
+        self.is_incomplete |= bool(self._matching.unreadable)
         if records:
             self._release_ms = now_ms() + IDLE_MS
             self.pace.note_commit(time.monotonic(), len(records))
@@ -597,11 +615,12 @@ def _periodic_tasks(
 
     following.progress.disk = disk = DiskMonitor(settings.folder)
     yield PeriodicTask(lambda: disk.measure(now_ms=steady_ms()), 60.0, "settlement: reading calls failed")
-    yield PeriodicTask(alert_disputes, DISPUTE_INTERVAL_S, "disputes: reading failed")
-    prices = partial(CallPriceSender(settlement, tables).send_after_changes, following.read_call_version)
-    yield PeriodicTask(prices, 60.0, "price notices: sending failed")
-    yield PeriodicTask(following.send_confirmations, 5.0, "settlement: reading calls failed")
-    yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
+    if not settlement.is_own_records:
+        yield PeriodicTask(alert_disputes, DISPUTE_INTERVAL_S, "disputes: reading failed")
+        prices = partial(CallPriceSender(settlement, tables).send_after_changes, following.read_call_version)
+        yield PeriodicTask(prices, 60.0, "price notices: sending failed")
+        yield PeriodicTask(following.send_confirmations, 5.0, "settlement: reading calls failed")
+        yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
     if (authority := settings.timestamps) is not None and settlement.is_own_records:
         stamper_of = cache(lambda journal: Timestamper(authority, journal, settlement.signer.clients[0]))
 

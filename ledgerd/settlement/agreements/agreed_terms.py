@@ -54,6 +54,8 @@ class AgreedTerms(NamedTuple):
     """The block with the first offer; None if there is none."""
     unconfirmed: Sequence[str] = ()
     """The partners that wait for us to confirm a shift of their times, or our support of ISO 4217 decimals."""
+    unreadable: Sequence[str] = ()
+    """The partners whose journal or rates are damaged."""
 
     def starts(self, links: Sequence[ReferenceSecret]) -> dict[tuple[str, int], int]:
         """Return from when the calls of each agreement can be read: from its start, unless keys were deleted."""
@@ -76,14 +78,21 @@ def read_agreed_terms(
     """Return the terms of all agreements whose partner-reference keys are in ``links``. Raises ApiFault."""
     terms, problems, heights = list[PartnerTerms](), list[str](), list[int]()
     reassigned: dict[str, dict[int, list[Assignment]]] = {}
-    unconfirmed = list[str]()
+    unconfirmed, unreadable = list[str](), list[str]()
     for partner in sorted({*settlement.partners(), *(link.member_id for link in links)}):
-        entry, numbers = settlement.agreement_with(partner), {one.number for one in links if one.member_id == partner}
+        numbers = {one.number for one in links if one.member_id == partner}
+        if (damage := settlement.find_damage(partner)) is not None:
+            # One account must not stop the others.
+            problems.append(f"account with {partner}: {damage.sentence()}")
+            terms += [PartnerTerms(partner, one.number, first_day=one.day) for one in links if one.member_id == partner]
+            unreadable.append(partner)
+            continue
+        entry = settlement.agreement_with(partner)
         if entry is not None and entry.number not in numbers:
             problems.append(
                 f"agreement {entry.number} with {partner}: the link keys are missing; restore them from a backup"
             )
-        if not numbers:
+        if not numbers or (settlement.is_own_records and entry is None):
             continue
         mail = settlement.correspondence(partner)
         heights += [offer.height for offer in mail.offers]
@@ -95,7 +104,7 @@ def read_agreed_terms(
             unconfirmed.append(partner)
         for tx_id, index, assignment in find_assignments(partner, mail):
             reassigned.setdefault(tx_id, {}).setdefault(index, []).append(assignment)
-    return AgreedTerms(terms, problems, reassigned, min(heights, default=None), unconfirmed)
+    return AgreedTerms(terms, problems, reassigned, min(heights, default=None), unconfirmed, unreadable)
 
 
 def update_keys_and_read_terms(
@@ -112,7 +121,8 @@ def update_keys_and_read_terms(
 
 def _update_keys(settlement: SettlementClient) -> list[ReferenceSecret]:
     for partner in settlement.partners():
-        settlement.update_reference_keys_with(partner)
+        if settlement.find_damage(partner) is None:
+            settlement.update_reference_keys_with(partner)
     return settlement.key_store.read_reference_keys()
 
 

@@ -150,6 +150,8 @@ def list_agreements(settlement: SettlementClient, only: Collection[str] | None =
     correspondents, partners = settlement.partners(), []
     members = {member["member_id"] for member in settlement.signer.get("/v1/members")["members"]}
     for partner in sorted((members | correspondents) - {settlement.member_id} if only is None else only):
+        if settlement.find_damage(partner) is not None and only is None:
+            continue
         entry = settlement.agreement_with(partner)
         mail = settlement.correspondence(partner) if partner in correspondents else Correspondence([], {}, 0)
         offers = [_summarize(partner, received, entry, mail) for received in reversed(mail.offers)]

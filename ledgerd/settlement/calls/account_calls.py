@@ -5,7 +5,9 @@ Source: docs/settle/balances.md, "How calls are billed".
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
+from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
@@ -60,8 +62,8 @@ def read_calendar(tables: DatabaseReader, partner: str) -> Calendar:
     """Return when the billing days with a partner begin."""
     if not tables.is_current_format:
         return Calendar()
-    query = "SELECT first_day, zone FROM book.calendar WHERE partner = ? ORDER BY agreement"
-    return Calendar(tuple(tables.fetch_cached(query, partner)))
+    query = "SELECT partner, first_day, zone FROM book.calendar ORDER BY agreement"
+    return Calendar(tuple(tables.fetch_by_partner(query).get(partner, ())))
 
 
 def billable_sql(tables: DatabaseReader, partner: str, days: Days) -> str:
@@ -82,10 +84,26 @@ def read_events(tables: DatabaseReader, partner: str = "") -> list[ChainEvent]:
     """Return the transactions of agreements and statements with a partner, or with all, in the order of the chain."""
     if not tables.is_current_format:
         return []
-    query = "FROM book.event WHERE $1 IN ('', partner) ORDER BY height, position"
-    return [ChainEvent(*row) for row in tables.fetch_rows(query, [partner])]
+    rows = tables.fetch_cached("FROM book.event ORDER BY height, position")
+    return [ChainEvent(*row) for row in rows if partner in {"", row[0]}]
 
 
+def days_sql(tables: DatabaseReader, partners: Collection[str], today: int) -> str:
+    """Return the SQL of the billing day of a call with any of some partners."""
+    alike = defaultdict[str, list[str]](list)
+    for partner in partners:
+        alike[day_sql(read_calendar(tables, partner), today)].append(partner)
+    *others, (usual, _) = sorted(alike.items(), key=lambda item: len(item[1]))
+    cases = [f"WHEN partner IN ({', '.join(map(text_sql, names))}) THEN {sql}" for sql, names in others]
+    return f"CASE {' '.join(cases)} ELSE {usual} END" if cases else usual
+
+
+def text_sql(text: str) -> str:
+    """Return a text as an SQL literal."""
+    return "'{}'".format(text.replace("'", "''"))
+
+
+@lru_cache(maxsize=1_024)
 def day_sql(calendar: Calendar, today: int) -> str:
     """Return the SQL of a call's billing day."""
     first = min((first_day for first_day, _ in calendar.zones), default=today)
@@ -205,9 +223,11 @@ def iter_own_calls(tables: DatabaseReader, partner: str, days: Days, after_heigh
 
 def read_left_out(tables: DatabaseReader, days: Days) -> list[Gap]:
     """Return our records of some days, in UTC, that name no partner."""
+    if not tables.is_current_format or not tables.fetch_cached("SELECT 1 FROM book.unmatched LIMIT 1"):
+        return []
     query = """SELECT why, CAST(sum(records) AS BIGINT), CAST(coalesce(sum(seconds), 0) AS BIGINT)
         FROM book.unmatched WHERE day BETWEEN ? AND ? GROUP BY why ORDER BY why"""
-    return [make_gap(*row) for row in tables.fetch_rows(query, days)] if tables.is_current_format else []
+    return [make_gap(*row) for row in tables.fetch_cached(query, *days)]
 
 
 def read_assumed_calls(tables: DatabaseReader, partner: str, today: int, cut_off: int = 0) -> list[AssumedCalls]:
@@ -217,8 +237,8 @@ def read_assumed_calls(tables: DatabaseReader, partner: str, today: int, cut_off
     # DuckDB turns the prefix into a range, by which it skips the calls of all other trunks.
     is_assumed = f"trunk LIKE '{ASSUMED_MARK}%'"
     # Usually there are none, and this query is much cheaper to plan than one of the view.
-    if not tables.fetch_rows(
-        f"SELECT 1 FROM book.settled WHERE {is_assumed} UNION ALL SELECT 1 FROM book.record WHERE {is_assumed} LIMIT 1"
+    if (partner,) not in tables.fetch_cached(
+        f"SELECT partner FROM book.settled WHERE {is_assumed} UNION SELECT partner FROM book.record WHERE {is_assumed}"
     ):
         return []
     rows = tables.fetch_rows(

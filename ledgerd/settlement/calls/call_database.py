@@ -9,13 +9,13 @@ import shutil
 import tempfile
 import time
 from abc import ABC, abstractmethod
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from threading import Event, Lock
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from ledger.errors import ConfigError, StoreError, StoreLocked
 from ledger.storage.durable_files import sync_directory
@@ -89,7 +89,7 @@ class DatabaseReader(ABC):
         self.as_of_height: int | None = None
         self.awaited = Event()
         self._is_current_format = False
-        self._cached: dict[tuple[object, ...], Sequence[Any]] | None = None
+        self._cached: dict[tuple[object, ...], Any] | None = None
         """Results of ``fetch_cached``; None if this reader cannot tell when the database changes."""
 
     @abstractmethod
@@ -146,7 +146,17 @@ class DatabaseReader(ABC):
             return self.fetch_rows(query, values)
         if key not in cached:
             cached[key] = self.fetch_rows(query, values)
-        return cached[key]
+        return cast("Sequence[Any]", cached[key])
+
+    def fetch_by_partner(self, query: str) -> Mapping[str, Sequence[Any]]:
+        """Return the rows of a small result by its first column, the partner; reused as in ``fetch_cached``."""
+        cached, key = {} if self._cached is None else self._cached, ("by partner", query)
+        if key not in cached:
+            grouped = defaultdict[str, list[Any]](list)
+            for row in self.fetch_rows(query):
+                grouped[row[0]].append(row[1:])
+            cached[key] = dict(grouped)
+        return cast("Mapping[str, Sequence[Any]]", cached[key])
 
     def fetch_batches(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> Iterator[list[Any]]:
         """Yield the result of a query in parts. A snapshot cannot run other queries meanwhile."""
@@ -407,9 +417,12 @@ class CallDatabase(LocalReader):
         """Return a number that grows after each commit that changes the calls of a day."""
         return self._versions[partner, day]
 
-    def versions_with(self, partner: str) -> dict[int, int]:
-        """Return ``version_of`` each day whose calls have changed since the database was opened."""
-        return {day: version for (name, day), version in list(self._versions.items()) if name == partner}
+    def read_versions(self) -> dict[str, dict[int, int]]:
+        """Return by partner the ``version_of`` each day whose calls have changed since the database was opened."""
+        versions = defaultdict[str, dict[int, int]](dict)
+        for (partner, day), version in list(self._versions.items()):
+            versions[partner][day] = version
+        return versions
 
     @property
     def change_count(self) -> int:
@@ -444,10 +457,16 @@ class CallDatabase(LocalReader):
         DuckDB does not erase deleted data from its file. The next start therefore replaces the file with a copy.
         """
         changed = 0
-        query = "SELECT partner FROM book.settled UNION SELECT partner FROM book.record"
+        query = """SELECT partner, min(start_ms) FROM (
+                SELECT partner, start_ms, prefix FROM book.settled
+                UNION ALL SELECT partner, start_ms, prefix FROM book.record
+                UNION ALL SELECT partner, start_ms, prefix FROM book.known_number
+            ) WHERE prefix IS NOT NULL GROUP BY partner"""
         chosen = "partner = ? AND start_ms < ? AND prefix IS NOT NULL"
-        for (partner,) in self.db.execute(query).fetchall():
-            values = [partner, first_days.get(partner, FOREVER_MS // DAY_MS) * DAY_MS]
+        for partner, first_ms in self.db.execute(query).fetchall():
+            if first_ms >= (keys_from_ms := first_days.get(partner, FOREVER_MS // DAY_MS) * DAY_MS):
+                continue
+            values = [partner, keys_from_ms]
             with self.transaction():
                 self._forget_prefixes_as_names(chosen, values)
                 for table in ("record", "settled", "known_number"):

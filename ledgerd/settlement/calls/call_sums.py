@@ -10,8 +10,9 @@ Source: docs/settle/balances.md, "How calls are billed".
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from operator import add
 from typing import Any, Final, Literal, NamedTuple
 
@@ -31,9 +32,9 @@ from ledgerd.settlement.calls.account_calls import (
     LACKS_PRICE,
     TOLERATED_SQL,
     ChargedCalls,
-    day_sql,
+    days_sql,
     is_answered_sql,
-    read_calendar,
+    text_sql,
     units_sql,
 )
 from ledgerd.settlement.calls.call_database import FOREVER_MS, CallDatabase, DatabaseReader
@@ -90,38 +91,68 @@ def _open_runs(closed: Collection[int]) -> list[Days]:
     return [(first, following - 1) for first, following in runs if first < following]
 
 
-class OpenDaySums:
-    """Keeps the sums of the open days with one partner in memory, each until its calls change."""
+@dataclass(slots=True)
+class _KeptDays:
+    """The sums of all days with one partner, as they were last read."""
+
+    state: object
+    """What all days depend on."""
+    sums: dict[int, list[CallSums]]
+    versions: Mapping[int, int]
+    time_ms: int
+
+    def outdated(self, versions: Mapping[int, int], time_ms: int) -> set[int]:
+        """Return the days whose sums may have changed."""
+        days = {day for day, version in versions.items() if version != self.versions.get(day)}
+        if time_ms != self.time_ms:
+            # A record stops waiting for the partner's when enough time has passed.
+            days.update(day for day, sums in self.sums.items() if any(each.outcome == "waiting" for each in sums))
+        return days
+
+
+class DaySums:
+    """Keeps the sums of each day and partner in memory until its calls change, and reads many partners at once."""
 
     def __init__(self) -> None:
-        self._state: tuple[object, ...] = ()
-        self._known_days = set[int]()
-        self._days: dict[int, tuple[tuple[int, int], list[CallSums]]] = {}
+        self._kept: dict[str, _KeptDays] = {}
 
-    def read(self, tables: DatabaseReader, breakdown: Breakdown, versions: Mapping[int, int]) -> list[CallSums]:
-        """Return the same totals as ``read_call_sums``. versions: of the days, read before the snapshot began."""
-        closed = {} if _unknown_records(tables, breakdown) else _read_closed_days(tables, breakdown)
-        query = """SELECT time_ms, reread_height, (SELECT count(*) FROM book.applied WHERE partner = ?)
-            FROM book.about"""
-        ((time_ms, *rereading),) = tables.fetch_rows(query, [breakdown.partner])
-        if (state := (breakdown, *rereading)) != self._state:
-            self._known_days, self._days = set(_find_days(tables, breakdown.partner, _open_runs(closed))), {}
-            self._state = state
-        self._known_days |= {*versions, *closed}
-        for day in self._known_days - closed.keys():
-            version, (seen, sums) = versions.get(day, 0), self._days.get(day, ((-1, 0), []))
-            # A record stops waiting for the partner's when enough time has passed.
-            if seen[0] != version or (seen[1] != time_ms and any(each.outcome == "waiting" for each in sums)):
-                self._days[day] = (version, time_ms), _sum_calls(tables, breakdown, (day, day))
-        self._days = {day: kept for day, kept in self._days.items() if day not in closed}
-        return [each for sums in (*closed.values(), *(kept[1] for kept in self._days.values())) for each in sums]
+    def read(
+        self, tables: DatabaseReader, breakdowns: Sequence[Breakdown], versions: Mapping[str, Mapping[int, int]]
+    ) -> dict[str, list[CallSums]]:
+        """Return by partner the same totals as ``read_call_sums``. versions: read before the snapshot began."""
+        applied, time_ms = tables.fetch_by_partner("FROM book.applied"), tables.read_position().time_ms
+        with_closed_days = tables.fetch_by_partner("SELECT DISTINCT partner FROM book.closed_day")
+        fresh, wanted = dict[str, _KeptDays](), list[tuple[Breakdown, Days]]()
+        for breakdown in breakdowns:
+            partner = breakdown.partner
+            state, own_versions = (breakdown, len(applied.get(partner, ()))), versions.get(partner, {})
+            if (kept := self._kept.get(partner)) is not None and kept.state == state:
+                outdated = kept.outdated(own_versions, time_ms)
+                sums, runs = (
+                    {day: each for day, each in kept.sums.items() if day not in outdated},
+                    list(runs_of(outdated)),
+                )
+            else:
+                has_stored_sums = partner in with_closed_days and not _unknown_records(tables, breakdown)
+                sums = _read_closed_days(tables, breakdown) if has_stored_sums else {}
+                runs = _open_runs(sums)
+            fresh[partner] = _KeptDays(state, sums, own_versions, time_ms)
+            wanted += [(breakdown, days) for days in runs]
+        for partner, day, each in _sum_in_groups(tables, wanted):
+            fresh[partner].sums.setdefault(day, []).append(each)
+        self._kept |= fresh
+        return {partner: [each for day in kept.sums.values() for each in day] for partner, kept in fresh.items()}
 
 
-def _find_days(tables: DatabaseReader, partner: str, runs: Sequence[Days]) -> Iterator[int]:
-    query = f"""SELECT DISTINCT start_ms // {DAY_MS} FROM book.call_row
-        WHERE partner = ? AND start_ms >= ? AND start_ms < ?"""
-    for first, last in runs:
-        yield from (day for (day,) in tables.fetch_rows(query, [partner, first * DAY_MS, (last + 1) * DAY_MS]))
+def _sum_in_groups(
+    tables: DatabaseReader, wanted: Sequence[tuple[Breakdown, Days]]
+) -> Iterator[tuple[str, int, CallSums]]:
+    """Yield as ``_sum_days`` does, with one query for all accounts that need the same days."""
+    alike = defaultdict[tuple[Days, Side, frozenset[str]], list[Breakdown]](list)
+    for breakdown, days in wanted:
+        alike[days, breakdown.own, frozenset(breakdown.named)].append(breakdown)
+    for (days, _, _), breakdowns in alike.items():
+        yield from _sum_days(tables, breakdowns, days)
 
 
 def make_call_groups(sums: Sequence[CallSums], breakdown: Breakdown) -> list[CallGroup]:
@@ -245,7 +276,15 @@ def _sorted_cut_offs(breakdown: Breakdown) -> list[int]:
 
 def _sum_calls(tables: DatabaseReader, breakdown: Breakdown, days: Days) -> list[CallSums]:
     """Add up the calls that began on some days in UTC."""
-    partner, own, _, named, today = breakdown
+    return [sums for _, _, sums in _sum_days(tables, [breakdown], days)]
+
+
+def _sum_days(tables: DatabaseReader, breakdowns: Sequence[Breakdown], days: Days) -> list[tuple[str, int, CallSums]]:
+    """Return the sums of some days in UTC, each after its partner and day.
+
+    breakdowns: they differ only in their partners and cut-offs.
+    """
+    (_, own, _, named, today), partners = breakdowns[0], [breakdown.partner for breakdown in breakdowns]
     first, second = sides = ("ours", "theirs") if own == 0 else ("theirs", "ours")
     sums = ", ".join(
         f"""count(*) FILTER ({is_answered_sql(side)}), CAST(coalesce(sum(seconds_{side}), 0) AS BIGINT),
@@ -255,16 +294,19 @@ def _sum_calls(tables: DatabaseReader, breakdown: Breakdown, days: Days) -> list
     )
     is_gap = f"{IS_ANSWERED} AND (outcome = 'waiting' OR {LACKS_PRICE})"
     records = [f"CASE WHEN {_IS_NAMED} THEN record_{side} END" if named else "NULL" for side in sides]
-    buckets = ", ".join(_bucket_sql(f"block_{side}", _sorted_cut_offs(breakdown)) for side in sides)
+    cut_offs = sorted({0, *(height for breakdown in breakdowns for height in breakdown.cut_offs)})
+    buckets = ", ".join(_bucket_sql(f"block_{side}", cut_offs) for side in sides)
     rows = tables.fetch_rows(
         f"""WITH {_NAMED_SQL}, calls AS (
                 SELECT *, {records[0]} AS first_record, {records[1]} AS second_record,
                     coalesce(height_ours, 0) AS block_ours, coalesce(height_theirs, 0) AS block_theirs
                 FROM book.call_row WHERE start_ms >= {days[0] * DAY_MS} AND start_ms < {(days[1] + 1) * DAY_MS}
                 -- Withdrawn calls stay, so that their adjustment has its cause.
-                    AND partner = $partner AND outcome <> 'duplicate' AND ({IS_ANSWERED} OR is_corrected)
+                    AND partner IN ({", ".join(map(text_sql, partners))})
+                    AND outcome <> 'duplicate' AND ({IS_ANSWERED} OR is_corrected)
             )
-        SELECT {day_sql(read_calendar(tables, partner), today)} AS day, {IS_INCOMING} AS is_incoming,
+        SELECT partner, start_ms // {DAY_MS} AS utc_day,
+            {days_sql(tables, partners, today)} AS day, {IS_INCOMING} AS is_incoming,
             coalesce(currency, '') AS money,
             CASE WHEN {IS_ANSWERED} IS NOT TRUE THEN 'matched'
                 WHEN outcome IN ('matched', 'waiting') THEN outcome ELSE 'differs' END AS kind,
@@ -272,10 +314,11 @@ def _sum_calls(tables: DatabaseReader, breakdown: Breakdown, days: Days) -> list
             min(block_{first}), min(block_{second}), max(block_{first}), max(block_{second}),
             count(*), {units_sql("sum(abs(worth))")}, {sums}, count(*) FILTER ({is_gap}),
             CAST(coalesce(sum(greatest(seconds_ours, seconds_theirs)) FILTER ({is_gap}), 0) AS BIGINT), {TOLERATED_SQL}
-        FROM calls GROUP BY day, is_incoming, money, kind, corrected, first_record, second_record, {buckets}""",
-        {"partner": partner, "named": " ".join(named)},
+        FROM calls
+        GROUP BY partner, utc_day, day, is_incoming, money, kind, corrected, first_record, second_record, {buckets}""",
+        {"named": " ".join(named)},
     )
-    return [CallSums._make((*row[:5], row[5:7], row[7:9], row[9:11], row[11:])) for row in rows]
+    return [(row[0], row[1], CallSums._make((*row[2:7], row[7:9], row[9:11], row[11:13], row[13:]))) for row in rows]
 
 
 def _bucket_sql(height: str, cut_offs: Sequence[int]) -> str:

@@ -124,6 +124,8 @@ class LiveMatcher:
         """The prices that partners reported, by partner and record."""
         self._amendments: dict[str, Mapping[tuple[bool, str], Amendment]] = {}
         self._clocks = defaultdict[str, PartnerClock](PartnerClock)
+        self.unreadable = set[str]()
+        """The partners whose journal or rates are damaged. Their calls get no price, and are read again later."""
         self._is_rereading = False
         self._shifts = ShiftedTimes()
 
@@ -204,6 +206,8 @@ class LiveMatcher:
                 if results is not None:
                     results.store(self._tables)
                     add_quality(self._db, results.originals())
+                for partner in self.unreadable.intersection(record.partner for record in linked):
+                    self._db.execute("DELETE FROM book.applied WHERE partner = ?", [partner])
                 self._count_left_out([record for record in records if not record.partner])
                 for event in events:
                     self._db.execute("INSERT OR IGNORE INTO book.event VALUES (?, ?, ?, ?, ?, ?)", list(event))
@@ -331,7 +335,11 @@ class LiveMatcher:
                 leg.prefix = _digits_to_keep(called, pricers)
                 leg.units, leg.destination = self._price(leg, leg, leg.origin)
         for tariff, calls in scheduled.items():
-            self._price_by_schedule(tariff, calls)
+            try:
+                self._price_by_schedule(tariff, calls)
+            except StoreError as error:
+                self.unreadable.add(tariff.partner)
+                self._price_errors[tariff.partner, calls[0][0].agreement] = error.sentence()
         return legs
 
     def _price_by_schedule(self, tariff: Tariff, calls: Sequence[tuple[CallLeg, HashedCalledNumber]]) -> None:

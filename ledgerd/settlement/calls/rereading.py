@@ -39,9 +39,12 @@ class KnownNumber(NamedTuple):
 
 def find_unapplied(tables: DatabaseReader, terms: Sequence[PartnerTerms]) -> list[tuple[str, TermsChange]]:
     """Return the changes that the calls in the database do not reflect, each with its partner."""
-    applied = set(tables.fetch_rows("FROM book.applied"))
+    applied = tables.fetch_by_partner("FROM book.applied")
     return [
-        (one.partner, change) for one in terms for change in one.changes if (one.partner, change.key) not in applied
+        (one.partner, change)
+        for one in terms
+        for change in one.changes
+        if (change.key,) not in applied.get(one.partner, ())
     ]
 
 

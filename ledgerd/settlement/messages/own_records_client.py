@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ledger.codec import encode
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, LedgerError, StoreError
 from ledger.state.statements import StatementDigest
 from ledger.state_entries import AgreementEntry, DisputeState, PeriodStatementDigests
 from ledger.transaction import Kind
@@ -24,7 +24,7 @@ from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.messages.account_messages import Correction, SignedStep, StatementDetails
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
-from ledgerd.settlement.messages.own_accounts import OwnAccounts, message_id
+from ledgerd.settlement.messages.own_accounts import OwnAccount, OwnAccounts, message_id
 from ledgerd.settlement.messages.own_journal import JournalEntry, OwnJournal
 from ledgerd.settlement.messages.settlement_client import Correspondence, SettlementClient
 
@@ -50,10 +50,22 @@ class OwnRecordsClient(SettlementClient):
     ) -> None:
         super().__init__(signer, submit_signer, folder, member_secret)
         self.accounts = OwnAccounts(folder, member_secret, self.member_id)
+        self._mail: dict[OwnAccount, tuple[int, Correspondence]] = {}
+        """Each account's messages, after the number of steps that it had then."""
 
     def journal_of(self, partner: str) -> OwnJournal:
         """Return the journal of a partner's account. Raises ConfigError if it has none."""
         return self.accounts.of(partner).journal
+
+    def find_damage(self, partner: str) -> LedgerError | None:
+        """Return why the journal or the rates of an account cannot be read; None if they can."""
+        try:
+            if (account := self.accounts.find(partner)) is not None:
+                account.schedule.read()
+                account.schedule.count_stored()
+        except StoreError as error:
+            return error
+        return None
 
     def revisions(self) -> dict[str, int]:
         """Return the number of steps in each account."""
@@ -75,9 +87,15 @@ class OwnRecordsClient(SettlementClient):
         """Return the messages in a partner's journal, and its rates."""
         if (account := self.accounts.find(partner)) is None:
             return Correspondence([], {}, 0, is_own_records=True)
-        schedule = account.schedule.read()
-        steps, mail = account.schedule.later_steps(schedule), self._sort_messages(partner, account.messages())
-        return replace(mail, is_own_records=True, schedule=schedule, rate_steps=steps)
+        revision, kept = len(account.journal.entries()), self._mail.get(account)
+        if kept is None or kept[0] != revision:
+            schedule = account.schedule.read()
+            steps, mail = account.schedule.later_steps(schedule), self._sort_messages(partner, account.messages())
+            self._mail[account] = kept = (
+                revision,
+                replace(mail, is_own_records=True, schedule=schedule, rate_steps=steps),
+            )
+        return kept[1]
 
     def agreement_with(self, partner: str) -> AgreementEntry | None:
         """Return the latest terms of a partner's account."""

@@ -8,7 +8,9 @@ Source: docs/settle/own-records.md, "What is stored".
 
 from __future__ import annotations
 
+import time
 from itertools import pairwise
+from pathlib import Path
 
 from ledgerd.backup.installation import SCHEDULE_FILE
 from ledgerd.rating.schedule.database import damaged
@@ -26,6 +28,7 @@ class OwnSchedule:
         self.journal, self.own, self.partner = journal, own, partner
         self.store = ScheduleStore(journal.path / SCHEDULE_FILE)
         self._schedule = Schedule(self.store.path)
+        self._stored: tuple[object, int] = None, 0
 
     def read(self) -> Schedule:
         """Return the rates that count. The first call migrates an account of release 1.2.0."""
@@ -48,10 +51,18 @@ class OwnSchedule:
             for step in schedule.steps[previous.rate_steps : entry.rate_steps]
         ]
 
+    def count_stored(self) -> int:
+        """Return the number of stored steps. The file is opened only if it may have changed."""
+        version, (known, count) = _version_of(self.store.path), self._stored
+        if version is None or version != known:
+            count = len(self.store.read().steps)
+            self._stored = version, count
+        return count
+
     def publish(self) -> None:
         """Make all stored steps count. After a crash, or in a backup, the schedule may be ahead of the journal."""
         counted = len(self.read().steps)
-        if (stored := len(self.store.read().steps)) > counted:
+        if (stored := self.count_stored()) > counted:
             with self.journal.changing():
                 if stored > self.journal.rate_steps:
                     self.journal.append(JournalEntry(now_ms(), self.journal.next_height(), rate_steps=stored))
@@ -61,3 +72,12 @@ class OwnSchedule:
             if not self.journal.rate_steps:
                 copy_decks_to_schedule(self.journal, self.store, self.own, self.partner)
                 self.journal.append(JournalEntry(now_ms(), rate_steps=len(self.store.read().steps)))
+
+
+def _version_of(path: Path) -> object:
+    """Return a value that changes with a file; None if it is missing, or so new that a change may keep its time."""
+    try:
+        status = path.stat()
+    except OSError:
+        return None
+    return (status.st_ino, status.st_size, status.st_ctime_ns) if status.st_ctime < time.time() - 2 else None

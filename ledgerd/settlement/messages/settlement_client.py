@@ -228,6 +228,10 @@ class SettlementClient:
         journal = self.journal_of(partner)
         return nullcontext() if journal is None else journal.changing()
 
+    def find_damage(self, partner: str) -> LedgerError | None:  # noqa: ARG002
+        """Return why the journal or the rates of an account cannot be read; None if they can, or it has none."""
+        return None
+
     def revisions(self) -> dict[str, int]:
         """Return, by partner, the number of steps that are not on the chain."""
         return {}

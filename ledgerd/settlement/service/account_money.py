@@ -6,14 +6,11 @@ Source: docs/settle/payments.md, "Who owes whom".
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
 from decimal import Decimal
-from threading import Lock
 
-from ledger.errors import LedgerError
 from ledger.state.disputes import is_over
-from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledger.util.time_units import DAY_MS
 from ledgerd.bookkeeping.facts import AccountFacts, BilledPeriod, DayCharges, OpenAmount, OpenState
 from ledgerd.rating.money import round_total, to_call_units
 from ledgerd.rating.periods import format_period, overlaps, parse_period_days
@@ -22,68 +19,11 @@ from ledgerd.settlement.accounts.books import Basis, BilledStatement
 from ledgerd.settlement.accounts.entries import Entry, other_side
 from ledgerd.settlement.accounts.lines import charged_total, make_payments
 from ledgerd.settlement.accounts.posting import draft_statement
-from ledgerd.settlement.accounts.views import Account, Payment
-from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.call_sums import OpenDaySums
+from ledgerd.settlement.accounts.views import Payment
 from ledgerd.settlement.disputes.disputes import summarize_dispute
 from ledgerd.settlement.messages.balance import statement_payments, statement_places
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.account_state import NO_CURRENCY, AccountState
-from ledgerd.settlement.statements.account_views import VIEW_WAIT_S, describe_account, list_periods
-
-
-class AccountMoneyReader:
-    """Reads the accounts of one chain, adding up only the days that have changed. Any thread can use it."""
-
-    def __init__(self, settlement: SettlementClient, tables: CallDatabase, change_count: Callable[[], int]) -> None:
-        """change_count: returns a number that grows whenever calls, agreements or messages have changed."""
-        self._settlement, self._tables, self._change_count = settlement, tables, change_count
-        self._facts: dict[str, tuple[object, AccountFacts]] = {}
-        """The amounts that ``read_account`` last found, with their version: the start page needs both."""
-        self._sums: dict[str, OpenDaySums] = {}
-        self._lock = Lock()
-
-    def read(self, partner: str, final_height: int) -> AccountFacts:
-        """Return the account with a partner, or why it cannot be read."""
-        import duckdb
-
-        try:
-            if (kept := self._facts.pop(partner, None)) is not None and kept[0] == self._version(final_height):
-                return kept[1]
-            with self._open(partner, final_height) as account:
-                return self._facts_of(account)
-        except (LedgerError, duckdb.Error) as error:
-            reason = error.what if isinstance(error, LedgerError) else "the settlement database cannot be read"
-            return AccountFacts(partner, is_synced=False, problem=reason)
-
-    def read_account(self, partner: str) -> Account:
-        """Return the same as ``account_views.read_account``. Raises LedgerError."""
-        self._settlement.check_member(partner)
-        height = self._settlement.signer.get("/v1/head")["final"]["height"]
-        self._tables.wait_until_synced(height, VIEW_WAIT_S)
-        version = self._version(height)
-        with self._open(partner, height) as account:
-            if account.is_synced:
-                self._facts[partner] = version, self._facts_of(account)
-            return describe_account(self._settlement, account)
-
-    def _facts_of(self, account: AccountState) -> AccountFacts:
-        journal = self._settlement.journal_of(account.partner)
-        return account_facts(account, None if journal is None else journal.payment_days)
-
-    def _version(self, final_height: int) -> object:
-        changes = self._change_count(), self._settlement.revisions(), self._tables.read_position()
-        # Periods end without a new block.
-        return final_height, changes, now_ms() // MINUTE_MS
-
-    @contextmanager
-    def _open(self, partner: str, final_height: int) -> Iterator[AccountState]:
-        with self._lock:
-            versions = self._tables.versions_with(partner)
-            with self._tables.snapshot() as tables:
-                account = AccountState(self._settlement, tables, partner, final_height)
-                account.sums = self._sums.setdefault(partner, OpenDaySums()).read(tables, account.breakdown, versions)
-                yield account
+from ledgerd.settlement.statements.account_views import list_periods
 
 
 def account_facts(account: AccountState, term_days: int | None) -> AccountFacts:

@@ -60,7 +60,7 @@ from ledgerd.settlement.disputes.evidence import encode_evidence, make_evidence
 from ledgerd.settlement.history.dispute_history import disputed_records, find_dispute, read_disputes
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service import page_responses as responses
-from ledgerd.settlement.service.account_money import AccountMoneyReader
+from ledgerd.settlement.service.account_reader import AccountReader
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.agent_trunks import assign_trunks, list_trunks
 from ledgerd.settlement.service.cdr_export import export_cdrs, read_charged_calls
@@ -169,14 +169,14 @@ class PageService:
         agents: AgentQueries | None = None,
         govern_key: Path | None = None,
         *,
-        accounts: AccountMoneyReader | None = None,
+        accounts: AccountReader | None = None,
     ) -> None:
         """settlement: reads and signs messages. folder: for exports. agents: have the numbers of calls.
 
         govern_key: the file of the key that signs agreements; it may be offline.
         accounts: has the sums of the days that have not changed since they were last read.
         """
-        self._read_account = partial(read_account, settlement, tables) if accounts is None else accounts.read_account
+        self._accounts = accounts
         self._tables, self._settlement, self._folder = tables, settlement, folder
         self._agents = agents or AgentQueries(())
         self._signing = SigningQueue()
@@ -252,17 +252,28 @@ class PageService:
     def _partners(self, partner: str) -> list[str]:
         """Return the given partner, or all members with which there has been an agreement."""
         names = [partner] if partner else sorted(self._settlement.partners())
-        return [name for name in names if self._settlement.agreement_with(name) is not None]
+        return [
+            name
+            for name in names
+            if self._settlement.is_own_records or self._settlement.agreement_with(name) is not None
+        ]
 
     def _read_accounts(self, partner: str) -> responses.Accounts:
-        accounts, problems = [], []
-        for name in self._partners(partner):
-            try:
-                accounts.append(self._read_account(name))
-            except LedgerError as error:
+        accounts, problems, names = [], [], self._partners(partner)
+        found = map(self._read_alone, names) if self._accounts is None else self._accounts.read_accounts(names)
+        for name, account in zip(names, found, strict=True):
+            if isinstance(account, LedgerError):
                 # One unreadable account must not hide the others.
-                problems.append(responses.AccountProblem(partner=name, text=error.what))
+                problems.append(responses.AccountProblem(partner=name, text=account.what))
+            else:
+                accounts.append(account)
         return responses.Accounts(accounts=accounts, problems=problems)
+
+    def _read_alone(self, partner: str) -> Account | LedgerError:
+        try:
+            return read_account(self._settlement, self._tables, partner)
+        except LedgerError as error:
+            return error
 
     def _review(self, request: WebPageRequest) -> StatementReview:
         return review_statement(self._settlement, self._tables, request.partner, request.days, ours=request.is_draft)
@@ -296,7 +307,7 @@ class PageService:
         return responses.DisputeCalls(calls=listed, total=len(calls), doubtful=sum(bool(call.doubt) for call in calls))
 
     def _read_correction_calls(self, request: WebPageRequest) -> responses.CorrectedCalls:
-        corrections = self._read_account(request.partner).corrections
+        corrections = read_account(self._settlement, self._tables, request.partner).corrections
         correction = next((each for each in corrections if each.id == request.subject), None)
         if correction is None:
             raise NoSuchObject("correction not found")

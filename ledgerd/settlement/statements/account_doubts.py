@@ -28,6 +28,9 @@ def find_doubts(account: AccountState, days: Days | None = None) -> Iterator[Gap
     cut_off = max((each.height for each in books.in_force), default=0)
     assumed = read_assumed_calls(account.tables, account.partner, today, cut_off)
     yield from find_assumed([each for each in assumed if is_to_be_billed(books, each.day, each.height, days)])
+    if account.mail.is_own_records:
+        # All other evidence comes from the partner.
+        return
     statements = [
         each
         for each in _statements_to_compare(account)

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from ledger.errors import LedgerError
-from ledger.util.time_units import HOUR_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.rating.periods import period_of
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
@@ -57,7 +57,9 @@ class DayCloser:
 
     def _close_all(self, partners: list[str]) -> Iterator[int]:
         """Close the days that are due, and yield the number of calls of each."""
-        for partner in partners:
+        query = "SELECT DISTINCT partner FROM book.call_row WHERE start_ms < ?"
+        with_past_days = {partner for (partner,) in self._tables.fetch_rows(query, [now_ms() // DAY_MS * DAY_MS])}
+        for partner in filter(with_past_days.__contains__, partners):
             try:
                 yield from self._close_days_with(partner)
             except LedgerError as error:

@@ -23,7 +23,7 @@ from ledgerd.bookkeeping.positions import find_tasks, sum_days, sum_positions
 from ledgerd.bookkeeping.requests import PaymentRequest
 from ledgerd.bookkeeping.table_files import render_csv, render_workbook
 from ledgerd.settlement.calls import call_sums
-from ledgerd.settlement.service import account_money
+from ledgerd.settlement.service import account_money, account_reader
 from ledgerd.settlement.statements.account_state import open_account
 from tests.ledgerd.bookkeeping.kit import Books
 from tests.ledgerd.settlement.accounts import steps
@@ -108,8 +108,8 @@ def test_each_amount_is_in_one_column(pair, tmp_path, monkeypatch):
         ("2027-02-03", "revenue", "40.00", "0.00"),
     ]
 
-    summed, sum_calls = [], call_sums._sum_calls
-    monkeypatch.setattr(call_sums, "_sum_calls", lambda *given: summed.append(given[2]) or sum_calls(*given))
+    summed, sum_calls = [], call_sums._sum_days
+    monkeypatch.setattr(call_sums, "_sum_days", lambda *given: summed.append(given[2]) or sum_calls(*given))
     pair.call("new", at(33, 200), 60, charged_by="alpha")
     expected["running"] = [16.5]
     assert read()[0] == read()[0] == expected
@@ -137,12 +137,12 @@ def check_shared_reading(pair, monkeypatch):
         with open_account(alpha.client, alpha.tables, "beta") as account:
             return [account_money.account_facts(account, None)]
 
-    assert steps.account(pair, alpha) == alpha.service.accounts.read_account("beta")
+    assert steps.account(pair, alpha) == alpha.service.accounts.read_accounts(["beta"])[0]
     before = compute_in_full()
     with monkeypatch.context() as patch:
-        patch.setattr(account_money, "AccountState", None)
+        patch.setattr(account_reader, "AccountState", None)
         assert alpha.service.read_money(len(pair.chain.blocks), 0) == before
-    alpha.service.accounts.read_account("beta")
+    alpha.service.accounts.read_accounts(["beta"])
     height = len(pair.chain.blocks)
     pair.call("newer", at(33, 300), 60)
     alpha.service.catch_up()

@@ -1,0 +1,120 @@
+"""Reads all accounts of a chain together, and keeps each until it changes.
+
+Source: docs/settle/payments.md, "Who owes whom".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from threading import Lock
+from typing import NamedTuple
+
+from ledger.errors import LedgerError
+from ledger.util.time_units import MINUTE_MS, QUARTER_HOUR_MS
+from ledgerd.bookkeeping.facts import AccountFacts
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.accounts.views import Account
+from ledgerd.settlement.calls.call_database import CallDatabase, DatabaseReader
+from ledgerd.settlement.calls.call_sums import DaySums
+from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.service.account_money import account_facts
+from ledgerd.settlement.statements.account_state import AccountState
+from ledgerd.settlement.statements.account_views import VIEW_WAIT_S, describe_account
+
+
+class _Reading(NamedTuple):
+    version: object
+    """None if the account must be read again in any case."""
+    facts: AccountFacts
+    account: Account | LedgerError
+
+
+class AccountReader:
+    """Reads the accounts of one chain, adding up only the days that have changed. Any thread can use it."""
+
+    def __init__(self, settlement: SettlementClient, tables: CallDatabase, change_count: Callable[[], int]) -> None:
+        """change_count: returns a number that grows whenever calls, agreements or messages have changed."""
+        self._settlement, self._tables, self._change_count = settlement, tables, change_count
+        self._readings: dict[str, _Reading] = {}
+        self._sums = DaySums()
+        self._lock = Lock()
+
+    def read_money(self, partners: Sequence[str], final_height: int) -> list[AccountFacts]:
+        """Return the amounts of each account, or why it cannot be read."""
+        import duckdb
+
+        try:
+            return [reading.facts for reading in self._read(partners, final_height)]
+        except (LedgerError, duckdb.Error) as error:
+            reason = error.what if isinstance(error, LedgerError) else "the settlement database cannot be read"
+            return [AccountFacts(partner, is_synced=False, problem=reason) for partner in partners]
+
+    def read_accounts(self, partners: Sequence[str]) -> list[Account | LedgerError]:
+        """Return what ``account_views.read_account`` returns or raises for each partner. Raises LedgerError."""
+        if not partners:
+            return []
+        height = self._settlement.signer.get("/v1/head")["final"]["height"]
+        self._tables.wait_until_synced(height, VIEW_WAIT_S)
+        return [reading.account for reading in self._read(partners, height)]
+
+    def _read(self, partners: Sequence[str], final_height: int) -> list[_Reading]:
+        with self._lock:
+            day_versions, changes = self._tables.read_versions(), self._change_count()
+            with self._tables.snapshot() as tables:
+                if not tables.wait_until_synced(final_height, 0):
+                    versions: Mapping[str, object] = {}
+                elif self._settlement.is_own_records:
+                    versions = self._own_versions(tables, day_versions)
+                else:
+                    # Periods and disputes end without a new block.
+                    of_chain = final_height, changes, tables.read_position(), now_ms() // MINUTE_MS
+                    versions = dict.fromkeys(partners, of_chain)
+                changed = {name: versions.get(name) for name in partners if not self._has(name, versions.get(name))}
+                if changed:
+                    self._read_again(tables, changed, final_height, day_versions)
+            return [self._readings[partner] for partner in partners]
+
+    def _has(self, partner: str, version: object) -> bool:
+        return version is not None and partner in self._readings and self._readings[partner].version == version
+
+    def _own_versions(self, tables: DatabaseReader, day_versions: Mapping[str, object]) -> dict[str, object]:
+        """Return all that each account depends on, if it is based on our records alone."""
+        applied = tables.fetch_by_partner("FROM book.applied")
+        # In every time zone, a period ends on a quarter of an hour.
+        common = tables.fetch_cached("SELECT sum(records) FROM book.unmatched"), now_ms() // QUARTER_HOUR_MS
+        return {
+            partner: (revision, day_versions.get(partner), len(applied.get(partner, ())), common)
+            for partner, revision in self._settlement.revisions().items()
+        }
+
+    def _read_again(
+        self,
+        tables: DatabaseReader,
+        versions: Mapping[str, object],
+        final_height: int,
+        day_versions: Mapping[str, Mapping[int, int]],
+    ) -> None:
+        accounts, breakdowns = [], []
+        for partner in versions:
+            try:
+                account = AccountState(self._settlement, tables, partner, final_height)
+                breakdowns.append(account.breakdown)
+                accounts.append(account)
+            except LedgerError as error:
+                self._readings[partner] = _unreadable(partner, error)
+        sums = self._sums.read(tables, breakdowns, day_versions)
+        for account in accounts:
+            account.sums = sums[account.partner]
+            self._readings[account.partner] = self._describe(account, versions[account.partner])
+
+    def _describe(self, account: AccountState, version: object) -> _Reading:
+        try:
+            described = describe_account(self._settlement, account)
+            facts = account_facts(account, described.payment_days)
+        except LedgerError as error:
+            return _unreadable(account.partner, error)
+        return _Reading(version if account.is_synced else None, facts, described)
+
+
+def _unreadable(partner: str, error: LedgerError) -> _Reading:
+    return _Reading(None, AccountFacts(partner, is_synced=False, problem=error.what), error)
