@@ -86,8 +86,8 @@ class BooksFile:
         ]
 
         def missing(books: CarrierBooks) -> list[PaymentTerm]:
-            known = {record for record in books.log if isinstance(record, PaymentTerm)}
-            return [term for term in terms if term not in known]
+            latest = {term.partner: term for term in books.records(PaymentTerm) if term.is_initial}
+            return [term for term in terms if term != latest.get(term.partner)]
 
         if terms:
             self.append(missing)

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal
 
 from ledger.storage.durable_files import store_error_of
 
 if TYPE_CHECKING:
     from ledgerd.carrier.directory import Carrier, Chain
 
+Standing = Literal["active", "archived", "removed"]
 JOURNAL_DIRECTORY: Final = "own-records"
 PARTNER_FILE: Final = "partner"
 ACCOUNTS_DIRECTORY: Final = "accounts"

@@ -23,6 +23,9 @@ class ChainStatus(msgspec.Struct, kw_only=True):
     """``starting``, ``running``, ``failed`` or ``closed``."""
     view_of: str = ""
     """For a partner without ledgerd, the name of the carrier's chain, of which this is that partner's view."""
+    title: str = ""
+    """The name that you have given such a partner, if any."""
+    is_archived: bool = False
     chain_id: str = ""
     error: str = ""
     settlement_error: str = ""

@@ -50,6 +50,7 @@ from ledgerd.runtime.logs import get_log
 from ledgerd.runtime.threads import run_in_thread
 from ledgerd.runtime.ticks import poll_until
 from ledgerd.settlement.messages.own_accounts import OwnAccounts
+from ledgerd.settlement.messages.own_journal import Listing
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.vault.vault import Vault
 from p2p.farewells import Farewells
@@ -101,6 +102,7 @@ class ChainRunner:
         link_keys: whether ``linking`` has the keys of the latest agreements.
         accounts: set if the chain keeps the accounts of partners that are not members.
         handovers: by such partner, from when its calls belong on another chain.
+        listings: how each is listed.
         unreadable: those whose journals are damaged. Their calls wait.
     """
 
@@ -125,6 +127,7 @@ class ChainRunner:
         self._is_declared_shared = False
         self.accounts: OwnAccounts | None = None
         self.handovers: dict[str, int] = {}
+        self.listings: dict[str, Listing] = {}
         self.unreadable = frozenset[str]()
         self._revisions: dict[str, int] = {}
         self._starts: AgreementStarts = {}
@@ -213,7 +216,7 @@ class ChainRunner:
     def _read_files(self) -> None:
         chain = self.chain
         if keeps_own_accounts(chain.settlement):
-            self.partners = frozenset(account_names(chain.settlement))
+            self.partners, self._revisions = frozenset(account_names(chain.settlement)), {}
             self.accounts = OwnAccounts(chain.settlement, read_secret(chain.member_secret), chain.carrier.name)
         self._is_declared_shared = chain.read_settings().shared
         self.genesis = chain.read_genesis()
@@ -226,7 +229,10 @@ class ChainRunner:
             return
         handovers = {name: self.accounts.of(name).journal.handover_ms for name, steps in revisions.items() if steps}
         self.handovers = {name: from_ms for name, from_ms in handovers.items() if from_ms is not None}
-        self.partners, self.unreadable = frozenset(revisions), frozenset(revisions.keys() - handovers.keys())
+        self.listings = {name: self.accounts.of(name).journal.listing for name in handovers}
+        removed = {name for name, listing in self.listings.items() if listing.standing == "removed"}
+        self.handovers = {name: from_ms for name, from_ms in self.handovers.items() if name not in removed}
+        self.partners, self.unreadable = frozenset(revisions.keys() - removed), frozenset(revisions.keys() - handovers)
         self._revisions = revisions
         self.settlement.woken.set()
         self._host.routes_changed.set()
@@ -294,7 +300,7 @@ class ChainRunner:
             # Each block, at least the heartbeat, also has the files read again.
             before, seen = seen, (node.engine.head.slot, _version_of(links), farewells.absence, self.settlement.starts)
             is_current = self.linking is not None and self.linking.everyone is self._host.trunks.references
-            has_new_partners = self.linking is not None and self.linking.members != self.partners
+            has_new_partners = self.linking is not None and not self.partners <= self.linking.members
             return seen != before or not is_current or has_new_partners or bool(self.link_keys.held_partners)
 
         try:
@@ -340,7 +346,7 @@ class ChainRunner:
             everyone=everyone,
             tags_accounts=self.chain.is_carriers_own,
             sole_partner=self.sole_partner,
-            members=self.partners,
+            members=self.partners.union(self.listings),
         )
 
     @asynccontextmanager

@@ -40,6 +40,7 @@ from ledgerd.carrier_service.json_requests import read_json
 from ledgerd.carrier_service.money_routes import MONEY, MONEY_ROUTES, add_money
 from ledgerd.carrier_service.overview import OVERVIEW, OVERVIEW_ROUTE, OverviewKeeper
 from ledgerd.carrier_service.partner_routes import PARTNER_ROUTES, post_handover
+from ledgerd.carrier_service.partner_settings import PARTNER_SETTINGS_ROUTES
 from ledgerd.carrier_service.passing_on import pass_on
 from ledgerd.carrier_service.rate_review.routes import RATE_REVIEW_ROUTES
 from ledgerd.carrier_service.reconcile import Scope, reconcile
@@ -249,6 +250,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     *INVITATION_ROUTES,
     *INVOICE_ROUTES,
     *PARTNER_ROUTES,
+    *PARTNER_SETTINGS_ROUTES,
     *RATE_REVIEW_ROUTES,
     *TRANSIT_ROUTES,
     *ERASURE_ROUTES,

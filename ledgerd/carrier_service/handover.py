@@ -39,7 +39,7 @@ async def hand_over(service: CarrierService, runner: ChainRunner, partner: str, 
             from_ms = min(from_ms, before_ms)
         await _set_handover(service, runner, partner, from_ms)
         try:
-            _check_is_later(from_ms, await _read_last_call(runner, partner))
+            _check_is_later(from_ms, await read_last_call(runner, partner))
         except BaseException:
             await _set_handover(service, runner, partner, before_ms)
             raise
@@ -84,7 +84,7 @@ async def _set_handover(service: CarrierService, runner: ChainRunner, partner: s
         service.update_routes()
 
 
-async def _read_last_call(runner: ChainRunner, partner: str) -> int | None:
+async def read_last_call(runner: ChainRunner, partner: str, *, is_answered: bool = False) -> int | None:
     """Return the setup of the last call in an account, once those delivered so far are in it. Raises LedgerError."""
     began_ms, today, clock = now_ms(), now_ms() // DAY_MS, asyncio.get_running_loop().time
     deadline_s = clock() + DRAIN_S
@@ -92,6 +92,8 @@ async def _read_last_call(runner: ChainRunner, partner: str) -> int | None:
         calls, follower = await count_chain(runner, (today, today)), runner.settlement.follower
         if (calls.pending_since_ms is None or calls.pending_since_ms > began_ms) and follower is not None:
             query = "SELECT max(start_ms) FROM book.settled WHERE partner = ?"
+            if is_answered:
+                query += " AND outcome <> 'duplicate' AND (talk_ms_ours > 0 OR price_ours > 0)"
             ((last_ms,),) = await asyncio.to_thread(follower.tables.fetch_rows, query, [partner])
             return None if last_ms is None else int(last_ms)
         await asyncio.sleep(POLL_S)

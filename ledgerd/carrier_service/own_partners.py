@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import dataclasses
 import tempfile
-from collections.abc import Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -26,6 +26,7 @@ from ledgerd.carrier.directory import Carrier, Chain, ChainKeys, ChainSettings, 
 from ledgerd.carrier.own_chains import (
     ACCOUNTS_DIRECTORY,
     OWN_SUFFIX,
+    account_folders,
     account_names,
     find_own_chain,
 )
@@ -58,7 +59,7 @@ from ledgerd.settlement.agreements.proposal import (
 )
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.messages.key_store import KeyStore
-from ledgerd.settlement.messages.own_journal import OwnJournal
+from ledgerd.settlement.messages.own_journal import JournalEntry, Listing, OwnJournal
 from ledgerd.settlement.messages.own_schedule import OwnSchedule
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 
@@ -120,23 +121,44 @@ def add_partner(
         with locked(carrier.invitations_path):
             _check_is_new(carrier, partner)
             chain = ensure_own_chain(carrier).view_of(partner)
-            secret, accounts = read_secret(chain.member_secret), chain.settlement / ACCOUNTS_DIRECTORY
-            with tempfile.TemporaryDirectory(prefix=".", dir=carrier.chains_path) as staging:
-                folder = Path(staging, partner)
-                make_private_directory(folder)
-                journal, keys = OwnJournal(folder, secret), KeyStore(chain.settlement, secret)
-                journal.create(partner)
-                store = OwnSchedule(journal, carrier.name, partner).store
-                store.create()
-                stored = store_drafts(store, priced, actor)
+            keys = KeyStore(chain.settlement, read_secret(chain.member_secret))
+            with _opening_account(chain, actor) as schedule:
+                stored = store_drafts(schedule.store, priced, actor)
                 if trunks:
                     write_trunks(carrier, partner, trunks, keep=True)
-                store_terms(journal, keys, offer, actor=actor, payment_days=payment_days, rate_steps=len(stored))
+                steps = schedule.count_stored()
+                store_terms(schedule.journal, keys, offer, actor=actor, payment_days=payment_days, rate_steps=steps)
                 remember_answers(carrier, stored)
-                sync_directory(folder)
-                folder.rename(accounts / partner)
-                sync_directory(accounts)
     return describe_saved(chain, stored, offer.first_day, terms.billing_timezone)
+
+
+@contextmanager
+def _opening_account(view: Chain, actor: str) -> Iterator[OwnSchedule]:
+    """Yield the empty rates of a new or a removed account, which is listed once the ``with`` block has succeeded."""
+    secret, own, partner = read_secret(view.member_secret), view.carrier.name, view.partner
+    folder = view.settlement / ACCOUNTS_DIRECTORY / partner
+    if folder.exists():
+        schedule = OwnSchedule(OwnJournal(folder, secret), own, partner)
+        schedule.undo_all(actor)
+        yield schedule
+        schedule.journal.append(JournalEntry(now_ms(), listing=Listing()))
+        return
+    with tempfile.TemporaryDirectory(prefix=".", dir=view.carrier.chains_path) as staging:
+        staged = Path(staging, partner)
+        make_private_directory(staged)
+        schedule = OwnSchedule(OwnJournal(staged, secret), own, partner)
+        schedule.journal.create(partner)
+        schedule.store.create()
+        yield schedule
+        sync_directory(staged)
+        staged.rename(folder)
+        sync_directory(folder.parent)
+
+
+def _is_removed(carrier: Carrier, partner: str) -> bool:
+    chain = carrier.own_chain
+    folder = account_folders(chain.settlement).get(partner)
+    return folder is not None and OwnJournal(folder, read_secret(chain.member_secret)).listing.standing == "removed"
 
 
 def draft_first_rates(
@@ -209,7 +231,10 @@ def _check_name(carrier: Carrier, partner: str) -> None:
 
 def _check_is_new(carrier: Carrier, partner: str) -> None:
     """Raise ConfigError if there is, or was, an account with the partner: both could bill the same call."""
+    is_removed = _is_removed(carrier, partner)
     for chain in carrier.chains():
+        if is_removed and partner in account_names(chain.settlement):
+            continue
         keys = KeyStore(chain.settlement, read_secret(chain.member_secret))
         # On the carrier's chain, an interrupted attempt may have left keys without an account.
         links = [] if chain.is_carriers_own else keys.read_reference_keys()

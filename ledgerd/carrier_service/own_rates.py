@@ -81,6 +81,8 @@ class OwnRates:
 
     def draft(self, request: RateRequest) -> AbstractContextManager[list[DraftRates]]:
         """Read decks without storing anything."""
+        if self._journal.listing.standing == "removed":
+            raise ConfigError("this partner has been removed", actual=self._partner, hint="Add it again")
         if not request.first_day:
             where = Setting("first_day", option="--from")
             raise ConfigError("the day on which the rates take effect is required", where=where, reason="required")
@@ -142,7 +144,7 @@ class OwnRates:
 
     def _read_account(self) -> RatedAccount:
         schedule, terms = self._schedule.read(), self._read_terms()
-        has_statements = any(entry.closed for entry in self._journal.entries())
+        has_statements = self._journal.has_closed_period
         priced = {each.tariff.direction for each in schedule.uploads if each.undone_ms is None or has_statements}
         return RatedAccount(
             partner=self._partner,
@@ -162,6 +164,12 @@ def _currencies_after(account: RatedAccount, drafts: Sequence[DraftRates]) -> li
         can_change = direction in account.open_currencies and re.fullmatch("[A-Z]{3}", currency)
         if currency != currencies[direction] and not can_change:
             what = "the rate deck is not in the account's currency"
-            raise ConfigError(what, where=draft.upload.file, expected=currencies[direction], actual=currency)
+            raise ConfigError(
+                what,
+                where=draft.upload.file,
+                expected=currencies[direction],
+                actual=currency,
+                hint="Until a period is closed, you can change the currency in the partner's settings",
+            )
         currencies[direction] = currency
     return [currencies[direction] for direction in DIRECTIONS]

@@ -83,6 +83,8 @@ class HandoverState(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     partner: str
     from_ms: Count | None
+    has_own_account: bool = True
+    """Whether there is an account that is based on your records alone."""
 
 
 async def _save(body: PartnerRequest | PartnerRatesRequest, save: Callable[[Decks], PartnerSaved]) -> PartnerSaved:
@@ -186,7 +188,8 @@ async def post_handover(request: web.Request) -> web.Response:
             await asyncio.shield(hand_over(service, runner, body.partner, body.from_ms))
         except ConfigError as error:
             raise FieldError.from_error(error) from None
-    return json_response(HandoverState(body.partner, None if runner is None else runner.handovers.get(body.partner)))
+    from_ms = None if runner is None else runner.handovers.get(body.partner)
+    return json_response(HandoverState(body.partner, from_ms, has_own_account=runner is not None))
 
 
 PARTNER_ROUTES: Final = (

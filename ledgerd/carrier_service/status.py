@@ -28,6 +28,7 @@ from ledgerd.carrier_service.reconcile import reconcile
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.program_version import program_version
+from ledgerd.settlement.messages.own_journal import Listing
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from p2p.farewells import CHAIN_CLOSED, CHAIN_NOT_RUNNING
 
@@ -83,6 +84,7 @@ async def service_status(service: CarrierService) -> ServiceStatus:
 
     # Any chain may turn out to be that of an unassigned call.
     shortest_ms = min([HOLD_MS, *windows_ms.values()])
+    need_no_trunk = {*service.trunks.owners, carrier.name, *(each.partners[0] for each in chains if each.is_archived)}
     return ServiceStatus(
         member=carrier.name,
         version=program_version(),
@@ -95,7 +97,7 @@ async def service_status(service: CarrierService) -> ServiceStatus:
         without_trunks=sorted(
             name
             for name, chain in chosen.items()
-            if name not in {*service.trunks.owners, carrier.name} and (not chain.is_shared or name in chain.agreements)
+            if name not in need_no_trunk and (not chain.is_shared or name in chain.agreements)
         ),
         problems=problems,
         tasks=_service_tasks(service, time_ms),
@@ -126,10 +128,13 @@ def _with_views(runner: ChainRunner) -> Iterator[ChainStatus]:
         return
     yield replace(status, partners=[], agreements=[])
     for partner in status.partners:
+        listing = runner.listings.get(partner, Listing())
         yield replace(
             status,
             name=runner.chain.name_for(partner),
             view_of=status.name,
+            title=listing.title,
+            is_archived=listing.standing == "archived",
             partners=[partner],
             agreements=[partner] if partner in status.agreements else [],
             handover_ms=runner.handovers.get(partner),

@@ -12,6 +12,7 @@ import { mountPartnerRates } from "./rates/partner_rates.js";
 import { mountAddPartner } from "./settlement/add_partner.js";
 import { mountErasure } from "./settlement/erasure.js";
 import { mountInvitations } from "./settlement/invitations.js";
+import { mountPartnerSettings } from "./settlement/partner_settings.js";
 import { mountPartners } from "./settlement/partners.js";
 import { mountReconciliation } from "./settlement/reconciliation.js";
 import { mountTransit } from "./settlement/transit.js";
@@ -19,7 +20,7 @@ import { mountTrunks } from "./settlement/trunks.js";
 import { mountTeam } from "./team/team.js";
 
 const RETRY_MS = 3_000;
-const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Close the period"], ["transit", "Transit"], ["add-partner", "Add partner"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"], ["team", "Team"]]);
+const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Close the period"], ["transit", "Transit"], ["add-partner", "Add partner"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"], ["team", "Team"], ["settings", "Partner settings"]]);
 
 /** @param {string} selector @returns {any} */
 const element = (selector) => document.querySelector(selector);
@@ -32,7 +33,7 @@ const readSession = (signal) => fetchJson("v1/session", { signal }).then((user) 
 function showAccount({ member, chains }, session) {
   setContent(element("#account"), h("span", null, session ? ["Signed in as ", h("strong", null, session.name), ` for ${member}`] : member),
     session && !session.is_single_sign_on ? h("button", { type: "button", class: "plain", onclick: signOut }, "Sign out") : null);
-  const links = chains.filter((chain) => chain.state === "running").map((chain) => h("a", { href: `chains/${chain.name}/` }, chain.name));
+  const links = chains.filter((chain) => chain.state === "running" && !chain.view_of).map((chain) => h("a", { href: `chains/${chain.name}/` }, chain.name));
   setContent(element("#chains"), links.length ? ["Calls and blocks by chain: ", links.map((link, place) => [place ? " · " : "", link])] : null);
 }
 
@@ -57,6 +58,7 @@ async function show() {
     else if (title === "Reconciliation") await mountReconciliation(page, status, signal);
     else if (title === "Transit") await mountTransit(page, { path: "v1/transit", view: "transit", query: parseHash(location.hash).query }, signal);
     else if (partner && ["Rates", "Add partner"].includes(title)) await mountPartnerRates(page, { partner, mayEdit });
+    else if (partner && title === "Partner settings") await mountPartnerSettings(page, { partner, mayEdit });
     else if (title === "Rates") mountNumberRates(page, status);
     else if (title === "Add partner") mountAddPartner(page);
     else if (title === "Team") await mountTeam(page, session);

@@ -159,3 +159,26 @@ async def test_a_deck_is_previewed_answered_confirmed_looked_up_and_undone(alpha
     await press("Undo")
     await expect(page.get_by_role("row", name="new.csv")).to_contain_text("undone")
     await page.goto("about:blank")
+
+
+async def test_a_partner_is_renamed_archived_and_given_another_currency(alpha, page, faults):
+    await page.goto(f"{alpha.carrier.api_url}/chains/beta-own/#/settlement")
+    await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
+    await page.keyboard.press("Enter")
+    await page.get_by_role("link", name="Partner settings").click()
+    for label, value, button, note in (
+        ("Display name", "<b>Beta</b> Ltd", "Rename", "was renamed"),
+        ("You charge in", "usd", "Change the currencies", "were saved"),
+    ):
+        await page.get_by_label(label).fill(value)
+        await page.get_by_role("button", name=button).click()
+        await expect(page.get_by_role("main")).to_contain_text(note)
+    await page.get_by_role("button", name="Archive").click()
+    await expect(page.get_by_role("button", name="Restore")).to_be_visible()
+    until_equal(lambda: [each["currency"] for each in alpha.request("GET", "/v1/money")["partners"]], ["USD"])
+    await page.get_by_role("link", name="Partners", exact=True).click()
+    archived = page.get_by_role("region", name="Archived accounts")
+    await expect(archived.get_by_role("row", name="<b>Beta</b> Ltd")).to_contain_text("1.00 USD")
+    assert [fault for fault in faults if "401" not in fault] == []
+    faults.clear()
+    await page.goto("about:blank")

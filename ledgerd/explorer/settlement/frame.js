@@ -39,7 +39,8 @@ export function settlementPage(section, show) {
 }
 
 const ownRecordsNote = ({ own_records: partner }) => (partner ? h("p", { class: "note" }, h("strong", null, "Based on our records alone. "),
-  `${partner} has not confirmed these calls or amounts. `, h("a", { href: `../../#/rates?partner=${partner}` }, "Change the rates")) : null);
+  `${partner} has not confirmed these calls or amounts. `, h("a", { href: `../../#/rates?partner=${partner}` }, "Change the rates"),
+  " · ", h("a", { href: `../../#/settings?partner=${partner}` }, "Partner settings")) : null);
 
 /** In a carrier's service the tabs are in the header, so that one row is enough. */
 function sectionBars(tab, pages, { name, member_id: member, roles }) {

@@ -100,8 +100,11 @@ function overview(status, { books, reconciled, money, isCurrent }) {
     ...status.chains.flatMap((chain) => chainTasks(chain, running.includes(chain) && books.get(chain.name), status.member)), ...trunkTasks(status), ...status.tasks.map(serviceTask), ...callTasks(reconciled, status)], offers));
   const isLoading = !reconciled || running.some((chain) => !books.has(chain.name));
   const positions = Map.groupBy(amounts?.partners ?? [], (position) => position.partner);
-  const rows = [...new Set([...status.chains.flatMap((chain) => chain.partners), ...positions.keys()])].sort()
-    .map((partner) => [partnerCell(partner, status, books), ...partnerCells(positions.get(partner) ?? []), amounts ? balanceCell(partner, positions.get(partner) ?? []) : null]);
+  const rowOf = (partner) => [partnerCell(partner, status, books), ...partnerCells(positions.get(partner) ?? []), amounts ? balanceCell(partner, positions.get(partner) ?? []) : null];
+  const active = new Set(status.chains.flatMap((chain) => (chain.is_archived ? [] : chain.partners)));
+  const archived = status.chains.flatMap((chain) => chain.partners).filter((partner) => !active.has(partner));
+  const rows = [...new Set([...active, ...positions.keys()])].filter((partner) => !archived.includes(partner)).sort().map(rowOf);
+  const columns = [["Partner", "long"], ...COLUMNS.map(({ title }) => [title, "long"]), ["Booked balance", "long"]];
   return [
     status.problems.length ? h("p", { class: "banner warn" }, "Some of the service's settings are invalid and have " +
       "not been applied. Ask your operator to check them.") : null,
@@ -110,9 +113,10 @@ function overview(status, { books, reconciled, money, isCurrent }) {
     amounts ? [missingBanners(amounts.problems), totalTiles(amounts)] : null,
     section("Needs action", muted(isLoading ? "Loading…" : !isCurrent ? "Updating…" : tasks.length ? f.plural(tasks.length, "item") : ""),
       tasks.length ? itemList(tasks) : !isLoading && isCurrent && h("p", { class: "empty-note" }, "No action is needed.")),
-    h("div", { class: "accounts" }, section("Accounts", h("span", null, h("a", { href: "#/closing" }, "Close the period"), " · ", h("a", { href: "#/add-partner" }, "Add partner")), listing("Accounts by partner", [["Partner", "long"], ...COLUMNS.map(({ title }) => [title, "long"]), ["Booked balance", "long"]], rows, "You have no partners yet."),
+    h("div", { class: "accounts" }, section("Accounts", h("span", null, h("a", { href: "#/closing" }, "Close the period"), " · ", h("a", { href: "#/add-partner" }, "Add partner")), listing("Accounts by partner", columns, rows, "You have no partners yet."),
       rows.length ? h("p", { class: "note" }, "Running: not on a statement yet, based on your records. In doubt: open claims, and what the partner's differing records would change.") : null)),
     amounts ? dayCharts(amounts) : null,
+    archived.length ? h("div", { class: "accounts" }, section("Archived", null, listing("Archived accounts", columns, archived.map(rowOf), ""))) : null,
   ];
 }
 
@@ -130,7 +134,7 @@ function withOneProposal(tasks, offers) {
 /** An account that cannot be read is an item too, so that a short list never looks complete. */
 function chainTasks(chain, book, own) {
   const unreadable = (name, detail) => ({ kind: "Error", title: `The account with ${name} could not be loaded`, detail, isUrgent: true });
-  if (chain.state === "failed") return [unreadable(chain.name, "The chain for this account has stopped because of an " +
+  if (chain.state === "failed") return chain.view_of ? [] : [unreadable(chain.name, "The chain for this account has stopped because of an " +
     "error. Ask your operator to check the service.")];
   if (!book) return [];
   if (book.error) return [unreadable(chain.name, book.error)];
@@ -163,7 +167,7 @@ function partnerCell(partner, { chains, waiting }, books) {
     const book = chain.state === "running" ? books.get(chain.name) : null;
     const entry = book?.partners?.find((each) => each.partner === partner);
     const isInDoubt = book?.accounts?.find((each) => each.partner === partner)?.gaps.some(isDoubt);
-    return h("div", null, h("strong", null, chain.state === "running" ? h("a", { href: chainUrl(chain) }, partner) : partner), " ", connectionTag(chain),
+    return h("div", null, h("strong", null, chain.state === "running" ? h("a", { href: chainUrl(chain) }, chain.title || partner) : partner), chain.title ? [" ", muted(partner)] : null, " ", connectionTag(chain),
       isInDoubt ? [" ", tag("in doubt", "warn-tag")] : null, chain.name === partner || chain.kind === "own" ? null : h("span", { class: "second" }, `on ${chain.name}`),
       entry ? h("a", { class: "second", href: chainUrl(chain, "#/settlement/agreements") }, agreementText(entry, chain)) : null);
   };

@@ -29,7 +29,7 @@ class Schedule:
 
     path: Path
     steps: Sequence[Upload] = ()
-    """Each upload when it was made, and again when it was undone."""
+    """Each upload when it was made, and again when it was undone or given another currency."""
 
     @cached_property
     def uploads(self) -> list[Upload]:
@@ -109,6 +109,15 @@ class ScheduleStore:
             _add_step(db, undone)
             db.execute("COMMIT")
         return undone
+
+    def set_currency(self, direction: str, currency: str) -> None:
+        """Take the amounts in all decks of a direction to be in another currency."""
+        with open_database(self.path) as db:
+            _begin(db)
+            for upload in self._read(db).uploads:
+                if upload.tariff.direction == direction and upload.terms.currency != currency:
+                    _add_step(db, replace(upload, terms=replace(upload.terms, currency=currency)))
+            db.execute("COMMIT")
 
     def _read(self, db: sqlite3.Connection) -> Schedule:
         rows = db.execute("SELECT upload, checksum FROM main.step ORDER BY revision").fetchall()

@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from ledger.errors import StoreDamaged
 from ledger.state.statements import StatementDigest
 from ledger.storage.durable_files import store_error_of
-from ledgerd.carrier.own_chains import JOURNAL_DIRECTORY, PARTNER_FILE
+from ledgerd.carrier.own_chains import JOURNAL_DIRECTORY, PARTNER_FILE, Standing
 from ledgerd.settlement.messages.encrypted_messages import is_price_list_part
 from ledgerd.settlement.messages.key_store import NONCE_BYTES, lock_directory
 from ledgerd.vault.key_files import derive_key
@@ -37,6 +37,14 @@ class Handover(msgspec.Struct, frozen=True):
 
     from_ms: int | None
     """Calls set up from then on are not in this account. None: an earlier handover is cancelled."""
+
+
+class Listing(msgspec.Struct, frozen=True):
+    """How a partner is listed."""
+
+    title: str = ""
+    """The name that people see; empty for the partner's short name."""
+    standing: Standing = "active"
 
 
 class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -54,6 +62,7 @@ class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     handover: Handover | None = None
     rate_steps: int = 0
     """If not 0, how many steps of the rate schedule count from now on."""
+    listing: Listing | None = None
 
 
 class OwnJournal:
@@ -109,6 +118,16 @@ class OwnJournal:
     def handover_ms(self) -> int | None:
         """From when calls belong on a chain with the partner; None if that has not been arranged."""
         return next((each.handover.from_ms for each in reversed(self.entries()) if each.handover), None)
+
+    @property
+    def listing(self) -> Listing:
+        """How the partner is listed now."""
+        return next((each.listing for each in reversed(self.entries()) if each.listing), Listing())
+
+    @property
+    def has_closed_period(self) -> bool:
+        """Whether anything has been billed."""
+        return any(entry.closed for entry in self.entries())
 
     @property
     def payment_days(self) -> int | None:

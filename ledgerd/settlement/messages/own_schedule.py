@@ -67,6 +67,14 @@ class OwnSchedule:
                 if stored > self.journal.rate_steps:
                     self.journal.append(JournalEntry(now_ms(), self.journal.next_height(), rate_steps=stored))
 
+    def undo_all(self, actor: str) -> None:
+        """Leave the account without rates."""
+        with self.journal.changing():
+            for upload in self.store.read().uploads:
+                if upload.undone_ms is None:
+                    self.store.undo(upload.number, actor=actor, time_ms=now_ms())
+            self.publish()
+
     def _migrate(self) -> None:
         with self.journal.changing():
             if not self.journal.rate_steps:

@@ -26,7 +26,8 @@ class _Reading(NamedTuple):
     version: object
     """None if the account must be read again in any case."""
     facts: AccountFacts
-    account: Account | LedgerError
+    account: Account | LedgerError | None
+    """None if only the amounts were wanted."""
 
 
 class AccountReader:
@@ -44,7 +45,10 @@ class AccountReader:
         import duckdb
 
         try:
-            return [reading.facts for reading in self._read(partners, final_height)]
+            return [
+                reading.facts
+                for reading in self._read(partners, final_height, is_described=self._settlement.is_own_records)
+            ]
         except (LedgerError, duckdb.Error) as error:
             reason = error.what if isinstance(error, LedgerError) else "the settlement database cannot be read"
             return [AccountFacts(partner, is_synced=False, problem=reason) for partner in partners]
@@ -55,10 +59,13 @@ class AccountReader:
             return []
         height = self._settlement.signer.get("/v1/head")["final"]["height"]
         self._tables.wait_until_synced(height, VIEW_WAIT_S)
-        return [reading.account for reading in self._read(partners, height)]
+        return [reading.account for reading in self._read(partners, height, is_described=True) if reading.account]
 
-    def _read(self, partners: Sequence[str], final_height: int) -> list[_Reading]:
+    def _read(self, partners: Sequence[str], final_height: int, *, is_described: bool) -> list[_Reading]:
+        """is_described: also describe the accounts, which takes further queries if the partner has records too."""
         with self._lock:
+            if is_described:
+                self._readings = {name: reading for name, reading in self._readings.items() if reading.account}
             day_versions, changes = self._tables.read_versions(), self._change_count()
             with self._tables.snapshot() as tables:
                 if not tables.wait_until_synced(final_height, 0):
@@ -71,7 +78,9 @@ class AccountReader:
                     versions = dict.fromkeys(partners, of_chain)
                 changed = {name: versions.get(name) for name in partners if not self._has(name, versions.get(name))}
                 if changed:
-                    self._read_again(tables, changed, final_height, day_versions)
+                    for account in self._open(tables, list(changed), final_height, day_versions):
+                        reading = self._summarise(account, changed[account.partner], is_described=is_described)
+                        self._readings[account.partner] = reading
             return [self._readings[partner] for partner in partners]
 
     def _has(self, partner: str, version: object) -> bool:
@@ -87,15 +96,16 @@ class AccountReader:
             for partner, revision in self._settlement.revisions().items()
         }
 
-    def _read_again(
+    def _open(
         self,
         tables: DatabaseReader,
-        versions: Mapping[str, object],
+        partners: Sequence[str],
         final_height: int,
         day_versions: Mapping[str, Mapping[int, int]],
-    ) -> None:
+    ) -> list[AccountState]:
+        """Return the accounts that can be read, with their sums."""
         accounts, breakdowns = [], []
-        for partner in versions:
+        for partner in partners:
             try:
                 account = AccountState(self._settlement, tables, partner, final_height)
                 breakdowns.append(account.breakdown)
@@ -105,12 +115,12 @@ class AccountReader:
         sums = self._sums.read(tables, breakdowns, day_versions)
         for account in accounts:
             account.sums = sums[account.partner]
-            self._readings[account.partner] = self._describe(account, versions[account.partner])
+        return accounts
 
-    def _describe(self, account: AccountState, version: object) -> _Reading:
+    def _summarise(self, account: AccountState, version: object, *, is_described: bool) -> _Reading:
         try:
-            described = describe_account(self._settlement, account)
-            facts = account_facts(account, described.payment_days)
+            described = describe_account(self._settlement, account) if is_described else None
+            facts = account_facts(account, described.payment_days if described else None)
         except LedgerError as error:
             return _unreadable(account.partner, error)
         return _Reading(version if account.is_synced else None, facts, described)

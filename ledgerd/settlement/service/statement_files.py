@@ -47,6 +47,8 @@ def render_statement_pdf(
     settlement: SettlementClient, review: StatementReview, names: Mapping[str, str], fonts: Sequence[Path] = ()
 ) -> bytes:
     """Return the PDF of a statement. names: name, address and account by member; by default the names on the chain."""
+    if (journal := settlement.journal_of(review.partner)) is not None and journal.listing.title:
+        names = {review.partner: journal.listing.title, **names}
     both = {member: names.get(member, member) for member in (settlement.member_id, review.partner)}
     signatures = read_signatures(settlement, review)
     return render_balance_pdf(review, signatures, both, chain_id=settlement.signer.chain_id, user_fonts=fonts)

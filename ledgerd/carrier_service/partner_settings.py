@@ -1,0 +1,252 @@
+"""Renames, archives and removes a partner that does not run ledgerd, and corrects its currencies.
+
+Source: docs/settle/own-records.md, "Correct the set-up".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from typing import Annotated, Final
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from ledger.errors import ConfigError, FieldError
+from ledger.texts import Setting
+from ledgerd.bookkeeping.books import CarrierBooks
+from ledgerd.bookkeeping.records import FeeEnd, MonthlyFee
+from ledgerd.carrier.activity import record_activity
+from ledgerd.carrier.trunks_file import delete_trunks, read_declared_trunks, write_trunks
+from ledgerd.carrier_service.handover import own_runner_of, read_last_call
+from ledgerd.carrier_service.json_requests import read_json
+from ledgerd.carrier_service.money_routes import MONEY
+from ledgerd.carrier_service.rate_drafts import DIRECTIONS
+from ledgerd.carrier_service.rate_review.routes import PARTNER
+from ledgerd.carrier_service.service import SERVICE, CarrierService
+from ledgerd.http.errors import NotFound
+from ledgerd.http.routes import Content, Route
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.keyfile import read_secret
+from ledgerd.settlement.agreements.own_terms import StoredTerms, store_terms
+from ledgerd.settlement.messages.key_store import KeyStore
+from ledgerd.settlement.messages.own_journal import JournalEntry, Listing
+
+_CURRENCY_FIELDS: Final = ("currency", "their_currency")
+
+
+class PartnerSettings(msgspec.Struct, frozen=True):
+    """The settings of a partner that does not run ledgerd."""
+
+    partner: str
+    title: str
+    """The name on the start page and on statements; empty for ``partner``."""
+    is_archived: bool
+    currency: str
+    """In which you charge."""
+    their_currency: str
+    has_closed_period: bool
+    """If so, the currencies are fixed, and the partner cannot be removed."""
+
+
+class PartnerChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The settings to change. A new currency applies to all rates and calls, whose amounts are not converted."""
+
+    title: Annotated[str, msgspec.Meta(max_length=60)] | None = None
+    is_archived: bool | None = None
+    currency: str | None = None
+    their_currency: str | None = None
+
+
+class _Partner:
+    """One partner's account in a running service. Methods raise LedgerError."""
+
+    def __init__(self, service: CarrierService, name: str) -> None:
+        runner = own_runner_of(service, name)
+        if runner is None or runner.accounts is None:
+            raise NotFound("no partner with this name has an account based on your records alone", actual=name)
+        self._service, self._runner, self._name = service, runner, name
+        self._account = runner.accounts.of(name)
+
+    def read(self) -> PartnerSettings:
+        journal, (ours, theirs) = self._account.journal, self._read_terms().currencies
+        return PartnerSettings(
+            partner=self._name,
+            title=journal.listing.title,
+            is_archived=journal.listing.standing == "archived",
+            currency=ours,
+            their_currency=theirs,
+            has_closed_period=journal.has_closed_period,
+        )
+
+    async def change(self, change: PartnerChange, actor: str) -> None:
+        async with self._service.handover_lock:
+            listing = before = self._account.journal.listing
+            if change.title is not None:
+                listing = replace(listing, title=_parse_title(change.title))
+            if change.is_archived is not None:
+                listing = replace(listing, standing="archived" if change.is_archived else "active")
+            await asyncio.to_thread(self._set_currencies, change, actor)
+            await self._set_listing(listing)
+        if listing.title != before.title:
+            self._record(f"Renamed the partner to {listing.title or self._name}")
+        if listing.standing != before.standing:
+            self._record("Archived the partner" if change.is_archived else "Restored the partner from the archive")
+
+    async def remove(self, books: CarrierBooks, actor: str) -> None:
+        """Remove a partner with which nothing is owed. Its journal stays, because the chain may have its records."""
+        async with self._service.handover_lock:
+            self._check_unbooked(books)
+            await self._check_no_calls()
+            before = self._account.journal.listing
+            await self._set_listing(Listing(standing="removed"))
+            try:
+                # Only now are no more calls delivered.
+                await self._check_no_calls()
+            except BaseException:
+                await self._set_listing(before)
+                raise
+            await asyncio.to_thread(self._remove_rates_and_trunks, actor)
+        self._record("Removed the partner")
+
+    def _check_unbooked(self, books: CarrierBooks) -> None:
+        ended = {end.fee_id for end in books.records(FeeEnd)}
+        has_fee = any(fee.partner == self._name and fee.id not in ended for fee in books.records(MonthlyFee))
+        has_entries = any(entry.partner == self._name for entry in books.entries_in_force)
+        if self._account.journal.has_closed_period or has_entries or has_fee:
+            what = "cannot remove a partner that has closed periods, payments, notes or fees"
+            raise ConfigError(what, hint="Archive the partner instead")
+        if any(each is not self._runner and self._name in each.partners for each in self._service.chains.values()):
+            raise ConfigError(
+                "cannot remove a partner that shares a chain with you", hint="Archive this account instead"
+            )
+
+    async def _check_no_calls(self) -> None:
+        if await read_last_call(self._runner, self._name, is_answered=True) is not None:
+            hint = (
+                "Give its trunks to the right partner and apply them to earlier calls, or archive the partner instead"
+            )
+            raise ConfigError("cannot remove a partner whose account has answered calls", hint=hint)
+
+    def _remove_rates_and_trunks(self, actor: str) -> None:
+        carrier = self._service.carrier
+        delete_trunks(
+            carrier, [name for name, trunk in read_declared_trunks(carrier).items() if trunk.partner == self._name]
+        )
+        write_trunks(carrier, self._name, [])
+        self._account.schedule.undo_all(actor)
+        (carrier.profiles_path / f"{self._name}.toml").unlink(missing_ok=True)
+
+    async def _set_listing(self, listing: Listing) -> None:
+        if listing != self._account.journal.listing:
+            await asyncio.to_thread(self._account.journal.append, JournalEntry(now_ms(), listing=listing))
+        async with self._service.paused_router():
+            self._runner.read_accounts()
+            self._service.update_routes()
+
+    def _set_currencies(self, change: PartnerChange, actor: str) -> None:
+        journal, schedule, chain = self._account.journal, self._account.schedule, self._runner.chain
+        with journal.changing():
+            terms = self._read_terms()
+            given = zip(_CURRENCY_FIELDS, (change.currency, change.their_currency), terms.currencies, strict=True)
+            currencies = [present if new is None else _parse_currency(new, field) for field, new, present in given]
+            if currencies == terms.currencies:
+                return
+            if journal.has_closed_period:
+                raise ConfigError("the currency cannot be changed, because a period has been closed")
+            schedule.publish()
+            for direction, currency in zip(DIRECTIONS, currencies, strict=True):
+                schedule.store.set_currency(direction, currency)
+            keys, restated = (
+                KeyStore(chain.settlement, read_secret(chain.member_secret)),
+                terms.restated(terms.first_day, currencies),
+            )
+            store_terms(journal, keys, restated, actor=actor, rate_steps=schedule.count_stored())
+        self._record(
+            f"Changed the currencies to {currencies[0]} for your charges and {currencies[1]} for the partner's"
+        )
+
+    def _read_terms(self) -> StoredTerms:
+        return StoredTerms(self._account.journal, self._service.carrier.name, self._name)
+
+    def _record(self, text: str) -> None:
+        record_activity(self._service.carrier, "books", text, self._name)
+
+
+def _parse_title(text: str) -> str:
+    title = " ".join(text.split())
+    if not title.isprintable():
+        raise ConfigError("the name contains control characters", where=Setting("title"))
+    return title
+
+
+def _parse_currency(text: str, field: str) -> str:
+    if not re.fullmatch("[A-Za-z]{3}", text.strip()):
+        raise ConfigError("invalid currency", where=Setting(field), expected="three letters, e.g. EUR", actual=text)
+    return text.strip().upper()
+
+
+async def get_partner(request: web.Request) -> PartnerSettings:
+    """Return a partner's settings."""
+    request.app[SERVICE].tokens.require(request, "settle-read")
+    return _Partner(request.app[SERVICE], request.match_info["partner"]).read()
+
+
+async def post_settings(request: web.Request) -> PartnerSettings:
+    """Change a partner's settings."""
+    actor = request.app[SERVICE].tokens.require(request, "settle").name
+    change = await read_json(request, PartnerChange)
+    partner = _Partner(request.app[SERVICE], request.match_info["partner"])
+    try:
+        await asyncio.shield(partner.change(change, actor))
+    except ConfigError as error:
+        raise FieldError.from_error(error) from None
+    return partner.read()
+
+
+async def post_removal(request: web.Request) -> PartnerSettings:
+    """Remove a partner with its trunks and rates, and return the settings that it had."""
+    actor = request.app[SERVICE].tokens.require(request, "settle").name
+    partner = _Partner(request.app[SERVICE], request.match_info["partner"])
+    settings = partner.read()
+    try:
+        await asyncio.shield(partner.remove(request.app[MONEY].books.read(), actor))
+    except ConfigError as error:
+        raise FieldError.from_error(error) from None
+    return settings
+
+
+PARTNER_SETTINGS_ROUTES: Final = (
+    Route(
+        "GET",
+        "/v1/partners/{partner}/settings",
+        get_partner,
+        "getPartnerSettings",
+        "Get the settings of a partner that does not run ledgerd",
+        parameters=[PARTNER],
+        roles=["settle-read"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/partners/{partner}/settings",
+        post_settings,
+        "changePartnerSettings",
+        "Rename or archive a partner, or correct its currencies",
+        parameters=[PARTNER],
+        body=Content(PartnerChange, example={"title": "Beta Telecom Ltd"}),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/partners/{partner}/removal",
+        post_removal,
+        "removePartner",
+        "Remove a partner that was added by mistake",
+        parameters=[PARTNER],
+        roles=["settle"],
+        errors=[400, 404, 503],
+    ),
+)

@@ -1,0 +1,53 @@
+// The settings of a partner that does not run ledgerd: its name and currencies, archiving and removal.
+
+import { fetchJson } from "../lib/api.js";
+import { field, muted, pageHeading } from "../lib/components.js";
+import { ask, h, setContent } from "../lib/dom.js";
+import { readOnlyNote, runForm, signingForm, textInput } from "./forms.js";
+
+/**
+ * Show a partner's settings in `page`.
+ * @param {HTMLElement} page @param {{partner: string, mayEdit: boolean}} account @param {string} note What has just been done.
+ */
+export async function mountPartnerSettings(page, account, note = "") {
+  const path = `v1/partners/${encodeURIComponent(account.partner)}`;
+  const settings = await fetchJson(`${path}/settings`);
+  const save = (form, body, done) => runForm(form, async () => {
+    await fetchJson(`${path}/settings`, { body });
+    await mountPartnerSettings(page, account, done);
+    page.querySelector("h1")?.focus();
+  });
+  setContent(page, pageHeading(`Settings for ${settings.title || settings.partner}`),
+    note ? h("p", { class: "banner done", role: "status" }, note) : null,
+    account.mayEdit ? [nameForm(settings, save), currencyForm(settings, save), archiveForm(settings, save), removalForm(settings, path)] : readOnlyNote());
+}
+
+const action = (label, hint, disabled = false) => h("p", { class: "filter-end" }, h("button", { disabled }, label), muted(hint));
+
+const nameForm = ({ partner, title }, save) => signingForm("Rename", (values, form) => save(form, values, "The partner was renamed."),
+  h("div", { class: "fields-grid wide" }, field("Display name", textInput("title", { value: title, placeholder: partner, maxlength: 60 }))),
+  action("Rename", `Shown in the list of accounts and on statements. Trunks, exports and commands keep the short name ${partner}.`));
+
+function currencyForm(settings, save) {
+  const isFixed = settings.has_closed_period;
+  const input = (name) => textInput(name, { value: settings[name], maxlength: 3, required: true, disabled: isFixed });
+  return signingForm("Currencies", (values, form) => save(form, values, "The currencies were saved. The calls are being rerated."),
+    h("div", { class: "fields-grid wide" }, field("You charge in", input("currency")), field("The partner charges in", input("their_currency"))),
+    action("Change the currencies", isFixed ? "The currencies are fixed, because a period has been closed."
+      : "Applies to all rates and calls. Amounts are not converted, and payments keep their currency.", isFixed));
+}
+
+const archiveForm = ({ is_archived: isArchived }, save) => signingForm("Archive",
+  (_, form) => save(form, { is_archived: !isArchived }, isArchived ? "The partner was restored." : "The partner was archived."),
+  action(isArchived ? "Restore" : "Archive", "An archived partner is listed separately. Its amounts stay in the totals, and any further calls are still billed."));
+
+function removalForm({ partner, has_closed_period: isBilled }, path) {
+  const remove = async (_, form) => {
+    if (!await ask(`Remove ${partner} with its trunks and rates?`, "Remove")) return;
+    await runForm(form, async () => {
+      await fetchJson(`${path}/removal`, { body: {} });
+      location.hash = "#/";
+    });
+  };
+  return signingForm("Remove", remove, action("Remove the partner", "Only for a partner without answered calls, closed periods or payments.", isBilled));
+}
