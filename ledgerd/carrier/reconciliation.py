@@ -99,6 +99,8 @@ class OpenItem(msgspec.Struct, frozen=True):
     remedy: str
     command: str
     """The command that applies the remedy; empty if there is none."""
+    needs_rates: bool = False
+    """The calls precede an account that is based on your records alone, which earlier rates extend."""
 
 
 class UnmatchedTrunk(msgspec.Struct, frozen=True):

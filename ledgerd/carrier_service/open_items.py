@@ -8,6 +8,7 @@ from __future__ import annotations
 import shlex
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import Final
 
 from ledger.util.time_units import DAY_MS
@@ -50,6 +51,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "Make an agreement; by default, it starts on the day of the oldest call",
         "ledger-settle agreement propose {partner} --prices FILE",
     ),
+    "earlier_rates": (
+        "{size}{with_partner} from before the account's first day",
+        "Upload the rates that applied from {first_day}",
+        "ledgerctl partner rates {partner} --from {first_day} --prices FILE",
+    ),
     "unreferenced": (
         "{size}{with_partner} recorded before their agreement or trunk existed",
         "Once an agreement covers them, apply the current trunks to {period}",
@@ -75,19 +81,24 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
 
 
 def make_open_items(
-    missing: Sequence[Missing], priced: Sequence[OwnCalls], carrier: str, zones: Mapping[str, str]
+    missing: Sequence[Missing],
+    priced: Sequence[OwnCalls],
+    carrier: str,
+    zones: Mapping[str, str],
+    own_until_ms: Mapping[str, int] = MappingProxyType({}),
 ) -> list[OpenItem]:
     """Return one item for each kind, partner and currency, the longest duration first.
 
     priced: the calls to estimate from. zones: the billing time zone of each partner that has had an agreement.
+    own_until_ms: until when each account that is based on our records alone takes calls.
     """
-    groups = defaultdict[tuple[ItemKind, str, bool, str], list[Missing]](list)
+    groups = defaultdict[tuple[ItemKind, str, bool, str, bool], list[Missing]](list)
     for calls in missing:
-        groups[calls.kind, calls.partner, calls.size.calls < 0, calls.price.currency if calls.price else ""].append(
-            calls
-        )
+        needs_rates = calls.kind == "no_agreement" and calls.from_ms < own_until_ms.get(calls.partner, 0)
+        currency = calls.price.currency if calls.price else ""
+        groups[calls.kind, calls.partner, calls.size.calls < 0, currency, needs_rates].append(calls)
     items = []
-    for (kind, partner, is_surplus, currency), group in groups.items():
+    for (kind, partner, is_surplus, currency, needs_rates), group in groups.items():
         size = sum((calls.size for calls in group), Size())
         # The span of a dead letter ends with its call's setup or, if that is unreadable, with its arrival.
         first_ms = min(calls.until_ms - 1 if calls.spool else calls.from_ms or calls.until_ms for calls in group)
@@ -106,15 +117,17 @@ def make_open_items(
             "first_day": format_day(min(first_day, first_ms // DAY_MS)),
             "period": format_period((first_day, min(max(first_day, last_day), first_day + DAYS_MAX - 1))),
         }
-        is_first = kind == "no_agreement" and partner not in zones
-        wording = _WORDING["surplus" if is_surplus else "first_agreement" if is_first else kind]
+        is_first = kind == "no_agreement" and (partner not in zones or partner in own_until_ms)
+        wording = _WORDING[
+            "surplus" if is_surplus else "earlier_rates" if needs_rates else "first_agreement" if is_first else kind
+        ]
         text, remedy, command = (part.format(**values) for part in wording)
         worth = (
             Worth(format_total(sum(calls.price.units for calls in group if calls.price)), currency)
             if currency
             else _estimate(size, [calls for calls in priced if partner in {"", calls.partner}])
         )
-        items.append(OpenItem(kind, partner, size, first_ms, worth, text, remedy, command))
+        items.append(OpenItem(kind, partner, size, first_ms, worth, text, remedy, command, needs_rates))
     return sorted(items, key=lambda item: (-item.size.seconds, item.kind, item.partner))
 
 

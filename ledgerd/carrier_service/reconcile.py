@@ -77,9 +77,10 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     unmatched += await service.read_router(Router.unmatched_declared_trunks)
     followers = filter(None, (runner.settlement.follower for runner in runners))
     zones = {partner: zone for follower in followers for partner, zone in follower.billing_zones().items()}
+    own_until_ms = {name: each.handovers.get(name, TIME_MS_MAX) for each in runners for name in each.listings}
     return Reconciliation(
         days=rows,
-        items=make_open_items(missing, priced, service.carrier.name, zones),
+        items=make_open_items(missing, priced, service.carrier.name, zones, own_until_ms),
         unmatched_trunks=[
             UnmatchedTrunk(partner, trunk) for partner, trunk in unmatched if scope.partner in {"", partner}
         ],

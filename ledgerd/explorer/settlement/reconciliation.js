@@ -46,14 +46,14 @@ export function reconciliationTasks({ items, unmatched_trunks: trunks }, status)
   const isOpen = (/** @type {any} */ item) => item.size.calls > 0 && (item.kind !== "waiting" || status.waiting[item.partner]);
   const calls = items.filter(isOpen).map((/** @type {any} */ item) => {
     const chain = status.chains.find((/** @type {any} */ each) => each.state === "running" && each.partners.includes(item.partner));
-    const [href, action] = item.partner && !chain ? [] : remedyLink(item.kind, `chains/${chain?.name}/`, "");
+    const [href, action] = item.needs_rates ? [`#/rates?partner=${item.partner}`, "Upload"] : item.partner && !chain ? [] : remedyLink(item.kind, `chains/${chain?.name}/`, "");
     const leftMs = item.kind === "unassigned" ? status.unassigned_left_ms : status.waiting[item.partner]?.window_left_ms;
     const expiry = typeof leftMs !== "number" || !["unassigned", "no_agreement", "waiting"].includes(item.kind) ? "" : ` The oldest expires in ${f.plural(Math.max(0, Math.floor(leftMs / DAY_MS)), "day")}.`;
     const worth = item.worth ? `${WORTH[item.kind] ?? "Worth about"} ${money(item.worth.amount, item.worth.currency)}.` : "The value is unknown.";
     const remedy = item.kind === "waiting" ? "The chain with this partner is missing or not running" : item.remedy;
     return {
       kind: KINDS[item.kind] ?? "Waiting", title: capitalised(item.text), href, action, isUrgent: !expiry || leftMs < URGENT_MS,
-      stake: Number(item.worth?.amount ?? 0), proposeTo: item.kind === "no_agreement" ? item.partner : undefined,
+      stake: Number(item.worth?.amount ?? 0), proposeTo: item.kind === "no_agreement" && !item.needs_rates ? item.partner : undefined,
       detail: [`${worth}${expiry} ${remedy}.`, href ? null : operatorCommand(item.command)],
     };
   });

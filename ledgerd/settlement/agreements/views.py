@@ -89,7 +89,8 @@ class PartnerAgreements(msgspec.Struct, frozen=True):
     agreement: AgreementSummary | None
     offers: list[OfferSummary]
     held_since: str | None = None
-    """The day in UTC of the oldest call that waits for an agreement; an offer without a first day starts with it."""
+    """The day in UTC on which an offer starts by default: that of the oldest call that waits for an agreement, or the
+    first that an account based on your records alone leaves."""
 
 
 class TermsView(msgspec.Struct, frozen=True):

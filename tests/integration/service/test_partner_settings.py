@@ -1,5 +1,7 @@
 """Set-up mistakes are undone without losing a call, and the accounts on the carrier's chain stay apart."""
 
+from datetime import timedelta
+
 import pytest
 
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
@@ -108,3 +110,13 @@ def test_a_view_has_only_its_partners_records(alpha):
     assert [path.name for path in alpha.carrier.chains_path.iterdir()] == ["alpha-own"]
     (account,) = alpha.request("GET", "/chains/beta-own/v1/settlement/accounts")["accounts"]
     assert account["partner"] == "beta"
+
+
+def test_calls_before_an_account_ask_for_rates_and_not_for_an_agreement(alpha, tmp_path):
+    deck = "--their-prices", tmp_path / "deck.csv"
+    alpha.command("partner", "add", "delta", *deck, "--trunk", "192.0.2.40", "--from", NOON.date() + timedelta(1))
+    alpha.call(f"+{FRENCH}", target="192.0.2.40")
+    remedies = [f"Upload the rates that applied from {NOON.date()}"]
+    until_equal(lambda: [each["remedy"] for each in alpha.request("GET", "/v1/reconciliation")["items"]], remedies)
+    alpha.command("partner", "rates", "delta", *deck, "--from", NOON.date(), "--replace")
+    until_equal(lambda: owed(alpha, "delta"), ["1.00 EUR"])
