@@ -16,7 +16,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
-from functools import cache, partial
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final
@@ -55,6 +55,7 @@ from ledgerd.settlement.calls.rereading import (
     with_routes_fixed,
 )
 from ledgerd.settlement.disputes.time_shifts import confirm_shifts
+from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.account_reader import AccountReader
 from ledgerd.settlement.service.agent_queries import AgentQueries
@@ -70,6 +71,7 @@ from ledgerd.settlement.service.periodic_tasks import PeriodicTask, start_tasks
 from ledgerd.settlement.service.restored_calls import RestoredCalls
 from ledgerd.settlement.service.timestamping import TimestampAuthority, Timestamper
 from ledgerd.settlement.statements.day_closing import DayCloser
+from ledgerd.settlement.statements.issuer_keys import IssuerKeys
 from ledgerd.settlement.statements.own_calls import OwnCallCounter, OwnCalls
 
 STEP_RECORDS: Final = 20_000
@@ -81,6 +83,7 @@ IDLE_POLLS: Final = 6
 """While only a new block can bring work, a paced service makes one in this many requests."""
 RETRY_DELAY_S: Final = 2.0
 DISPUTE_INTERVAL_S: Final = 30.0
+KEYS_INTERVAL_S: Final = 30.0
 TERMS_RETRY_S: Final = 30.0
 """Interval at which missing terms of agreements are requested again."""
 IDLE_MS: Final = 60_000
@@ -615,25 +618,35 @@ def _periodic_tasks(
 
     following.progress.disk = disk = DiskMonitor(settings.folder)
     yield PeriodicTask(lambda: disk.measure(now_ms=steady_ms()), 60.0, "settlement: reading calls failed")
-    if not settlement.is_own_records:
+    if settlement.is_own_records:
+        yield from _statement_tasks(settings, following)
+    else:
         yield PeriodicTask(alert_disputes, DISPUTE_INTERVAL_S, "disputes: reading failed")
         prices = partial(CallPriceSender(settlement, tables).send_after_changes, following.read_call_version)
         yield PeriodicTask(prices, 60.0, "price notices: sending failed")
         yield PeriodicTask(following.send_confirmations, 5.0, "settlement: reading calls failed")
         yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
-    if (authority := settings.timestamps) is not None and settlement.is_own_records:
-        stamper_of = cache(lambda journal: Timestamper(authority, journal, settlement.signer.clients[0]))
-
-        def stamp_due() -> None:
-            for partner in sorted(settlement.partners()):
-                stamper_of(settlement.journal_of(partner)).stamp_due()
-
-        yield PeriodicTask(stamp_due, 2.0, "time stamps: request failed")
     if limit is not None:
         yield PeriodicTask(partial(alert_differences, limit), 5.0, "settlement: reading calls failed")
     if settings.balances is not None:
         balances = AutomaticBalances(settlement, tables, alerts, settings.balances, settings.tolerance)
         yield PeriodicTask(balances.process_due_periods, 60.0, "balances: checking failed")
+
+
+def _statement_tasks(settings: SettleSettings, following: SettlementFollower) -> Iterator[PeriodicTask]:
+    """Yield the tasks that prepare the proofs of the accounts that are based on our records alone."""
+    settlement, keys = settings.settlement, IssuerKeys(settings.settlement, settings.govern_key)
+
+    def journals() -> dict[str, OwnJournal]:
+        partners = following.billing_zones() if following.caught_up.is_set() else ()
+        return {partner: journal for partner in partners if (journal := settlement.journal_of(partner)) is not None}
+
+    yield PeriodicTask(
+        lambda: keys.endorse_active_keys(list(journals().values())), KEYS_INTERVAL_S, "settlement: reading calls failed"
+    )
+    if settings.timestamps is not None:
+        stamper = Timestamper(settings.timestamps, following.tables)
+        yield PeriodicTask(lambda: stamper.stamp_due(journals()), 2.0, "time stamps: request failed")
 
 
 def _follow_chain(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from hashlib import file_digest
 from typing import Final
 from zipfile import ZipFile
@@ -59,7 +59,7 @@ def read_small_file(archive: ZipFile, name: str) -> bytes:
         return file.read(PART_BYTES_MAX)
 
 
-def read_lines(archive: ZipFile, name: str) -> Iterator[str]:
+def read_lines(archive: ZipFile, name: str) -> Generator[str]:
     """Yield the lines of a text file. Raises InvalidProof if one is too long."""
     with archive.open(name) as file:
         while line := file.readline(PART_BYTES_MAX):

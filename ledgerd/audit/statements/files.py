@@ -16,6 +16,7 @@ from typing import IO, Annotated, Final, Literal
 
 import msgspec
 
+FORMAT: Final = 3
 STATEMENT_FILE: Final = "statement.json"
 MANIFEST_FILE: Final = "manifest.json"
 SIGNATURE_FILE: Final = "manifest.sig"
@@ -57,8 +58,10 @@ class AmountDue(msgspec.Struct, frozen=True):
 class ClosedStatement(msgspec.Struct, frozen=True, kw_only=True):
     """What is fixed when a period is closed."""
 
-    format: Literal[2]
+    format: Literal[2, 3]
+    """Format 2 proves its records with receipts."""
     chain_id: str
+    """Of the chain on which the account began."""
     issuer: _Name
     recipient: _Name
     number: int
@@ -73,6 +76,19 @@ class ClosedStatement(msgspec.Struct, frozen=True, kw_only=True):
     payments: list[AmountDue]
     calls_sha256: str
     rates_sha256: str
+    records_root: str = ""
+
+    @property
+    def has_record_tree(self) -> bool:
+        """Whether its records are proven by ``records_root``."""
+        return self.format == FORMAT
+
+
+class Endorsement(msgspec.Struct, frozen=True):
+    """One of the issuer's keys, and its signature of the next."""
+
+    public_key: str
+    signature: str
 
 
 class Manifest(msgspec.Struct, frozen=True):
@@ -81,8 +97,10 @@ class Manifest(msgspec.Struct, frozen=True):
     files: dict[str, str]
     """The SHA-256 of every file but the manifest and its signature."""
     public_key: str
-    key_receipt: str
-    """A receipt that proves the key; empty if the genesis has it."""
+    key_receipt: str = ""
+    """A receipt that proves the key. Only earlier downloads of format 2 have one."""
+    endorsements: list[Endorsement] = []
+    """They lead from a key in the genesis to ``public_key``."""
 
 
 class StampedHistory(msgspec.Struct, frozen=True):
@@ -94,7 +112,7 @@ class StampedHistory(msgspec.Struct, frozen=True):
 
 
 class TransactionProof(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A line of the proof: some records of one transaction."""
+    """A line of a proof with receipts: some records of one transaction."""
 
     receipt: str
     """Of the first of ``records``."""
@@ -105,9 +123,14 @@ class TransactionProof(msgspec.Struct, frozen=True, omit_defaults=True):
     stamped: StampedHistory | None = None
 
 
-def records_timestamp_file(size: int) -> str:
-    """Return the name of the time stamp of the chain's first blocks."""
-    return f"records-{size}.tsr"
+def records_timestamp_file(number: int) -> str:
+    """Return the name of a time stamp of records. number: its day; in format 2, how many blocks it covers."""
+    return f"records-{number}.tsr"
+
+
+def endorsed_digest(chain_id: bytes, public_key: bytes) -> bytes:
+    """Return the hash that is signed to endorse a key."""
+    return sha256(b"ledgerd/statement-key/1\0" + chain_id + public_key).digest()
 
 
 def signed_digest(manifest: bytes) -> bytes:

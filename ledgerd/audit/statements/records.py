@@ -1,12 +1,12 @@
 """Verifies the records of a statement's calls.
 
-The proof has one receipt for each transaction. With the hashes of the transaction's records, that receipt proves all
-of them, and only the records on the statement are disclosed.
+The proof has a tree of its own. Before format 3, it had one receipt for each transaction, which proves all the
+transaction's records by their hashes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 import msgspec
@@ -16,9 +16,16 @@ from ledger.block import is_void
 from ledger.cdr import read_record, talk_ms
 from ledger.errors import InvalidProof
 from ledger.genesis import Genesis
-from ledgerd.audit.receipts.receipt import ReceiptFacts, verify_receipt
+from ledgerd.audit.receipts.receipt import verify_receipt
 from ledgerd.audit.receipts.receipt_file import pack_path
-from ledgerd.audit.statements.files import TransactionProof
+from ledgerd.audit.statements.files import (
+    PROOF_FILE,
+    ClosedStatement,
+    TransactionProof,
+    format_utc,
+    records_timestamp_file,
+)
+from ledgerd.audit.statements.record_tree import RecordGroup, follow_path, root_of_set
 
 
 class ProvenCall(NamedTuple):
@@ -28,6 +35,17 @@ class ProvenCall(NamedTuple):
     answer_ms: int
     """The start, if only a correction says that it was answered."""
     seconds: int
+
+
+class ProvenGroup(NamedTuple):
+    """What a line of the proof says."""
+
+    member_id: str
+    recorded_by: str
+    calls: list[tuple[str, ProvenCall]]
+    """Each with its record."""
+    stamp: tuple[str, bytes] | None
+    """The file with the time stamp of these calls, and the message that it must be for."""
 
 
 class _Envelope(msgspec.Struct):
@@ -40,8 +58,28 @@ class _ReceiptPaths(msgspec.Struct):
     void_bitmap: bytes
 
 
-def verify_transaction(proof: TransactionProof, genesis: Genesis) -> tuple[ReceiptFacts, dict[str, ProvenCall]]:
-    """Return what the receipt proves, and the calls by record. Raises LedgerError."""
+def read_tree_proof(lines: Iterable[str], statement: ClosedStatement) -> Iterator[ProvenGroup]:
+    """Yield the calls of each line. They are proven only once all are read. Raises LedgerError."""
+    all_leaves = list[bytes]()
+    for line in lines:
+        group, stamp = msgspec.json.decode(line, type=RecordGroup), None
+        leaves = [record.leaf() for record in group.records]
+        all_leaves += leaves
+        if group.stamped is not None:
+            root = follow_path(root_of_set([*leaves, *group.stamped.others]), group.stamped.path)
+            stamp = records_timestamp_file(group.stamped.day), root
+        calls = [(record.id, _make_call(record.start_ms, record.answer_ms, record.talk_ms)) for record in group.records]
+        yield ProvenGroup(statement.issuer, statement.closed_utc, calls, stamp)
+    if root_of_set(all_leaves).hex() != statement.records_root:
+        raise InvalidProof("the records were changed after the period was closed", where=PROOF_FILE)
+
+
+def read_receipt_proof(lines: Iterable[str], genesis: Genesis) -> Iterator[ProvenGroup]:
+    """Yield the calls of each line of a proof before format 3. Raises LedgerError."""
+    return (_verify_transaction(msgspec.json.decode(line, type=TransactionProof), genesis) for line in lines)
+
+
+def _verify_transaction(proof: TransactionProof, genesis: Genesis) -> ProvenGroup:
     receipt = verify_receipt(proof.receipt.encode(), genesis)
     paths, tx_id = msgspec.json.decode(proof.receipt, type=_ReceiptPaths), receipt.tx_id.hex()
     # The proven record and its path determine the root, and so all other leaves.
@@ -54,7 +92,9 @@ def verify_transaction(proof: TransactionProof, genesis: Genesis) -> tuple[Recei
     if (history := proof.stamped) is not None:
         leaf = merkle.leaf_hash(receipt.block_id)
         merkle.verify_inclusion(leaf, receipt.height, history.size, path=history.path, expected_root=history.root)
-    return receipt, dict(_read_calls(proof, tx_id, paths.void_bitmap))
+    stamp = None if history is None else (records_timestamp_file(history.size), history.root)
+    calls = list(_read_calls(proof, tx_id, paths.void_bitmap))
+    return ProvenGroup(receipt.member_id, format_utc(receipt.block_ms), calls, stamp)
 
 
 def _read_calls(proof: TransactionProof, tx_id: str, void_bitmap: bytes) -> Iterator[tuple[str, ProvenCall]]:
@@ -62,5 +102,8 @@ def _read_calls(proof: TransactionProof, tx_id: str, void_bitmap: bytes) -> Iter
         if index < 0 or merkle.leaf_hash(item) != proof.leaves[index] or is_void(void_bitmap, index):
             raise InvalidProof("the record was changed, or is a duplicate", where=f"record {tx_id}/{index}")
         record = read_record(item)
-        seconds = (talk_ms(record) + 999) // 1000
-        yield f"{tx_id}/{index}", ProvenCall(record.setup_ms, max(record.setup_ms, record.answer_ms), seconds)
+        yield f"{tx_id}/{index}", _make_call(record.setup_ms, record.answer_ms, talk_ms(record))
+
+
+def _make_call(start_ms: int, answer_ms: int, duration_ms: int) -> ProvenCall:
+    return ProvenCall(start_ms, max(start_ms, answer_ms), (duration_ms + 999) // 1000)

@@ -26,7 +26,7 @@ def read_signed_statement(archive: ZipFile, genesis: Genesis) -> files.ClosedSta
     statement = msgspec.json.decode(read_small_file(archive, files.STATEMENT_FILE), type=files.ClosedStatement)
     if statement.chain_id != (chain_id := chain_id_of(genesis).hex()):
         raise InvalidProof("the statement is from another chain", expected=chain_id, actual=statement.chain_id)
-    if public_key not in signing_keys(genesis, statement.issuer, manifest.key_receipt):
+    if not _is_issuers_key(manifest, genesis, statement.issuer):
         raise InvalidProof("the signing key does not belong to the issuer", where=files.MANIFEST_FILE)
     for name, closed_hash in (files.CALLS_FILE, statement.calls_sha256), (files.RATES_FILE, statement.rates_sha256):
         if manifest.files[name] != closed_hash:
@@ -34,7 +34,25 @@ def read_signed_statement(archive: ZipFile, genesis: Genesis) -> files.ClosedSta
     return statement
 
 
-def signing_keys(genesis: Genesis, issuer: str, receipt: str = "") -> set[bytes]:
+def _is_issuers_key(manifest: files.Manifest, genesis: Genesis, issuer: str) -> bool:
+    key = bytes.fromhex(manifest.public_key)
+    if not manifest.endorsements:
+        return key in _submit_keys(genesis, issuer, manifest.key_receipt)
+    chain_id = chain_id_of(genesis)
+    for endorsement in reversed(manifest.endorsements):
+        endorser = bytes.fromhex(endorsement.public_key)
+        if not is_valid_signature(endorser, files.endorsed_digest(chain_id, key), bytes.fromhex(endorsement.signature)):
+            return False
+        key = endorser
+    return key in founding_keys(genesis, issuer)
+
+
+def founding_keys(genesis: Genesis, issuer: str) -> set[bytes]:
+    """Return the issuer's keys in the genesis, whatever their roles."""
+    return {key.public_key for member in genesis.members if member.member_id == issuer for key in member.keys}
+
+
+def _submit_keys(genesis: Genesis, issuer: str, receipt: str) -> set[bytes]:
     """Return the issuer's submit keys that a receipt proves to be active; without one, those in the genesis."""
     if receipt:
         active = (key for key in verify_receipt(receipt.encode(), genesis).keys if key.standing is KeyStatus.ACTIVE)

@@ -31,7 +31,7 @@ def describe_statement(facts: StatementFacts, series: SeriesFacts, *, is_pinned:
         for charge in facts.not_recomputed:
             yield f"Signed, but not recomputed (adjustments and calls without a rate): {charge}"
         yield f"All {'other ' * bool(facts.not_recomputed)}prices match the rates in rates.csv."
-    yield f"Calls with a verified record: {facts.calls:,}, on chain {facts.chain_id}"
+    yield f"Calls with a verified record: {facts.calls:,}. The issuer's chain ID is {facts.chain_id}"
     if facts.corrected:
         yield f"Calls with a corrected duration, which is not proven: {facts.corrected:,}"
     if series.earlier:

@@ -13,20 +13,20 @@ import struct
 import zlib
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from decimal import Decimal
 from functools import cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 from zipfile import BadZipFile, ZipFile
 
-import msgspec
-
 from ledger.errors import InvalidProof
 from ledger.genesis import Genesis, chain_id_of, genesis_from_json
 from ledgerd.audit.statements import files
 from ledgerd.audit.statements.amounts import PRICE_PLACES, Charges, check_payments, check_price, parse_units
 from ledgerd.audit.statements.container import check_layout, hash_file, read_lines, read_small_file
-from ledgerd.audit.statements.records import ProvenCall, verify_transaction
+from ledgerd.audit.statements.record_tree import record_id
+from ledgerd.audit.statements.records import ProvenCall, ProvenGroup, read_receipt_proof, read_tree_proof
 from ledgerd.audit.statements.signature import read_signed_statement
 from ledgerd.audit.statements.timestamps import verify_timestamp
 
@@ -49,7 +49,7 @@ class StatementFacts:
     corrected: int = 0
     """How many calls are billed with another duration than their record has."""
     recorded_by: str = ""
-    """The time of the last block with one of the records, by the issuer's clock."""
+    """A time at which all the records existed, by the issuer's clock."""
     totals: list[str] = field(default_factory=list)
     statement: files.ClosedStatement | None = None
     """None for a statement of release 1.2.0, whose totals are not proven."""
@@ -69,7 +69,7 @@ class VerifiedStatement(NamedTuple):
 
     facts: StatementFacts
     billed: dict[str, bool]
-    """For each record, whether it is billed as a correction."""
+    """For each record's ID, whether it is billed as a correction."""
 
 
 def verify_statement(
@@ -89,10 +89,14 @@ def verify_statement(
         if not _is_unsigned_format(archive):
             facts.statement = read_signed_statement(archive, genesis)
             facts.member_id, facts.sha256 = facts.statement.issuer, hash_file(archive, files.STATEMENT_FILE)
-        billed = _check_calls(archive, _prove_calls(archive, genesis, authorities, facts), facts)
+        with closing(read_lines(archive, files.PROOF_FILE)) as lines:
+            proven = _prove_calls(archive, _read_proof(lines, facts.statement, genesis), authorities, facts)
+        billed = _check_calls(archive, proven, facts)
         _check_totals(archive, facts)
     except (*ARCHIVE_ERRORS, LookupError, TypeError, ArithmeticError, csv.Error) as error:
         raise InvalidProof("a part of the statement is missing or unreadable", actual=str(error)) from None
+    if facts.statement is None or not facts.statement.has_record_tree:
+        billed = {record_id(place): is_correction for place, is_correction in billed.items()}
     return VerifiedStatement(facts, billed)
 
 
@@ -105,8 +109,16 @@ def _is_unsigned_format(archive: ZipFile) -> bool:
     return not has_other_files and "rate_ids" not in next(read_lines(archive, files.CALLS_FILE), "")
 
 
+def _read_proof(
+    lines: Iterator[str], statement: files.ClosedStatement | None, genesis: Genesis
+) -> Iterator[ProvenGroup]:
+    if statement is not None and statement.has_record_tree:
+        return read_tree_proof(lines, statement)
+    return read_receipt_proof(lines, genesis)
+
+
 def _prove_calls(
-    archive: ZipFile, genesis: Genesis, authorities: Sequence[Certificate], facts: StatementFacts
+    archive: ZipFile, groups: Iterator[ProvenGroup], authorities: Sequence[Certificate], facts: StatementFacts
 ) -> dict[str, ProvenCall]:
     """Return the calls in the proof by record, and note in ``facts`` when they existed."""
 
@@ -119,17 +131,16 @@ def _prove_calls(
     if authorities and files.TIMESTAMP_FILE in archive.namelist():
         statement_times = [stamp_time_ms(files.TIMESTAMP_FILE, read_small_file(archive, files.STATEMENT_FILE))]
         facts.stamped_utc = files.format_utc(statement_times[0])
-    for line in read_lines(archive, files.PROOF_FILE):
-        proof = msgspec.json.decode(line, type=files.TransactionProof)
-        receipt, calls = verify_transaction(proof, genesis)
-        if facts.member_id not in {"", receipt.member_id} or not proven.keys().isdisjoint(calls):
+    for group in groups:
+        calls = dict(group.calls)
+        is_repeated = len(calls) < len(group.calls) or not proven.keys().isdisjoint(calls)
+        if is_repeated or facts.member_id not in {"", group.member_id}:
             raise InvalidProof("a record is repeated, or is not the issuer's", where=files.PROOF_FILE)
-        facts.member_id = receipt.member_id
-        facts.recorded_by = max(facts.recorded_by, files.format_utc(receipt.block_ms))
+        facts.member_id, facts.recorded_by = group.member_id, max(facts.recorded_by, group.recorded_by)
         proven |= calls
         times = list(statement_times)
-        if authorities and proof.stamped is not None:
-            times.append(stamp_time_ms(files.records_timestamp_file(proof.stamped.size), proof.stamped.root))
+        if authorities and group.stamp is not None:
+            times.append(stamp_time_ms(*group.stamp))
         if times:
             facts.stamped_calls += len(calls)
             delay_ms = min(times) - min(call.start_ms for call in calls.values())

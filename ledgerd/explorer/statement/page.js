@@ -32,7 +32,7 @@ function* describeAmount({ statement, notRecomputed }) {
 function* describe(facts, series, isPinned) {
   yield* describeAmount(facts);
   if (!isPinned) yield "The issuer's identity is not verified. Confirm the chain ID below with it, or add an earlier statement.";
-  yield `Calls with a verified record: ${count(facts.billed.size)}, on chain ${facts.chainId}`;
+  yield `Calls with a verified record: ${count(facts.billed.size)}. The issuer's chain ID is ${facts.chainId}`;
   if (facts.corrected) yield `Calls with a corrected duration, which is not proven: ${count(facts.corrected)}`;
   if (series.earlier) yield `Earlier statements checked for gaps and double billing: ${count(series.earlier)}`;
   if (series.billedAgain) yield `Calls billed again as corrections, which the adjustments should credit: ${count(series.billedAgain)}`;

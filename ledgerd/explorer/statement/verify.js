@@ -16,6 +16,9 @@ const UNSIGNED_FILES = ["calls.csv", "destinations.csv", "proof.jsonl", "genesis
 
 const fromBase64 = (text) => Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
 const formatUtc = (timeMs) => new Date(timeMs).toISOString().slice(0, 19).replace("T", " ");
+const utf8 = (text) => new TextEncoder().encode(text);
+const proofLines = (archive) => textOf(requireFile(archive, "proof.jsonl")).split("\n").filter(Boolean);
+const makeCall = (startMs, answerMs, talkMs) => ({ start: formatUtc(startMs), answer: formatUtc(Math.max(startMs, answerMs)), seconds: BigInt(Math.ceil(talkMs / 1000)) });
 const hashFile = async (archive, name) => toHex(await sha256(requireFile(archive, name)));
 
 /** Return what a statement's file proves; `statement` is null if it is unsigned. `trustedGenesis` may be undefined. */
@@ -26,8 +29,10 @@ export async function verifyStatement(file, trustedGenesis) {
   const names = [...archive.keys()];
   const isUnsigned = names.every((name) => UNSIGNED_FILES.includes(name)) && !/^.*rate_ids/.test(textOf(requireFile(archive, "calls.csv")));
   const statement = isUnsigned ? null : await readSignedStatement(archive, genesis, chainId);
-  const { proven, recordedMs } = await proveCalls(archive, genesis, statement?.issuer);
+  const hasTree = statement?.format === 3;
+  const { proven, recordedMs } = await (hasTree ? proveByTree(archive, statement) : proveByReceipts(archive, genesis, statement?.issuer));
   const calls = checkCalls(archive, proven, statement ? readRates(archive) : new Map());
+  if (!hasTree) calls.billed = await byRecordId(calls.billed);
   checkDestinations(readTable(archive, "calls.csv"), readTable(archive, "destinations.csv"));
   if (statement) checkPayments(statement, readTable(archive, "calls.csv"));
   const digest = statement ? await hashFile(archive, "statement.json") : "";
@@ -43,10 +48,9 @@ async function readSignedStatement(archive, genesis, chainId) {
   }
   await checkFiles(archive, manifest.files);
   const statement = JSON.parse(textOf(requireFile(archive, "statement.json")));
-  if (statement.format !== 2) throw new Unreadable("the statement requires a newer version of this page");
+  if (![2, 3].includes(statement.format)) throw new Unreadable("the statement requires a newer version of this page");
   if (statement.chain_id !== chainId) throw new ProofError("the statement is from another chain", { expected: chainId, actual: statement.chain_id });
-  const keys = await activeKeys(genesis, manifest.key_receipt);
-  if (!keys.some((key) => key.member_id === statement.issuer && key.roles & ROLE.submit && sameBytes(key.public_key, publicKey))) {
+  if (!(await isIssuersKey(manifest, genesis, statement))) {
     throw new ProofError("the signing key does not belong to the issuer", { where: "manifest.json" });
   }
   for (const [name, closedHash] of [["calls.csv", statement.calls_sha256], ["rates.csv", statement.rates_sha256]]) {
@@ -66,6 +70,17 @@ async function checkFiles(archive, hashes) {
   }
 }
 
+async function isIssuersKey({ public_key, key_receipt, endorsements = [] }, genesis, { issuer, chain_id }) {
+  let publicKey = public_key;
+  for (const endorsement of endorsements.toReversed()) {
+    const endorsed = taggedBytes("statement-key", fromHex(chain_id + publicKey));
+    if (!(await isValidSignature(fromHex(endorsement.public_key), endorsed, fromHex(endorsement.signature)))) return false;
+    publicKey = endorsement.public_key;
+  }
+  const keys = endorsements.length ? await activeKeys(genesis, "") : (await activeKeys(genesis, key_receipt)).filter((key) => key.roles & ROLE.submit);
+  return keys.some((key) => key.member_id === issuer && sameBytes(key.public_key, fromHex(publicKey)));
+}
+
 /** Return the keys that a receipt proves to be active; without one, those in the genesis. */
 async function activeKeys(genesis, receipt) {
   if (!receipt) return (await readGenesis(genesis)).genesis.members.flatMap(({ member_id, keys }) => keys.map((key) => ({ ...key, member_id })));
@@ -79,11 +94,37 @@ async function readValidReceipt(receipt, genesis) {
   return readReceipt(receipt);
 }
 
-/** Return the calls in the proof by record, and the time of the last block with one. */
-async function proveCalls(archive, genesis, issuer) {
+/** Return the calls in the proof by record. */
+async function proveByTree(archive, statement) {
+  const proven = new Map();
+  const leaves = [];
+  for (const line of proofLines(archive)) {
+    for (const [id, ...times] of JSON.parse(line).records) {
+      const hasTimes = times.length === 3 && times.every((time) => Number.isSafeInteger(time) && time >= 0);
+      if (!hasTimes || !/^[0-9a-f]{32}$/.test(id)) throw new ProofError("a record is unreadable", { where: "proof.jsonl" });
+      if (proven.has(id)) throw new ProofError("a record is repeated, or is not the issuer's", { where: "proof.jsonl" });
+      proven.set(id, makeCall(times[0], times[1], times[2]));
+      leaves.push(toHex(await leafHash(utf8([id, ...times].join(",")))));
+    }
+  }
+  if (toHex(await rootOfLeaves(leaves.sort().map((leaf) => fromHex(leaf)))) !== statement.records_root) {
+    throw new ProofError("the records were changed after the period was closed", { where: "proof.jsonl" });
+  }
+  return { proven, recordedMs: 0 };
+}
+
+/** Rename records from TXID/INDEX to the IDs that they have from format 3 on. */
+async function byRecordId(byPlace) {
+  const renamed = new Map();
+  for (const [place, value] of byPlace) renamed.set(toHex(await sha256(utf8(place))).slice(0, 32), value);
+  return renamed;
+}
+
+/** Return the calls in a proof before format 3 by record, and the time of the last block with one. */
+async function proveByReceipts(archive, genesis, issuer) {
   const proven = new Map();
   let recordedMs = 0;
-  for (const line of textOf(requireFile(archive, "proof.jsonl")).split("\n").filter(Boolean)) {
+  for (const line of proofLines(archive)) {
     const proof = JSON.parse(line);
     const { file: receipt } = await readValidReceipt(proof.receipt, genesis);
     recordedMs = Math.max(recordedMs, receipt.block_ms);
@@ -113,7 +154,7 @@ async function* readRecords(proof, { tx_id, envelope, void_bitmap }) {
     }
     const { setup_ms, answer_ms, end_ms } = decodeAs(AnyRecord, item);
     const talkMs = answer_ms ? Math.max(0, end_ms - answer_ms) : 0;
-    yield { place, call: { start: formatUtc(setup_ms), answer: formatUtc(Math.max(setup_ms, answer_ms)), seconds: BigInt(Math.ceil(talkMs / 1000)) } };
+    yield { place, call: makeCall(setup_ms, answer_ms, talkMs) };
   }
 }
 

@@ -11,6 +11,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.audit.statements.record_tree import ID_DIGITS
 from ledgerd.rating.periods import Calendar, Days, runs_of
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.directions import AssumedCalls, find_assumed
@@ -207,15 +208,22 @@ class OwnCall(NamedTuple):
     digits: str
     """The first digits of the called number."""
     product: str
+    answer_ms: int
+    """With ``talk_ms``, as recorded, whatever was corrected; 0 if the record has no answer."""
+    talk_ms: int
 
 
 def iter_own_calls(tables: DatabaseReader, partner: str, days: Days, after_height: int) -> Iterator[list[OwnCall]]:
     """Yield batches of our answered calls of a period that were recorded or corrected after a block, by their start."""
+    calendar = read_calendar(tables, partner)
     for day in range(days[0], days[1] + 1):
+        recorded = f"""SELECT place, answer_ms, talk_ms FROM book.seen
+            WHERE partner = $partner AND {_near_sql(calendar.start_ms(day), calendar.start_ms(day + 1))}"""
         query = f"""SELECT start_ms, {IS_INCOMING}, {_NAME}, seconds_ours, CAST(price_ours * 10000 AS BIGINT),
                 coalesce(currency, ''), record_ours, is_corrected, ltrim(coalesce(prefix, ''), '0'),
-                coalesce(product, '')
-            FROM book.call_row WHERE {billable_sql(tables, partner, (day, day))} AND height_ours > {after_height}
+                coalesce(product, ''), coalesce(answer_ms, 0), talk_ms
+            FROM book.call_row JOIN ({recorded}) ON place = record_ours
+            WHERE {billable_sql(tables, partner, (day, day))} AND height_ours > {after_height}
             ORDER BY start_ms, record_ours"""
         for rows in tables.fetch_batches(query, {"partner": partner}):
             yield list(map(OwnCall._make, rows))
@@ -283,13 +291,19 @@ class OwnRecord(NamedTuple):
 def find_own_records(
     tables: DatabaseReader, partner: str, days: Days, places: Sequence[str], call_keys: Sequence[int]
 ) -> list[OwnRecord]:
-    """Return our records of a period that have one of these places or hashes of a Call-ID, without duplicates."""
+    """Return our records of a period that have one of these places or hashes of a Call-ID, without duplicates.
+
+    places: each ``TXID/INDEX``, or the record's ID on a statement.
+    """
+    has_ids = any("/" not in place for place in places)
+    record_id = f"left(sha256(place), {ID_DIGITS})" if has_ids else "place"
     calendar = read_calendar(tables, partner)
     low, high = calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1)
     rows = tables.fetch_rows(
         f"""WITH calls AS (SELECT * EXCLUDE (start_ms) FROM book.call_row WHERE {_near_sql(low, high)}), wanted AS (
                 FROM book.seen WHERE partner = $partner AND is_ours AND {_near_sql(low, high)}
                     AND (place IN (SELECT unnest(string_split($places, chr(10))))
+                        OR {record_id} IN (SELECT unnest(string_split($places, chr(10))))
                         OR call_key IN (SELECT try_cast(unnest(string_split($keys, ' ')) AS BIGINT)))
             )
             SELECT place, call_key, start_ms, answer_ms IS NOT NULL OR seconds_ours > 0,

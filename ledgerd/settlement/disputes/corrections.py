@@ -16,6 +16,7 @@ from ledger.errors import ConfigError
 from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_reference_tokens
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
+from ledgerd.audit.statements.record_tree import record_id
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.settlement.accounts.views import CorrectionView
 from ledgerd.settlement.calls.account_calls import OwnRecord, find_own_records
@@ -174,6 +175,7 @@ def _find_records(
     places = [change.record for change in changes if change.record]
     for record in find_own_records(account.tables, account.partner, days, places, list(by_key)):
         found.setdefault(RecordChange(record.place), []).append(record)
+        found.setdefault(RecordChange(record_id(record.place)), []).append(record)
         found.setdefault(RecordChange(call_id=by_key.get(record.call_key or 0, "")), []).append(record)
     records = []
     for change in changes:

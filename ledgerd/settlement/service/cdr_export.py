@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from ledger.cdr import CallRecord, read_record, record_key_of
 from ledger.errors import ConfigError
-from ledgerd.audit.statements.files import read_rows
+from ledgerd.audit.statements.record_tree import record_id
 from ledgerd.remote import Client
 from ledgerd.settlement.accounts.views import PostedCall, StatementReview
 from ledgerd.settlement.calls.call_database import DatabaseReader
@@ -25,7 +25,7 @@ from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.chain_records import group_by_transaction, read_transactions
 from ledgerd.settlement.service.page_requests import RESPONSE_BYTES_MAX
 from ledgerd.settlement.statements.account_views import iter_posted_calls
-from ledgerd.settlement.statements.closed_files import open_closed_table
+from ledgerd.settlement.statements.closed_files import read_closed_calls
 from ledgerd.tables.workbooks import escape_formula
 from ledgerd.vault.call_destinations import CALLS_MAX
 
@@ -47,23 +47,28 @@ class ChargedCall(NamedTuple):
     destination: str
     price: str
     currency: str
+    record: str
+    """As the statement names it."""
 
 
 def read_charged_calls(
     settlement: SettlementClient, tables: DatabaseReader, review: StatementReview, charged_by: str
 ) -> Iterator[tuple[str, ChargedCall]]:
     """Yield the calls that one party charges, with their records: as closed by us alone, or else as they are now."""
-    if (journal := settlement.journal_of(review.partner)) is not None and review.state == "agreed":
-        for row in read_rows(open_closed_table(journal, "calls", review.digest)):
-            if row["record"] and row["charged_by"] == charged_by:
-                yield row["record"], ChargedCall(int(row["seconds"]), row["destination"], row["price"], row["currency"])
+    journal = settlement.journal_of(review.partner)
+    if journal is not None and review.state == "agreed":
+        for place, row in read_closed_calls(journal, review.digest):
+            if row["charged_by"] == charged_by:
+                cells = (row[name] for name in ("destination", "price", "currency", "record"))
+                yield place, ChargedCall(int(row["seconds"]), *cells)
         return
     for call in iter_posted_calls(settlement, tables, review):
         if not isinstance(call, PostedCall) or call.adjusted_period:
             return
         if call.record_ours and call.charged_by == charged_by:
             destination, price = escape_formula(call.destination), call.price_ours or ""
-            yield call.record_ours, ChargedCall(call.seconds_ours or 0, destination, price, call.currency)
+            record = call.record_ours if journal is None else record_id(call.record_ours)
+            yield call.record_ours, ChargedCall(call.seconds_ours or 0, destination, price, call.currency, record)
 
 
 def export_cdrs(
@@ -93,7 +98,7 @@ def _list_rows(
         for (place, record), parties in zip(batch.items(), agents.look_up_all_parties(partner, keys), strict=True):
             private = map(_as_cell, (parties.call_id, parties.caller, parties.callee))
             times = map(_format_time, (record.setup_ms, record.answer_ms or record.setup_ms))
-            yield *private, *times, *calls[place], place
+            yield *private, *times, *calls[place]
 
 
 def _read_records(client: Client, calls: Mapping[str, ChargedCall]) -> Iterator[tuple[str, CallRecord]]:

@@ -73,6 +73,7 @@ from ledgerd.settlement.service.stated_balances import find_digests, read_stated
 from ledgerd.settlement.service.statement_files import read_signatures, render_statement_pdf, write_calls_csv
 from ledgerd.settlement.statements.account_views import iter_posted_calls, read_account, review_statement
 from ledgerd.settlement.statements.balance_pdf import normalize_name_and_address
+from ledgerd.settlement.statements.issuer_keys import IssuerKeys
 from ledgerd.settlement.statements.period_workbook import render_period_workbook
 from ledgerd.vault.call_destinations import CallParties
 
@@ -181,6 +182,7 @@ class PageService:
         self._agents = agents or AgentQueries(())
         self._signing = SigningQueue()
         self._dispute_cache = DisputeCache(settlement)
+        self._govern_key = govern_key
         self._agreements = AgreementPages(settlement, govern_key)
         self._signers: dict[str, Callable[[WebPageRequest], object]] = {
             **{view: partial(sign, settlement, tables) for view, sign in SIGNERS.items()},
@@ -405,7 +407,8 @@ class PageService:
                     old.unlink()
         review, path = self._review(request), self._folder / f"export-{secrets.token_hex(8)}.csv"
         if request.file == "proof":
-            write_proven_statement(path.with_suffix(".zip"), self._settlement, review, self._read_names(request))
+            names, keys = self._read_names(request), IssuerKeys(self._settlement, self._govern_key)
+            write_proven_statement(path.with_suffix(".zip"), self._settlement, review, names, keys=keys)
             return path.with_suffix(".zip")
         calls = iter_posted_calls(self._settlement, self._tables, review)
         with path.open("x", encoding="utf-8", newline="") as file:

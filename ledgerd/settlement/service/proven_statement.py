@@ -10,7 +10,8 @@ import io
 import shutil
 import textwrap
 from bisect import bisect_right
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from itertools import islice
 from pathlib import Path
 from typing import Final
 from zipfile import ZIP_DEFLATED, ZipFile
@@ -18,16 +19,14 @@ from zipfile import ZIP_DEFLATED, ZipFile
 import msgspec
 
 from ledger import merkle
-from ledger.codec import decode
-from ledger.crypto import key_id_of
 from ledger.errors import ConfigError
-from ledger.genesis import Genesis, genesis_to_json
+from ledger.genesis import genesis_to_json
+from ledger.util.time_units import DAY_MS
 from ledgerd.audit.statements import files
 from ledgerd.audit.statements.container import hash_file
-from ledgerd.audit.statements.signature import signing_keys
+from ledgerd.audit.statements.record_tree import RecordGroup
 from ledgerd.audit.statements.verdict import LIMITS, UNSIGNED
 from ledgerd.remote import Client
-from ledgerd.remote.exported_chain import open_export
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.settlement.accounts.views import StatementReview
 from ledgerd.settlement.messages.own_journal import OwnJournal
@@ -35,8 +34,18 @@ from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.chain_records import group_by_transaction, read_transactions
 from ledgerd.settlement.service.statement_files import render_statement_pdf
 from ledgerd.settlement.service.timestamping import RecordsStamp, read_records_stamps, read_statement_stamp
-from ledgerd.settlement.statements.closed_files import Table, closed_digests, open_closed_table, read_closed_statement
+from ledgerd.settlement.statements.closed_files import (
+    Table,
+    has_record_tree,
+    open_closed_table,
+    read_closed_calls,
+    read_closed_records,
+    read_closed_statement,
+)
+from ledgerd.settlement.statements.issuer_keys import IssuerKeys
+from ledgerd.settlement.statements.stamped_records import read_stamp, stamped_days, take_stamped
 
+_LINE_RECORDS: Final = 1_024
 _HOW_TO_VERIFY: Final = (
     "statement.pdf has the amount to pay, destinations.csv the totals by destination, and calls.csv every call. To "
     "verify this ZIP file, drop it on ledgerd's offline verification page, or run its verifier, ledger-verify, "
@@ -50,7 +59,7 @@ _SIGNED: Final = (
 
 
 def write_proven_statement(
-    path: Path, settlement: SettlementClient, review: StatementReview, names: Mapping[str, str]
+    path: Path, settlement: SettlementClient, review: StatementReview, names: Mapping[str, str], *, keys: IssuerKeys
 ) -> None:
     """Write a new ZIP file. names: as for ``render_statement_pdf``. Raises LedgerError."""
     journal, client, digest = settlement.journal_of(review.partner), settlement.signer.clients[0], review.digest
@@ -60,22 +69,23 @@ def write_proven_statement(
     closed, totals = read_closed_statement(journal, digest), io.StringIO()
     rows = files.sum_by_destination(files.read_rows(open_closed_table(journal, "calls", digest)))
     csv.writer(totals).writerows([files.DESTINATION_COLUMNS, *rows])
-    with open_export(client, 1 + settlement.signer.get("/v1/head")["final"]["height"]) as source:
-        genesis = decode(source.genesis() or b"", Genesis)
     with ZipFile(path, "x", ZIP_DEFLATED) as archive:
         archive.writestr(files.README_FILE, _make_readme(review, closed, journal))
         archive.writestr(files.PDF_FILE, render_statement_pdf(settlement, review, names))
         archive.writestr(files.DESTINATIONS_FILE, totals.getvalue())
-        archive.writestr(files.GENESIS_FILE, genesis_to_json(genesis))
+        archive.writestr(files.GENESIS_FILE, genesis_to_json(keys.genesis_of(journal)))
         _copy_table(archive, journal, "calls", digest)
-        wanted = group_by_transaction(_list_records(journal, digest))
-        _write_proof(archive, client, wanted, read_records_stamps(journal, client) if closed else [])
+        if has_record_tree(journal, digest):
+            _write_tree_proof(archive, journal, digest)
+        else:
+            wanted = group_by_transaction(place for place, _ in read_closed_calls(journal, digest))
+            _write_receipts(archive, client, wanted, read_records_stamps(journal, client) if closed else [])
         if closed:
             archive.writestr(files.STATEMENT_FILE, closed)
             _copy_table(archive, journal, "rates", digest)
             if stamp := read_statement_stamp(journal, digest):
                 archive.writestr(files.TIMESTAMP_FILE, stamp)
-            _sign(archive, settlement.submit_signer, _prove_key(settlement.submit_signer, genesis, journal))
+            _sign(archive, settlement.submit_signer, keys.prove_submit_key(journal))
 
 
 def _make_readme(review: StatementReview, closed: bytes | None, journal: OwnJournal) -> str:
@@ -92,11 +102,26 @@ def _copy_table(archive: ZipFile, journal: OwnJournal, table: Table, digest: str
         shutil.copyfileobj(open_closed_table(journal, table, digest), file)
 
 
-def _list_records(journal: OwnJournal, digest: str) -> Iterator[str]:
-    return (row["record"] for row in files.read_rows(open_closed_table(journal, "calls", digest)) if row["record"])
+def _write_tree_proof(archive: ZipFile, journal: OwnJournal, digest: str) -> None:
+    """Write the records of a statement, and their first time stamps."""
+    records, responses = {record.leaf(): record for record in read_closed_records(journal, digest)}, {}
+    first_day = min((record.start_ms for record in records.values()), default=0) // DAY_MS
+    with archive.open(files.PROOF_FILE, "w", force_zip64=True) as file:
+        for day in stamped_days(journal):
+            # A switch whose clock is ahead may report a call of the next day.
+            if records and day >= first_day - 1:
+                stamp = read_stamp(journal, day)
+                for group in take_stamped(stamp, day, records):
+                    file.write(msgspec.json.encode(group) + b"\n")
+                    responses[day] = stamp.response
+        unstamped = iter(records.values())
+        while batch := list(islice(unstamped, _LINE_RECORDS)):
+            file.write(msgspec.json.encode(RecordGroup(batch)) + b"\n")
+    for day, response in responses.items():
+        archive.writestr(files.records_timestamp_file(day), response)
 
 
-def _write_proof(archive: ZipFile, client: Client, wanted: dict[str, list[int]], stamps: list[RecordsStamp]) -> None:
+def _write_receipts(archive: ZipFile, client: Client, wanted: dict[str, list[int]], stamps: list[RecordsStamp]) -> None:
     """Write the proofs of some records, which are given as indexes by transaction, and their first time stamps."""
     receipts = {tx_id: client.get(f"/v1/records/{tx_id}/{indexes[0]}/receipt") for tx_id, indexes in wanted.items()}
     first_height, responses = min((receipt["height"] for receipt in receipts.values()), default=1), {}
@@ -116,22 +141,9 @@ def _write_proof(archive: ZipFile, client: Client, wanted: dict[str, list[int]],
         archive.writestr(files.records_timestamp_file(size), response)
 
 
-def _prove_key(signer: TransactionSubmitter, genesis: Genesis, journal: OwnJournal) -> str:
-    """Return a receipt that proves a rotated key; empty for a key in the genesis."""
-    public_key = signer.key.public_key
-    if public_key in signing_keys(genesis, signer.member_id):
-        return ""
-    billed = (place for digest in reversed(closed_digests(journal)) for place in _list_records(journal, digest))
-    if (place := next(billed, None)) is None:
-        what = "cannot prove the rotated signing key, because no statement has a call yet"
-        raise ConfigError(what, hint="Close a period with calls first")
-    receipt = signer.get(f"/v1/records/{place}/receipt?keys={key_id_of(public_key).hex()}")
-    return msgspec.json.encode(receipt).decode()
-
-
-def _sign(archive: ZipFile, signer: TransactionSubmitter, key_receipt: str) -> None:
+def _sign(archive: ZipFile, signer: TransactionSubmitter, endorsements: list[files.Endorsement]) -> None:
     hashes = {name: hash_file(archive, name) for name in archive.namelist()}
-    manifest = files.Manifest(hashes, signer.key.public_key.hex(), key_receipt)
+    manifest = files.Manifest(hashes, signer.key.public_key.hex(), endorsements=endorsements)
     signed = msgspec.json.format(msgspec.json.encode(manifest)) + b"\n"
     archive.writestr(files.MANIFEST_FILE, signed)
     archive.writestr(files.SIGNATURE_FILE, signer.key.sign(files.signed_digest(signed)))

@@ -18,6 +18,7 @@ from ledgerd.settlement.disputes.disputes import disputes_with
 from ledgerd.settlement.history.note_history import read_notes
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.balance_pdf import render_balance_pdf
+from ledgerd.settlement.statements.issuer_keys import issuer_chain_id
 from ledgerd.settlement.statements.statement_rows import (
     SignedRow,
     describe_payments,
@@ -51,7 +52,8 @@ def render_statement_pdf(
         names = {review.partner: journal.listing.title, **names}
     both = {member: names.get(member, member) for member in (settlement.member_id, review.partner)}
     signatures = read_signatures(settlement, review)
-    return render_balance_pdf(review, signatures, both, chain_id=settlement.signer.chain_id, user_fonts=fonts)
+    chain_id = issuer_chain_id(settlement.journal_of(review.partner), settlement.signer.chain_id)
+    return render_balance_pdf(review, signatures, both, chain_id=chain_id, user_fonts=fonts)
 
 
 def read_signatures(settlement: SettlementClient, review: StatementReview) -> list[SignedRow]:

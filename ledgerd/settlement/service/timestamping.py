@@ -5,6 +5,8 @@ Source: docs/settle/own-records.md, "Time stamps".
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Mapping
 from contextlib import closing
 from http import HTTPStatus
 from typing import Final
@@ -20,8 +22,20 @@ from ledgerd.client.node_requests import Request
 from ledgerd.client.nodes import base_url
 from ledgerd.remote import Client
 from ledgerd.runtime.clock import now_ms, steady_ms
+from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.calls.rereading import reread_height
 from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.settlement.statements.closed_files import closed_digests, read_closed_statement
+from ledgerd.settlement.statements.stamped_records import (
+    AccountStamp,
+    build_tree,
+    group_root,
+    join_accounts,
+    read_new_groups,
+    read_stamp,
+    stamped_days,
+    store_stamp,
+)
 
 RETRY_DELAY_MS: Final = 5 * MINUTE_MS
 TIMEOUT_S: Final = 20.0
@@ -33,7 +47,7 @@ _STATEMENT_PREFIX: Final = "timestamp-statement-"
 
 
 class RecordsStamp(msgspec.Struct, frozen=True):
-    """The time stamp of the Merkle root of the chain's first ``size`` blocks."""
+    """The time stamp of the Merkle root of the chain's first ``size`` blocks, for statements of format 2."""
 
     size: int
     root: bytes
@@ -88,33 +102,50 @@ class TimestampAuthority:
 
 
 class Timestamper:
-    """Stamps each statement once, and the chain once per day in UTC. Nothing else waits for it."""
+    """Stamps each statement once, and all accounts' new records once per day in UTC. Nothing else waits for it."""
 
-    def __init__(self, authority: TimestampAuthority, journal: OwnJournal, client: Client) -> None:
-        self._authority, self._journal, self._client = authority, journal, client
-        self._retry_at_ms = self._statements_done = 0
+    def __init__(self, authority: TimestampAuthority, tables: DatabaseReader) -> None:
+        self._authority, self._tables = authority, tables
+        self._retry_at_ms = self._stamped_day = 0
+        self._statements_done = Counter[str]()
 
-    def stamp_due(self) -> None:
-        """Obtain the time stamps that are missing. Raises LedgerError, and then does nothing for some minutes."""
+    def stamp_due(self, journals: Mapping[str, OwnJournal]) -> None:
+        """Obtain the time stamps that are missing. Raises LedgerError, and then does nothing for some minutes.
+
+        journals: by partner.
+        """
         if steady_ms() < self._retry_at_ms:
             return
         self._retry_at_ms = steady_ms() + RETRY_DELAY_MS
-        self._stamp_records()
-        for digest in closed_digests(self._journal)[self._statements_done :]:
-            closed = read_closed_statement(self._journal, digest)
-            if closed and not read_statement_stamp(self._journal, digest):
-                self._journal.write_file(_STATEMENT_PREFIX + digest, self._authority.stamp(closed))
-            self._statements_done += 1
+        if journals and (today := now_ms() // DAY_MS) != self._stamped_day:
+            with self._tables.snapshot() as tables:
+                if reread_height(tables) is None:
+                    self._stamp_records(tables, journals, today)
+                    self._stamped_day = today
+        for partner, journal in journals.items():
+            for digest in closed_digests(journal)[self._statements_done[partner] :]:
+                closed = read_closed_statement(journal, digest)
+                if closed and not read_statement_stamp(journal, digest):
+                    journal.write_file(_STATEMENT_PREFIX + digest, self._authority.stamp(closed))
+                self._statements_done[partner] += 1
         self._retry_at_ms = 0
 
-    def _stamp_records(self) -> None:
-        name = f"{_RECORDS_PREFIX}{now_ms() // DAY_MS}"
-        if (self._journal.path / name).exists():
+    def _stamp_records(self, tables: DatabaseReader, journals: Mapping[str, OwnJournal], today: int) -> None:
+        after_ms, roots = dict[str, int](), dict[str, bytes]()
+        for partner, journal in journals.items():
+            last_day = max((day for day in stamped_days(journal) if day <= today), default=0)
+            if last_day < today:
+                after_ms[partner] = read_stamp(journal, last_day).until_ms if last_day else 0
+                if group_roots := [group_root(group) for group in read_new_groups(tables, partner, after_ms[partner])]:
+                    roots[partner], _ = build_tree(group_roots)
+        if not roots:
             return
-        if size := self._client.get("/v1/head")["final"]["height"]:
-            root = _read_history_root(self._client, size)
-            stamp = RecordsStamp(size, root, self._authority.stamp(root))
-            self._journal.write_file(name, msgspec.msgpack.encode(stamp))
+        root, paths = join_accounts(list(roots.values()))
+        response, until_ms = self._authority.stamp(root), tables.read_position().time_ms
+        for partner, path in zip(roots, paths, strict=True):
+            # The leaves are read again, so that only one account's are in memory.
+            groups = list(read_new_groups(tables, partner, after_ms[partner]))
+            store_stamp(journals[partner], today, AccountStamp(until_ms, groups, path, response))
 
 
 def _read_history_root(client: Client, size: int) -> bytes:

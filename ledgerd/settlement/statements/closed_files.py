@@ -9,7 +9,8 @@ import csv
 import gzip
 import io
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import closing
 from datetime import date, timedelta
 from hashlib import file_digest, sha256
 from typing import Any, Final, Literal
@@ -17,19 +18,22 @@ from typing import Any, Final, Literal
 import msgspec
 
 from ledgerd.audit.statements import files
+from ledgerd.audit.statements.record_tree import StatedRecord, record_id, root_of_set
 from ledgerd.rating.money import format_price
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.settlement.accounts.entries import Entry, Side, other_side
-from ledgerd.settlement.calls.account_calls import iter_own_calls
+from ledgerd.settlement.calls.account_calls import OwnCall, iter_own_calls
 from ledgerd.settlement.messages.account_messages import StatementDetails
 from ledgerd.settlement.messages.balance import statement_payments
 from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.settlement.messages.statement import Statement, statement_digest
 from ledgerd.settlement.statements.account_state import AccountState
+from ledgerd.settlement.statements.issuer_keys import issuer_chain_id
 from ledgerd.settlement.statements.used_rates import UsedRates
 from ledgerd.tables.workbooks import escape_formula
 
-Table = Literal["calls", "rates"]
+Table = Literal["calls", "rates", "records"]
+_RECORD_COLUMNS: Final = ("place", "start_ms", "answer_ms", "talk_ms")
 _DAY_ZERO: Final = date(1970, 1, 1)
 
 
@@ -39,15 +43,24 @@ def store_closed_files(
     """Store the files of a statement that is about to close its period. Raises LedgerError."""
     digest, period, own = statement_digest(statement).hex(), statement.period, account.members[account.own]
     rates = UsedRates(own, account.partner, account.terms)
-    call_rows = _list_calls(account, (period.first_day, period.last_day), details.entries, rates)
-    calls_sha256 = _store_table(journal, f"calls-{digest}", files.CALL_COLUMNS, call_rows)
-    rate_rows = ([row[name] for name in files.RATE_COLUMNS] for row in rates.list_rows())
-    rates_sha256 = _store_table(journal, f"rates-{digest}", files.RATE_COLUMNS, rate_rows)
+    calls, records, leaves = _TableWriter(files.CALL_COLUMNS), _TableWriter(_RECORD_COLUMNS), list[bytes]()
+    with closing(calls), closing(records):
+        for row, call in _list_calls(account, (period.first_day, period.last_day), details.entries, rates):
+            calls.write_row(row)
+            if call is not None:
+                times = call.start_ms, call.answer_ms, call.talk_ms
+                records.write_row([call.record, *times])
+                leaves.append(StatedRecord(record_id(call.record), *times).leaf())
+    with closing(_TableWriter(files.RATE_COLUMNS)) as used_rates:
+        for rate in rates.list_rows():
+            used_rates.write_row([rate[name] for name in files.RATE_COLUMNS])
+    records.store(journal, f"records-{digest}")
+    calls_sha256, rates_sha256 = calls.store(journal, f"calls-{digest}"), used_rates.store(journal, f"rates-{digest}")
     earlier = closed_digests(journal)
     previous = read_closed_statement(journal, earlier[-1]) if earlier else None
     closed = files.ClosedStatement(
-        format=2,
-        chain_id=period.chain_id.hex(),
+        format=files.FORMAT,
+        chain_id=issuer_chain_id(journal, period.chain_id).hex(),
         issuer=own,
         recipient=account.partner,
         number=len(earlier) + 1,
@@ -60,6 +73,7 @@ def store_closed_files(
         payments=msgspec.convert(statement_payments(statement, details), list[files.AmountDue], from_attributes=True),
         calls_sha256=calls_sha256,
         rates_sha256=rates_sha256,
+        records_root=root_of_set(leaves).hex(),
     )
     journal.write_file(f"statement-{digest}", msgspec.json.format(msgspec.json.encode(closed)) + b"\n")
 
@@ -77,24 +91,54 @@ def read_closed_statement(journal: OwnJournal, digest: str) -> bytes | None:
 
 
 def open_closed_table(journal: OwnJournal, table: Table, digest: str) -> gzip.GzipFile:
-    """Return the calls or the rates of a statement, as CSV. Raises StoreError."""
+    """Return a table of a statement, as CSV. Raises StoreError."""
     return gzip.GzipFile(fileobj=io.BytesIO(journal.read_file(f"{table}-{digest}")))
 
 
-def _store_table(journal: OwnJournal, name: str, columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> str:
-    """Store a CSV file, and return its SHA-256."""
-    packed = io.BytesIO()
-    with gzip.open(packed, "wt", compresslevel=1, encoding="utf-8", newline="") as file:
-        writer = csv.writer(file)
-        writer.writerow(columns)
-        writer.writerows(rows)
-    journal.write_file(name, packed.getvalue())
-    packed.seek(0)
-    with gzip.open(packed) as unpacked:
-        return file_digest(unpacked, "sha256").hexdigest()
+def read_closed_records(journal: OwnJournal, digest: str) -> Iterator[StatedRecord]:
+    """Yield the records of a statement that has a tree of them. Raises StoreError."""
+    for row in files.read_rows(open_closed_table(journal, "records", digest)):
+        yield StatedRecord(record_id(row["place"]), int(row["start_ms"]), int(row["answer_ms"]), int(row["talk_ms"]))
 
 
-def _list_calls(account: AccountState, days: Days, entries: Sequence[Entry], rates: UsedRates) -> Iterator[list[Any]]:
+def has_record_tree(journal: OwnJournal, digest: str) -> bool:
+    """Return False for a statement that an earlier release closed, whose proof has receipts. Raises StoreError."""
+    closed = read_closed_statement(journal, digest)
+    return closed is not None and msgspec.json.decode(closed, type=files.ClosedStatement).has_record_tree
+
+
+def read_closed_calls(journal: OwnJournal, digest: str) -> Iterator[tuple[str, files.Row]]:
+    """Yield the calls of a statement, each after its record's ``TXID/INDEX``. Raises StoreError."""
+    calls = (row for row in files.read_rows(open_closed_table(journal, "calls", digest)) if row["record"])
+    if not has_record_tree(journal, digest):
+        return ((row["record"], row) for row in calls)
+    places = (row["place"] for row in files.read_rows(open_closed_table(journal, "records", digest)))
+    return zip(places, calls, strict=True)
+
+
+class _TableWriter:
+    """Compresses a CSV file in memory."""
+
+    def __init__(self, columns: Sequence[str]) -> None:
+        self._packed = io.BytesIO()
+        self._text = io.TextIOWrapper(gzip.GzipFile(None, "wb", 1, self._packed), encoding="utf-8", newline="")
+        self.write_row = csv.writer(self._text).writerow
+        self.write_row(columns)
+
+    def close(self) -> None:
+        self._text.close()
+
+    def store(self, journal: OwnJournal, name: str) -> str:
+        """Store the closed file, and return its SHA-256."""
+        journal.write_file(name, self._packed.getvalue())
+        self._packed.seek(0)
+        with gzip.open(self._packed) as unpacked:
+            return file_digest(unpacked, "sha256").hexdigest()
+
+
+def _list_calls(
+    account: AccountState, days: Days, entries: Sequence[Entry], rates: UsedRates
+) -> Iterator[tuple[list[Any], OwnCall | None]]:
     """Yield the calls that no earlier statement has as they are now, and whatever else makes up the lines."""
     books, rest = account.books, Counter[tuple[Days, Side, str]]()
     for entry in entries:
@@ -111,8 +155,9 @@ def _list_calls(account: AccountState, days: Days, entries: Sequence[Entry], rat
                 names = [format_period(period), account.members[side], escape_formula(call.destination)]
                 price = "" if call.units is None else format_price(call.units)
                 start, ids = files.format_utc(call.start_ms), " ".join(map(str, rate_ids.get(call.record, ())))
-                yield [kind, start, *names, call.seconds, price, call.currency, call.record, ids]
+                yield [kind, start, *names, call.seconds, price, call.currency, record_id(call.record), ids], call
     for (period, side, currency), units in sorted(rest.items()):
         if units:
             price = "-" * (units < 0) + format_price(abs(units))
-            yield [files.ADJUSTMENT, "", format_period(period), account.members[side], "", 0, price, currency, "", ""]
+            names = [format_period(period), account.members[side], ""]
+            yield [files.ADJUSTMENT, "", *names, 0, price, currency, "", ""], None

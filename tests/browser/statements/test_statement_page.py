@@ -66,9 +66,10 @@ async def test_page_rejects_every_forgery(page, issued, tmp_path):
     await open_offline(page, tmp_path)
     for name, data, reason, earlier in forgeries.all_forgeries(issued.statements, issued.key):
         assert re.match(f"(?s)Not valid: .*{reason}", await drop(page, data, earlier)), name
-    for data in forgeries.RELEASED.read_bytes(), forgeries.downgraded(issued.statements[1]):
+    for data in forgeries.RELEASED.read_bytes(), forgeries.downgraded(forgeries.FORMAT_2.read_bytes()):
         verdict = await drop(page, data)
         assert (verdict.startswith("Amount not proven"), "EUR" in verdict) == (True, False)
+    assert (await drop(page, forgeries.FORMAT_2.read_bytes())).startswith("Valid: beta pays alpha 0.88 EUR")
     assert (await drop(page, b"%PDF")).startswith("Not checked")
 
 

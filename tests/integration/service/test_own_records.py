@@ -207,7 +207,7 @@ def close_and_pay_first_day(alpha, beta):
     for name, old, new in (
         ("calls.csv", b",11,", b",12,"),
         ("destinations.csv", b"2.2200", b"2.3200"),
-        ("proof.jsonl", b'"leaves":["', b'"leaves":["AAAA'),
+        ("proof.jsonl", b",11000]", b",12000]"),
     ):
         assert "NOT OK" in check(altered(first, name, old, new)).output
     return first

@@ -12,9 +12,11 @@ from pathlib import Path
 from typing import NamedTuple
 from zipfile import ZipFile, ZipInfo
 
+from ledger import merkle
 from ledger.crypto import PrivateKey
 
 RELEASED = Path(__file__).parents[2] / "ledgerd/fixtures/statement-1.2.0.zip"
+FORMAT_2 = RELEASED.with_name("statement-format-2.zip")
 
 
 class Forgery(NamedTuple):
@@ -65,9 +67,22 @@ def with_calls(files, calls):
     return files | {"calls.csv": table(calls), "destinations.csv": table(totals)}
 
 
+def records_of(files):
+    return [record for line in files["proof.jsonl"].splitlines() for record in json.loads(line)["records"]]
+
+
+def with_records(files, records):
+    return files | {"proof.jsonl": json.dumps({"records": records}).encode()}
+
+
+def root_of(records):
+    return merkle.root(sorted(sha256(b"\0" + ",".join(map(str, record)).encode()).digest() for record in records)).hex()
+
+
 def signed(files, key, **changes):
     """Return an archive whose hashes and signature fit its files."""
     hashes = {f"{name}_sha256": sha256(files[f"{name}.csv"]).hexdigest() for name in ("calls", "rates")}
+    hashes["records_root"] = root_of(records_of(files))
     statement = json.dumps(json.loads(files["statement.json"]) | hashes | changes).encode()
     covered = without(files, "manifest.json", "manifest.sig") | {"statement.json": statement}
     listed = {name: sha256(data).hexdigest() for name, data in covered.items()}
@@ -116,7 +131,7 @@ def changed_contents(data, key):
         return files | {"rates.csv": table([rates[0] | cells, *rates[1:]])}
 
     extra = calls[0] | {"kind": "adjustment", "seconds": "0", "price": "5000.0000", "record": "", "rate_ids": ""}
-    proof = files["proof.jsonl"]
+    first, *others = records_of(files)
     for name, changed, reason in (
         ("price times ten", first_call(price=10 * Decimal(calls[0]["price"])), "does not match the rate"),
         ("currency", first_call(currency="GBP"), "does not apply"),
@@ -134,8 +149,10 @@ def changed_contents(data, key):
         ("repeated call", with_calls(files, [*calls, calls[0]]), "listed twice"),
         ("dropped call", with_calls(files, calls[1:]), "missing from the list"),
         ("totals", first_call(price="9.0000") | {"calls.csv": files["calls.csv"]}, "not the sums"),
-        ("leaves", files | {"proof.jsonl": proof.replace(b'"leaves":["', b'"leaves":["AAAA')}, "record"),
-        ("receipt", files | {"proof.jsonl": proof.replace(b'sip_code\\":200', b'sip_code\\":201')}, "item_path"),
+        ("longer record", with_records(files, [[*first[:3], first[3] + 1000], *others]), "duration differs"),
+        ("repeated record", with_records(files, [first, first, *others]), "repeated"),
+        ("dropped record", with_records(files, others), "no proven record"),
+        ("time as text", with_records(files, [[*first[:3], str(first[3])], *others]), "unreadable"),
     ):
         yield Forgery(name, zipped(changed), "changed after signing")
         yield Forgery(f"{name}, by a stranger", signed(changed, stranger), "does not belong to the issuer")
@@ -144,6 +161,26 @@ def changed_contents(data, key):
     for change in {"amount": "0.89"}, {"pays": "alpha", "to": "beta"}, {"pays": "gamma"}:
         yield Forgery(str(change), signed(files, key, payments=[euros | change, dollars]), "amount due")
     yield Forgery("other calls than closed", signed(files, key, calls_sha256="0" * 64), "after the period was closed")
+    yield Forgery("other records than closed", signed(files, key, records_root=root_of(others)), "after the period was")
+    chain_id = bytes.fromhex(json.loads(files["statement.json"])["chain_id"])
+    for name, named, signer, endorsed in (
+        ("endorsed by itself", stranger, stranger, chain_id + stranger.public_key),
+        ("forged endorsement", key, stranger, chain_id + stranger.public_key),
+        ("endorsement of another key", key, key, chain_id + key.public_key),
+        ("endorsement for another chain", key, key, bytes(32) + stranger.public_key),
+    ):
+        signature = signer.sign(sha256(b"ledgerd/statement-key/1\0" + endorsed).digest())
+        manifest = {"endorsements": [{"public_key": named.public_key.hex(), "signature": signature.hex()}]}
+        yield Forgery(name, signed(files | {"manifest.json": json.dumps(manifest)}, stranger), "does not belong")
+
+
+def changed_receipts():
+    files = unzip(RELEASED.read_bytes())
+    for old, new, reason in (
+        (b'"leaves":["', b'"leaves":["AAAA', "record"),
+        (b'sip_code\\":200', b'sip_code\\":201', "item_path"),
+    ):
+        yield Forgery(new.decode(), zipped(files | {"proof.jsonl": files["proof.jsonl"].replace(old, new)}), reason)
 
 
 def changed_series(statements, key):
@@ -156,10 +193,17 @@ def changed_series(statements, key):
     yield Forgery("sent twice", first, "is not earlier", (first,))
     yield Forgery("replaced", second, "different version", (signed(unzip(first), key, payment_days=1),))
     yield Forgery("overlap", signed(unzip(second), key, first_day="2020-01-01"), "two statements cover", (first,))
-    yield Forgery("downgraded", downgraded(second), "not signed", (first,))
+    yield Forgery("downgraded", downgraded(FORMAT_2.read_bytes()), "not signed", (FORMAT_2.read_bytes(),))
+    yield Forgery("downgraded without receipts", downgraded(second), "")
     yield Forgery("another issuer", first, "another chain", (RELEASED.read_bytes(),))
-    yield Forgery("unsigned, billed twice", first, "billed on two statements", (downgraded(first),))
+    yield Forgery("unsigned, billed twice", RELEASED.read_bytes(), "billed on two statements", (RELEASED.read_bytes(),))
 
 
 def all_forgeries(statements, key):
-    return [*changed_members(statements[1]), *changed_contents(statements[1], key), *changed_series(statements, key)]
+    return [
+        *changed_members(statements[1]),
+        *changed_contents(statements[1], key),
+        *changed_series(statements, key),
+        *changed_members(FORMAT_2.read_bytes()),
+        *changed_receipts(),
+    ]

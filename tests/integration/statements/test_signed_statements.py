@@ -16,10 +16,12 @@ from typer.testing import CliRunner
 
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, LedgerError
+from ledgerd.audit.statements.record_tree import follow_path
 from ledgerd.carrier.directory import Carrier
 from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
 from ledgerd.settlement.service.timestamping import TimestampAuthority
+from ledgerd.settlement.statements.stamped_records import join_accounts
 from tests.integration.service.whole_way_kit import RefusedError, until
 from tests.integration.statements import forgeries, kit
 from tests.integration.statements.authority import openssl, running_authority
@@ -82,8 +84,31 @@ def test_every_forgery_fails(issued, check):
         assert re.match(f"NOT OK: .*{reason}", check(data, earlier=earlier, status=1)), name
 
 
+def test_statement_with_receipts_still_verifies(check):
+    assert "beta pays alpha 0.88 EUR" in check(forgeries.FORMAT_2.read_bytes(), "--signed-only")
+
+
+def test_statement_shows_no_transaction_or_block(issued):
+    files = unzip(issued.statements[1]) | {"cdrs": kit.get(issued.alpha, f"{SECOND}/cdrs")}
+    places = [row["record_ours"] for row in rows_of(kit.get(issued.alpha, f"{SECOND}/calls")) if row["record_ours"]]
+    assert [name for name, data in files.items() for place in places if place[:64].encode() in data] == []
+    assert json.loads(files["proof.jsonl"]).keys() == {"records"}
+    ids = {sha256(place.encode()).hexdigest()[:32] for place in places}
+    assert {record[0] for record in forgeries.records_of(files)} == ids
+
+
+@pytest.mark.parametrize("accounts", [1, 2, 3, 200])
+def test_path_to_a_daily_stamp_hides_the_number_of_accounts(accounts):
+    roots = [sha256(bytes([number])).digest() for number in range(accounts)]
+    stamped, paths = join_accounts(roots)
+    assert {(follow_path(root, path), len(set(path))) for root, path in zip(roots, paths, strict=True)} == {
+        (stamped, 16)
+    }
+    assert set(roots).isdisjoint(node for path in paths for node in path)
+
+
 def test_unsigned_statement_shows_no_amount(issued, check):
-    for data in forgeries.RELEASED.read_bytes(), forgeries.downgraded(issued.statements[1]):
+    for data in forgeries.RELEASED.read_bytes(), forgeries.downgraded(forgeries.FORMAT_2.read_bytes()):
         output = check(data)
         assert (output.startswith("AMOUNT NOT PROVEN"), "OK" in output, "EUR" in output) == (True, False, False)
         assert "not signed" in check(data, "--signed-only", status=1)
@@ -173,10 +198,10 @@ def test_authority_vouches_for_records_and_statements_after_an_outage(issued, ch
 
 def check_daily_stamp(files, other, key, refuse, trust):
     stamped = json.loads(files["proof.jsonl"].splitlines()[0])["stamped"]
-    name = f"records-{stamped['size']}.tsr"
+    name = f"records-{stamped['day']}.tsr"
     assert name in refuse(signed(files | {name: other["statement.tsr"]}, key), trust)
     unrelated = files["proof.jsonl"].replace(stamped["path"][0].encode(), base64.b64encode(bytes(32)))
-    assert "root" in refuse(signed(files | {"proof.jsonl": unrelated}, key), trust)
+    assert name in refuse(signed(files | {"proof.jsonl": unrelated}, key), trust)
 
 
 def restart(alpha, **settlement):
@@ -210,7 +235,9 @@ def test_closed_statement_survives_new_rates_erasure_rebuild_and_a_new_key(issue
     kit.rotate_key(alpha)
     data, before = kit.download(alpha, 1), unzip(issued.statements[1])
     changed = {name for name, contents in before.items() if unzip(data)[name] != contents}
-    assert changed == {"manifest.json", "manifest.sig", "proof.jsonl"}
+    assert changed - {"proof.jsonl"} == {"manifest.json", "manifest.sig"}
+    assert sorted(forgeries.records_of(unzip(data))) == sorted(forgeries.records_of(before))
+    assert not json.loads(unzip(data)["manifest.json"])["key_receipt"]
     (genesis := tmp_path / "genesis.json").write_bytes(before["genesis.json"])
     assert "0.88 EUR" in check(data, "--genesis", genesis)
     assert check(issued.statements[2], earlier=[data]).startswith("OK")

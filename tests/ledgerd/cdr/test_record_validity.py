@@ -93,6 +93,7 @@ def test_every_fixture_and_every_adapter_is_tried() -> None:
         "hep/journal-1.0.0",
         "packed-kamailio-cdr.json",
         "statement-1.2.0.zip",
+        "statement-format-2.zip",
         "stir_identity.json",
     }
     assert files - others == set(READ_BY) - {"rtcp-xr"}
