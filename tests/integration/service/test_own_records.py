@@ -323,11 +323,11 @@ def test_account_continues_on_a_private_chain_without_billing_a_call_twice(tmp_p
         until_equal(own.total, alpha_pays(2, is_later=False))
         files = [own.close(0, 1)]
 
+        with pytest.raises(RefusedError, match="would bill again"):
+            two.agree(deck(7), first_day=str(DAYS[2]))
         today = str(datetime.now(UTC).date())
         (with_beta,) = alpha.settlement("/agreements")["partners"]
         assert with_beta["held_since"] > today, "by default, an offer starts after the calls that are in the account"
-        with pytest.raises(RefusedError, match="would bill again"):
-            two.agree(deck(7), first_day=str(DAYS[2]))
         send(call("beta", at(2, 22), 17))
         until_equal(own.total, alpha_pays(2, is_later=False))
 
