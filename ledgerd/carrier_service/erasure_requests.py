@@ -21,6 +21,7 @@ from ledgerd.agent.spool_service import SpoolService
 from ledgerd.carrier.erasure import CarrierErasure, ErasureReport, ErasureRequest, Place, places_of
 from ledgerd.carrier_service.overview import OVERVIEW
 from ledgerd.carrier_service.service import SERVICE, CarrierService
+from ledgerd.carrier_service.uploads.routes import UPLOADS
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import Busy, NotFound
 from ledgerd.http.routes import Content, Parameter, Route
@@ -62,6 +63,8 @@ class _Erasures:
     async def run(self, app: web.Application, erasure: CarrierErasure, progress: ErasureProgress) -> None:
         service = app[SERVICE]
         try:
+            if not erasure.request.dry_run:
+                await app[UPLOADS].delete_all()
             for place in await asyncio.to_thread(places_of, service.carrier):
                 progress.place = place.name
                 await _visit(service, erasure, place)

@@ -34,8 +34,10 @@ from ledgerd.carrier_service.books.period_closing import CLOSING_ROUTE
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.erasure_requests import ERASURE_ROUTES, add_erasure_requests
 from ledgerd.carrier_service.extensions import api_routes
+from ledgerd.carrier_service.intake.importing import IMPORT_ROUTE
+from ledgerd.carrier_service.intake.rejected_calls import REJECTED_CALL_ROUTES
 from ledgerd.carrier_service.invitation_routes import INVITATION_ROUTES
-from ledgerd.carrier_service.invoices.routes import INVOICE_ROUTES, add_invoice_checks
+from ledgerd.carrier_service.invoices.routes import INVOICE_ROUTES
 from ledgerd.carrier_service.json_requests import read_json
 from ledgerd.carrier_service.money_routes import MONEY, MONEY_ROUTES, add_money
 from ledgerd.carrier_service.overview import OVERVIEW, OVERVIEW_ROUTE, OverviewKeeper
@@ -48,6 +50,7 @@ from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.carrier_service.status import collect_metrics, service_status
 from ledgerd.carrier_service.transit_routes import TRANSIT_ROUTES
 from ledgerd.carrier_service.trunks.routes import TRUNK_ROUTES
+from ledgerd.carrier_service.uploads.routes import UPLOAD_ROUTES, add_uploads
 from ledgerd.http.access import BODY_MEMORY, BodyMemory, host_check_middleware, read_body
 from ledgerd.http.errors import NotFound, ServiceDown
 from ledgerd.http.json_responses import json_response, problem_middleware, raw_response
@@ -71,7 +74,7 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
     app = web.Application(middlewares=[problem_middleware, host_check_middleware(hosts), sign_in.middleware])
     app[SERVICE], app[BODY_MEMORY], app[SIGN_IN] = service, BodyMemory(), sign_in
     add_erasure_requests(app)
-    add_invoice_checks(app)
+    add_uploads(app)
     add_money(app)
     app[OVERVIEW] = OverviewKeeper(service, app[MONEY])
     add_routes(app, ROUTES)
@@ -249,6 +252,9 @@ ROUTES: Final[tuple[Route, ...]] = (
     CLOSING_ROUTE,
     *INVITATION_ROUTES,
     *INVOICE_ROUTES,
+    *UPLOAD_ROUTES,
+    IMPORT_ROUTE,
+    *REJECTED_CALL_ROUTES,
     *PARTNER_ROUTES,
     *PARTNER_SETTINGS_ROUTES,
     *RATE_REVIEW_ROUTES,

@@ -1,5 +1,6 @@
 // The start page of a carrier's service: all partners, and the trunks by which their calls are recognised.
 
+import { mountImport } from "./intake/import.js";
 import { ApiError, fetchJson, parseHash } from "./lib/api.js";
 import { errorBanner, pageHeading } from "./lib/components.js";
 import { h, setContent } from "./lib/dom.js";
@@ -20,7 +21,7 @@ import { mountTrunks } from "./settlement/trunks.js";
 import { mountTeam } from "./team/team.js";
 
 const RETRY_MS = 3_000;
-const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Close the period"], ["transit", "Transit"], ["add-partner", "Add partner"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"], ["team", "Team"], ["settings", "Partner settings"]]);
+const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Close the period"], ["transit", "Transit"], ["add-partner", "Add partner"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["import", "Import"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"], ["team", "Team"], ["settings", "Partner settings"]]);
 
 /** @param {string} selector @returns {any} */
 const element = (selector) => document.querySelector(selector);
@@ -61,9 +62,10 @@ async function show() {
     else if (partner && title === "Partner settings") await mountPartnerSettings(page, { partner, mayEdit });
     else if (title === "Rates") mountNumberRates(page, status);
     else if (title === "Add partner") mountAddPartner(page);
+    else if (title === "Import") mountImport(page, { own: status.member, partners, mayEdit });
     else if (title === "Team") await mountTeam(page, session);
     else if (title === "Erasure") mountErasure(page, signal);
-    else mountPartners(page, status, signal);
+    else mountPartners(page, status, signal, mayEdit);
     signal.throwIfAborted();
     showAccount(status, session);
     setContent(main, page);

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 from collections.abc import Mapping, Sequence
-from typing import TypeGuard
+from typing import Final, TypeGuard
 
 from ledger.errors import EncodingError
 from ledgerd.agent.intake.document_reader import read_documents
@@ -17,6 +17,11 @@ from ledgerd.cdr.platforms.registry import CAPTURES
 from ledgerd.cdr.platforms.table_header import find_column_names
 from ledgerd.tables.cell_values import normalize_word
 from ledgerd.tables.column_names import normalize_name
+
+LOCAL_TIME_PLATFORMS: Final = frozenset({"asterisk", "asterisk-json"})
+"""Platforms whose CDRs have times without a time zone. CDRs that are read by a preset may have such times, too."""
+ARCHIVE_MAGICS: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
+"""The first bytes of ZIP archives, which include workbooks, and of legacy Excel files."""
 
 
 def guess_platforms(begin: bytes, adapters: Mapping[str, Adapter]) -> list[str]:

@@ -253,3 +253,12 @@ def gunzip_body(body: bytes) -> bytes:
     if not body.startswith(GZIP_MAGIC):
         return body
     return read_up_to(gunzip_reader(io.BytesIO(body).read, BODY_BYTES_MAX), BODY_BYTES_MAX + 1)
+
+
+def read_beginning(read: Read) -> tuple[bytes, Read]:
+    """Read the first bytes of a file; return them, and a function that reads the whole file."""
+    begin = bytearray()
+    while len(begin) < BEGIN_BYTES and (more := read(BEGIN_BYTES - len(begin))):
+        begin += more
+    stream = io.BytesIO(bytes(begin))
+    return bytes(begin), lambda size: stream.read(size) or read(size)

@@ -29,7 +29,7 @@ from ledgerd.agent.routing.quotes import PriceCalls, without_rates
 from ledgerd.agent.routing.seen_trunks import SeenTrunk, SeenTrunks
 from ledgerd.agent.routing.sorter import CallSorter, SortedCalls
 from ledgerd.agent.routing.table import HOLD_MS, RoutingTable
-from ledgerd.agent.routing.trunks import Trunk, table_of, trunks_in
+from ledgerd.agent.routing.trunks import IMPORTED, Trunk, table_of, trunks_in
 from ledgerd.agent.spool.frames import HEADER_BYTES
 from ledgerd.agent.spool.spool import GROUP_BYTES_MAX, RESERVE_BYTES
 from ledgerd.agent.spool_service import SpoolService, VaultLocation
@@ -181,6 +181,7 @@ class Router(SpoolService):
         """Return the partner and name of each declared trunk that no recent call has matched. Blocks."""
         table = self.table
         declared = {(trunk.partner, name) for name, trunk in table.declared.items() if trunk.partner != table.carrier}
+        declared = {(partner, name) for partner, name in declared if not name.startswith(f"{IMPORTED}_")}
         return sorted(declared - self._seen.matched()) if declared and self.held.has_routed() else []
 
     def unmatched_trunks(self) -> list[tuple[str, Trunk]]:

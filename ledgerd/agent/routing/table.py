@@ -26,6 +26,8 @@ from ledgerd.cdr.trunks.matching import MatchedTrunks
 
 HOLD_MS: Final = 35 * DAY_MS
 """How long a call is held for a trunk that is not assigned: as long as a chain accepts it by default."""
+HISTORY_MS: Final = 365 * DAY_MS
+"""The greatest age of calls that are read from files: the record window of the carrier's chain, less a day."""
 AGREEMENT_WAIT_MS: Final = HOLD_MS - DAY_MS
 """How long after its end a call waits for an agreement. Then it is recorded without a partner reference."""
 _CACHED_TRUNKS_MAX: Final = 4_096

@@ -20,6 +20,8 @@ from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.call_sides import bare_address, parse_call_documents
 from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TRUNK_CHARACTERS_MAX
 
+IMPORTED: Final = "imported"
+"""The trunk of imported calls that name none, or the first word of it."""
 _TRUNK_FIELD: Final = re.compile(
     r"(?!.*(?:header|sip_[a-z]{0,2}h_|\.))(?:.*(?:trunk|gateway|carrier|realm|remote.address|DeviceName).*|(?:dst)?channel)",
     re.IGNORECASE,

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import csv
 from collections.abc import Callable, Sequence
-from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from pathlib import Path
 from typing import Final
@@ -12,6 +10,8 @@ from typing import Final
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
+from ledgerd.carrier_service.uploads.job_process import Progress, ShowProgress
+from ledgerd.cdr.call_routes import decode_routes
 from ledgerd.file_checks.calls.products import PRODUCT_COLUMN, product_prefix
 from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.periods import parse_period_days
@@ -27,22 +27,23 @@ from ledgerd.vault.vault import Vault
 
 CALLS_MAX: Final = 2_000_000
 """With more calls than this in an account, the user has to name the period."""
+SEARCHED_CALLS_MAX: Final = 100_000
+"""With more calls than this, it is faster to find the days of the supplier's calls first."""
 MARGIN_DAYS: Final = 2
 """Calls this close to a period are included, because the file's time zone is not known yet."""
-_CACHED_TRANSACTIONS: Final = 1_024
-_EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
 
 class AccountCalls:
     """Our calls to a supplier in a period, or all of them.
 
     Attributes:
+        count: their number.
         span_ms: when the first and the last one were set up.
         products: those of the calls; an empty name is the default product.
     """
 
     def __init__(self, tables: DatabaseReader, partner: str, period: str) -> None:
-        """Raises ConfigError if there are no calls, or too many."""
+        """Raises ConfigError if there are no calls."""
         self._tables, self._values = tables, {"partner": partner}
         self._calls = f"""FROM book.call_row WHERE partner = $partner AND direction = '{OUTGOING}'
             AND outcome <> 'duplicate' AND record_ours IS NOT NULL"""
@@ -55,49 +56,69 @@ class AccountCalls:
         if not count:
             hint = "Check the partner's trunks, or retry when your calls have been recorded"
             raise ConfigError(f"the account has no calls to {partner}{' in this period' * bool(period)}", hint=hint)
-        if count > CALLS_MAX and not period:
-            raise ConfigError("the account has too many calls to search", Setting("period"), hint="Enter the period")
+        self.count: int = count
+        self._has_period = bool(period)
         self.span_ms: tuple[int, int] = first_ms, last_ms
         self.products: list[str] = sorted(products)
 
-    def write(self, path: Path, vault: Vault, record_keys: Callable[[str], Sequence[bytes]]) -> int:
-        """Write the calls; return how many have only a prefix. record_keys: by transaction; none if archived."""
-        query = f"""SELECT record_ours, calls.start_ms, answer_ms, seconds_ours, price_ours > 0, prefix, product
+    def write(self, path: Path, vault: Vault, record_keys: Callable[[str], Sequence[bytes]], show: ShowProgress) -> int:
+        """Write the calls; return how many have only a prefix. Raises ConfigError if there are too many.
+
+        record_keys: by transaction; none if it is archived.
+        """
+        if self.count > CALLS_MAX and not self._has_period:
+            raise ConfigError("the account has too many calls to search", Setting("period"), hint="Enter the period")
+        names, product = "start,answer,billsec", ""
+        if len(self.products) > 1:
+            names, product = f"{names},{PRODUCT_COLUMN}", ", ',', product"
+        start, answer = _time_sql("calls.start_ms"), _time_sql("coalesce(nullif(answer_ms, 0), calls.start_ms)")
+        query = f"""SELECT split_part(record_ours, '/', 1) AS tx_id, split_part(record_ours, '/', 2)::INT AS tx_index,
+                prefix, concat({start}, ',', CASE WHEN seconds_ours > 0 OR price_ours > 0 THEN {answer} END, ',',
+                    coalesce(seconds_ours, 0){product})
             FROM (SELECT * {self._calls}) calls LEFT JOIN (SELECT place, max(answer_ms) AS answer_ms FROM book.seen
                 WHERE partner = $partner AND is_ours GROUP BY place) ON place = record_ours
-            ORDER BY height_ours, record_ours"""  # noqa: S608 - constants and integers only
-        keys_of, unknown = lru_cache(_CACHED_TRANSACTIONS)(record_keys), 0
-        with path.open("w", encoding="utf-8", newline="") as file:
-            writer = csv.writer(file)
-            names = [
-                "start",
-                "answer",
-                "billsec",
-                "called",
-                "caller",
-                *([PRODUCT_COLUMN] if len(self.products) > 1 else []),
-            ]
-            writer.writerow(names)
+            ORDER BY height_ours, tx_id, tx_index"""  # noqa: S608 - constants and integers only
+        keys_of, unknown, written = lru_cache(1)(record_keys), 0, 0
+        with path.open("wb") as file:
+            file.write(f"{names},called,caller\n".encode())
             for rows in self._tables.fetch_batches(query, self._values):
-                for place, start_ms, answer_ms, seconds, has_price, prefix, product in rows:
-                    tx_id, index = place.split("/")
-                    view = vault.private_view(keys[int(index)]) if (keys := keys_of(tx_id)) else None
-                    called, caller = (
-                        view.fields[name].value.decode(errors="replace") if view and name in view.fields else ""
-                        for name in ("callee", "caller")
-                    )
-                    if not called:
+                keys = [in_tx[index] if (in_tx := keys_of(tx_id)) else b"" for tx_id, index, _, _ in rows]
+                callees, callers = self._read_numbers(vault, list(filter(None, keys)))
+                for key, (_, _, prefix, cells) in zip(keys, rows, strict=True):
+                    if not (called := callees.get(key)):
                         # The call was made, so it must keep its price.
-                        called, unknown = prefix and f"+{prefix.ljust(NUMBER_DIGITS, '0')}", unknown + 1
-                    answer = _format_time(answer_ms or start_ms) if seconds or has_price else ""
-                    writer.writerow(
-                        (_format_time(start_ms), answer, seconds or 0, called, caller, product)[: len(names)]
-                    )
+                        called, unknown = (
+                            f"+{prefix.ljust(NUMBER_DIGITS, '0')}".encode() if prefix else b"",
+                            unknown + 1,
+                        )
+                    file.write(b"%b,%b,%b\n" % (cells.encode(), _as_cell(called), _as_cell(callers.get(key, b""))))
+                written += len(rows)
+                show(Progress("Reading your calls", 100 * written // self.count))
         return unknown
 
+    def _read_numbers(self, vault: Vault, keys: Sequence[bytes]) -> tuple[dict[bytes, bytes], dict[bytes, bytes]]:
+        """Return the callees of records, with the corrections of their number format, and the callers."""
+        routes, callers, callees = vault.routes_and_parties(keys)
+        corrections = {
+            text: route.renumbering
+            for text in set(routes.values())
+            for route in decode_routes(text)
+            if route.partner == self._values["partner"] and route.renumbering is not None
+        }
+        for key, callee in callees.items() if corrections else ():
+            if (renumbering := corrections.get(routes[key])) is not None:
+                callees[key] = renumbering.apply(callee)
+        return callees, callers
 
-def _format_time(time_ms: int) -> str:
-    return (_EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds")
+
+def _time_sql(time_ms: str) -> str:
+    return f"strftime(epoch_ms({time_ms}), '%Y-%m-%dT%H:%M:%S.%g+00:00')"
+
+
+def _as_cell(party: bytes) -> bytes:
+    if party.removeprefix(b"+").isdigit():
+        return party
+    return b'"%b"' % party.decode(errors="replace").replace('"', '""').encode()
 
 
 def write_rates(

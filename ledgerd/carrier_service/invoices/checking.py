@@ -6,9 +6,9 @@ import asyncio
 import dataclasses
 import secrets
 import tempfile
-from collections.abc import Sequence
-from contextlib import closing
-from hashlib import sha256
+from collections.abc import Callable, Sequence
+from contextlib import aclosing
+from hashlib import file_digest
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -21,7 +21,12 @@ from ledgerd.api.views import find_transaction
 from ledgerd.carrier.invoice_checks import FINDINGS, PACKAGE, CheckSummary, FileKind, StoredChecks
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.invoices import worker
-from ledgerd.carrier_service.invoices.account_files import AccountCalls, uploads_in_force, write_rates
+from ledgerd.carrier_service.invoices.account_files import (
+    SEARCHED_CALLS_MAX,
+    AccountCalls,
+    uploads_in_force,
+    write_rates,
+)
 from ledgerd.carrier_service.invoices.answers import (
     answer_deck_questions,
     deck_questions,
@@ -33,6 +38,7 @@ from ledgerd.carrier_service.invoices.missing_calls import missing_call_question
 from ledgerd.carrier_service.own_rates import OwnRates
 from ledgerd.carrier_service.partner_profiles import PartnerProfile
 from ledgerd.carrier_service.service import CarrierService
+from ledgerd.carrier_service.uploads.job_process import ShowProgress, run_in_process
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.controls import page_controls
 from ledgerd.file_checks.web.messages import Outcome, Question, WritePackage
@@ -45,7 +51,6 @@ from ledgerd.rating.money import format_total
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_secret
-from ledgerd.runtime.process_channel import ChildProcess
 from ledgerd.schemas.types import MemberName
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.service.page_requests import Upload
@@ -56,11 +61,10 @@ _NO_LETTER: Final = "There is no dispute letter until the open questions are res
 _USUAL_CONTROLS: Final = ("invoice_timezone", "theirs_timezone")
 
 
-class CheckRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A supplier's invoice or call file."""
+class CheckSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """How to check a supplier's invoice or call file."""
 
     partner: MemberName
-    file: Upload
     kind: FileKind | None = None
     """By default, this is determined from the file."""
     choices: dict[str, Any] = {}
@@ -68,6 +72,20 @@ class CheckRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     are saved there, apart from the period."""
     answers: tuple[str, ...] = ()
     """The `id` of each chosen answer that has one."""
+
+
+class CheckRequest(CheckSettings, frozen=True, kw_only=True):
+    """A supplier's invoice or call file."""
+
+    file: Upload
+
+
+class SupplierFile(NamedTuple):
+    """The file to check, and where to report progress."""
+
+    name: str
+    copy_to: Callable[[Path], object]
+    show: ShowProgress
 
 
 class CheckResult(msgspec.Struct, frozen=True):
@@ -88,7 +106,9 @@ class _Prepared(NamedTuple):
     account_zone: str
 
 
-async def check_file(service: CarrierService, runner: ChainRunner, request: CheckRequest, actor: str) -> CheckResult:
+async def check_file(
+    service: CarrierService, runner: ChainRunner, request: CheckSettings, file: SupplierFile, *, actor: str
+) -> CheckResult:
     """Check a file, and store the result unless the file is refused. Raises LedgerError."""
     if (agent := runner.agent) is None:
         raise ServiceDown("this chain is not running", hint=_RETRY)
@@ -97,17 +117,28 @@ async def check_file(service: CarrierService, runner: ChainRunner, request: Chec
     choices = await asyncio.to_thread(with_saved_choices, profile, request.choices)
     with tempfile.TemporaryDirectory(prefix="ledgerd-check-") as name:
         folder = Path(name)
+        path = folder / choose_file_name(file.name, list(worker.OWN_FILES))
+        digest = await asyncio.to_thread(_copy_file, file, path)
         try:
-            prepared = await asyncio.to_thread(_prepare, runner, request, choices, folder, asyncio.get_running_loop())
+            prepared = await asyncio.to_thread(
+                _prepare, runner, request, choices, path, show=file.show, loop=asyncio.get_running_loop()
+            )
         except ConfigError as error:
             return CheckResult(None, _with_controls(Outcome(refusal=page_error(error)), choices))
-        result = await _run(prepared.job)
+        result = await _run(prepared.job, folder, file.show)
         if (findings := result.outcome.findings) is None:
             return CheckResult(None, _with_controls(result.outcome, choices))
         await asyncio.to_thread(save_choices, profile, choices.checked(), prepared.account_zone)
         findings.questions += await asyncio.to_thread(_ask_about_decks, runner, profile, prepared, result)
         if result.has_claim:
-            findings.questions += await missing_call_questions(service, runner.chain, request.partner, result.span_ms)
+            findings.questions += await missing_call_questions(
+                service,
+                runner.chain,
+                request.partner,
+                result.span_ms,
+                choices=prepared.job.choices,
+                answers=request.answers,
+            )
         if findings.questions and findings.has_package:
             findings.tone, findings.has_package, findings.package_note = "provisional", False, _NO_LETTER
         if unknown := prepared.unknown_numbers:
@@ -120,9 +151,16 @@ async def check_file(service: CarrierService, runner: ChainRunner, request: Chec
             parts[PACKAGE] = await asyncio.to_thread((folder / worker.PACKAGE_FILE).read_bytes)
     if await asyncio.to_thread(agent.vault.erasure.logged_erasures) != erasures:
         raise ServiceDown("personal data was erased during the check", hint="Check the file again")
-    check, store = _summarise(request, result, actor), StoredChecks(runner.chain.settlement)
+    check, store = _summarise(request, result, digest, actor), StoredChecks(runner.chain.settlement)
     await asyncio.to_thread(store.add, check, parts, read_secret(runner.chain.member_secret))
     return CheckResult(check, _with_controls(result.outcome, choices))
+
+
+def _copy_file(file: SupplierFile, path: Path) -> str:
+    """Write the supplier's file, and return its SHA-256."""
+    file.copy_to(path)
+    with path.open("rb") as copy:
+        return file_digest(copy, "sha256").hexdigest()
 
 
 def _ask_about_decks(
@@ -158,9 +196,15 @@ def _with_controls(outcome: Outcome, choices: Choices) -> dict[str, Any]:
 
 
 def _prepare(
-    runner: ChainRunner, request: CheckRequest, choices: Choices, folder: Path, loop: asyncio.AbstractEventLoop
+    runner: ChainRunner,
+    request: CheckSettings,
+    choices: Choices,
+    path: Path,
+    *,
+    show: ShowProgress,
+    loop: asyncio.AbstractEventLoop,
 ) -> _Prepared:
-    """Write the files of a check, and return its job."""
+    """Write our calls and the rates beside the supplier's file, and return the job."""
     follower, running, agent, partner = runner.settlement.follower, runner.running, runner.agent, request.partner
     if follower is None or running is None or agent is None:
         raise ServiceDown("this chain is not running", hint=_RETRY)
@@ -182,33 +226,39 @@ def _prepare(
         items = asyncio.run_coroutine_threadsafe(read_transaction(tx_id), loop).result()
         return record_keys(runner.chain.carrier.name, read_records(items))
 
-    with follower.tables.snapshot() as tables:
-        calls = AccountCalls(tables, partner, choices.checked().period)
-        write_rates(RateTable(folder / worker.RATES_FILE), agreements, calls.span_ms, calls.products)
-        unknown = calls.write(folder / worker.CALLS_FILE, agent.vault, keys_of)
-    name = choose_file_name(request.file.name, list(worker.OWN_FILES))
-    (folder / name).write_bytes(request.file.data)
     zone = follower.billing_zones()[partner]
     choices = msgspec.structs.replace(choices, timezone=choices.timezone or zone, memory_mib=0)
     letter = WritePackage(sender=runner.chain.carrier.name, supplier=partner)
-    job = worker.Job(str(folder), name, kind=request.kind, choices=choices, letter=letter, answers=request.answers)
+    job = worker.Job(path.name, kind=request.kind, choices=choices, letter=letter, answers=request.answers)
+    folder, period = path.parent, choices.checked().period
+    if (
+        not period
+        and request.kind != "invoice"
+        and AccountCalls(follower.tables, partner, "").count > SEARCHED_CALLS_MAX
+    ):
+        search = msgspec.structs.replace(job, finds_days=True)
+        days = asyncio.run_coroutine_threadsafe(_run(search, folder, show), loop).result().days
+        period = f"{days[0]}..{days[1]}" if days else ""
+    with follower.tables.snapshot() as tables:
+        calls = AccountCalls(tables, partner, period)
+        write_rates(RateTable(folder / worker.RATES_FILE), agreements, calls.span_ms, calls.products)
+        unknown = calls.write(folder / worker.CALLS_FILE, agent.vault, keys_of, show)
     return _Prepared(job, unknown, agreements=agreements, products=calls.products, account_zone=zone)
 
 
-async def _run(job: worker.Job) -> worker.JobResult:
-    with closing(ChildProcess(worker.__name__)) as process:
-        try:
-            async with asyncio.timeout(RUN_MINUTES_MAX * 60):
-                process.send(msgspec.json.encode(job))
-                return msgspec.json.decode(await asyncio.to_thread(process.receive), type=worker.JobResult)
-        except TimeoutError:
-            refusal = f"The check was stopped after {RUN_MINUTES_MAX} minutes. Try a shorter period."
-        except (EOFError, OSError):
-            refusal = "The check stopped unexpectedly. The server may not have enough memory; see its log."
+async def _run(job: worker.Job, folder: Path, show: ShowProgress) -> worker.JobResult:
+    results = run_in_process(worker.__name__, folder, job, show)
+    try:
+        async with asyncio.timeout(RUN_MINUTES_MAX * 60), aclosing(results):
+            return msgspec.msgpack.decode(await anext(results), type=worker.JobResult)
+    except TimeoutError:
+        refusal = f"The check was stopped after {RUN_MINUTES_MAX} minutes. Try a shorter period."
+    except ServiceDown as error:
+        refusal = page_error(error)
     return worker.JobResult(Outcome(refusal=refusal))
 
 
-def _summarise(request: CheckRequest, result: worker.JobResult, actor: str) -> CheckSummary:
+def _summarise(request: CheckSettings, result: worker.JobResult, digest: str, actor: str) -> CheckSummary:
     findings = result.outcome.findings
     assert findings is not None
     assert result.kind is not None
@@ -218,7 +268,7 @@ def _summarise(request: CheckRequest, result: worker.JobResult, actor: str) -> C
         id=secrets.token_hex(8),
         partner=request.partner,
         kind=result.kind,
-        file_digest=sha256(request.file.data).hexdigest(),
+        file_digest=digest,
         first_day=result.days[0],
         last_day=result.days[1],
         currency=result.currency,

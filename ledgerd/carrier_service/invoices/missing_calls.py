@@ -3,22 +3,35 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.call_counts import read_call_counts
 from ledgerd.agent.intake.watched_files import parse_since
 from ledgerd.carrier.directory import Chain
+from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier_service.reconcile import DAYS_MAX, Scope, reconcile
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.config.options import read_toml
-from ledgerd.file_checks.web.messages import Question
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.file_checks.web.messages import Answer, Question
 from ledgerd.rating.periods import format_day
 from ledgerd.runtime.clock import now_ms
 
 
 async def missing_call_questions(
-    service: CarrierService, chain: Chain, partner: str, span_ms: tuple[int, int]
+    service: CarrierService,
+    chain: Chain,
+    partner: str,
+    span_ms: tuple[int, int],
+    *,
+    choices: Choices,
+    answers: Collection[str],
 ) -> list[Question]:
-    """Return a doubt for each kind of call in a span of time that is held, rejected or too old. Raises LedgerError."""
+    """Return a doubt for each kind of call in a span of time that is held, rejected, too old or not imported.
+
+    choices: those of the check. answers: the IDs of the doubts that the user has dismissed. Raises LedgerError.
+    """
     oldest_ms, texts = await asyncio.to_thread(_oldest_recordable_ms, chain), []
     if span_ms[0] < oldest_ms:
         texts.append(
@@ -26,6 +39,7 @@ async def missing_call_questions(
             "too old to be recorded. Check this file against an export of your calls instead."
         )
     from_ms, until_ms, step_ms = max(span_ms[0], oldest_ms), min(span_ms[1], now_ms()), DAYS_MAX * DAY_MS
+    deleted = dict[str, Size]()
     for start_ms in range(from_ms, until_ms, step_ms):
         reconciliation = await reconcile(service, Scope(partner, start_ms, min(start_ms + step_ms, until_ms)))
         texts += [
@@ -33,7 +47,25 @@ async def missing_call_questions(
             for item in reconciliation.items
             if item.size.calls > 0
         ]
-    return [Question(text, []) for text in dict.fromkeys(texts)]
+        for day in reconciliation.days:
+            deleted[day.day] = day.outcomes.get("discarded", Size()) + day.outcomes.get("expired", Size())
+    doubts = {}
+    if size := sum(deleted.values(), Size()):
+        doubts["deleted calls"] = f"Your records for this period lack {size} that expired or were discarded."
+    if not texts and (first_day := await _first_day_of_history(service, chain)) * DAY_MS >= span_ms[0] + DAY_MS:
+        doubts["earlier calls"] = f"The service has none of your calls from before {format_day(first_day)}."
+    return [Question(text, []) for text in dict.fromkeys(texts)] + [
+        Question(f"{text} If any went to {partner}, import them.", [Answer("No calls are missing", choices, answer_id)])
+        for answer_id, text in doubts.items()
+        if answer_id not in answers
+    ]
+
+
+async def _first_day_of_history(service: CarrierService, chain: Chain) -> int:
+    """Return the day of the earliest received call, or that on which the chain was founded if that is earlier."""
+    founding_day = chain.read_genesis().genesis_time_ms // DAY_MS
+    counts = await service.read_router(lambda router: read_call_counts(router.vault, 0, founding_day))
+    return min((count.day for count in counts), default=founding_day)
 
 
 def _oldest_recordable_ms(chain: Chain) -> int:

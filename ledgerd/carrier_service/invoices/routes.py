@@ -6,6 +6,7 @@ Source: docs/settle/own-records.md, "Check a supplier's invoice".
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -15,9 +16,11 @@ from ledger.errors import FieldError
 from ledgerd.carrier.directory import Chain
 from ledgerd.carrier.invoice_checks import FINDINGS, PACKAGE, CheckSummary, StoredChecks
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.invoices.checking import CheckRequest, CheckResult, check_file
+from ledgerd.carrier_service.invoices.checking import CheckRequest, CheckResult, CheckSettings, SupplierFile, check_file
+from ledgerd.carrier_service.json_requests import read_json
 from ledgerd.carrier_service.service import SERVICE
-from ledgerd.file_checks.web.open_checks import RUNNING_MAX
+from ledgerd.carrier_service.uploads.routes import UPLOAD_ID, UPLOAD_PATH, UPLOADS, upload_of
+from ledgerd.carrier_service.uploads.uploaded_files import UploadState
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import NotFound, TooLarge
 from ledgerd.http.routes import Content, Parameter, Route, file_response
@@ -27,19 +30,14 @@ from ledgerd.settlement.service.page_requests import UPLOAD_BYTES_MAX
 
 CHECKING_ROLES: Final = ("settle", "private")
 """A check shows whether a number was called, and its findings may list calls."""
-BODY_BYTES_MAX: Final = UPLOAD_BYTES_MAX * 4 // 3 + 65_536
-_RUNNING: Final = web.AppKey("invoice_checks", asyncio.Semaphore)
+SETTINGS_BYTES_MAX: Final = 65_536
+BODY_BYTES_MAX: Final = UPLOAD_BYTES_MAX * 4 // 3 + SETTINGS_BYTES_MAX
 
 
 class CheckList(msgspec.Struct, frozen=True):
     """The checks on a chain, the latest first."""
 
     checks: list[CheckSummary]
-
-
-def add_invoice_checks(app: web.Application) -> None:
-    """Prepare an application for ``INVOICE_ROUTES``."""
-    app[_RUNNING] = asyncio.Semaphore(RUNNING_MAX)
 
 
 def _runner_of(request: web.Request) -> ChainRunner:
@@ -69,16 +67,29 @@ async def post_check(request: web.Request) -> CheckResult:
         body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
         asked = msgspec.json.decode(body, type=CheckRequest)
     except TooLarge:
-        raise TooLarge(f"the file is larger than {UPLOAD_BYTES_MAX >> 20} MiB", hint="Compress it") from None
+        raise TooLarge(
+            f"the file is larger than {UPLOAD_BYTES_MAX >> 20} MiB", hint="Compress it, or use /v1/uploads"
+        ) from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise FieldError(f"invalid request: {error}", where="body") from None
 
     async def run() -> CheckResult:
-        async with request.app[_RUNNING]:
-            return await check_file(request.app[SERVICE], runner, asked, bearer.name)
+        file = SupplierFile(asked.file.name, lambda path: path.write_bytes(asked.file.data), show=lambda _: None)
+        async with request.app[UPLOADS].running:
+            return await check_file(request.app[SERVICE], runner, asked, file, actor=bearer.name)
 
     # The result is stored even if a proxy closes the connection.
     return await asyncio.shield(run())
+
+
+async def post_upload_check(request: web.Request) -> UploadState:
+    """Start to check an uploaded file. The job's result is that of `postInvoiceCheck`."""
+    service = request.app[SERVICE]
+    bearer, _ = (service.tokens.require(request, role) for role in CHECKING_ROLES)
+    runner, upload = _runner_of(request), upload_of(request)
+    asked = await read_json(request, CheckSettings, bytes_max=SETTINGS_BYTES_MAX)
+    file = SupplierFile(upload.name, upload.copy_to, upload.show)
+    return request.app[UPLOADS].start(upload, partial(check_file, service, runner, asked, file, actor=bearer.name))
 
 
 async def get_checks(request: web.Request) -> CheckList:
@@ -133,6 +144,17 @@ INVOICE_ROUTES: Final = (
         body=Content(CheckRequest, example=_EXAMPLE),
         roles=CHECKING_ROLES,
         errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        UPLOAD_PATH + "/invoice-checks/{chain}",
+        post_upload_check,
+        "postUploadCheck",
+        "Check an uploaded invoice or call file of a supplier",
+        parameters=[UPLOAD_ID, _CHAIN],
+        body=Content(CheckSettings, example={"partner": "beta"}),
+        roles=CHECKING_ROLES,
+        errors=[404],
     ),
     Route(
         "GET",

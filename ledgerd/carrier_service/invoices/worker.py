@@ -2,33 +2,32 @@
 
 from __future__ import annotations
 
-import os
-import shutil
-import socket
-import sys
 import tempfile
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
-from datetime import date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import LedgerError
+from ledger.util.time_units import HOUR_MS
 from ledgerd.carrier.invoice_checks import FileKind
+from ledgerd.carrier_service.uploads.job_process import serve_job
+from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.doubts import TRAFFIC
 from ledgerd.file_checks.invoices.pdf_rows import is_pdf
 from ledgerd.file_checks.verdict.assumptions import Assumption, mark_provisional
 from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.file_checks.verdict.progress import report_progress
 from ledgerd.file_checks.web.checked_files import CheckedFiles, check_files
 from ledgerd.file_checks.web.column_lists import column_lists, unread_column_lists
 from ledgerd.file_checks.web.findings import describe_findings
 from ledgerd.file_checks.web.messages import Answer, Outcome, WritePackage
 from ledgerd.file_checks.web.wording import page_error
 from ledgerd.rating.decks.rate_table import RateTable
-from ledgerd.runtime.process_channel import Channel
 
 CALLS_FILE: Final = "your calls"
 RATES_FILE: Final = "agreed rates"
@@ -40,12 +39,13 @@ _ROLES: Final = {"invoice": "invoice", "calls": "theirs"}
 class Job(msgspec.Struct, frozen=True):
     """A file to check, in a directory that also has ``CALLS_FILE`` and ``RATES_FILE``."""
 
-    directory: str
     file: str
     kind: FileKind | None
     choices: Choices
     letter: WritePackage
     answers: tuple[str, ...] = ()
+    finds_days: bool = False
+    """Only find the days for which our calls are needed."""
 
 
 class JobResult(msgspec.Struct, frozen=True):
@@ -71,15 +71,23 @@ def _check(job: Job, kind: FileKind, stack: ExitStack) -> CheckedFiles:
         "price": [RateTable(RATES_FILE)],
         _ROLES[kind]: [Path(job.file)],
     }
-    choices = job.choices
-    if kind == "calls" and not choices.period:
-        with check_files(files, choices) as whole:
-            query = "SELECT min(time)::DATE, max(time)::DATE FROM page_call WHERE their_seconds IS NOT NULL"
-            first, last = whole.files.first_row(query)
-        if first is None:
-            raise ConfigError("the file contains no answered calls", where=job.file)
-        choices = msgspec.structs.replace(choices, period=f"{first}..{last}")
-    return stack.enter_context(check_files(files, choices))
+    return stack.enter_context(check_files(files, job.choices, has_their_period=True))
+
+
+def find_days(job: Job) -> JobResult:
+    """Return the approximate days of a call file; none if the file may be an invoice."""
+    import duckdb
+
+    if not is_pdf(Path(job.file)):
+        with duckdb.connect() as db, tempfile.TemporaryDirectory() as folder, suppress(LedgerError, duckdb.Error):
+            db.execute("SET TimeZone = 'UTC'")
+            file = CallFile(db, "theirs", Path(job.file), Path(folder), job.choices)
+            first_ms, last_ms = file.time_range()
+            # The lines of an invoice may have dates too, but no times of day.
+            if job.kind == "calls" or (last_ms - first_ms) % HOUR_MS:
+                first, last = (datetime.fromtimestamp(ms // 1000, UTC).date() for ms in (first_ms, last_ms))
+                return JobResult(Outcome(), days=(first, last))
+    return JobResult(Outcome())
 
 
 def run_job(job: Job) -> JobResult:
@@ -102,6 +110,7 @@ def run_job(job: Job) -> JobResult:
 
 
 def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
+    report_progress("Preparing the results")
     checked = _with_confirmations(checked, job.answers)
     if checked.lacks_period:
         # Unlike an export, an account's calls were not selected for this invoice.
@@ -163,18 +172,5 @@ def _with_confirmations(checked: CheckedFiles, answers: tuple[str, ...]) -> Chec
     return replace(checked, assumptions=assumptions, report=report)
 
 
-def main() -> None:
-    """Run the service's job. Delete the files when the service has read them, or is gone."""
-    channel = Channel(socket.socket(fileno=sys.stdin.fileno()))
-    job = msgspec.json.decode(channel.receive(), type=Job)
-    try:
-        os.chdir(job.directory)
-        tempfile.tempdir = job.directory
-        channel.send(msgspec.json.encode(run_job(job)))
-        channel.receive()
-    except (EOFError, ConnectionError):
-        shutil.rmtree(job.directory, ignore_errors=True)
-
-
 if __name__ == "__main__":
-    main()
+    serve_job(Job, lambda job: [find_days(job) if job.finds_days else run_job(job)])

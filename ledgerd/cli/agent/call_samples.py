@@ -18,9 +18,10 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from ledger.errors import ConfigError, EncodingError
+from ledgerd.agent.discovery.platform_guess import ARCHIVE_MAGICS, LOCAL_TIME_PLATFORMS
 from ledgerd.agent.discovery.source import CallSource
 from ledgerd.agent.intake.database_cdrs import preview_database
-from ledgerd.agent.intake.document_reader import GZIP_MAGIC, check_supports_growing_files, gunzip_reader
+from ledgerd.agent.intake.document_reader import GZIP_MAGIC, check_supports_growing_files, gunzip_reader, read_beginning
 from ledgerd.agent.intake.hep_options import parse_hep_settings
 from ledgerd.agent.intake.hep_receiver import sample_calls
 from ledgerd.agent.intake.kafka_messages import MessageReader
@@ -38,7 +39,6 @@ from ledgerd.cli.agent.cdr_trial import (
     convert_call,
     convert_documents,
     convert_file,
-    read_beginning,
 )
 from ledgerd.cli.agent.check import UnknownPlatform, choose_adapter
 from ledgerd.cli.common.reading_progress import reading_progress
@@ -53,8 +53,6 @@ SAMPLE_DOCUMENTS_MAX: Final = 200
 FILES_MAX: Final = 30
 TAIL_BYTES: Final = 256 * 1024
 """Number of bytes that are read from the end of a long file, in addition to the line with the column names."""
-LOCAL_TIME_PLATFORMS: Final = frozenset({"asterisk", "asterisk-json"})
-"""Platforms whose CDRs have times without a time zone. CDRs that are read by a preset may have such times, too."""
 FILE_PATTERNS: Final = {
     "cucm-cdr": "cdr_*",
     "cucm-cmr": "cmr_*",
@@ -63,8 +61,6 @@ FILE_PATTERNS: Final = {
     "pcap": "*.*cap*",
 }
 """Patterns for the names of the files that platforms write."""
-ARCHIVE_MAGICS: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
-"""The first bytes of ZIP archives, which include workbooks, and of legacy Excel files."""
 CMR_WAIT_S: Final = 180
 """How long to wait for CUCM's quality reports, which are in separate files, written a minute or two later."""
 

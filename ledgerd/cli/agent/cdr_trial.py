@@ -5,7 +5,6 @@ Source: docs/connect/agent.md, "Try a file".
 
 from __future__ import annotations
 
-import io
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -21,7 +20,7 @@ from ledger.state.validation import Rules
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.building.call_assembly import GROUP_MS, JoinTimeouts, assemble_calls, document_role
 from ledgerd.agent.building.pending_documents import DocumentRole, PendingDocument
-from ledgerd.agent.intake.document_reader import BEGIN_BYTES, Read, read_documents
+from ledgerd.agent.intake.document_reader import Read, read_documents
 from ledgerd.cdr.builder import CarrierProfile, build_record, private_fields
 from ledgerd.cdr.estimated_quality import values_beyond_registry
 from ledgerd.cdr.platforms import hep_cdrs
@@ -221,12 +220,3 @@ def find_field_value(document: bytes, where: str) -> str:
         return ""
     values = [value for name in names if (value := NamedRow(row).find(name)) is not None]
     return ", ".join(str(value) for value in values if not isinstance(value, dict | list))
-
-
-def read_beginning(read: Read) -> tuple[bytes, Read]:
-    """Read the first bytes of a file; return them, and a function that reads the whole file."""
-    begin = bytearray()
-    while len(begin) < BEGIN_BYTES and (more := read(BEGIN_BYTES - len(begin))):
-        begin += more
-    stream = io.BytesIO(bytes(begin))
-    return bytes(begin), lambda size: stream.read(size) or read(size)

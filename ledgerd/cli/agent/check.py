@@ -21,7 +21,7 @@ from ledger.errors import ConfigError, EncodingError
 from ledger.genesis import GENESIS_BYTES_MAX, VERSION_NEWEST, genesis_from_json
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledgerd.agent.discovery.platform_guess import guess_platforms
-from ledgerd.agent.intake.document_reader import Read, gunzip_reader
+from ledgerd.agent.intake.document_reader import Read, gunzip_reader, read_beginning
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.captures.capture_file import is_capture
 from ledgerd.cdr.platforms.base import Adapter
@@ -36,7 +36,6 @@ from ledgerd.cli.agent.cdr_trial import (
     TrialResult,
     TrialSettings,
     convert_file,
-    read_beginning,
 )
 from ledgerd.cli.agent.cdr_trial_report import TrialReport, result_to_json
 from ledgerd.cli.common.output import print_line, read_file

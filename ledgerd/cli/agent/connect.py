@@ -17,6 +17,7 @@ import typer
 
 from ledger.errors import ConfigError
 from ledgerd.agent.discovery.freeswitch_config import notes_on_cdrs
+from ledgerd.agent.discovery.platform_guess import LOCAL_TIME_PLATFORMS
 from ledgerd.agent.discovery.source import CallSource
 from ledgerd.agent.discovery.source_finder import (
     LISTENING_SCHEMES,
@@ -24,6 +25,7 @@ from ledgerd.agent.discovery.source_finder import (
     find_platform_configs,
     local_timezone,
 )
+from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.location import is_in_use
 from ledgerd.cdr.numbers import is_national_number
@@ -32,7 +34,6 @@ from ledgerd.cdr.platforms.mapping.adapter import EXPORT
 from ledgerd.cdr.platforms.registry import CAPTURES
 from ledgerd.cli.agent.call_samples import (
     CALLS_MAX,
-    LOCAL_TIME_PLATFORMS,
     SAMPLE_DOCUMENTS_MAX,
     CallSample,
     read_sample,
@@ -114,7 +115,7 @@ def connect(
     if implied := "" if timezone else find_implied_zone(_calls_of(sample)):
         found = _apply_options(find_call_source(place or _find_platform_config(), implied), source, senders)
         sample = _read_known_sample(found, settings, implied, wait, replaces_zones=True) or sample
-    since = _preview(sample, settings, zone, implied)
+    since = _preview(sample, settings, zone, implied, is_service=is_service)
     found, password_file = choose_password_file(sample.source, config.parent)
     settings = add_source(settings, found, since=since)
     if not is_service:
@@ -233,10 +234,10 @@ def _agent_options(settings: Mapping[str, Any]) -> AgentConfig:
     )
 
 
-def _preview(sample: CallSample, settings: Mapping[str, Any], zone: str, implied: str) -> str:
+def _preview(sample: CallSample, settings: Mapping[str, Any], zone: str, implied: str, *, is_service: bool) -> str:
     """Print the calls and what they lack. Return the time before which calls are too old, if there may be any."""
     calls, trial = _calls_of(sample), trial_settings(_agent_options(settings))
-    oldest_ms = trial.now_ms - trial.parameters.record_window_ms
+    oldest_ms = trial.now_ms - (HISTORY_MS if is_service else trial.parameters.record_window_ms)
     has_unseen_calls = len(sample.results) >= SAMPLE_DOCUMENTS_MAX
     is_old = any(call.record.end_ms < oldest_ms for call in calls)
     since = format_time(oldest_ms) if is_old or has_unseen_calls else ""

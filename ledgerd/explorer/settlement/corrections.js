@@ -8,7 +8,7 @@ import { isOwnRecords } from "../lib/navigation.js";
 import { reloadPage } from "../lib/sign_in.js";
 import { money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { periodOf } from "./disputes.js";
-import { commentField, partnerAndPeriodFields, readOnlyNote, readUpload, select, signingForm, submitForm, textInput } from "./forms.js";
+import { commentField, lastMonths, partnerAndPeriodFields, readOnlyNote, readUpload, select, signingForm, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { asSentence, listing, paymentText, problemBanners, section, signatureList, signer, statementPath, tag, utcMinute } from "./parts.js";
 
@@ -21,13 +21,6 @@ const DISPUTE_REASONS = { correct: "duration", shift: "time-zone" };
 const NOTE_TAGS = { proposed: "warn-tag", accepted: "good" };
 /** Number of past months that a note can be made for, even if the ledger has no calls in them. */
 const NOTE_MONTHS = 24;
-/** The same for applying the trunks, which may add calls to a month that has none. */
-const REROUTE_MONTHS = 3;
-
-function lastMonths(length) {
-  const now = new Date();
-  return Array.from({ length }, (_, back) => f.utcDay(Date.UTC(now.getUTCFullYear(), now.getUTCMonth() - back)).slice(0, 7));
-}
 
 const shiftTag = ({ shift }) => (shift && shift.state !== "applied" ? [" ", tag(shift.state, "warn-tag")] : null);
 const noteTag = (note) => tag(note.turn.includes("accept") ? "response required" : note.state, NOTE_TAGS[note.state]);
@@ -101,7 +94,7 @@ function rerouteForm(accounts, query) {
   return signingForm("Apply your current trunks", send,
     h("p", { class: "note" }, "A call keeps the partner and direction that it had when it arrived. After correcting a trunk, use this to change " +
       "earlier calls. Calls that now belong to another partner are withdrawn and passed on. You will see how many calls change before you sign."),
-    h("div", { class: "fields-grid" }, partnerAndPeriodFields(accounts, { ...query, periods: lastMonths(REROUTE_MONTHS) })),
+    h("div", { class: "fields-grid" }, partnerAndPeriodFields(accounts, { ...query, periods: lastMonths() })),
     h("div", { class: "answer-fields" }, commentField("Reason for the change", { name: "reason", required: true })),
     h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Apply the trunks")));
 }

@@ -2,6 +2,7 @@
 
 import { field } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
 import { problemText } from "../lib/problems.js";
 import { errorText, periodName, requestSettlement } from "./settlement_api.js";
 
@@ -27,6 +28,12 @@ export function signingForm(label, onSubmit, ...content) {
   return form;
 }
 
+/** Return the names of the latest months; by default, of those whose calls can be imported. */
+export function lastMonths(length = 13) {
+  const now = new Date();
+  return Array.from({ length }, (_, back) => f.utcDay(Date.UTC(now.getUTCFullYear(), now.getUTCMonth() - back)).slice(0, 7));
+}
+
 /** Return fields for a partner and one of the periods of its account. */
 export function partnerAndPeriodFields(accounts, chosen) {
   const partner = select("partner", accounts.map((account) => [account.partner, account.partner]), chosen.partner);
@@ -39,6 +46,19 @@ export function partnerAndPeriodFields(accounts, chosen) {
   partner.addEventListener("change", fill);
   fill();
   return [field("Partner", partner), field("Period", period)];
+}
+
+/** Return the field for a setting of the file reader. */
+export function controlField({ field: name, label, kind, values, example }, value) {
+  return field(label, kind === "select" ? select(name, [["", "Automatic"], ...values], value)
+    : h("input", { name, placeholder: example, value: [value ?? []].flat().join(", "), ...(kind === "seconds" ? { type: "number", min: 0, step: "any" } : {}) }));
+}
+
+/** An empty control clears the saved choice, and leaves it to the server. */
+export function controlValue({ kind }, text) {
+  if (!text) return null;
+  if (kind === "select") return text;
+  return kind === "seconds" ? Number(text) : text.split(",").map((each) => each.trim()).filter(Boolean);
 }
 
 /** Return a chosen file as the API takes it. */

@@ -3,7 +3,8 @@
 import { fetchFile, fetchJson, serviceUrl, viewUrl } from "../lib/api.js";
 import { field, pageHeading, save } from "../lib/components.js";
 import { h, setContent, table } from "../lib/dom.js";
-import { readUpload, runForm, select, signingForm, statusArea } from "./forms.js";
+import { acceptFiles, progressBar, uploadedFile } from "../lib/uploads.js";
+import { controlField, controlValue, runForm, select, signingForm, statusArea } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { amountText, listing, section, tag, utcMinute } from "./parts.js";
 import { periodName, requestSettlement } from "./settlement_api.js";
@@ -13,7 +14,8 @@ const KINDS = { invoice: "Invoice", calls: "Call file" };
 const STATES = {
   provisional: ["provisional", "warn-tag"], disputed: ["disputed", "bad"], clear: ["nothing to dispute", "good"], resolved: ["resolved", "good"], superseded: ["superseded", ""],
 };
-const checksPath = () => `${serviceUrl()}v1/chains/${location.pathname.split("/").at(-2)}/invoice-checks`;
+const chainName = () => location.pathname.split("/").at(-2);
+const checksPath = () => `${serviceUrl()}v1/chains/${chainName()}/invoice-checks`;
 const daysOf = (check) => periodName(check.first_day === check.last_day ? check.first_day : `${check.first_day}..${check.last_day}`);
 const bookingUrl = ({ partner, currency, first_day: first, last_day: last }) => `${serviceUrl()}${viewUrl("account", { partner, currency, invoice: `${first}..${last}` })}`;
 const note = (text) => h("p", { class: "panel empty-note" }, text);
@@ -41,27 +43,18 @@ export const showInvoices = settlementPage(TITLE, async (page, { query, session 
 
 function uploadForm(accounts, show) {
   const partner = select("partner", accounts.map((account) => [account.partner, account.partner]));
-  // The file is not stored, so each answer sends it again.
   const check = (file, settings = {}) => runForm(form, async () => {
-    const body = { partner: partner.value, file: await readUpload(file), ...settings };
-    const result = await fetchJson(checksPath(), { body });
+    form.scrollIntoView({ block: "nearest" });
+    const result = await file.run(`invoice-checks/${chainName()}`, { partner: partner.value, ...settings }, progressBar(form));
     const { kind, answers = [] } = settings;
     await show(result, { kind, answers, choices: result.outcome.choices, run: (changed) => check(file, { answers, ...changed }) });
   });
-  const onchange = () => {
-    const [file] = input.files;
-    input.value = "";
-    if (file) check(file);
-  };
-  const input = h("input", { type: "file", name: "file", onchange });
+  const input = h("input", { type: "file", name: "file" });
   const form = signingForm("Check an invoice or call file", () => {},
     h("p", { class: "soft" }, "Drop the supplier's file here: PDF, CSV, Excel or XML. It is checked against your stored calls and the rates in force."),
     h("div", { class: "fields-grid wide" }, accounts.length > 1 ? field("Partner", partner) : null, field("Invoice or call file", input)));
-  form.addEventListener("dragover", (event) => event.preventDefault());
-  form.addEventListener("drop", (event) => {
-    event.preventDefault();
-    const { files } = event.dataTransfer;
-    if (files.length === 1) check(files[0]);
+  acceptFiles(form, (files) => {
+    if (files.length === 1) check(uploadedFile(files[0]));
     else runForm(form, () => Promise.reject(new Error("Drop one file at a time.")));
   });
   return form;
@@ -110,18 +103,6 @@ function actions(check, session, refresh) {
     check.state === "disputed" && session.maySign ? button("Mark as resolved", () => fetchJson(`${path}/resolution`, { body: {} }).then(refresh)) : null,
     check.kind === "invoice" && session.maySign ? h("a", { href: bookingUrl(check) }, "Accept the invoice, or hold back a part") : null), statusArea());
   return area;
-}
-
-function controlField({ field: name, label, kind, values, example }, value) {
-  return field(label, kind === "select" ? select(name, [["", "Automatic"], ...values], value)
-    : h("input", { name, placeholder: example, value: [value ?? []].flat().join(", "), ...(kind === "seconds" ? { type: "number", min: 0, step: "any" } : {}) }));
-}
-
-/** An empty control clears the saved choice, and leaves it to the server. */
-function controlValue({ kind }, text) {
-  if (!text) return null;
-  if (kind === "select") return text;
-  return kind === "seconds" ? Number(text) : text.split(",").map((each) => each.trim()).filter(Boolean);
 }
 
 /** Return the form with which the user says what the file is, which days it covers, and how to read it. */

@@ -1,5 +1,6 @@
 // All partners of a carrier's service on one page: who owes whom, and what needs action.
 
+import { REJECTED_PATH, rejectedTasks } from "../intake/rejected.js";
 import { fetchJson } from "../lib/api.js";
 import { muted, pageHeading } from "../lib/components.js";
 import { h, setContent, update } from "../lib/dom.js";
@@ -27,8 +28,9 @@ const chainUrl = (chain, path = "#/settlement") => `chains/${chain.name}/${path}
  * @param {HTMLElement} page
  * @param {any} firstStatus the response to v1/chains
  * @param {AbortSignal} signal
+ * @param {boolean} mayEdit
  */
-export function mountPartners(page, firstStatus, signal) {
+export function mountPartners(page, firstStatus, signal, mayEdit) {
   let status = firstStatus;
   let problem = "";
   /** By chain: its accounts, disputes and agreements, or {error}. */
@@ -37,10 +39,16 @@ export function mountPartners(page, firstStatus, signal) {
   let reconciled = null;
   /** @type {any} the amounts, or {error}; null at first */
   let money = null;
+  /** @type {any[] | null} the tasks for rejected CDRs; null if they could not be loaded */
+  let rejected = [];
+  const showRejected = (groups) => {
+    rejected = groups && rejectedTasks(groups, mayEdit ? showRejected : null);
+    draw();
+  };
   let isCurrent = false;
   let hasRefreshed = false;
   const content = h("div");
-  const draw = () => update(content, problem ? h("p", { class: "banner warn", role: "alert" }, `${problem} This page may be out of date.`) : null, overview(status, { books, reconciled, money, isCurrent }));
+  const draw = () => update(content, problem ? h("p", { class: "banner warn", role: "alert" }, `${problem} This page may be out of date.`) : null, overview(status, { books, reconciled, rejected, money, isCurrent }));
   // A response that is cut off, by leaving the page or by the timeout, is null.
   const request = async (path) => await fetchJson(path, { signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]) })
     ?? Promise.reject(new Error("The node is not responding."));
@@ -78,6 +86,7 @@ export function mountPartners(page, firstStatus, signal) {
   }
 
   async function refresh() {
+    showRejected(await request(REJECTED_PATH).then(({ groups }) => groups, () => null));
     await readOverview({ isPrevious: false });
     do await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
     while (document.hidden && !signal.aborted);
@@ -92,12 +101,13 @@ export function mountPartners(page, firstStatus, signal) {
   open();
 }
 
-function overview(status, { books, reconciled, money, isCurrent }) {
+function overview(status, { books, reconciled, rejected, money, isCurrent }) {
   const running = status.chains.filter((chain) => chain.state === "running" && chain.partners.length);
   const offers = new Map(running.flatMap((chain) => openOffers(chain, books.get(chain.name))));
   const amounts = money?.totals ? money : null;
   const tasks = byStake(withOneProposal([...(amounts?.tasks ?? []).map(moneyTask),
-    ...status.chains.flatMap((chain) => chainTasks(chain, running.includes(chain) && books.get(chain.name), status.member)), ...trunkTasks(status), ...status.tasks.map(serviceTask), ...callTasks(reconciled, status)], offers));
+    ...status.chains.flatMap((chain) => chainTasks(chain, running.includes(chain) && books.get(chain.name), status.member)), ...trunkTasks(status), ...status.tasks.map(serviceTask),
+    ...rejected ?? [], ...callTasks(reconciled, status).filter((task) => !rejected || task.kind !== "Rejected")], offers));
   const isLoading = !reconciled || running.some((chain) => !books.has(chain.name));
   const positions = Map.groupBy(amounts?.partners ?? [], (position) => position.partner);
   const rowOf = (partner) => [partnerCell(partner, status, books), ...partnerCells(positions.get(partner) ?? []), amounts ? balanceCell(partner, positions.get(partner) ?? []) : null];

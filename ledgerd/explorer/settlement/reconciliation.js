@@ -1,11 +1,12 @@
 // Where the answered calls that the service received are now: each day's sum, and the calls that are in no account.
 
-import { fetchJson } from "../lib/api.js";
-import { emptyCell, pageHeading } from "../lib/components.js";
+import { fetchJson, parseHash, queryString, viewUrl } from "../lib/api.js";
+import { emptyCell, field, pageHeading } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { lastMonths, select } from "./forms.js";
 import { capitalised, listing, minutes, section } from "./parts.js";
-import { money } from "./settlement_api.js";
+import { money, periodName } from "./settlement_api.js";
 import { itemList } from "./todo.js";
 
 /** @type {Record<string, string>} */
@@ -30,6 +31,8 @@ const URGENT_MS = 14 * DAY_MS;
 export function remedyLink(kind, chainRoot, serviceRoot) {
   if (["unassigned", "no_customer", "no_supplier"].includes(kind)) return [`${serviceRoot}#/trunks`, "Assign"];
   if (kind === "number_format") return [`${serviceRoot}#/trunks`, "Answer"];
+  if (kind === "dead_letters") return [`${serviceRoot}#/`, "Review"];
+  if (kind === "remainder") return [`${serviceRoot}#/import`, "Import"];
   if (kind === "no_agreement") return [`${chainRoot}#/settlement/agreements`, "Propose"];
   return kind === "unreferenced" ? [`${chainRoot}#/settlement/corrections`, "Correct"] : [];
 }
@@ -69,18 +72,23 @@ export function reconciliationTasks({ items, unmatched_trunks: trunks }, status)
  * @param {AbortSignal} signal
  */
 export async function mountReconciliation(page, status, signal) {
-  const found = await fetchJson("v1/reconciliation", { signal });
+  const month = lastMonths().find((name) => name === parseHash(location.hash).query.month) ?? "";
+  const [year, number] = month.split("-").map(Number);
+  const span = month ? { from_ms: Date.UTC(year, number - 1), until_ms: Date.UTC(year, number) } : {};
+  const found = await fetchJson(`v1/reconciliation${queryString(span)}`, { signal });
+  const period = select("month", [["", "Last 35 days"], ...lastMonths().map((name) => [name, periodName(name)])], month);
+  period.addEventListener("change", () => { location.hash = viewUrl("reconciliation", { month: period.value }); });
   /** @type {any[]} */
   const days = found.days;
   const tasks = reconciliationTasks(found, status);
   const used = Object.keys(OUTCOMES).filter((name) => days.some((day) => day.outcomes[name]));
   const size = (/** @type {any} */ part, kind = "") => (part?.calls || part?.seconds ? [h("span", { class: kind }, f.count(part.calls)), part.seconds ? h("span", { class: "second" }, `${minutes(part.seconds)} min`) : null] : emptyCell());
   setContent(page, pageHeading("Reconciliation"),
-    h("p", { class: "lead" }, "Where each answered call of the last 35 days is now. A transit call counts once for each partner."),
+    h("p", { class: "lead" }, "Where each answered call is now. A transit call counts once for each partner."),
     tasks.length ? section("Needs action", null, itemList(tasks)) : null,
-    section("Calls by day", null, listing("Calls by day", [["Day, UTC"], ["Received", "n"], ...used.map((name) => [OUTCOMES[name], "n"]), ["Remainder", "n"]],
+    section("Calls by day", field("Period", period), listing("Calls by day", [["Day, UTC"], ["Received", "n"], ...used.map((name) => [OUTCOMES[name], "n"]), ["Remainder", "n"]],
       days.map((day) => [f.dayName(day.day), size(day.received), ...used.map((name) => size(day.outcomes[name])), size(day.remainder, "warn")]),
-      "No answered calls have arrived yet."),
+      "No answered calls have arrived for this period."),
     days.some((day) => day.remainder.calls < 0) ? h("p", { class: "note" }, "A negative remainder means that more calls are recorded than this service " +
       "received, as after a restore or if another machine records calls too.") : null));
 }

@@ -57,9 +57,9 @@ function overview(data, own) {
   ];
 }
 
-export const itemList = (items) => h("ul", { class: "tasks" }, items.map(({ kind, title, detail, href, action, isUrgent }) => h("li", null,
+export const itemList = (items) => h("ul", { class: "tasks" }, items.map(({ kind, title, detail, href, action, buttons, isUrgent }) => h("li", null,
   h("span", null, tag(kind, isUrgent ? "bad" : "")), h("div", null, h("p", null, title), h("p", { class: "note" }, detail)),
-  href ? h("a", { class: "button", href }, action) : null)));
+  href ? h("a", { class: "button", href }, action) : buttons)));
 
 /** On a shared chain, most members are not partners: a missing agreement needs action only on a chain of two. */
 function agreementItems({ partner, agreement, offers }, isOnlyPartner) {

@@ -125,7 +125,7 @@ const earlierCallsBanner = (former, own) => h("p", { class: "banner warn" }, for
 
 function explanation(held) {
   const earlier = !held ? "Assignments apply only to new calls. To settle earlier calls, ask your operator to reassign them."
-    : held.unassigned ? `${f.plural(held.unassigned, "call")} with no partner ${held.unassigned === 1 ? "is" : "are"} being held. Calls are held for 35 days, and are settled once you assign their trunk.` : "";
+    : held.unassigned ? `${f.plural(held.unassigned, "call")} with no partner ${held.unassigned === 1 ? "is" : "are"} being held. Calls are held for 35 days after they arrive, and are settled once you assign their trunk.` : "";
   return h("p", { class: "lead soft" }, "Each call is settled with the partner that its trunk or IP address is " +
     `assigned to. ${earlier}`);
 }

@@ -7,19 +7,20 @@ from __future__ import annotations
 
 import csv
 from collections.abc import Callable, Iterable, Sequence
-from datetime import datetime, time, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from functools import cached_property
 from pathlib import Path
 from typing import IO, Any, Final
 from zoneinfo import ZoneInfo
 
+from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
 from ledgerd.file_checks.calls.comparison import CallDifference, Comparison, OutcomeTotals
 from ledgerd.file_checks.calls.notes import comparison_notes, describe_files
 from ledgerd.file_checks.calls.supplier_charges import ChargeTotals, WrongCharge
 from ledgerd.file_checks.verdict.assumptions import Totals, mark_provisional, price_guesses
-from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.file_checks.verdict.report import Report, Table, assumption_sentences, reconciliation_table
 from ledgerd.rating.money import CALL_PLACES, format_price, format_total
 from ledgerd.rating.periods import parse_period
@@ -84,10 +85,12 @@ class ComparisonReport:
         *,
         has_details: bool = False,
         source_notes: Sequence[str] = (),
+        has_their_period: bool = False,
     ) -> None:
         """Compare the files, and again for each guess that they leave open. Raises ConfigError.
 
         source_notes: what is missing or uncertain in files that were made from a capture or a database.
+        has_their_period: without a period, compare only the days from their first to their last answered call.
         """
         self._source_notes = source_notes
 
@@ -97,6 +100,10 @@ class ComparisonReport:
 
         self.comparison = comparison = _compare(ours, theirs, price_list, choices, has_details=has_details)
         try:
+            if has_their_period and not choices.period:
+                first, last = _their_days(comparison)
+                comparison.choices = add_options(comparison.choices, {"period": f"{first}..{last}"})
+                _restrict_to_days(comparison, first, last)
             self.assumptions = price_guesses(comparison.guesses(), comparison.choices, comparison.totals(), evaluate)
         except BaseException:
             self.close()
@@ -178,10 +185,27 @@ def _compare(
     days = (ends[0][0], ends[-1][1]) if ends else None
     comparison = Comparison(ours, theirs, price_list, choices, has_details=has_details)
     if days is not None:
-        zone = ZoneInfo(choices.timezone or "UTC")
-        start, end = (datetime.combine(day, time(), zone) for day in (days[0], days[1] + timedelta(days=1)))
-        comparison.restrict_to_period(int(start.timestamp()) * 1000, int(end.timestamp()) * 1000)
+        _restrict_to_days(comparison, *days)
     return comparison
+
+
+def _restrict_to_days(comparison: Comparison, first: date, last: date) -> None:
+    zone = ZoneInfo(comparison.choices.timezone or "UTC")
+    start, end = (datetime.combine(day, time(), zone) for day in (first, last + timedelta(days=1)))
+    comparison.restrict_to_period(int(start.timestamp()) * 1000, int(end.timestamp()) * 1000)
+
+
+def _their_days(comparison: Comparison) -> tuple[date, date]:
+    """Return the days of their first and last answered call, by our record or else our clock. Raises ConfigError."""
+    their_time = comparison.clocks.to_our_clock_sql("answer_ms")
+    first_ms, last_ms = comparison.first_row(f"""SELECT min(time), max(time) FROM (
+        SELECT coalesce(ours.answer_ms, answered.time) AS time
+        FROM (SELECT row, {their_time} AS time FROM theirs WHERE answer_ms IS NOT NULL) answered
+        LEFT JOIN pair ON pair.theirs = answered.row LEFT JOIN ours ON ours.row = pair.ours)""")
+    if first_ms is None:
+        raise ConfigError("the file contains no answered calls", where=comparison.sides["theirs"].file.file)
+    zone = ZoneInfo(comparison.choices.timezone or "UTC")
+    return datetime.fromtimestamp(first_ms // 1000, zone).date(), datetime.fromtimestamp(last_ms // 1000, zone).date()
 
 
 def report_tables(comparison: Comparison, rows: int = SHOWN_ROWS) -> list[Table]:

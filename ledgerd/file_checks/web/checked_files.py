@@ -129,14 +129,22 @@ class CheckedFiles:
 
 
 @contextmanager
-def check_files(files: Mapping[str, list[Path]], choices: Choices) -> Iterator[CheckedFiles]:
-    """Check an invoice, or compare two call files if there is none. files: by role. Raises ConfigError."""
+def check_files(
+    files: Mapping[str, list[Path]], choices: Choices, *, has_their_period: bool = False
+) -> Iterator[CheckedFiles]:
+    """Check an invoice, or compare two call files if there is none. files: by role. Raises ConfigError.
+
+    has_their_period: as in ``ComparisonReport``.
+    """
     ours, theirs, decks = files["ours"], files.get("theirs"), files.get("price")
     if "invoice" in files:
         with check_invoice(files["invoice"], ours, files["price"], choices, theirs=theirs) as check:
             yield _from_invoice(check)
     else:
-        with closing(ComparisonReport(ours, files["theirs"], decks, choices.checked(), has_details=True)) as result:
+        result = ComparisonReport(
+            ours, files["theirs"], decks, choices.checked(), has_details=True, has_their_period=has_their_period
+        )
+        with closing(result):
             yield _from_comparison(result)
 
 

@@ -20,6 +20,7 @@ from ledgerd.file_checks.web.messages import Answer, Chart, Figure, Findings, Pa
 from ledgerd.file_checks.web.wording import as_sentence, page_text
 from ledgerd.rating.money import CALL_PLACES, TOTAL_PLACES
 from ledgerd.runtime.count_format import format_count
+from ledgerd.tables.guesses import Guess
 
 CHART_DESTINATIONS: Final = 10
 FILLED_DAYS_MAX: Final = 400
@@ -100,12 +101,17 @@ def _page_table(table: Table) -> PageTable:
 
 
 def _question(assumption: Assumption, choices: Choices) -> Question:
-    guess, choices = assumption.guess, msgspec.structs.replace(choices, memory_mib=0)
+    return Question(page_text(assumption.sentence(has_options=False)), answers_to(assumption.guess, choices))
+
+
+def answers_to(guess: Guess, choices: Choices) -> list[Answer]:
+    """Return the answers that confirm or replace a guess."""
+    choices = msgspec.structs.replace(choices, memory_mib=0)
     answers = [Answer("Confirm as read", add_options(choices, guess.confirm))] if guess.confirm else []
     answers += [
         Answer(as_sentence(other.reading)[:-1], add_options(choices, other.options)) for other in guess.alternatives
     ]
-    return Question(page_text(assumption.sentence(has_options=False)), answers)
+    return answers
 
 
 def _figures(checked: CheckedFiles) -> list[Figure]:

@@ -1,0 +1,94 @@
+"""The request and the result of importing a call file, and the messages between the service and its reader."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+import msgspec
+
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.file_checks.web.controls import Control
+from ledgerd.file_checks.web.messages import FileColumns, Question
+from ledgerd.schemas.types import Count, MemberName
+
+
+class ImportRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """How to read a file of the carrier's own calls."""
+
+    is_preview: bool = False
+    """Only report what would be imported."""
+    choices: dict[str, Any] = {}
+    """Such as `timezone`, `dates` and `ours_columns`, or the `choices` of an answer in the preview."""
+    partner: MemberName | None = None
+    """With `direction` and `product`: whose calls these are, if the file names no trunks."""
+    direction: Literal["outgoing", "incoming"] = "outgoing"
+    product: str = ""
+    before_ms: Count | None = None
+    """Import only the calls that were set up before this time."""
+
+
+class ImportJob(msgspec.Struct, frozen=True, kw_only=True):
+    """A file in the reader's directory, with the service's settings."""
+
+    file: str
+    request: ImportRequest
+    choices: Choices
+    sources: dict[str, Any]
+    region: str
+    carrier: str
+    assigned: dict[str, Any]
+    declared: dict[str, TrunkDeclaration]
+    oldest_end_ms: int
+
+
+class SampleCall(msgspec.Struct, frozen=True, kw_only=True):
+    """A call as it was read."""
+
+    setup_ms: int
+    seconds: int
+    caller: str
+    called: str
+
+
+class ImportReport(msgspec.Struct, kw_only=True, tag=True):
+    """What a file contains, and how it was read. Nothing is imported while there is a refusal or a question."""
+
+    refusal: str = ""
+    questions: list[Question] = []
+    is_imported: bool = False
+    platform: str = ""
+    """Empty for an export, whose calls may not have the IDs of the platform's own CDRs."""
+    names_no_trunks: bool = False
+    choices: Choices
+    controls: list[Control] = []
+    columns: FileColumns | None = None
+    calls: int = 0
+    answered: int = 0
+    seconds: int = 0
+    first_ms: int = 0
+    last_ms: int = 0
+    parts: int = 0
+    """Records of a part of a call, such as its start or its quality."""
+    too_old: int = 0
+    too_new: int = 0
+    unreadable: dict[str, int] = {}
+    """Rows by cause. They become rejected calls."""
+    by_partner: dict[str, int] = {}
+    """Calls by the present trunks; an empty name stands for unassigned ones."""
+    sample: list[SampleCall] = []
+    already_received: int = 0
+    """The answered calls of the same days that the service had received before."""
+
+
+class NewTrunks(msgspec.Struct, frozen=True, tag=True):
+    """The trunks to declare for a file that names none."""
+
+    trunks: dict[str, TrunkDeclaration]
+
+
+class Batch(msgspec.Struct, frozen=True, tag=True):
+    """Documents to store, each with its line and its fault, if any."""
+
+    kind: int
+    documents: list[tuple[bytes, int, str]]

@@ -1,0 +1,145 @@
+"""The process that reads a call file for an import: it counts the calls, and sends them unless it is a preview."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+
+from ledger.errors import EncodingError, LedgerError
+from ledgerd.agent.dead_letters.causes import cause_of
+from ledgerd.agent.intake.intake import validate_document
+from ledgerd.agent.routing.table import RoutingTable
+from ledgerd.agent.routing.trunks import IMPORTED, trunks_of_call
+from ledgerd.carrier_service.intake.call_files import OpenCallFile, open_call_file
+from ledgerd.carrier_service.intake.import_messages import (
+    Batch,
+    ImportJob,
+    ImportReport,
+    ImportRequest,
+    NewTrunks,
+    SampleCall,
+)
+from ledgerd.carrier_service.uploads.job_process import Progress, serve_job
+from ledgerd.cdr.call_routes import talk_seconds
+from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
+from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.leg_direction import INCOMING
+from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.file_checks.web.column_lists import unread_column_lists
+from ledgerd.file_checks.web.messages import Question
+from ledgerd.file_checks.web.wording import page_error
+
+SAMPLE_CALLS: Final = 10
+_PARTNER_QUESTION: Final = "This file names no trunks. Enter the partner whose calls it contains."
+
+
+def run_job(job: ImportJob) -> Iterator[Progress | NewTrunks | Batch | ImportReport]:
+    """Read a file. The report comes last."""
+    report = ImportReport(choices=job.choices)
+    try:
+        with ExitStack() as stack:
+            yield from _read_calls(job, open_call_file(job, report, stack), report)
+    except LedgerError as error:
+        report.refusal = page_error(error)
+        if not report.platform and report.columns is None:
+            report.columns = unread_column_lists({"ours": [Path(job.file)]})["ours"]
+    yield report
+
+
+def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Iterator[Progress | NewTrunks | Batch]:
+    request, table = job.request, RoutingTable(job.carrier, job.assigned, declared=job.declared)
+    report.names_no_trunks = not report.platform and not _names_trunks(file, table)
+    if report.names_no_trunks and not request.partner:
+        report.questions.append(Question(_PARTNER_QUESTION, []))
+    trunks = _trunks_for(request) if report.names_no_trunks else {}
+    # A trunk that a user has corrected since an earlier import stays as it is.
+    table = RoutingTable(job.carrier, job.assigned, declared=trunks | job.declared)
+    undeclared = {name: trunk for name, trunk in trunks.items() if name not in job.declared}
+    is_storing = not (request.is_preview or report.questions)
+    for documents, percent in file.read(next(iter(trunks), IMPORTED)):
+        batch = Batch(int(file.adapter.kind), [])
+        for document in documents:
+            source = _parse(file.adapter, document)
+            if not _count(source, job, table, report):
+                continue
+            batch.documents.append((document.document, document.line, source if isinstance(source, str) else ""))
+            if is_storing and undeclared and isinstance(source, SourceCall):
+                fields = {trunk.field for trunk in trunks_of_call(source)}
+                if used := [name for name, trunk in undeclared.items() if fields.issuperset(trunk.fields)]:
+                    yield NewTrunks({name: undeclared.pop(name) for name in used})
+        valid, invalid = report.calls + report.parts, sum(report.unreadable.values())
+        if has_too_many_invalid(valid=valid, invalid=invalid):
+            raise too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
+        if is_storing and batch.documents:
+            yield batch
+        yield Progress("Importing the calls" if is_storing else "Counting the calls", percent)
+        if report.questions and report.sample:
+            # The answers may change every figure.
+            return
+    report.is_imported = is_storing
+
+
+def _names_trunks(file: OpenCallFile, table: RoutingTable) -> bool:
+    """Return whether any of the first rows of an export has a field that shows whose call it is."""
+    documents, _ = next(file.read(IMPORTED), ([], 0))
+    calls = [call for document in documents if isinstance(call := _parse(file.adapter, document), SourceCall)]
+    has_trunk = any(trunk.value != IMPORTED for call in calls for trunk in trunks_of_call(call))
+    return has_trunk or any(table.references.partners_of(call)[0] for call in calls)
+
+
+def _trunks_for(request: ImportRequest) -> dict[str, TrunkDeclaration]:
+    """Return the trunk for the rows of a file that names none, and that for the rows which it marks as inbound."""
+    if request.partner is None:
+        return {}
+    partner, product, direction = request.partner, request.product, request.direction
+    name = "_".join(filter(None, (IMPORTED, "from" if direction == INCOMING else "to", partner, product)))
+    return {
+        name: TrunkDeclaration(partner=partner, product=product, direction=direction, fields={"trunk": name}),
+        f"{name}_inbound": TrunkDeclaration(
+            partner=partner, product=product, direction=INCOMING, fields={"incoming_trunk": name}
+        ),
+    }
+
+
+def _parse(adapter: Adapter, document: FoundDocument) -> Source | str:
+    """Return a parsed document, or why it is invalid."""
+    document = validate_document(adapter, document)
+    try:
+        return document.fault.sentence() if document.fault else document.source or adapter.parse(document.document)
+    except EncodingError as error:
+        return error.sentence()
+
+
+def _count(source: Source | str, job: ImportJob, table: RoutingTable, report: ImportReport) -> bool:
+    """Add a row to the report, and return whether it is to be stored."""
+    if isinstance(source, str):
+        cause = cause_of(source)
+        report.unreadable[cause] = report.unreadable.get(cause, 0) + 1
+        return True
+    if not isinstance(source, SourceCall):
+        report.parts += 1
+        return True
+    setup_ms, seconds = source.setup_ms or source.end_ms, talk_seconds(source)
+    if source.end_ms < job.oldest_end_ms:
+        report.too_old += 1
+        return False
+    if job.request.before_ms is not None and setup_ms >= job.request.before_ms:
+        report.too_new += 1
+        return False
+    report.calls += 1
+    report.answered += seconds > 0
+    report.seconds += seconds
+    report.first_ms, report.last_ms = min(report.first_ms or setup_ms, setup_ms), max(report.last_ms, setup_ms)
+    owners = set(table.references.partners_of(source)[:2]) - {""}
+    for partner in owners - {job.carrier} or owners or {""}:
+        report.by_partner[partner] = report.by_partner.get(partner, 0) + 1
+    if len(report.sample) < SAMPLE_CALLS:
+        report.sample.append(SampleCall(setup_ms=setup_ms, seconds=seconds, caller=source.caller, called=source.callee))
+    return True
+
+
+if __name__ == "__main__":
+    serve_job(ImportJob, run_job)

@@ -1,0 +1,117 @@
+"""Imports an uploaded file of the carrier's own calls, which then take the same path as CDRs from any source.
+
+Source: docs/connect/import.md.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+from contextlib import aclosing
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from aiohttp import web
+
+from ledger.errors import FieldError
+from ledger.util.time_units import DAY_MS
+from ledgerd.agent.call_counts import RECEIVED, read_call_counts
+from ledgerd.agent.routing.router import READ_DOCUMENTS
+from ledgerd.agent.routing.table import HISTORY_MS
+from ledgerd.carrier.activity import record_activity
+from ledgerd.carrier.trunks_file import declare_trunk
+from ledgerd.carrier_service.intake.import_messages import Batch, ImportJob, ImportReport, ImportRequest, NewTrunks
+from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier_service.service import SERVICE, CarrierService
+from ledgerd.carrier_service.uploads.job_process import run_in_process
+from ledgerd.carrier_service.uploads.routes import UPLOAD_ID, UPLOAD_PATH, UPLOADS, upload_of
+from ledgerd.carrier_service.uploads.uploaded_files import UploadedFile, UploadState
+from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.file_checks.web.open_checks import choose_file_name
+from ledgerd.http.routes import Content, Route
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.count_format import format_count
+
+BODY_BYTES_MAX: Final = 65_536
+BACKLOG_MAX: Final = 2 * READ_DOCUMENTS
+"""An import pauses while more documents than this wait for the router, so that new calls are not delayed."""
+PAUSE_S: Final = 0.05
+_WORKER: Final = "ledgerd.carrier_service.intake.import_worker"
+_decode: Final = msgspec.msgpack.Decoder(NewTrunks | Batch | ImportReport).decode
+
+
+async def post_import(request: web.Request) -> UploadState:
+    """Start to preview or import an uploaded file."""
+    service, file = request.app[SERVICE], upload_of(request)
+    asked = await read_json(request, ImportRequest, bytes_max=BODY_BYTES_MAX)
+    try:
+        with as_invalid_input():
+            choices = msgspec.convert(asked.choices | {"memory_mib": 0}, Choices).checked()
+    except msgspec.ValidationError as error:
+        raise FieldError(f"invalid request: {error}", where="choices") from None
+    job = ImportJob(
+        file=choose_file_name(file.name, []),
+        request=asked,
+        choices=choices,
+        sources=dict(service.platform.sources),
+        region=service.platform.region,
+        carrier=service.carrier.name,
+        assigned=dict(service.trunks.tables),
+        declared=dict(service.trunks.declared),
+        oldest_end_ms=now_ms() - HISTORY_MS,
+    )
+    return request.app[UPLOADS].start(file, partial(_import_file, service, file, job))
+
+
+async def _import_file(service: CarrierService, file: UploadedFile, job: ImportJob) -> ImportReport:
+    report, stored = ImportReport(choices=job.choices), 0
+    with tempfile.TemporaryDirectory(prefix="ledgerd-import-") as folder:
+        await asyncio.to_thread(file.copy_to, Path(folder, job.file))
+        async with aclosing(run_in_process(_WORKER, Path(folder), job, file.show)) as messages:
+            async for encoded in messages:
+                if isinstance(message := _decode(encoded), Batch):
+                    await _store(service, message)
+                    stored += len(message.documents)
+                elif isinstance(message, NewTrunks):
+                    for name, trunk in message.trunks.items():
+                        await asyncio.to_thread(declare_trunk, service.carrier, name, trunk, may_replace=True)
+                    service.reload_trunks()
+                else:
+                    report = message
+    if stored:
+        text = f"Imported {format_count(stored, 'CDR')} from a file"
+        await asyncio.to_thread(record_activity, service.carrier, "books", text, job.request.partner or "")
+        if report.refusal:
+            report.refusal += f" The import stopped after {format_count(stored, 'CDR')}."
+    else:
+        days = report.first_ms // DAY_MS, report.last_ms // DAY_MS
+        counts = await service.read_router(lambda router: read_call_counts(router.vault, *days))
+        report.already_received = sum(count.calls for count in counts if count.outcome == RECEIVED)
+    return report
+
+
+async def _store(service: CarrierService, batch: Batch) -> None:
+    while service.router.backlog - service.router.unjoined_document_count > BACKLOG_MAX:  # noqa: ASYNC110 - no event
+        await asyncio.sleep(PAUSE_S)
+    documents = [
+        FoundDocument(data, FieldError(fault) if fault else None, line) for data, line, fault in batch.documents
+    ]
+    async with service.paused_router() as router:
+        await router.intake.keep(router.adapters.by_kind[batch.kind], documents)
+        router.hurry()
+
+
+IMPORT_ROUTE: Final = Route(
+    "POST",
+    f"{UPLOAD_PATH}/import",
+    post_import,
+    "postImport",
+    "Preview or import an uploaded file of your own calls",
+    parameters=[UPLOAD_ID],
+    body=Content(ImportRequest, example={"is_preview": True, "choices": {"timezone": "Europe/London"}}),
+    roles=["settle"],
+    errors=[404],
+)

@@ -1,0 +1,163 @@
+"""Groups the dead letters of all of a carrier's spools by cause, and retries or discards a group.
+
+Source: docs/connect/import.md, "Rejected calls".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing
+from functools import lru_cache
+from pathlib import Path
+from typing import Final, Literal
+
+import msgspec
+from aiohttp import web
+
+from ledgerd.agent.dead_letters.causes import cause_of
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
+from ledgerd.carrier.activity import record_activity
+from ledgerd.carrier_service.json_requests import read_json
+from ledgerd.carrier_service.service import SERVICE, CarrierService
+from ledgerd.cdr.call_routes import decode_slip
+from ledgerd.http.routes import Content, Route
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.count_format import format_count
+from ledgerd.schemas.types import Count
+
+_CACHED_SPOOLS: Final = 256
+
+
+class RejectedGroup(msgspec.Struct, frozen=True, kw_only=True):
+    """The CDRs that were rejected for one cause."""
+
+    cause: str
+    cdrs: int
+    retrying: int
+    """How many of them are about to be retried."""
+    partners: list[str]
+    """As far as they are known."""
+    last_ms: int
+    """When the latest one was rejected."""
+
+
+class RejectedCalls(msgspec.Struct, frozen=True):
+    """The open dead letters, the largest group first."""
+
+    groups: list[RejectedGroup]
+
+
+class RejectedCallsAction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What to do with a group."""
+
+    action: Literal["retry", "discard"]
+    cause: str
+    last_ms: Count
+    """That of the group as it was listed. CDRs that were rejected later are left alone."""
+
+
+def list_rejected(spools: Sequence[Path]) -> list[RejectedGroup]:
+    """Return the open dead letters of some spools by cause. Blocks; raises StoreError."""
+    groups = list[RejectedGroup]()
+    for spool in spools:
+        status = letters_file(spool).stat()
+        groups += _read_groups(spool, (status.st_ino, status.st_size, status.st_mtime_ns))
+    return sorted(_merge(groups), key=lambda group: (-group.cdrs, group.cause))
+
+
+@lru_cache(_CACHED_SPOOLS)
+def _read_groups(spool: Path, _version: tuple[int, ...]) -> list[RejectedGroup]:
+    with closing(DeadLetterQueue(spool)) as letters:
+        singles = (
+            RejectedGroup(
+                cause=cause_of(letter.reason),
+                cdrs=1,
+                retrying=int(letters.is_retry_wanted(letter.id)),
+                partners=[route.partner for route in decode_slip(letter.slip).routes] if letter.slip else [],
+                last_ms=letter.time_ms,
+            )
+            for letter in letters
+        )
+        return list(_merge(singles))
+
+
+def _merge(groups: Iterable[RejectedGroup]) -> Iterator[RejectedGroup]:
+    by_cause = defaultdict[str, list[RejectedGroup]](list)
+    for group in groups:
+        by_cause[group.cause].append(group)
+    for cause, alike in by_cause.items():
+        yield RejectedGroup(
+            cause=cause,
+            cdrs=sum(group.cdrs for group in alike),
+            retrying=sum(group.retrying for group in alike),
+            partners=sorted({partner for group in alike for partner in group.partners}),
+            last_ms=max(group.last_ms for group in alike),
+        )
+
+
+def apply_action(spools: Sequence[Path], asked: RejectedCallsAction) -> int:
+    """Retry or discard a group, and return its size. Blocks; raises StoreError."""
+    count, time_ms = 0, now_ms()
+    for spool in spools:
+        with closing(DeadLetterQueue(spool)) as letters:
+            listed = (letter for letter in letters if letter.time_ms <= asked.last_ms)
+            ids = [letter.id for letter in listed if cause_of(letter.reason) == asked.cause]
+            if asked.action == "discard":
+                count += letters.add([QueueEvent("dropped", id_, time_ms) for id_ in ids])
+            else:
+                # A second request would replace a CDR that an operator has corrected.
+                count += letters.add(
+                    [QueueEvent("retry", id_, time_ms) for id_ in ids if not letters.is_retry_wanted(id_)]
+                )
+    return count
+
+
+def _spools_of(service: CarrierService) -> list[Path]:
+    chains = (runner.chain.spool for name, runner in service.chains.items() if name not in service.closed)
+    return [spool for spool in (service.carrier.spool, *chains) if letters_file(spool).exists()]
+
+
+async def get_rejected_calls(request: web.Request) -> RejectedCalls:
+    """Return the rejected CDRs by cause."""
+    request.app[SERVICE].tokens.require(request, "settle-read")
+    return RejectedCalls(await asyncio.to_thread(list_rejected, _spools_of(request.app[SERVICE])))
+
+
+async def post_rejected_calls(request: web.Request) -> RejectedCalls:
+    """Retry or discard the CDRs that were rejected for one cause."""
+    service = request.app[SERVICE]
+    service.tokens.require(request, "settle")
+    asked = await read_json(request, RejectedCallsAction)
+    if count := await asyncio.to_thread(apply_action, _spools_of(service), asked):
+        verb = "Discarded" if asked.action == "discard" else "Retried"
+        text = f"{verb} {format_count(count, 'rejected CDR')} ({asked.cause})"
+        await asyncio.to_thread(record_activity, service.carrier, "books", text)
+    return await get_rejected_calls(request)
+
+
+_PATH: Final = "/v1/rejected-calls"
+REJECTED_CALL_ROUTES: Final = (
+    Route(
+        "GET",
+        _PATH,
+        get_rejected_calls,
+        "getRejectedCalls",
+        "List rejected CDRs by cause",
+        roles=["settle-read"],
+        errors=[503],
+    ),
+    Route(
+        "POST",
+        _PATH,
+        post_rejected_calls,
+        "postRejectedCalls",
+        "Retry or discard the CDRs that were rejected for one cause",
+        body=Content(
+            RejectedCallsAction, example={"action": "retry", "cause": "unknown mapping", "last_ms": 1798658248814}
+        ),
+        roles=["settle"],
+        errors=[503],
+    ),
+)

@@ -1,0 +1,1 @@
+"""Large files that users upload, and the long jobs that read them."""

@@ -1,0 +1,112 @@
+// Imports files of the carrier's own calls: a preview of each file with its questions, then the import.
+
+import { field, pageHeading } from "../lib/components.js";
+import { ask, factList, h, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { acceptFiles, progressBar, uploadedFile } from "../lib/uploads.js";
+import { controlField, controlValue, readOnlyNote, runForm, select, signingForm, textInput } from "../settlement/forms.js";
+import { listing, minutes, utcMinute } from "../settlement/parts.js";
+
+const DIRECTIONS = [["outgoing", "Calls to the partner"], ["incoming", "Calls from the partner"]];
+
+/**
+ * Show the import in `page`.
+ * @param {HTMLElement} page
+ * @param {{own: string, partners: string[], mayEdit: boolean}} carrier
+ */
+export function mountImport(page, carrier) {
+  const previews = h("div");
+  const form = signingForm("Add call files", () => {},
+    h("p", { class: "soft" }, "Drop your switch's CDR files or call exports here, with calls of up to a year ago. You will see a preview of each file. " +
+      "Importing a file twice changes nothing."),
+    h("div", { class: "fields-grid wide" }, field("Call files", h("input", { type: "file", name: "file", multiple: true }))));
+  acceptFiles(form, async (files) => {
+    const panels = files.map((file) => filePanel(file, carrier));
+    previews.prepend(...panels.map((panel) => panel.form));
+    for (const panel of panels) await panel.preview();
+  });
+  setContent(page, pageHeading("Import calls"), carrier.mayEdit ? form : readOnlyNote(), previews,
+    h("datalist", { id: "partners" }, carrier.partners.map((value) => h("option", { value }))));
+}
+
+function filePanel(file, carrier) {
+  const [upload, content] = [uploadedFile(file), h("div")];
+  /** @type {any[]} */
+  let [request, report] = [{}, null];
+  const run = (changed, isPreview) => runForm(form, async () => {
+    report = await upload.run("import", { ...changed, is_preview: isPreview }, progressBar(form));
+    request = changed;
+    if (report.is_imported) await upload.remove();
+    setContent(content, report.is_imported ? importedView(report, carrier) : previewView());
+  });
+  const entered = () => requestOf(Object.fromEntries(new FormData(form)), report);
+  const answer = (choices) => {
+    const changes = Object.entries(choices).filter(([name, value]) => JSON.stringify(value) !== JSON.stringify(report.choices[name]));
+    run({ ...entered(), choices: { ...entered().choices, ...Object.fromEntries(changes) } }, true);
+  };
+  const start = async () => {
+    if (!overlapText(report) || await ask(overlapText(report), "Import anyway")) run(request, false);
+  };
+  function previewView() {
+    const isSettled = !report.refusal && !report.questions.length;
+    return [
+      report.refusal ? h("p", { class: "banner warn", role: "alert" }, report.refusal) : null,
+      report.questions.map(({ text, answers }) => h("p", { class: "banner" }, text,
+        answers.map(({ label, choices }) => [" ", h("button", { type: "button", onclick: () => answer(choices) }, label)]))),
+      isSettled ? [figures(report, carrier), overlapText(report) ? h("p", { class: "banner warn" }, overlapText(report)) : null] : null,
+      report.sample.length ? listing("First calls", [["Start, UTC"], ["Caller"], ["Called number"], ["Seconds", "n"]],
+        report.sample.map((call) => [f.utcSecond(call.setup_ms), call.caller, call.called, f.count(call.seconds)]), "") : null,
+      h("details", { open: !isSettled }, h("summary", null, "Settings"), settingFields(report, request)),
+      h("p", { class: "filter-end" },
+        isSettled && report.calls + report.parts ? h("button", { type: "button", class: "primary", onclick: start }, "Import") : null, h("button", null, "Update the preview")),
+    ];
+  }
+  const form = signingForm(file.name, () => run(entered(), true), content);
+  // Only what has been previewed can be imported.
+  form.addEventListener("input", () => form.querySelector("button.primary")?.remove());
+  return { form, preview: () => run(request, true) };
+}
+
+const overlapText = ({ platform, already_received: count }) => (count && !platform
+  ? `The service already has ${f.plural(count, "answered call")} from these days. If this file contains any of them, and they came from another source or were ` +
+    "read with other settings, they may be billed twice. To leave them out, set “Only calls before”." : "");
+
+function figures(report, { own, partners }) {
+  const owner = (name) => (!name ? "on unassigned trunks (held until you assign them)" : name === own ? "without a partner"
+    : `with ${name}${partners.includes(name) ? "" : " (held until you add this partner)"}`);
+  const lines = (counts, describe) => (Object.keys(counts).length ? Object.entries(counts).map(([key, count]) => h("div", null, describe(key, count))) : null);
+  return factList(
+    ["Format", report.platform || "Call export"],
+    ["Calls", `${f.count(report.calls)}, of which ${f.count(report.answered)} answered, ${minutes(report.seconds)} minutes`],
+    ["Period", report.calls ? `${utcMinute(report.first_ms)} to ${utcMinute(report.last_ms)}` : null],
+    ["Partners", lines(report.by_partner, (name, count) => `${f.plural(count, "call")} ${owner(name)}`)],
+    ["Partial records", report.parts ? `${f.count(report.parts)}, which are joined into calls` : null],
+    ["Too old", report.too_old ? `${f.plural(report.too_old, "call")} from more than a year ago, skipped` : null],
+    ["Too recent", report.too_new ? `${f.plural(report.too_new, "call")}, skipped` : null],
+    ["Rejected", lines(report.unreadable, (cause, count) => `${f.plural(count, "row")}: ${cause}`)]);
+}
+
+const importedView = (report, carrier) => [
+  h("p", { class: "banner", role: "status" }, "The file was imported. Its new calls are being added to ", h("a", { href: "#/" }, "the accounts"), ".",
+    report.by_partner[""] ? [" Next, ", h("a", { href: "#/trunks" }, "assign their trunks"), "."] : null),
+  figures(report, carrier)];
+
+function settingFields({ names_no_trunks: needsPartner, controls, columns, choices, refusal }, request) {
+  const columnField = ({ field: name, label, column }) => field(label,
+    select(`column.${name}`, [["", column ? `${column} (auto)` : "Automatic"], ...columns.names.map((text) => [text, text])], { ...choices.columns, ...choices.ours_columns }[name]));
+  return [h("div", { class: "fields-grid" },
+    needsPartner ? [field("Partner", textInput("partner", { list: "partners", value: request.partner ?? "" })), field("The file contains", select("side", DIRECTIONS, request.direction)),
+      field("Product", textInput("product", { value: request.product ?? "", placeholder: "Default" }))] : null,
+    controls.map((control) => controlField(control, choices[control.field])),
+    field("Only calls before (UTC)", h("input", { type: "datetime-local", name: "before_ms", value: request.before_ms ? new Date(request.before_ms).toISOString().slice(0, 16) : "" }))),
+  columns?.names.length ? h("details", { open: Boolean(refusal) }, h("summary", null, "Columns"), h("div", { class: "fields-grid" }, columns.columns.map(columnField))) : null];
+}
+
+function requestOf(values, { controls, columns }) {
+  const given = (pairs) => Object.fromEntries(pairs.filter(([, value]) => value));
+  const choices = given(controls.map((control) => [control.field, controlValue(control, values[control.field])]));
+  choices.ours_columns = given((columns?.columns ?? []).map(({ field: name }) => [name, values[`column.${name}`]]));
+  return given(Object.entries({
+    choices, partner: values.partner?.trim(), direction: values.side, product: values.product?.trim(), before_ms: values.before_ms && Date.parse(`${values.before_ms}Z`),
+  }));
+}

@@ -1,0 +1,35 @@
+// The tasks for rejected CDRs: one for each cause, with buttons that retry or discard them.
+
+import { fetchJson } from "../lib/api.js";
+import { ask, h, notify } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { utcMinute } from "../settlement/parts.js";
+import { errorText } from "../settlement/settlement_api.js";
+
+export const REJECTED_PATH = "v1/rejected-calls";
+const NAMED_PARTNERS = 3;
+
+/** Retry or discard a group. It is read from the button, because a refresh reuses buttons for other groups. */
+async function act({ target }, action, onChanged) {
+  const { cause, cdrs, last } = target.parentElement.dataset;
+  if (action === "discard" && !await ask(`Discard ${f.plural(Number(cdrs), "CDR")}? Discarded calls are not billed unless they are sent again.`, "Discard")) return;
+  await fetchJson(REJECTED_PATH, { body: { action, cause, last_ms: Number(last) } }).then(({ groups }) => onChanged(groups), (error) => notify(errorText(error)));
+}
+
+/**
+ * Return a task for each group.
+ * @param {any[]} groups
+ * @param {((groups: any[]) => void) | null} onChanged null if the user may not change anything
+ */
+export const rejectedTasks = (groups, onChanged) => groups.map(({ cause, cdrs, retrying, partners, last_ms: lastMs }) => {
+  const whose = partners.length > NAMED_PARTNERS ? f.plural(partners.length, "partner") : partners.join(", ");
+  const advice = cause.includes("too old") ? "Calls of this age have to be settled with a credit or debit note."
+    : "Retry once the cause is fixed, or import corrected CDRs and discard these.";
+  return {
+    kind: "Rejected", isUrgent: true, title: `${f.plural(cdrs, "CDR")} rejected: ${cause}`,
+    detail: `${whose && `Calls with ${whose}. `}Last rejected ${utcMinute(lastMs)}. ${retrying ? "Retrying…" : advice}`,
+    buttons: onChanged && h("span", { class: "buttons", "data-cause": cause, "data-cdrs": cdrs, "data-last": lastMs },
+      h("button", { type: "button", disabled: retrying === cdrs, onclick: (event) => act(event, "retry", onChanged) }, "Retry"),
+      h("button", { type: "button", onclick: (event) => act(event, "discard", onChanged) }, "Discard")),
+  };
+});
