@@ -35,6 +35,8 @@ class ChainFacts(NamedTuple):
     """Whether its partners are not members."""
     handovers: Mapping[str, int] = MappingProxyType({})
     """By such partner, from when its calls belong on another chain."""
+    takes_history: bool = False
+    """Whether it accepts calls of a year ago."""
 
 
 def cover_of_agreements(links: Sequence[ReferenceSecret], starts: AgreementStarts) -> dict[str, Cover]:
@@ -83,7 +85,9 @@ def chain_of_each_partner(chains: Sequence[ChainFacts]) -> dict[str, ChainFacts]
 def destinations_of(chains: Sequence[ChainFacts], carrier: str, other_calls: str) -> dict[str, Destination]:
     """Return the destinations that can take calls now. other_calls: the chain for calls without a partner, if any."""
     found = {
-        partner: Destination(chain.name, chain.agreements.get(partner, ()))
+        partner: Destination(
+            chain.name, chain.agreements.get(partner, ()), history_until_ms=TIME_MS_MAX if chain.takes_history else 0
+        )
         for partner, chain in chain_of_each_partner(chains).items()
         if chain.is_ready and partner not in chain.without_keys
     }
@@ -103,7 +107,13 @@ def _handed_over(chain: ChainFacts, partner: str, later: Destination) -> Destina
     spans = [(first, min(end, handover_ms)) for first, end in chain.agreements.get(partner, ())]
     spans = [*(() if chain.is_closed else spans), *((max(first, handover_ms), end) for first, end in later.cover)]
     cover = tuple((first, end) for first, end in spans if first < end)
-    return Destination(later.chain, cover, "" if chain.is_closed else chain.name, handover_ms)
+    return Destination(
+        later.chain,
+        cover,
+        "" if chain.is_closed else chain.name,
+        handover_ms,
+        history_until_ms=handover_ms if chain.takes_history and not chain.is_closed else 0,
+    )
 
 
 def takes_other_calls(chain: ChainFacts) -> bool:

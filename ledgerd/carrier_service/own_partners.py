@@ -21,6 +21,7 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import sync_directory
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys, ChainSettings, locked
 from ledgerd.carrier.own_chains import (
@@ -63,9 +64,9 @@ from ledgerd.settlement.messages.own_journal import JournalEntry, Listing, OwnJo
 from ledgerd.settlement.messages.own_schedule import OwnSchedule
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 
-HISTORY_MS: Final = 366 * DAY_MS
+RECORD_WINDOW_MS: Final = HISTORY_MS + DAY_MS
 """How old a call may be when it is recorded on the carrier's chain: the most that the protocol allows."""
-PARAMETERS: Final = msgspec.structs.replace(DEFAULT_PARAMETERS, epoch_slots=120, record_window_ms=HISTORY_MS)
+PARAMETERS: Final = msgspec.structs.replace(DEFAULT_PARAMETERS, epoch_slots=120, record_window_ms=RECORD_WINDOW_MS)
 """A restored node that has no peer to ask does not sign for an epoch, so the epoch is short."""
 
 
@@ -190,7 +191,7 @@ def _with_defaults(terms: ProposedTerms) -> ProposedTerms:
     if terms.timezone:
         parse_zone(terms.timezone, Setting("timezone"))
     # By default, the account covers every call that a chain still accepts.
-    first_day = terms.first_day or format_day((now_ms() - HISTORY_MS) // DAY_MS - 1)
+    first_day = terms.first_day or format_day((now_ms() - RECORD_WINDOW_MS) // DAY_MS - 1)
     return msgspec.structs.replace(terms, first_day=first_day, billing_timezone=parse_billing_zone(terms))
 
 

@@ -20,6 +20,7 @@ from aiohttp import web
 from ledger.errors import LedgerError
 from ledger.genesis import chain_id_of
 from ledgerd.agent.routing.router import Router
+from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys
 from ledgerd.carrier.mail_outbox import MailOutbox
 from ledgerd.carrier.mail_server import read_mail_server
@@ -319,6 +320,7 @@ def _facts_of(runner: ChainRunner) -> ChainFacts:
         chain_id=chain_id_of(runner.genesis) if runner.genesis is not None else b"",
         is_own_records=runner.accounts is not None,
         handovers=runner.handovers,
+        takes_history=runner.accounts is not None and runner.record_window_ms > HISTORY_MS,
     )
 
 

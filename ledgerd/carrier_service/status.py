@@ -17,7 +17,7 @@ from ledger.errors import LedgerError
 from ledger.genesis import chain_id_of
 from ledgerd.agent.http_api import Metrics as AgentMetrics
 from ledgerd.agent.routing.held_calls import AMBIGUOUS
-from ledgerd.agent.routing.table import HOLD_MS
+from ledgerd.agent.routing.table import HISTORY_MS, HOLD_MS
 from ledgerd.api.context import CONTEXT
 from ledgerd.bookkeeping.reminders import token_reminders
 from ledgerd.carrier.reconciliation import Reconciliation, Size
@@ -40,12 +40,18 @@ _ABSENCES: Final[dict[str, Literal["closed", "not running"]]] = {
 
 async def service_status(service: CarrierService) -> ServiceStatus:
     """Return the state of the service. Raises StoreError."""
-    counts, waiting, unassigned_end_ms = await service.read_router(
-        lambda router: (router.held.counts(), router.held.waiting(), router.held.earliest_unassigned_end_ms())
+    time_ms, windows_ms = now_ms(), {name: runner.record_window_ms for name, runner in service.chains.items()}
+    # Any chain may turn out to be that of an unassigned call.
+    limits_ms = {ms if ms > HISTORY_MS else min(ms, HOLD_MS) for ms in windows_ms.values()} or {HISTORY_MS}
+    counts, waiting, deadline_ms = await service.read_router(
+        lambda router: (
+            router.held.counts(),
+            router.held.waiting(),
+            router.held.unassigned_deadline_ms(limits_ms, time_ms),
+        )
     )
     in_doubt = await service.read_router(lambda router: router.held.partners_with_numbers_in_doubt()) if waiting else ()
     carrier, facts = service.carrier, list(service.chain_facts())
-    time_ms, windows_ms = now_ms(), {name: runner.record_window_ms for name, runner in service.chains.items()}
     chains = [
         each for name, runner in service.chains.items() if name not in service.closed for each in _with_views(runner)
     ]
@@ -80,10 +86,10 @@ async def service_status(service: CarrierService) -> ServiceStatus:
 
     def left_ms(partner: str, end_ms: int) -> int:
         name = chosen[partner].name if partner in chosen else ""
-        return end_ms + windows_ms.get(name, DEFAULT_PARAMETERS.record_window_ms) - time_ms
+        # Without a chain so far, older calls can still go to the carrier's own.
+        usual_ms = DEFAULT_PARAMETERS.record_window_ms
+        return end_ms + windows_ms.get(name, usual_ms if time_ms - end_ms < usual_ms else HISTORY_MS) - time_ms
 
-    # Any chain may turn out to be that of an unassigned call.
-    shortest_ms = min([HOLD_MS, *windows_ms.values()])
     need_no_trunk = {*service.trunks.owners, carrier.name, *(each.partners[0] for each in chains if each.is_archived)}
     return ServiceStatus(
         member=carrier.name,
@@ -101,7 +107,7 @@ async def service_status(service: CarrierService) -> ServiceStatus:
         ),
         problems=problems,
         tasks=_service_tasks(service, time_ms),
-        unassigned_left_ms=None if unassigned_end_ms is None else unassigned_end_ms + shortest_ms - time_ms,
+        unassigned_left_ms=None if deadline_ms is None else deadline_ms - time_ms,
         disk=service.disk.usage if service.disk is not None else None,
     )
 

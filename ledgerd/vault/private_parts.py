@@ -180,6 +180,14 @@ def decrypt_callee(body: bytes, record_key: bytes, key: bytes) -> bytes:
         raise _unreadable_error(record_key) from None
 
 
+def decrypt_caller(body: bytes, record_key: bytes, key: bytes) -> bytes:
+    """Return the caller of a record. Raises UnreadableBody like ``decrypt_fields``."""
+    try:
+        return decode_noncanonical(decompress(_decrypt(key, body, b"caller" + record_key)), _Fields)[0].value
+    except (InvalidTag, ValueError, EncodingError):
+        raise _unreadable_error(record_key) from None
+
+
 def decode_callee(field: bytes) -> bytes:
     """Return the callee in ``EncodedEntry.callee``. Raises EncodingError."""
     return decode_noncanonical(field, _Fields)[0].value

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from ledgerd.vault.key_files import HELD_FILE
@@ -17,6 +18,7 @@ from ledgerd.vault.private_parts import (
     UnreadableBody,
     decode_callee,
     decrypt_callee,
+    decrypt_caller,
     decrypt_fields,
     decrypt_fields_under_both_keys,
 )
@@ -63,19 +65,39 @@ def decrypt_record(files: VaultFiles, record: StoredRecord) -> DecryptedFields:
 
 def decrypt_callees(files: VaultFiles, records: Sequence[StoredRecord]) -> Iterator[tuple[bytes, bytes]]:
     """Yield record key and callee of the records that still have one. Raises as ``decrypt_record`` does."""
+    for record, key in _with_keys(files, records, "callee"):
+        if key is not None and record.callee_body is not None:
+            yield record.record_key, decrypt_callee(record.callee_body, record.record_key, key)
+
+
+def decrypt_parties(
+    files: VaultFiles, records: Sequence[StoredRecord]
+) -> tuple[dict[bytes, bytes], dict[bytes, bytes]]:
+    """Return the callers and the callees that records still have. Raises as ``decrypt_record`` does."""
+    callers = {
+        record.record_key: decrypt_caller(record.caller_body, record.record_key, key)
+        for record, key in _with_keys(files, records, "caller")
+        if key is not None and record.caller_body is not None
+    }
+    return callers, dict(decrypt_callees(files, records))
+
+
+def _with_keys(
+    files: VaultFiles, records: Sequence[StoredRecord], side: str
+) -> list[tuple[StoredRecord, bytes | None]]:
+    """Return the records that have a caller or a callee, each with the key of that side."""
+    of_side, body_of = attrgetter(side), attrgetter(f"{side}_body")
     months = defaultdict[str, list[StoredRecord]](list)
     keys: list[tuple[StoredRecord, bytes | None]] = []
     for record in records:
         if record.has_own_keys:
-            keys.append((record, _keys_of(files, record).callee))
-        elif record.callee and record.callee_body is not None:
+            keys.append((record, of_side(_keys_of(files, record))))
+        elif of_side(record) and body_of(record) is not None:
             months[record.period].append(record)
     for period, own in months.items():
         with files.key_file_to_read(period) as file:
-            keys += zip(own, file.keys_of([record.callee for record in own]), strict=True)
-    for record, key in keys:
-        if key is not None and record.callee_body is not None:
-            yield record.record_key, decrypt_callee(record.callee_body, record.record_key, key)
+            keys += zip(own, file.keys_of(list(map(of_side, own))), strict=True)
+    return keys
 
 
 class RecentCallees:

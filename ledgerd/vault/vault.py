@@ -50,6 +50,7 @@ from ledgerd.vault.stored_record import (
     RecentCallees,
     StoredRecord,
     decrypt_callees,
+    decrypt_parties,
     decrypt_record,
     document_hash_of,
 )
@@ -262,6 +263,22 @@ class Vault:
             except UnreadableBody as error:
                 raise self._files.damage_error(f"the private part of record {error.where}") from None
         return routes | {row[1]: row[-1] for row in rows}, callees
+
+    def routes_and_parties(
+        self, record_keys: Sequence[bytes]
+    ) -> tuple[dict[bytes, str], dict[bytes, bytes], dict[bytes, bytes]]:
+        """Return the result of ``routes_of``, and the callers and the callees that were not erased."""
+        query = f"""SELECT number, record_key, period, caller, callee, has_own_keys, caller_body, callee_body, NULL,
+            x'', {_ROUTES_SQL} FROM record WHERE number IN (SELECT value FROM json_each(?))"""  # noqa: S608 - names only
+        with self._lock, self._translated():
+            numbered = set(self._files.numbers.find(record_keys))
+            rows = self._db.execute(query, (str([number for number, _ in numbered]),)).fetchall()
+            rows = [row for row in rows if row[:2] in numbered]
+            try:
+                callers, callees = decrypt_parties(self._files, [StoredRecord._make(row[:-1]) for row in rows])
+            except UnreadableBody as error:
+                raise self._files.damage_error(f"the private part of record {error.where}") from None
+        return {row[1]: row[-1] for row in rows}, callers, callees
 
     def store_routes(self, routes: Mapping[bytes, str]) -> None:
         """Replace the routes of records, by record key, durably."""

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from ledger.errors import LedgerError
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSide
 from ledgerd.agent.routing.quotes import PriceCalls, Quote, QuotedCall, without_rates
-from ledgerd.agent.routing.table import AGREEMENT_WAIT_MS, Route
+from ledgerd.agent.routing.table import Route, RoutingTable
 from ledgerd.cdr.call_routes import CallRoute, talk_seconds
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
@@ -67,7 +67,7 @@ class Verdict(NamedTuple):
     open_sides: list[OpenSide]
 
 
-def judge_calls(calls: Sequence[ReadCall], price_calls: PriceCalls, now_ms: int) -> list[Verdict]:
+def judge_calls(calls: Sequence[ReadCall], price_calls: PriceCalls, table: RoutingTable, now_ms: int) -> list[Verdict]:
     """Return the verdict on each call. Only calls with an open side are priced, all at once."""
     wanted = [
         priced
@@ -83,10 +83,10 @@ def judge_calls(calls: Sequence[ReadCall], price_calls: PriceCalls, now_ms: int)
         # One partner's damaged rates must not stop all calls. Its account reports them, and a doubt stays open.
         quotes = without_rates(wanted)
     prices = dict(zip(wanted, quotes, strict=True))
-    return [_judge(read, prices, now_ms) for read in calls]
+    return [_judge(read, prices, table, now_ms) for read in calls]
 
 
-def _judge(read: ReadCall, prices: dict[QuotedCall, Quote | None], now_ms: int) -> Verdict:
+def _judge(read: ReadCall, prices: dict[QuotedCall, Quote | None], table: RoutingTable, now_ms: int) -> Verdict:
     verdict, is_answered = Verdict({}, []), talk_seconds(read.call) > 0
     for route, direction, called in read.sides():
         verdict.called[route.partner] = called.number or next((reading.number for reading in called.readings), "")
@@ -99,7 +99,8 @@ def _judge(read: ReadCall, prices: dict[QuotedCall, Quote | None], now_ms: int) 
         if called.is_in_doubt and not has_one_price:
             # Just before it expires, the call is recorded without a country, and so without a price.
             verdict.called[route.partner] = called.digits
-            if now_ms - read.call.end_ms < AGREEMENT_WAIT_MS:
+            destination = table.destinations.get(route.partner)
+            if destination is None or not destination.is_overdue(read.call.setup_ms, read.call.end_ms, now_ms):
                 verdict.open_sides.append(OpenSide(NUMBER_FORMAT, route.partner, dearest))
         if read.route.unknown_side == INCOMING:
             verdict.open_sides.append(OpenSide("no_customer", route.partner, dearest))

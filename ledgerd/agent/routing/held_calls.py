@@ -21,7 +21,7 @@ from ledgerd.agent import call_counts
 from ledgerd.agent.call_counts import CallCount, CountChanges, select_call_counts
 from ledgerd.agent.routing import open_sides
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSide, OpenSideGroup, save_open_sides, select_open_sides
-from ledgerd.agent.routing.table import Delivery
+from ledgerd.agent.routing.table import HOLD_MS, Delivery
 from ledgerd.agent.spool.frames import attach_slip
 from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_routes, encode_routes, encode_slip
 from ledgerd.cdr.trunks.format_evidence import FormatEvidence
@@ -462,12 +462,19 @@ class HeldCalls:
                 "INSERT OR REPLACE INTO routing VALUES ('number formats', ?)", (msgspec.json.encode(evidence.counts),)
             )
 
-    def earliest_unassigned_end_ms(self) -> int | None:
-        """Return the earliest end of a call that has no partner's trunk; None if there is no such call."""
-        query = f"SELECT min(end_ms) FROM held_call WHERE state = '{UNASSIGNED}'"  # noqa: S608 - as in its index
+    def unassigned_deadline_ms(self, windows_ms: Collection[int], time_ms: int) -> int | None:
+        """Return when the first call without a partner's trunk may be lost; None if there is no such call.
+
+        windows_ms: of the chains that it may belong on. One that it is too old for counts only if it is the longest.
+        """
+        calls = f"FROM held_call INDEXED BY held_call_unassigned WHERE state = '{UNASSIGNED}'"
+        arrival = f"SELECT taken_ms + ? FROM held_call WHERE number = (SELECT min(number) {calls})"  # noqa: S608 - constants
         with self._vault.read_connection() as db:
-            end_ms: int | None = db.execute(query).fetchone()[0]
-        return end_ms
+            rows = db.execute(arrival, (HOLD_MS,)).fetchall()
+            for window_ms in windows_ms:
+                oldest_ms = 0 if window_ms == max(windows_ms) else time_ms - window_ms
+                rows += db.execute(f"SELECT min(end_ms) + ? {calls} AND end_ms >= ?", (window_ms, oldest_ms))
+        return min((deadline_ms for (deadline_ms,) in rows if deadline_ms is not None), default=None)
 
     def are_examined_with(self, assignments: bytes) -> bool:
         """Return whether all held calls were examined with these assignments of trunks."""

@@ -75,7 +75,7 @@ class SortedCalls:
 
     def finish(self, price_calls: PriceCalls) -> None:
         """Decide which of the added calls to deliver, and which to hold."""
-        verdicts = judge_calls([read for _, read in self._read], price_calls, self.now_ms)
+        verdicts = judge_calls([read for _, read in self._read], price_calls, self.table, self.now_ms)
         for (routed, read), verdict in zip(self._read, verdicts, strict=True):
             self._act_on(routed, read, verdict)
 

@@ -25,11 +25,11 @@ from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TrunkDeclaration
 from ledgerd.cdr.trunks.matching import MatchedTrunks
 
 HOLD_MS: Final = 35 * DAY_MS
-"""How long a call is held for a trunk that is not assigned: as long as a chain accepts it by default."""
+"""How long after its arrival a call is held for a trunk that is not assigned."""
 HISTORY_MS: Final = 365 * DAY_MS
 """The greatest age of calls that are read from files: the record window of the carrier's chain, less a day."""
 AGREEMENT_WAIT_MS: Final = HOLD_MS - DAY_MS
-"""How long after its end a call waits for an agreement. Then it is recorded without a partner reference."""
+"""How long after its end a call waits for an agreement or a number format. Then it is recorded without them."""
 _CACHED_TRUNKS_MAX: Final = 4_096
 
 
@@ -81,6 +81,12 @@ class Destination(NamedTuple):
     earlier_chain: str = ""
     """If set, it receives the calls that were set up before ``since_ms``."""
     since_ms: int = 0
+    history_until_ms: int = 0
+    """Calls that were set up before this go to a chain that accepts ``HISTORY_MS``, so they can wait that long."""
+
+    def is_overdue(self, setup_ms: int, end_ms: int, now_ms: int) -> bool:
+        """Return whether a call has to be recorded as it is, because it will soon be too old."""
+        return now_ms - end_ms >= (HISTORY_MS if setup_ms < self.history_until_ms else AGREEMENT_WAIT_MS)
 
     def chain_at(self, setup_ms: int) -> str:
         """Return the chain for a call."""
@@ -211,7 +217,9 @@ class RoutingTable:
     def accepts(self, partner: str, setup_ms: int, end_ms: int, now_ms: int) -> bool:
         """Return whether a partner's chain can take a call with these times."""
         destination = self.destinations.get(partner)
-        return destination is not None and (destination.covers(setup_ms) or now_ms - end_ms >= AGREEMENT_WAIT_MS)
+        return destination is not None and (
+            destination.covers(setup_ms) or destination.is_overdue(setup_ms, end_ms, now_ms)
+        )
 
     def route(
         self,
@@ -228,7 +236,8 @@ class RoutingTable:
         if sent or earlier or call.is_sensitive:
             return self._decide(call, trunks, now_ms, sent, earlier)
         # Most calls come over a few trunks, and are decided alike as long as the same agreements cover them.
-        times = bisect_right(self._cover_limits, call.setup_ms), now_ms - call.end_ms >= AGREEMENT_WAIT_MS
+        age_ms = now_ms - call.end_ms
+        times = bisect_right(self._cover_limits, call.setup_ms), age_ms >= AGREEMENT_WAIT_MS, age_ms >= HISTORY_MS
         kind = self.references.match(CallSides.of_call(call)), times, call.partner, call.leg, *trunks
         if (route := self._routes.get(kind)) is None:
             if len(self._routes) >= _CACHED_TRUNKS_MAX:

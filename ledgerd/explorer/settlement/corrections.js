@@ -8,6 +8,7 @@ import { isOwnRecords } from "../lib/navigation.js";
 import { reloadPage } from "../lib/sign_in.js";
 import { money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { periodOf } from "./disputes.js";
+import { changesText, strandedText } from "./earlier_calls.js";
 import { commentField, lastMonths, partnerAndPeriodFields, readOnlyNote, readUpload, select, signingForm, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { asSentence, listing, paymentText, problemBanners, section, signatureList, signer, statementPath, tag, utcMinute } from "./parts.js";
@@ -70,16 +71,8 @@ function shiftForm(accounts, query) {
     h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Shift the times")));
 }
 
-const strandedText = ({ stranded }) => stranded.map(({ text }) => `${text}.`).join(" ");
-
-function rerouteQuestion({ partner, period }, preview) {
-  const changes = [
-    preview.redirected && `corrects the direction of ${f.plural(preview.redirected, "call")}`, preview.reassigned && `adds ${f.plural(preview.reassigned, "call")}`,
-    preview.repriced && `corrects the product or number of ${f.plural(preview.repriced, "call")}`,
-    preview.withdrawn && `withdraws ${f.plural(preview.withdrawn, "call")}, passing ${f.count(preview.passed_on)} on to another partner`,
-  ].filter(Boolean);
-  return `Apply your current trunks to the calls with ${partner} in ${periodName(period)}? This ${changes.join(" and ")}. ${strandedText(preview)}`;
-}
+const rerouteQuestion = ({ partner, period }, preview) =>
+  `Apply your current trunks to the calls with ${partner} in ${periodName(period)}? This ${changesText(preview)}. ${strandedText(preview)}`;
 
 function rerouteForm(accounts, query) {
   const send = async (values, form) => {

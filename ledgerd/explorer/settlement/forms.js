@@ -73,9 +73,9 @@ export async function readUpload(file) {
 }
 
 /** Have the service sign a step, and return its result once it is final. */
-export async function submitStep(path, body) {
-  let answer = await requestSettlement(`${path}?wait=${WAIT_S}`, { body });
-  while (answer.task_id) answer = await requestSettlement(`/tasks/${answer.task_id}?wait=${WAIT_S}`);
+export async function submitStep(path, body, request = requestSettlement) {
+  let answer = await request(`${path}?wait=${WAIT_S}`, { body });
+  while (answer.task_id) answer = await request(`/tasks/${answer.task_id}?wait=${WAIT_S}`);
   return answer;
 }
 

@@ -14,6 +14,7 @@ import { settlementPage } from "./frame.js";
 
 /** The dispute reason for each kind of difference. */
 const REASONS = { talk: "duration", "time-out": "duration", answered: "volume", "called number": "destination", origin: "rate", "only-ours": "volume", "only-theirs": "volume", duplicate: "double-count" };
+const DAY_MS = 86_400_000;
 const SIDES = ["ours", "theirs"];
 
 /** Show the call to which the record at `tx` and `index` belongs. */
@@ -33,6 +34,7 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
     known.length > 1 ? recordedBeside(known, choices.rows, null, calledNumber(call)) : onlyRecordView(known[0], call),
     panel("Details", factList(
       ["Records", places.map((place, side) => place && [side && places[0] ? " · " : null, link(`record/${place}`, side ? `${call.partner}'s` : "yours")])],
+      ["Recorded", await recordingDay(records[0], signal)],
       ["Receipts", [places.map((place, side) => place && [side && places[0] ? " · " : null,
         h("a", { href: `v1/records/${place}/receipt`, download: `receipt-${side ? call.partner : "ours"}.json` }, side ? `${call.partner}'s` : "yours")]),
       muted(" Anyone can verify a record with its receipt.")]],
@@ -41,6 +43,14 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
     )), places[0] && session.maySign ? callCorrectionForm(call) : null);
   return `Call with ${call.partner}`;
 });
+
+/** Return the day of the block with our record, and a label if that was long after the call. */
+async function recordingDay(found, signal) {
+  const block = found?.promise.height && await fetchJson(`v1/blocks/${found.promise.height}`, { signal }).catch(() => null);
+  if (!block) return null;
+  const daysLater = Math.floor((block.header.time_ms - found.record.end_ms) / DAY_MS);
+  return [f.dayName(f.utcDay(block.header.time_ms)), daysLater > 0 ? [" ", h("span", { class: "tag" }, `${f.plural(daysLater, "day")} after the call`)] : null];
+}
 
 /** Return a note for each side whose billed duration is not that of its record. */
 const correctionNotes = (call, records) => records.map((found, side) => {

@@ -5,6 +5,7 @@ import { field, muted, pageHeading } from "../lib/components.js";
 import { ask, h, notify, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { declaredTrunks } from "./declared_trunks.js";
+import { earlierCallsForm } from "./earlier_calls.js";
 import { readOnlyNote, select, signingForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { capitalised, listing, section, tag } from "./parts.js";
@@ -47,12 +48,13 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
   let state = await fetchJson(path);
   // Only a carrier's service has declared trunks.
   const declared = state.declared && declaredTrunks({ owners, own, mayEdit, readDeclared: () => state.declared, onChanged });
+  const earlier = declared && mayEdit && partners.length ? earlierCallsForm(partners) : null;
 
   async function onChanged(done, former) {
     state = await fetchJson(path);
     draw();
     setContent(status, done);
-    setContent(notice, former ? earlierCallsBanner(former, own) : null);
+    setContent(notice, former ? earlierCallsBanner(former, own, earlier) : null);
   }
 
   /** Replace a partner's trunks with `edit(trunks)`; return whether that succeeded. */
@@ -79,7 +81,7 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
         "as an incoming trunk in the form below.";
     const former = Object.keys(state.assigned).find((owner) => state.assigned[owner].some((trunk) => trunk.field === name && trunk.value === value));
     const isDone = await ask(effect + assumed, "Assign") && await change(partner, (trunks) => [...trunks, { field: name, value, direction }], `Assigned ${value}.`);
-    if (isDone && former) setContent(notice, earlierCallsBanner(former, own));
+    if (isDone && former) setContent(notice, earlierCallsBanner(former, own, earlier));
     return isDone;
   }
 
@@ -87,7 +89,7 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
     const isOther = (other) => keyOf(other) !== keyOf(trunk);
     if (!await ask(`Remove the assignment of ${trunk.value}? This affects new calls only.`, "Remove")) return;
     const isDone = await change(partner, (trunks) => trunks.filter(isOther), `Removed ${trunk.value}.`);
-    if (isDone) setContent(notice, earlierCallsBanner(partner, own));
+    if (isDone) setContent(notice, earlierCallsBanner(partner, own, earlier));
     if (isDone && !(state.assigned[partner] ?? []).every(isOther)) await notify("This assignment is defined in a " +
       "configuration file. Ask your operator to remove it from that file.");
   }
@@ -114,14 +116,22 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
 
   draw();
   setContent(page, pageHeading("Trunks"), summary, status, notice, declared?.sections, section("Seen in recent calls", h("span", null, filter), seen), section("Assigned", null, assigned),
-    !mayEdit ? readOnlyNote() : declared ? null : trunkForm(owners, assign));
+    !mayEdit ? readOnlyNote() : declared ? earlier : trunkForm(owners, assign));
 }
 
-/** Say what becomes of the calls on a trunk that was assigned to `former`. */
-const earlierCallsBanner = (former, own) => h("p", { class: "banner warn" }, former === own
-  ? "Earlier calls on this trunk were not stored. If they belong to a partner, assign the trunk and ask your operator to send their CDRs again."
-  : `Earlier calls on this trunk stay with ${former}, in the same direction. If that is wrong, assign the trunk correctly, then use ` +
-    `“Apply your current trunks” on the Corrections page of your account with ${former}.`);
+/** Say what becomes of the calls on a trunk that was assigned to `former`. `form` corrects them, if this page has it. */
+function earlierCallsBanner(former, own, form) {
+  const onclick = () => {
+    form.elements.partner.value = former;
+    form.elements.reason.focus();
+  };
+  const resend = form ? "import their CDRs" : "ask your operator to send their CDRs";
+  return h("p", { class: "banner warn" }, former === own
+    ? `Earlier calls on this trunk were not stored. If they belong to a partner, assign the trunk and ${resend} again.`
+    : [`Earlier calls on this trunk stay with ${former}, in the same direction and at the same prices. `,
+      form ? h("button", { type: "button", onclick }, "Apply to earlier calls")
+        : `If that is wrong, assign the trunk correctly, then use “Apply your current trunks” on the Corrections page of your account with ${former}.`]);
+}
 
 function explanation(held) {
   const earlier = !held ? "Assignments apply only to new calls. To settle earlier calls, ask your operator to reassign them."

@@ -108,6 +108,8 @@ class RerouteRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     reason: str
     is_preview: bool = False
     """Count the calls, but change nothing."""
+    may_be_empty: bool = False
+    """Respond with zeros instead of an error if no call changes."""
 
 
 class NoteRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -106,7 +106,14 @@ def reroute(
 ) -> ReroutingView:
     """Apply the current trunks to the calls of a period, or only count them."""
     assert request.reroute is not None
-    found = find_rerouting(settlement, tables, agents.agents, request.reroute.partner, request.days)
+    found = find_rerouting(
+        settlement,
+        tables,
+        agents.agents,
+        request.reroute.partner,
+        request.days,
+        may_be_empty=request.reroute.may_be_empty,
+    )
     if request.reroute.is_preview:
         return preview_rerouting(settlement, found)
     return send_rerouting(settlement, found, reason=request.reroute.reason, actor=request.actor)

@@ -72,11 +72,17 @@ class Rerouting:
 
 
 def find_rerouting(
-    settlement: SettlementClient, tables: DatabaseReader, agents: Sequence[Client], partner: str, days: Days
+    settlement: SettlementClient,
+    tables: DatabaseReader,
+    agents: Sequence[Client],
+    partner: str,
+    days: Days,
+    *,
+    may_be_empty: bool = False,
 ) -> Rerouting:
     """Return the corrections that the present trunks call for. A call whose trunk was only removed needs none.
 
-    Raises LedgerError, also if there is nothing to correct.
+    Raises LedgerError, also if there is nothing to correct, unless ``may_be_empty``.
     """
     settlement.check_member(partner)
     calendar, links = read_calendar(tables, partner), settlement.key_store.read_reference_keys()
@@ -116,7 +122,7 @@ def find_rerouting(
                 elif now.is_erased and is_named and record.talk_ms:
                     found.erased += 1
         check_size(sum(map(len, found.changes.values())) or 1)
-    if not found.changes:
+    if not (found.changes or may_be_empty):
         what = f"the current trunks do not change any call with {partner}"
         hint = _describe("erased", found.erased, partner).text if found.erased else "Correct the trunks first"
         raise ConfigError(what, where=format_period(days), hint=hint)

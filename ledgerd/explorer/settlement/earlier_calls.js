@@ -1,0 +1,75 @@
+// Applies the current trunks to a partner's earlier calls, one month at a time.
+
+import { fetchJson } from "../lib/api.js";
+import { field } from "../lib/components.js";
+import { ask, h, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { progressBar } from "../lib/uploads.js";
+import { lastMonths, runForm, select, signingForm, submitStep, textInput } from "./forms.js";
+import { periodName } from "./settlement_api.js";
+
+const COUNTS = ["redirected", "reassigned", "repriced", "withdrawn", "passed_on"];
+
+export const strandedText = ({ stranded }) => stranded.map(({ text }) => `${text}.`).join(" ");
+
+/** Return what applying the trunks does, such as "adds 3 calls"; empty if it changes nothing. */
+export const changesText = (counts) => [
+  counts.redirected && `corrects the direction of ${f.plural(counts.redirected, "call")}`, counts.reassigned && `adds ${f.plural(counts.reassigned, "call")}`,
+  counts.repriced && `corrects the product or number of ${f.plural(counts.repriced, "call")}`,
+  counts.withdrawn && `withdraws ${f.plural(counts.withdrawn, "call")}, passing ${f.count(counts.passed_on)} on to another partner`,
+].filter(Boolean).join(" and ");
+
+const sumOf = (results) => ({
+  ...Object.fromEntries(COUNTS.map((name) => [name, results.reduce((sum, result) => sum + result[name], 0)])), stranded: results.flatMap((result) => result.stranded),
+});
+
+/** Return, for each chain of a partner, the parts of months between two days in which its account has calls. */
+async function findParts({ partner, first, last }) {
+  const { chains } = await fetchJson("v1/chains");
+  const parts = [];
+  for (const chain of chains.filter(({ state, partners }) => state === "running" && partners.includes(partner))) {
+    const request = (path, options) => fetchJson(`chains/${chain.name}/v1/settlement${path}`, options);
+    const periods = (await request("/accounts")).accounts.find((account) => account.partner === partner)?.periods ?? [];
+    for (const month of lastMonths().reverse()) {
+      const [year, number] = month.split("-").map(Number);
+      const [from, until] = [[`${month}-01`, first].sort()[1], [f.utcDay(Date.UTC(year, number, 0)), last || "9999"].sort()[0]];
+      if (from <= until && periods.some((row) => row.first_day <= until && from <= row.last_day)) parts.push({ request, month, period: `${from}..${until}` });
+    }
+  }
+  return parts;
+}
+
+async function reroute(parts, body, form) {
+  const [show, results] = [progressBar(form), []];
+  for (const { request, month, period } of parts) {
+    show({ step: `${body.is_preview ? "Checking" : "Correcting"} ${periodName(month)}`, percent: 100 * results.length / parts.length });
+    results.push(await submitStep("/corrections/reroute", { ...body, period, may_be_empty: true }, request));
+  }
+  return results;
+}
+
+/** @param {string[]} partners */
+export function earlierCallsForm(partners) {
+  const outcome = h("div", { role: "status" });
+  const apply = (values, form) => runForm(form, async () => {
+    const { partner, reason } = values;
+    const report = (text) => setContent(outcome, h("p", { class: "banner" }, text));
+    setContent(outcome);
+    const parts = await findParts(values);
+    const previews = await reroute(parts, { partner, reason, is_preview: true }, form);
+    const total = sumOf(previews);
+    if (!changesText(total)) report(`The current trunks do not change any call with ${partner} on these days. ${strandedText(total)}`);
+    else if (await ask(`Apply your current trunks to the calls with ${partner}? This ${changesText(total)}. ${strandedText(total)}`, "Apply the trunks")) {
+      const results = await reroute(parts.filter((_, index) => changesText(previews[index])), { partner, reason }, form);
+      report(`The trunks were applied. ${strandedText(sumOf(results))}`);
+    }
+  });
+  const earliest = `${lastMonths().at(-1)}-01`;
+  const day = (name, value) => h("input", { type: "date", name, min: earliest, value });
+  return signingForm("Apply to earlier calls", apply,
+    h("p", { class: "note" }, "After correcting a trunk's partner, direction, number format or product, use this to change the calls that have already arrived. " +
+      "You will first see how many calls change. Changes to closed periods appear on the next statement."),
+    h("div", { class: "fields-grid wide" }, field("Calls now with", select("partner", partners.map((name) => [name, name]))),
+      field("First day", day("first", earliest)), field("Last day (optional)", day("last", "")), field("Reason", textInput("reason", { required: true, maxlength: 500 }))),
+    h("p", { class: "filter-end" }, h("button", null, "Review the changes")), outcome);
+}

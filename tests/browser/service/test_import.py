@@ -1,0 +1,104 @@
+"""An analyst imports a year of calls, corrects their partner, and deals with rejected CDRs."""
+
+import pytest
+from playwright.async_api import expect
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.runtime.clock import now_ms
+from tests.browser.kit import BROWSER
+from tests.integration.service.history_kit import COST, day, export, newcomer
+from tests.integration.service.whole_way_kit import OWN_ADDRESS, until, until_equal
+from tests.service_kit import kamailio_cdr
+
+pytestmark = BROWSER
+ADDRESSES = {"beta": "192.0.2.1", "gamma": "192.0.2.2"}
+
+
+@pytest.fixture
+def alpha(tmp_path, monkeypatch):
+    with newcomer(tmp_path, monkeypatch) as service:
+        for name, address in ADDRESSES.items():
+            service.add_supplier(name, trunks=[address])
+        yield service
+
+
+async def sign_in(alpha, page, faults):
+    await page.goto(alpha.carrier.api_url)
+    await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
+    await page.keyboard.press("Enter")
+    await expect(page.get_by_role("heading", name="Needs action")).to_be_visible()
+    faults[:] = [fault for fault in faults if "401" not in fault]
+
+
+def as_file(text):
+    return {"name": "calls.csv", "mimeType": "text/csv", "buffer": text.encode()}
+
+
+async def test_file_is_imported_and_moved_to_another_partner(alpha, page, faults):
+    await sign_in(alpha, page, faults)
+    await page.get_by_role("link", name="Import", exact=True).click()
+    await page.get_by_label("Call files", exact=True).set_input_files(as_file(export()))
+    form = page.get_by_role("form", name="calls.csv")
+    await form.get_by_label("Partner", exact=True).fill("beta")
+    await form.get_by_label("Time zone").select_option("Asia/Tokyo")
+    await page.screenshot(path="/tmp/h/1.png", full_page=True)
+    await form.get_by_role("button", name="Update the preview").click()
+    await expect(form).to_contain_text("4 calls with beta")
+    await expect(form).to_contain_text("03:00:07")
+    await page.screenshot(path="/tmp/h/2.png", full_page=True)
+    assert alpha.request("GET", "/v1/trunks")["declared"] == {}
+    await form.get_by_role("button", name="Import").click()
+    await expect(form).to_contain_text("The file was imported")
+    until_equal(lambda: alpha.owed_to("beta"), COST)
+
+    await page.get_by_role("link", name="Trunks", exact=True).click()
+    await page.get_by_role("button", name="Edit imported_to_beta").click()
+    await page.get_by_label("Belongs to").select_option("gamma")
+    await page.get_by_role("button", name="Preview").click()
+    await page.get_by_role("button", name="Save trunk").click()
+    await page.get_by_role("button", name="Apply to earlier calls").click()
+    await page.keyboard.type("Wrong supplier")
+    await page.get_by_label("First day").fill(str(day(200)))
+    await page.get_by_role("button", name="Review the changes").click()
+    await expect(page.get_by_role("dialog")).to_contain_text("withdraws 3 calls, passing 3 on")
+    await page.screenshot(path="/tmp/h/3.png", full_page=True)
+    await page.get_by_role("button", name="Apply the trunks").click()
+    await expect(page.get_by_role("main")).to_contain_text("The trunks were applied")
+    until_equal(lambda: [alpha.owed_to(name) for name in ADDRESSES], [1, COST - 1])
+
+    await page.goto(f"{alpha.carrier.api_url}/#/reconciliation?month={day(360):%Y-%m}")
+    await expect(page.get_by_role("main")).to_contain_text("To be billed")
+    await page.goto(f"{alpha.carrier.api_url}/chains/gamma-own/#/settlement/invoices")
+    await page.locator("input[type=file]").set_input_files(as_file(export({70: 400, 3: 800})))
+    await expect(page.get_by_role("main")).to_contain_text("12.00 EUR")
+    (call,) = alpha.request("GET", f"/chains/beta-own/v1/settlement/calls?period={day(360)}&outcome=matched")["calls"]
+    await page.goto(f"{alpha.carrier.api_url}/chains/beta-own/#/settlement/call/{call['record_ours']}")
+    await expect(page.get_by_role("main")).to_contain_text("days after the call")
+    await page.goto("about:blank")
+
+
+async def test_rejected_cdrs_are_retried_and_discarded_by_cause(alpha, page, faults):
+    old = [
+        kamailio_cdr(f"{name}-{age}", OWN_ADDRESS, address, end_ms=now_ms() - age * DAY_MS)
+        for name, address in ADDRESSES.items()
+        for age in (400, 500)
+    ]
+    alpha.send([*old, old[0] | {"end_time": "soon"}, old[1] | {"end_time": "later"}])
+
+    def groups():
+        return alpha.request("GET", "/v1/rejected-calls")["groups"]
+
+    before = until(groups, lambda listed: [group["cdrs"] for group in listed] == [4, 2])
+    await sign_in(alpha, page, faults)
+    tasks = page.get_by_role("listitem").filter(has_text="Rejected")
+    await expect(tasks).to_contain_text(["Calls with beta, gamma", "2 CDRs rejected"])
+    await page.screenshot(path="/tmp/h/4.png", full_page=True)
+    await tasks.last.get_by_role("button", name="Retry").click()
+    await expect(tasks.last).to_be_visible()
+    until(lambda: groups()[1]["last_ms"] > before[1]["last_ms"])
+    for remaining in (1, 0):
+        await tasks.first.get_by_role("button", name="Discard").click()
+        await page.get_by_role("dialog").get_by_role("button", name="Discard").click()
+        await expect(tasks).to_have_count(remaining)
+    assert groups() == []
+    await page.goto("about:blank")
