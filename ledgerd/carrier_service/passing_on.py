@@ -73,7 +73,7 @@ class _NewPartners:
         for routed in held:
             if isinstance(call := self.router.sorter.join(routed.documents), SourceCall) and is_recorded(call):
                 return self._route(withdrawn, call, routed.documents, routed)
-        if (recovered := recovery.recover(raw, is_recorded)) is None:
+        if (recovered := recovery.recover(raw, is_recorded, withdrawn.setup_ms)) is None:
             return "incomplete"
         return self._route(withdrawn, recovered[1], recovered[0], None)
 

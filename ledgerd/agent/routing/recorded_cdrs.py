@@ -1,4 +1,4 @@
-"""Recovers the documents of a call from the raw CDR in its record, which does not name its adapter. No I/O.
+"""Recovers the documents of a call from the raw CDR in its record, which does not name its adapter.
 
 Source: docs/settle/balances.md, "Correct your trunks".
 """
@@ -7,13 +7,18 @@ from __future__ import annotations
 
 import csv
 import io
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from datetime import datetime, timedelta
+from functools import cache
+from itertools import chain
+from zoneinfo import ZoneInfo, available_timezones
 
 from ledgerd.agent.routing.held_calls import Documents
 from ledgerd.agent.routing.sorter import CallSorter
 from ledgerd.cdr.joining import split_documents
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind, decode_or_none
-from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, export_adapter, preset_adapter
+from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
 
@@ -22,17 +27,41 @@ class CdrRecovery:
     """Tries each adapter, first the one that read the previous call."""
 
     def __init__(self, adapters: Adapters, sorter: CallSorter) -> None:
-        self._adapters, self._sorter = list(dict.fromkeys(adapters.by_name.values())), sorter
+        self._adapters, self._sorter = [*dict.fromkeys(adapters.by_name.values()), export_adapter()], sorter
 
-    def recover(self, raw: bytes, is_recorded: Callable[[SourceCall], bool]) -> tuple[Documents, SourceCall] | None:
-        """Return documents that describe the recorded call, and that call; None if the raw CDR is not enough."""
+    def recover(
+        self, raw: bytes, is_recorded: Callable[[SourceCall], bool], setup_ms: int = 0
+    ) -> tuple[Documents, SourceCall] | None:
+        """Return documents that describe the recorded call, and that call; None if the raw CDR is not enough.
+
+        setup_ms: that of the record, which shows the time zone of a preset that is not configured.
+        """
         parts = split_documents(raw)
-        for adapter in self._adapters:
+        for adapter in chain(self._adapters, self._presets_for(raw, setup_ms) if setup_ms else ()):
             documents = [(int(adapter.kind), _document_of(adapter, part)) for part in parts]
             if isinstance(call := self._sorter.join(documents), SourceCall) and is_recorded(call):
                 self._adapters = [adapter, *(other for other in self._adapters if other is not adapter)]
                 return documents, call
         return None
+
+    def _presets_for(self, raw: bytes, setup_ms: int) -> Iterator[Adapter]:
+        """Yield the presets that can read a CDR, each in a time zone that gives the recorded time."""
+        for name in preset_names():
+            call = self._sorter.parse(DocumentKind.MAPPED, preset_adapter(f"{name}@UTC").document_of(raw))
+            if isinstance(call, SourceCall) and (zone := _zone_with_offset(call.setup_ms - setup_ms, setup_ms)):
+                yield preset_adapter(f"{name}@{zone}")
+
+
+def _zone_with_offset(offset_ms: int, time_ms: int) -> str:
+    for name in ("UTC", *_city_zones()):
+        if datetime.fromtimestamp(time_ms // 1000, ZoneInfo(name)).utcoffset() == timedelta(milliseconds=offset_ms):
+            return name
+    return ""
+
+
+@cache
+def _city_zones() -> list[str]:
+    return sorted(name for name in available_timezones() if "/" in name)
 
 
 def _document_of(adapter: Adapter, raw: bytes) -> bytes:

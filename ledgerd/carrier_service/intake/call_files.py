@@ -79,7 +79,8 @@ def _platform_adapter(job: ImportJob, report: ImportReport) -> Adapter | None:
         report.questions += [] if zone else [Question(_ZONE_QUESTION, [])]
     elif name in LOCAL_TIME_PLATFORMS and name not in job.sources:
         # These adapters take their zone only from the service's configuration.
-        if _times_differ(begin, *(Adapters({name: {"timezone": other}}).by_name[name] for other in _TWO_ZONES)):
+        readers = [Adapters({name: {"timezone": other}}).by_name[name] for other in _TWO_ZONES]
+        if _times_differ(begin, *readers):
             return None
     report.platform = name
     return adapters[name]

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
+from itertools import chain, count
 from pathlib import Path
 from typing import Final
 
@@ -54,8 +55,7 @@ def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Ite
     report.names_no_trunks = not report.platform and not _names_trunks(file, table)
     if report.names_no_trunks and not request.partner:
         report.questions.append(Question(_PARTNER_QUESTION, []))
-    trunks = _trunks_for(request) if report.names_no_trunks else {}
-    # A trunk that a user has corrected since an earlier import stays as it is.
+    trunks = _trunks_for(request, job.declared) if report.names_no_trunks else {}
     table = RoutingTable(job.carrier, job.assigned, declared=trunks | job.declared)
     undeclared = {name: trunk for name, trunk in trunks.items() if name not in job.declared}
     is_storing = not (request.is_preview or report.questions)
@@ -90,12 +90,19 @@ def _names_trunks(file: OpenCallFile, table: RoutingTable) -> bool:
     return has_trunk or any(table.references.partners_of(call)[0] for call in calls)
 
 
-def _trunks_for(request: ImportRequest) -> dict[str, TrunkDeclaration]:
+def _trunks_for(request: ImportRequest, declared: Mapping[str, TrunkDeclaration]) -> dict[str, TrunkDeclaration]:
     """Return the trunk for the rows of a file that names none, and that for the rows which it marks as inbound."""
     if request.partner is None:
         return {}
     partner, product, direction = request.partner, request.product, request.direction
-    name = "_".join(filter(None, (IMPORTED, "from" if direction == INCOMING else "to", partner, product)))
+    stem = "_".join(filter(None, (IMPORTED, "from" if direction == INCOMING else "to", partner, product)))
+    # The trunk of an earlier import may have been corrected since.
+    taken = {
+        key
+        for key, trunk in declared.items()
+        if (trunk.partner, trunk.product, trunk.direction) != (partner, product, direction)
+    }
+    name = next(name for name in chain([stem], (f"{stem}_{number}" for number in count(2))) if name not in taken)
     return {
         name: TrunkDeclaration(partner=partner, product=product, direction=direction, fields={"trunk": name}),
         f"{name}_inbound": TrunkDeclaration(

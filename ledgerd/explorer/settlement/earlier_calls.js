@@ -43,7 +43,8 @@ async function reroute(parts, body, form) {
   const [show, results] = [progressBar(form), []];
   for (const { request, month, period } of parts) {
     show({ step: `${body.is_preview ? "Checking" : "Correcting"} ${periodName(month)}`, percent: 100 * results.length / parts.length });
-    results.push(await submitStep("/corrections/reroute", { ...body, period, may_be_empty: true }, request));
+    const result = await submitStep("/corrections/reroute", { ...body, period, may_be_empty: true }, request);
+    results.push({ ...result, stranded: result.stranded.map(({ text }) => ({ text: `${periodName(month)}: ${text}` })) });
   }
   return results;
 }

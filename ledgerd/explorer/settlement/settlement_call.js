@@ -48,8 +48,8 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
 async function recordingDay(found, signal) {
   const block = found?.promise.height && await fetchJson(`v1/blocks/${found.promise.height}`, { signal }).catch(() => null);
   if (!block) return null;
-  const daysLater = Math.floor((block.header.time_ms - found.record.end_ms) / DAY_MS);
-  return [f.dayName(f.utcDay(block.header.time_ms)), daysLater > 0 ? [" ", h("span", { class: "tag" }, `${f.plural(daysLater, "day")} after the call`)] : null];
+  const daysLater = Math.floor((block.time_ms - found.record.end_ms) / DAY_MS);
+  return [f.dayName(f.utcDay(block.time_ms)), daysLater > 0 ? [" ", h("span", { class: "tag" }, `${f.plural(daysLater, "day")} after the call`)] : null];
 }
 
 /** Return a note for each side whose billed duration is not that of its record. */

@@ -41,7 +41,6 @@ async def test_file_is_imported_and_moved_to_another_partner(alpha, page, faults
     form = page.get_by_role("form", name="calls.csv")
     await form.get_by_label("Partner", exact=True).fill("beta")
     await form.get_by_label("Time zone").select_option("Asia/Tokyo")
-    await page.screenshot(path="/tmp/h/1.png", full_page=True)
     await form.get_by_role("button", name="Update the preview").click()
     await expect(form).to_contain_text("4 calls with beta")
     await expect(form).to_contain_text("03:00:07")
@@ -92,9 +91,7 @@ async def test_rejected_cdrs_are_retried_and_discarded_by_cause(alpha, page, fau
     await sign_in(alpha, page, faults)
     tasks = page.get_by_role("listitem").filter(has_text="Rejected")
     await expect(tasks).to_contain_text(["Calls with beta, gamma", "2 CDRs rejected"])
-    await page.screenshot(path="/tmp/h/4.png", full_page=True)
     await tasks.last.get_by_role("button", name="Retry").click()
-    await expect(tasks.last).to_be_visible()
     until(lambda: groups()[1]["last_ms"] > before[1]["last_ms"])
     for remaining in (1, 0):
         await tasks.first.get_by_role("button", name="Discard").click()
