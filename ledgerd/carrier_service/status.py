@@ -41,8 +41,7 @@ _ABSENCES: Final[dict[str, Literal["closed", "not running"]]] = {
 async def service_status(service: CarrierService) -> ServiceStatus:
     """Return the state of the service. Raises StoreError."""
     time_ms, windows_ms = now_ms(), {name: runner.record_window_ms for name, runner in service.chains.items()}
-    # Any chain may turn out to be that of an unassigned call.
-    limits_ms = {ms if ms > HISTORY_MS else min(ms, HOLD_MS) for ms in windows_ms.values()} or {HISTORY_MS}
+    limits_ms = _limits_of_unassigned_calls(windows_ms.values())
     counts, waiting, deadline_ms = await service.read_router(
         lambda router: (
             router.held.counts(),
@@ -110,6 +109,11 @@ async def service_status(service: CarrierService) -> ServiceStatus:
         unassigned_left_ms=None if deadline_ms is None else deadline_ms - time_ms,
         disk=service.disk.usage if service.disk is not None else None,
     )
+
+
+def _limits_of_unassigned_calls(windows_ms: Iterable[int]) -> set[int]:
+    """Return the ages at which to expect the loss of a call that may turn out to belong on any chain."""
+    return {ms if ms > HISTORY_MS else min(ms, HOLD_MS) for ms in windows_ms} or {HISTORY_MS}
 
 
 def _service_tasks(service: CarrierService, time_ms: int) -> list[ServiceTask]:

@@ -47,7 +47,8 @@ class OpenCallFile(NamedTuple):
 def open_call_file(job: ImportJob, report: ImportReport, stack: ExitStack) -> OpenCallFile:
     """Open a file, and add its controls and open questions to ``report``. Raises LedgerError."""
     path = Path(job.file)
-    if (adapter := _platform_adapter(job, report)) is not None:
+    # Only the rows of an export can be given a trunk.
+    if not job.request.partner and (adapter := _platform_adapter(job, report)) is not None:
         return OpenCallFile(adapter, lambda _trunk: _platform_batches(path, adapter))
     report.controls = _controls("timezone", "dates", "duration_unit", "country", "strip_prefix", "direction", "where")
     defaults = {"timezone": job.choices.timezone or "UTC", "country": job.choices.country or job.region}
@@ -88,13 +89,16 @@ def _platform_adapter(job: ImportJob, report: ImportReport) -> Adapter | None:
 
 def _times_differ(begin: bytes, first: Adapter, second: Adapter) -> bool:
     """Return whether two adapters read different times from the beginning of a file."""
+    return list(_ends_ms(begin, first)) != list(_ends_ms(begin, second))
+
+
+def _ends_ms(begin: bytes, adapter: Adapter) -> Iterator[int]:
     lines = io.BytesIO(begin[: begin.rfind(b"\n") + 1] or begin)
-    for row in next(read_documents(first, lines.read)).found:
+    for row in next(read_documents(adapter, lines.read)).found:
         with suppress(EncodingError):
-            calls = [adapter.parse(row.document) for adapter in (first, second)]
-            if len({call.end_ms for call in calls if isinstance(call, SourceCall)}) > 1:
-                return True
-    return False
+            source = adapter.parse(row.document)
+            if (call := source if isinstance(source, SourceCall) else source.call) is not None:
+                yield call.end_ms or call.setup_ms
 
 
 def _platform_batches(path: Path, adapter: Adapter) -> Batches:

@@ -8,7 +8,7 @@ from itertools import chain, count
 from pathlib import Path
 from typing import Final
 
-from ledger.errors import EncodingError, LedgerError
+from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.agent.intake.intake import validate_document
 from ledgerd.agent.routing.table import RoutingTable
@@ -52,9 +52,11 @@ def run_job(job: ImportJob) -> Iterator[Progress | NewTrunks | Batch | ImportRep
 
 def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Iterator[Progress | NewTrunks | Batch]:
     request, table = job.request, RoutingTable(job.carrier, job.assigned, declared=job.declared)
-    report.names_no_trunks = not report.platform and not _names_trunks(file, table)
-    if report.names_no_trunks and not request.partner:
+    report.names_no_trunks = not _names_trunks(file, table)
+    if report.names_no_trunks and not (request.partner or report.platform):
         report.questions.append(Question(_PARTNER_QUESTION, []))
+    if request.partner and not report.names_no_trunks:
+        raise ConfigError("this file names its trunks", hint="Import it without a partner, and assign its trunks")
     trunks = _trunks_for(request, job.declared) if report.names_no_trunks else {}
     table = RoutingTable(job.carrier, job.assigned, declared=trunks | job.declared)
     undeclared = {name: trunk for name, trunk in trunks.items() if name not in job.declared}
@@ -83,7 +85,7 @@ def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Ite
 
 
 def _names_trunks(file: OpenCallFile, table: RoutingTable) -> bool:
-    """Return whether any of the first rows of an export has a field that shows whose call it is."""
+    """Return whether any of the first rows of a file has a field that shows whose call it is."""
     documents, _ = next(file.read(IMPORTED), ([], 0))
     calls = [call for document in documents if isinstance(call := _parse(file.adapter, document), SourceCall)]
     has_trunk = any(trunk.value != IMPORTED for call in calls for trunk in trunks_of_call(call))

@@ -56,7 +56,7 @@ function filePanel(file, carrier) {
       isSettled ? [figures(report, carrier), overlapText(report) ? h("p", { class: "banner warn" }, overlapText(report)) : null] : null,
       report.sample.length ? listing("First calls", [["Start, UTC"], ["Caller"], ["Called number"], ["Seconds", "n"]],
         report.sample.map((call) => [f.utcSecond(call.setup_ms), call.caller, call.called, f.count(call.seconds)]), "") : null,
-      h("details", { open: !isSettled }, h("summary", null, "Settings"), settingFields(report, request)),
+      h("details", { open: !isSettled || report.names_no_trunks && !request.partner }, h("summary", null, "Settings"), settingFields(report, request)),
       h("p", { class: "filter-end" },
         isSettled && report.calls + report.parts ? h("button", { type: "button", class: "primary", onclick: start }, "Import") : null, h("button", null, "Update the preview")),
     ];

@@ -40,7 +40,8 @@ async function findParts({ partner, first, last }) {
 }
 
 async function reroute(parts, body, form) {
-  const [show, results] = [progressBar(form), []];
+  const show = progressBar(form);
+  const results = [];
   for (const { request, month, period } of parts) {
     show({ step: `${body.is_preview ? "Checking" : "Correcting"} ${periodName(month)}`, percent: 100 * results.length / parts.length });
     const result = await submitStep("/corrections/reroute", { ...body, period, may_be_empty: true }, request);

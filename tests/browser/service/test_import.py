@@ -44,7 +44,6 @@ async def test_file_is_imported_and_moved_to_another_partner(alpha, page, faults
     await form.get_by_role("button", name="Update the preview").click()
     await expect(form).to_contain_text("4 calls with beta")
     await expect(form).to_contain_text("03:00:07")
-    await page.screenshot(path="/tmp/h/2.png", full_page=True)
     assert alpha.request("GET", "/v1/trunks")["declared"] == {}
     await form.get_by_role("button", name="Import").click()
     await expect(form).to_contain_text("The file was imported")
@@ -60,7 +59,6 @@ async def test_file_is_imported_and_moved_to_another_partner(alpha, page, faults
     await page.get_by_label("First day").fill(str(day(200)))
     await page.get_by_role("button", name="Review the changes").click()
     await expect(page.get_by_role("dialog")).to_contain_text("withdraws 3 calls, passing 3 on")
-    await page.screenshot(path="/tmp/h/3.png", full_page=True)
     await page.get_by_role("button", name="Apply the trunks").click()
     await expect(page.get_by_role("main")).to_contain_text("The trunks were applied")
     until_equal(lambda: [alpha.owed_to(name) for name in ADDRESSES], [1, COST - 1])
@@ -70,8 +68,8 @@ async def test_file_is_imported_and_moved_to_another_partner(alpha, page, faults
     await page.goto(f"{alpha.carrier.api_url}/chains/gamma-own/#/settlement/invoices")
     await page.locator("input[type=file]").set_input_files(as_file(export({70: 400, 3: 800})))
     await expect(page.get_by_role("main")).to_contain_text("12.00 EUR")
-    (call,) = alpha.request("GET", f"/chains/beta-own/v1/settlement/calls?period={day(360)}&outcome=matched")["calls"]
-    await page.goto(f"{alpha.carrier.api_url}/chains/beta-own/#/settlement/call/{call['record_ours']}")
+    call, *_ = alpha.request("POST", "/chains/gamma-own/agent/v1/records/find", {"number": "+442079460123"})["calls"]
+    await page.goto(f"{alpha.carrier.api_url}/chains/gamma-own/#/settlement/call/{call['tx_id']}/{call['index']}")
     await expect(page.get_by_role("main")).to_contain_text("days after the call")
     await page.goto("about:blank")
 

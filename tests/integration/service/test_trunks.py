@@ -1,5 +1,6 @@
 """Trunks through the real service: each side of a call is in the right account, or is a task with its amount."""
 
+import base64
 import shlex
 
 import pytest
@@ -84,6 +85,10 @@ def test_misread_call_is_found_corrected_and_erased(alpha):
     path = "/chains/gamma-own/v1/settlement/corrections/reroute"
     assert until(lambda: alpha.request("POST", path, correction))["repriced"] == 2
     until_equal(alpha.amounts, [0, 2.2])
+    invoice = b"Destination,Minutes,Amount (EUR)\nFrance mobile,10,2.00\nGermany,10,0.20\n"
+    file = {"name": "invoice.csv", "data": base64.b64encode(invoice).decode()}
+    check = {"partner": "gamma", "file": file, "kind": "invoice", "choices": {"period": correction["period"]}}
+    assert alpha.request("POST", "/v1/chains/gamma-own/invoice-checks", check)["check"]["difference"] == "0.00"
     with pytest.raises(RefusedError, match="do not change any call"):
         alpha.request("POST", path, correction)
     alpha.rebuild()

@@ -1,0 +1,89 @@
+"""A dropped file is read without guessing, and its calls go to the partner that the user names."""
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from ledgerd.agent.building.call_assembly import JoinTimeouts
+from ledgerd.agent.dead_letters.causes import cause_of
+from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
+from ledgerd.agent.routing.sorter import CallSorter
+from ledgerd.agent.routing.table import RoutingTable
+from ledgerd.carrier_service.intake.import_messages import Batch, ImportJob, ImportRequest, NewTrunks
+from ledgerd.carrier_service.intake.import_worker import run_job
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.file_checks.verdict.choices import Choices
+
+FIXTURES = Path(__file__).parents[2] / "fixtures"
+SORTER = CallSorter(Adapters().by_kind, None, JoinTimeouts())
+IN_UTC = Choices(timezone="UTC")
+
+
+def read(file, choices=IN_UTC, declared=None, **request):
+    """Return the report, the calls as the router reads them, and the new trunks."""
+    job = ImportJob(
+        file=str(file),
+        request=ImportRequest(**request),
+        choices=choices,
+        sources={},
+        region="GB",
+        carrier="alpha",
+        assigned={},
+        declared=declared or {},
+        oldest_end_ms=0,
+    )
+    *messages, report = run_job(job)
+    batches = [message for message in messages if isinstance(message, Batch)]
+    calls = [SORTER.parse(batch.kind, data) for batch in batches for data, _, fault in batch.documents if not fault]
+    trunks = [item for message in messages if isinstance(message, NewTrunks) for item in message.trunks.items()]
+    return report, calls, dict(trunks)
+
+
+def test_ambiguous_dates_are_asked_about_before_anything_is_stored(tmp_path):
+    (file := tmp_path / "calls.csv").write_text("Start,Called,Billsec\n03/04/2025 10:00:00,+442079460123,60\n")
+    report, calls, trunks = read(file, partner="beta")
+    assert (report.is_imported, calls, trunks) == (False, [], {})
+    (question,) = report.questions
+    starts_ms = [read(file, answer.choices, partner="beta")[1][0].setup_ms for answer in question.answers]
+    assert {datetime.fromtimestamp(ms / 1000, UTC).month for ms in starts_ms} == {3, 4}
+
+
+@pytest.mark.parametrize("direction", ["outgoing", "incoming"])
+def test_calls_without_trunks_get_the_named_partner_and_direction(tmp_path, direction):
+    kinds = enumerate(["outbound", "inbound", "outbound"])
+    rows = "".join(f"2025-03-2{day} 10:00:00,+442079460123,60,{kind}\n" for day, kind in kinds)
+    (file := tmp_path / "calls.csv").write_text(f"Start,Called,Billsec,Direction\n{rows}")
+    corrected = {
+        "imported_to_beta": TrunkDeclaration(
+            partner="gamma", direction="outgoing", fields={"trunk": "imported_to_beta"}
+        )
+    }
+    before_ms = int(datetime(2025, 3, 22, tzinfo=UTC).timestamp()) * 1000
+    report, calls, trunks = read(file, declared=corrected, partner="beta", direction=direction, before_ms=before_ms)
+    assert (report.refusal, report.questions, report.too_new) == ("", [], 1)
+    routes = [RoutingTable("alpha", {}, declared=trunks | corrected).route(call, (), 0, (), ()) for call in calls]
+    assert [(*route.waits_for, *route.directions) for route in routes] == [("beta", direction), ("beta", "incoming")]
+
+
+def test_preset_needs_a_zone_and_its_calls_can_be_recovered():
+    file = FIXTURES / "freeswitch-1.10.12" / "Master.csv"
+    assert read(file, Choices())[1] == []
+    report, (call, *_), _ = read(file, Choices(timezone="Asia/Kolkata"))
+    assert report.platform
+    assert read(file)[1][0].setup_ms - call.setup_ms == 330 * 60_000
+    recovery = CdrRecovery(Adapters(), SORTER)
+    assert recovery.recover(call.raw.encode(), lambda other: other.end_ms == call.end_ms, call.setup_ms)
+
+
+@pytest.mark.parametrize("data", [b"\x00\xff" * 99, b"\x1f\x8b\x08", b"PK\x03\x04", b"a,b\n1,2\n", b"{"])
+def test_file_without_calls_is_refused(tmp_path, data):
+    (file := tmp_path / "calls.csv").write_bytes(data)
+    report, calls, _ = read(file)
+    assert (bool(report.refusal), calls) == (True, [])
+
+
+def test_cause_has_no_position_or_personal_data():
+    assert cause_of("line 12: to: invalid number (expected digits, found Ann). Fix it") == "to: invalid number"
+    assert cause_of("row 7: 'Ann Lee' at sip:ann@example.com called +442079460123") == "… at … called …"
