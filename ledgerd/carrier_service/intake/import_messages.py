@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -87,8 +87,18 @@ class NewTrunks(msgspec.Struct, frozen=True, tag=True):
     trunks: dict[str, TrunkDeclaration]
 
 
+class ReadDocument(NamedTuple):
+    """A CDR of the file."""
+
+    data: bytes
+    line: int
+    fault: str
+    reading: bytes
+    """Its call as ``encode_call`` returns it, so that the service need not parse it again; may be empty."""
+
+
 class Batch(msgspec.Struct, frozen=True, tag=True):
-    """Documents to store, each with its line and its fault, if any."""
+    """Documents to store together."""
 
     kind: int
-    documents: list[tuple[bytes, int, str]]
+    documents: list[ReadDocument]

@@ -11,15 +11,17 @@ from typing import Final
 from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.agent.intake.intake import validate_document
+from ledgerd.agent.routing.router import READ_BYTES, READ_DOCUMENTS
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED, trunks_of_call
-from ledgerd.carrier_service.intake.call_files import OpenCallFile, open_call_file
+from ledgerd.carrier_service.intake.call_files import Batches, OpenCallFile, open_call_file
 from ledgerd.carrier_service.intake.import_messages import (
     Batch,
     ImportJob,
     ImportReport,
     ImportRequest,
     NewTrunks,
+    ReadDocument,
     SampleCall,
 )
 from ledgerd.carrier_service.uploads.job_process import Progress, serve_job
@@ -27,7 +29,7 @@ from ledgerd.cdr.call_routes import talk_seconds
 from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.platforms.leg_direction import INCOMING
-from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall
+from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, encode_call
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.file_checks.web.column_lists import unread_column_lists
 from ledgerd.file_checks.web.messages import Question
@@ -61,21 +63,23 @@ def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Ite
     table = RoutingTable(job.carrier, job.assigned, declared=trunks | job.declared)
     undeclared = {name: trunk for name, trunk in trunks.items() if name not in job.declared}
     is_storing = not (request.is_preview or report.questions)
-    for documents, percent in file.read(next(iter(trunks), IMPORTED)):
+    for documents, percent in _in_large_batches(file.read(next(iter(trunks), IMPORTED))):
         batch = Batch(int(file.adapter.kind), [])
         for document in documents:
             source = _parse(file.adapter, document)
-            if not _count(source, job, table, report):
+            if not _count(source, job, table, report) or not is_storing:
                 continue
-            batch.documents.append((document.document, document.line, source if isinstance(source, str) else ""))
-            if is_storing and undeclared and isinstance(source, SourceCall):
+            fault = source if isinstance(source, str) else ""
+            reading = encode_call(source, document.document) if isinstance(source, SourceCall) else b""
+            batch.documents.append(ReadDocument(document.document, document.line, fault, reading))
+            if undeclared and isinstance(source, SourceCall):
                 fields = {trunk.field for trunk in trunks_of_call(source)}
                 if used := [name for name, trunk in undeclared.items() if fields.issuperset(trunk.fields)]:
                     yield NewTrunks({name: undeclared.pop(name) for name in used})
         valid, invalid = report.calls + report.parts, sum(report.unreadable.values())
         if has_too_many_invalid(valid=valid, invalid=invalid):
             raise too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
-        if is_storing and batch.documents:
+        if batch.documents:
             yield batch
         yield Progress("Importing the calls" if is_storing else "Counting the calls", percent)
         if report.questions and report.sample:
@@ -84,9 +88,22 @@ def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Ite
     report.is_imported = is_storing
 
 
+def _in_large_batches(batches: Batches) -> Batches:
+    """Join batches up to the size of a step of the router, because each one costs several disk syncs."""
+    joined, size = list[FoundDocument](), 0
+    for documents, percent in batches:
+        for document in documents:
+            joined.append(document)
+            size += len(document.document)
+            if len(joined) >= READ_DOCUMENTS or size >= READ_BYTES:
+                yield joined, percent
+                joined, size = [], 0
+    yield joined, 100
+
+
 def _names_trunks(file: OpenCallFile, table: RoutingTable) -> bool:
     """Return whether any of the first rows of a file has a field that shows whose call it is."""
-    documents, _ = next(file.read(IMPORTED), ([], 0))
+    documents, _ = next(_in_large_batches(file.read(IMPORTED)))
     calls = [call for document in documents if isinstance(call := _parse(file.adapter, document), SourceCall)]
     has_trunk = any(trunk.value != IMPORTED for call in calls for trunk in trunks_of_call(call))
     return has_trunk or any(table.references.partners_of(call)[0] for call in calls)

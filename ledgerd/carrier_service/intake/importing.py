@@ -29,6 +29,7 @@ from ledgerd.carrier_service.uploads.job_process import run_in_process
 from ledgerd.carrier_service.uploads.routes import UPLOAD_ID, UPLOAD_PATH, UPLOADS, upload_of
 from ledgerd.carrier_service.uploads.uploaded_files import UploadedFile, UploadState
 from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.cdr.platforms.parsed_calls import decode_call
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.open_checks import choose_file_name
 from ledgerd.http.routes import Content, Route
@@ -97,7 +98,8 @@ async def _store(service: CarrierService, batch: Batch) -> None:
     while service.router.backlog - service.router.unjoined_document_count > BACKLOG_MAX:  # noqa: ASYNC110 - no event
         await asyncio.sleep(PAUSE_S)
     documents = [
-        FoundDocument(data, FieldError(fault) if fault else None, line) for data, line, fault in batch.documents
+        FoundDocument(data, FieldError(fault) if fault else None, line, decode_call(reading, data) if reading else None)
+        for data, line, fault, reading in batch.documents
     ]
     async with service.paused_router() as router:
         await router.intake.keep(router.adapters.by_kind[batch.kind], documents)

@@ -36,7 +36,7 @@ def read(file, choices=IN_UTC, declared=None, **request):
     )
     *messages, report = run_job(job)
     batches = [message for message in messages if isinstance(message, Batch)]
-    calls = [SORTER.parse(batch.kind, data) for batch in batches for data, _, fault in batch.documents if not fault]
+    calls = [SORTER.parse(batch.kind, data) for batch in batches for data, _, fault, _ in batch.documents if not fault]
     trunks = [item for message in messages if isinstance(message, NewTrunks) for item in message.trunks.items()]
     return report, calls, dict(trunks)
 
