@@ -85,9 +85,7 @@ async def service_status(service: CarrierService) -> ServiceStatus:
 
     def left_ms(partner: str, end_ms: int) -> int:
         name = chosen[partner].name if partner in chosen else ""
-        # Without a chain so far, older calls can still go to the carrier's own.
-        usual_ms = DEFAULT_PARAMETERS.record_window_ms
-        return end_ms + windows_ms.get(name, usual_ms if time_ms - end_ms < usual_ms else HISTORY_MS) - time_ms
+        return _window_left_ms(windows_ms.get(name), time_ms - end_ms)
 
     need_no_trunk = {*service.trunks.owners, carrier.name, *(each.partners[0] for each in chains if each.is_archived)}
     return ServiceStatus(
@@ -109,6 +107,12 @@ async def service_status(service: CarrierService) -> ServiceStatus:
         unassigned_left_ms=None if deadline_ms is None else deadline_ms - time_ms,
         disk=service.disk.usage if service.disk is not None else None,
     )
+
+
+def _window_left_ms(window_ms: int | None, age_ms: int) -> int:
+    """Return for how long a call can still be recorded. Without a chain so far, an old one can go to the carrier's."""
+    usual_ms = DEFAULT_PARAMETERS.record_window_ms
+    return (window_ms or (usual_ms if age_ms < usual_ms else HISTORY_MS)) - age_ms
 
 
 def _limits_of_unassigned_calls(windows_ms: Iterable[int]) -> set[int]:

@@ -27,10 +27,11 @@ from ledgerd.vault.vault import Vault
 
 CALLS_MAX: Final = 2_000_000
 """With more calls than this in an account, the user has to name the period."""
-SEARCHED_CALLS_MAX: Final = 100_000
-"""With more calls than this, it is faster to find the days of the supplier's calls first."""
+SURPLUS_CALLS_MAX: Final = 30_000
+"""With more unneeded calls than this, it is faster to find the days of the supplier's calls first."""
 MARGIN_DAYS: Final = 2
 """Calls this close to a period are included, because the file's time zone is not known yet."""
+USUAL_DAYS: Final = 31 + 2 * MARGIN_DAYS
 
 
 class AccountCalls:
@@ -60,6 +61,12 @@ class AccountCalls:
         self._has_period = bool(period)
         self.span_ms: tuple[int, int] = first_ms, last_ms
         self.products: list[str] = sorted(products)
+
+    @property
+    def are_worth_narrowing(self) -> bool:
+        """Whether many of the calls are likely to be outside the month of a supplier's file."""
+        days = (self.span_ms[1] - self.span_ms[0]) // DAY_MS + 1
+        return self.count > CALLS_MAX or self.count * (days - USUAL_DAYS) // days > SURPLUS_CALLS_MAX
 
     def write(self, path: Path, vault: Vault, record_keys: Callable[[str], Sequence[bytes]], show: ShowProgress) -> int:
         """Write the calls; return how many have only a prefix. Raises ConfigError if there are too many.

@@ -22,7 +22,6 @@ from ledgerd.carrier.invoice_checks import FINDINGS, PACKAGE, CheckSummary, File
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.invoices import worker
 from ledgerd.carrier_service.invoices.account_files import (
-    SEARCHED_CALLS_MAX,
     AccountCalls,
     uploads_in_force,
     write_rates,
@@ -231,11 +230,7 @@ def _prepare(
     letter = WritePackage(sender=runner.chain.carrier.name, supplier=partner)
     job = worker.Job(path.name, kind=request.kind, choices=choices, letter=letter, answers=request.answers)
     folder, period = path.parent, choices.checked().period
-    if (
-        not period
-        and request.kind != "invoice"
-        and AccountCalls(follower.tables, partner, "").count > SEARCHED_CALLS_MAX
-    ):
+    if not period and request.kind != "invoice" and AccountCalls(follower.tables, partner, "").are_worth_narrowing:
         search = msgspec.structs.replace(job, finds_days=True)
         days = asyncio.run_coroutine_threadsafe(_run(search, folder, show), loop).result().days
         period = f"{days[0]}..{days[1]}" if days else ""

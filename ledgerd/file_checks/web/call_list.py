@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import io
 from collections.abc import Sequence
 from typing import IO, Final
 
@@ -89,13 +90,33 @@ def list_calls(checked: CheckedFiles, line: int, offset: int) -> CallPage:
 def write_calls_csv(checked: CheckedFiles, lines: Sequence[int], file: IO[str]) -> int:
     """Write all calls of the lines with these indexes, and return their number."""
     texts, numbers = _columns(checked)
-    writer, count = csv.writer(file), 0
-    writer.writerow(["Line", *texts, *numbers])
-    calls = checked.files.db.execute(f"""SELECT line, {_select_sql(texts | numbers)} FROM page_call
-        WHERE line IN (SELECT unnest({list(lines)}::BIGINT[])) ORDER BY line, time, rowid""")
+    csv.writer(file).writerow(["Line", *texts, *numbers])
+    db, count = checked.files.db, 0
+    destinations = [
+        name for (name,) in db.execute("SELECT DISTINCT coalesce(destination, '') FROM page_call").fetchall()
+    ]
+    # The names are the only cells that come from the files as text. Each is escaped once, and SQL joins the cells.
+    cells = texts | numbers | ({"Destination": "destination_cell"} if "Destination" in texts else {})
+    calls = db.execute(
+        f"""SELECT concat_ws(',', line_cell, {_select_sql(cells)}) FROM page_call
+        JOIN (SELECT unnest($1::BIGINT[]) AS line, unnest($2::VARCHAR[]) AS line_cell) USING (line)
+        JOIN (SELECT unnest($3::VARCHAR[]) AS name, unnest($4::VARCHAR[]) AS destination_cell)
+            ON name = coalesce(destination, '')
+        ORDER BY line, time, page_call.rowid""",
+        [
+            list(lines),
+            [_as_cell(checked.lines[line].name) for line in lines],
+            destinations,
+            list(map(_as_cell, destinations)),
+        ],
+    )
     while rows := calls.fetchmany(READ_ROWS):
         count += len(rows)
-        for line, *cells in rows:
-            words = map(escape_formula, (checked.lines[line].name, *cells[: len(texts)]))
-            writer.writerow([*words, *cells[len(texts) :]])
+        file.write("".join([f"{row}\r\n" for (row,) in rows]))
     return count
+
+
+def _as_cell(text: str) -> str:
+    row = io.StringIO()
+    csv.writer(row).writerow([escape_formula(text), ""])
+    return row.getvalue().removesuffix(",\r\n")

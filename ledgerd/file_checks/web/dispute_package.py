@@ -34,7 +34,7 @@ def write_package(checked: CheckedFiles, details: WritePackage, path: Path) -> N
             hint="Resolve the open questions, and check the files again",
         )
     differing = [index for index, line in enumerate(checked.lines) if line.differs]
-    with ZipFile(path, "w", ZIP_DEFLATED) as package:
+    with ZipFile(path, "w", ZIP_DEFLATED, compresslevel=1) as package:
         # With the byte order mark, Excel reads the file as UTF-8.
         with io.TextIOWrapper(package.open("calls.csv", "w", force_zip64=True), "utf-8-sig", newline="") as file:
             calls = write_calls_csv(checked, differing, file)
