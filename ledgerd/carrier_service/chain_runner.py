@@ -52,6 +52,7 @@ from ledgerd.runtime.ticks import poll_until
 from ledgerd.settlement.messages.own_accounts import OwnAccounts
 from ledgerd.settlement.messages.own_journal import Listing
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
+from ledgerd.vault.call_destinations import CallDestinations, DestinationQuery, find_destinations
 from ledgerd.vault.vault import Vault
 from p2p.farewells import Farewells
 
@@ -268,7 +269,9 @@ class ChainRunner:
                 recall_closing(self.chain, farewells)
             ending = asyncio.Event()
             settlement = asyncio.create_task(
-                self._keep_running(partial(self._run_settlement, ending), ending, self._report_settlement_failure)
+                self._keep_running(
+                    partial(self._run_settlement, running.agent, ending), ending, self._report_settlement_failure
+                )
             )
             self.running, self.error = running, ""
             self._host.routes_changed.set()
@@ -365,10 +368,14 @@ class ChainRunner:
         finally:
             await agent.stop()
 
-    async def _run_settlement(self, ending: asyncio.Event) -> None:
+    async def _run_settlement(self, agent: Agent, ending: asyncio.Event) -> None:
         self.settlement = control = SettlementControl()
         if ending.is_set():
             return
+
+        def find_in_vault(query: DestinationQuery) -> CallDestinations:
+            assert agent.profile.linking is not None
+            return find_destinations(agent.vault, agent.profile.linking, query)
 
         def serve() -> None:
             structlog.contextvars.bind_contextvars(chain=self.chain.name)
@@ -376,7 +383,7 @@ class ChainRunner:
             settings = settlement_settings(
                 self.chain, url=self._url, token=self._host.own_token, outbox=self._host.outbox
             )
-            serve_settlement(settings, control)
+            serve_settlement(replace(settings, local_agent=find_in_vault), control)
 
         try:
             async with self._database_lock:

@@ -9,7 +9,6 @@ import re
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
 from typing import Any, ClassVar, Final, NamedTuple
 
 import msgspec
@@ -27,6 +26,7 @@ from ledger.partner_references import (
 )
 from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.account_tags import ACCOUNT_TAG_BYTES, account_tag
+from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration, TrunkRule, rules_of_assignments, rules_of_declaration
@@ -159,7 +159,7 @@ class PartnerReferences:
                     )
                     known = [call._replace(origin=origin) for call, origin in zip(known, origins, strict=True)]
                 names = [(record_keys[place], calls[place].setup_ms) for place in places]
-                key = _key_of(link, day)
+                key = key_of_day(link, day)
                 references = make_references(key, names, compute_reference_tokens(key, known))
                 if self.tags_accounts:
                     references = [account_tag(member_id) + each[ACCOUNT_TAG_BYTES:] for each in references]
@@ -169,9 +169,6 @@ class PartnerReferences:
         return [
             _with_reference(record, made[place]) if place in made else record for place, record in enumerate(records)
         ]
-
-
-_key_of = lru_cache(maxsize=4_096)(ReferenceSecret.key_of)
 
 
 def _referenced_call(call: SourceCall, called: bytes) -> ReferencedCall:

@@ -58,7 +58,7 @@ from ledgerd.settlement.disputes.time_shifts import confirm_shifts
 from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.account_reader import AccountReader
-from ledgerd.settlement.service.agent_queries import AgentQueries
+from ledgerd.settlement.service.agent_queries import AgentQueries, FindDestinations
 from ledgerd.settlement.service.alert_texts import AlertDelivery
 from ledgerd.settlement.service.alerts import AlertSender, Webhook, send_difference_alerts
 from ledgerd.settlement.service.automatic_balances import AutomaticBalances, BalancePeriod
@@ -110,6 +110,8 @@ class SettleSettings:
     """Interval of requests to the node, if no events arrive."""
     is_paced: bool = field(default=False, kw_only=True)
     """Under steady traffic, read blocks in groups, unless a reader waits for them."""
+    local_agent: FindDestinations | None = field(default=None, kw_only=True)
+    """Reads the vault of the only agent without a request."""
     metrics: Address | None = None
     """Address for Prometheus."""
     alert_over: Decimal | None = None
@@ -142,7 +144,7 @@ class SettlementFollower:
         self.tables = _open_tables(settings, self._signer.chain_id, self._signer.member_id)
         self._matching = LiveMatcher(
             self.tables,
-            AgentQueries(settings.agents).look_up_numbers,
+            AgentQueries(settings.agents, local=settings.local_agent).look_up_numbers,
             is_own_records=self._settlement.is_own_records,
         )
         self._revisions: dict[str, int] = {}

@@ -30,6 +30,7 @@ from ledger.partner_references import (
 )
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.cdr.call_routes import FROM_PARTNER, TO_PARTNER, CallRoute, decode_routes, encode_routes, route_over
+from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.cdr.partner_references import PartnerReferences, announcement_id
 from ledgerd.cdr.platforms.leg_direction import INCOMING
 from ledgerd.cdr.trunks.call_sides import CallSides
@@ -191,7 +192,7 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
     @cache
     def key_of(day: int) -> bytes | None:
         link = secret_for_references(links, partner, day)
-        return None if link is None else link.key_of(day)
+        return None if link is None else key_of_day(link, day)
 
     keys = [bytes.fromhex(record_key) for record_key, _ in query.calls]
     (stored, callees), decided = vault.routes_and_callees(keys), dict[bytes, str]()

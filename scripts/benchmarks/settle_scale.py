@@ -33,6 +33,7 @@ from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_r
 from ledger.state.validation import record_keys
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
+from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.commands import GC_OBJECTS
 from ledgerd.settlement.accounts.books import Basis, Books
 from ledgerd.settlement.accounts.posting import draft_statement
@@ -40,7 +41,7 @@ from ledgerd.settlement.calls.call_database import FILE_NAME, KEYS_SUFFIX, CallD
 from ledgerd.settlement.calls.call_sums import Breakdown, close_day, make_call_groups, read_call_sums
 from ledgerd.settlement.calls.day_trees import find_days_to_hash, hash_day, sum_calls
 from ledgerd.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
-from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch, key_of_day, short_token
+from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch, short_token
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.messages.statement import new_period
 from ledgerd.settlement.service.database_socket import open_database, serve_socket

@@ -37,6 +37,7 @@ from ledger.transaction import Kind, Transaction, tx_id_of
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.cdr.account_tags import ACCOUNT_TAG_BYTES, account_tag
+from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED
 from ledgerd.cdr.platforms.quality.heard_audio import find_audio_fault
 
@@ -152,7 +153,7 @@ class RecordsToMatchReader:
         self._reassigned, self._starts = reassigned or {}, starts or {}
         self._agreements: dict[tuple[str, int], int] = {}
         """The number of the agreement, by partner and quarter of an hour; 0 if there is none."""
-        self._own, self._links, self._genesis = member_id, tuple(links), genesis
+        self._own, self._genesis = member_id, genesis
         self._links_by_partner: dict[str, list[ReferenceSecret]] = {}
         for link in sorted(links, key=lambda link: (link.member_id, -link.number)):
             self._links_by_partner.setdefault(link.member_id, []).append(link)
@@ -230,7 +231,7 @@ class RecordsToMatchReader:
         """Return the number of the agreement that covers a call; 0 if none does."""
         name = partner, setup_ms // QUARTER_HOUR_MS
         if (number := self._agreements.get(name)) is None:
-            link = secret_at(self._links, self._starts, partner, setup_ms)
+            link = secret_at(self._links_by_partner.get(partner, ()), self._starts, partner, setup_ms)
             number = self._agreements[name] = 0 if link is None else link.number
         return number
 
@@ -250,7 +251,6 @@ class RecordsToMatchReader:
 _Hashes = tuple[int, int, int, int]
 """The contents of a partner reference (see ``decrypt_references``)."""
 _NO_HASHES: Final = (0, 0, 0, UNKNOWN_ORIGIN)
-key_of_day = lru_cache(maxsize=4_096)(ReferenceSecret.key_of)
 
 
 def _open_references(

@@ -17,11 +17,12 @@ from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_r
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.statements.record_tree import record_id
+from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.settlement.accounts.views import CorrectionView
 from ledgerd.settlement.calls.account_calls import OwnRecord, find_own_records
 from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.partner_records import key_of_day, short_token
+from ledgerd.settlement.calls.partner_records import short_token
 from ledgerd.settlement.history.correction_history import CORRECTION_DAYS_MAX, TALK_MS_MAX, list_corrections
 from ledgerd.settlement.history.shift_history import SHIFT_DAYS, find_applied_shifts
 from ledgerd.settlement.messages.account_messages import (

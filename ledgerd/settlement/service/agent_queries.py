@@ -5,7 +5,7 @@ Source: docs/connect/agent.md, "Call destinations".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from struct import unpack_from
 from typing import Any, Final
 
@@ -32,12 +32,20 @@ BAD_REQUEST: Final = 400
 NOT_FOUND: Final = 404
 
 
+FindDestinations = Callable[[DestinationQuery], CallDestinations]
+
+
 class AgentQueries:
     """Queries all agents of a member, because each agent knows only the calls that it recorded."""
 
-    def __init__(self, agents: Sequence[Client], *, recognise: bool = False) -> None:
-        """recognise: also ask whether the agents now recognise each call as one with the partner."""
-        self.agents, self._recognise = agents, recognise
+    def __init__(
+        self, agents: Sequence[Client], *, recognise: bool = False, local: FindDestinations | None = None
+    ) -> None:
+        """recognise: also ask whether the agents now recognise each call as one with the partner.
+
+        local: answers in place of the only agent, if that runs in this process.
+        """
+        self.agents, self._recognise, self._local = agents, recognise, local
 
     def look_up_numbers(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> list[HashedCalledNumber]:
         """Return the called numbers of some records, in their order; UNKNOWN_NUMBER if no agent has the call.
@@ -53,7 +61,7 @@ class AgentQueries:
                 for at in range(0, len(left), CALLS_MAX):
                     indexes = left[at : at + CALLS_MAX]
                     query = self._make_query(terms, [records[index] for index in indexes])
-                    answer = msgspec.convert(_query_agent(agent, query), CallDestinations)
+                    answer = self._find_destinations(agent, query)
                     for index, called in zip(indexes, answer.calls, strict=True):
                         if called is not None:
                             found[index] = _make_hashed_called_number(called)
@@ -64,6 +72,11 @@ class AgentQueries:
         if failure is not None and any(number is UNKNOWN_NUMBER for number in found):
             raise failure
         return found
+
+    def _find_destinations(self, agent: Client, query: DestinationQuery) -> CallDestinations:
+        if self._local is not None:
+            return self._local(query)
+        return msgspec.convert(_query_agent(agent, query), CallDestinations)
 
     def _make_query(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> DestinationQuery:
         apart_ms = min(terms.clock_tolerance_ms, CLOCK_OFFSET_MS_MAX)
