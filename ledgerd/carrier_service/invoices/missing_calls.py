@@ -8,6 +8,7 @@ from collections.abc import Collection
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.call_counts import read_call_counts
 from ledgerd.agent.intake.watched_files import parse_since
+from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.directory import Chain
 from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier_service.reconcile import DAYS_MAX, Scope, reconcile
@@ -32,7 +33,8 @@ async def missing_call_questions(
 
     choices: those of the check. answers: the IDs of the doubts that the user has dismissed. Raises LedgerError.
     """
-    oldest_ms, texts = await asyncio.to_thread(_oldest_recordable_ms, chain), []
+    genesis = await asyncio.to_thread(chain.read_genesis)
+    oldest_ms, texts = genesis.genesis_time_ms - genesis.parameters.record_window_ms, []
     if span_ms[0] < oldest_ms:
         texts.append(
             f"Your calls up to {format_day(oldest_ms // DAY_MS)} may be missing from the account, because they were "
@@ -52,7 +54,10 @@ async def missing_call_questions(
     doubts = {}
     if size := sum(deleted.values(), Size()):
         doubts["deleted calls"] = f"Your records for this period lack {size} that expired or were discarded."
-    if not texts and (first_day := await _first_day_of_history(service, chain)) * DAY_MS >= span_ms[0] + DAY_MS:
+    skipped_ms = max(await asyncio.to_thread(_skipped_until_ms, chain), now_ms() - HISTORY_MS)
+    if not texts and span_ms[0] < skipped_ms:
+        doubts["earlier calls"] = f"Calls up to {format_day(skipped_ms // DAY_MS)} may have been skipped as too old."
+    elif not texts and (first_day := await _first_day_of_history(service, chain)) * DAY_MS >= span_ms[0] + DAY_MS:
         doubts["earlier calls"] = f"The service has none of your calls from before {format_day(first_day)}."
     return [Question(text, []) for text in dict.fromkeys(texts)] + [
         Question(f"{text} If any went to {partner}, import them.", [Answer("No calls are missing", choices, answer_id)])
@@ -68,9 +73,8 @@ async def _first_day_of_history(service: CarrierService, chain: Chain) -> int:
     return min((count.day for count in counts), default=founding_day)
 
 
-def _oldest_recordable_ms(chain: Chain) -> int:
-    """Return the time before which the chain never accepted calls, or a watch skips them."""
-    genesis, config = chain.read_genesis(), chain.carrier.agent_config
+def _skipped_until_ms(chain: Chain) -> int:
+    """Return the time before which a watch skips calls; 0 if none does."""
+    config = chain.carrier.agent_config
     watches = read_toml(config).get("watch", {}) if config.exists() else {}
-    skipped_until_ms = [parse_since(table, f"watch.{name}") for name, table in watches.items()]
-    return max([genesis.genesis_time_ms - genesis.parameters.record_window_ms, *skipped_until_ms])
+    return max((parse_since(table, f"watch.{name}") for name, table in watches.items()), default=0)
