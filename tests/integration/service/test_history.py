@@ -50,6 +50,12 @@ def test_old_calls_wait_for_their_trunk_partner_rates_and_number_format(alpha):
     until_equal(lambda: alpha.owed_to("beta"), COST + 1)
     assert alpha.request("GET", "/v1/rejected-calls") == {"groups": []}
 
+    closing = {"partner": "beta", "period": f"{day(360):%Y-%m}", "step": "send"}
+    until(lambda: alpha.request("POST", "/chains/beta-own/v1/settlement/balances", closing))
+    (debt,) = until(lambda: alpha.request("GET", "/v1/payments")["periods"])
+    assert debt["outstanding"] == "1.00"
+    until(lambda: "15.00" in alpha.request("GET", "/v1/money")["totals"][0]["running"].values())
+
 
 def test_connected_file_and_its_upload_are_the_same_calls(alpha, tmp_path):
     alpha.add_supplier("beta", trunks=[BETA])
