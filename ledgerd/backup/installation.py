@@ -28,6 +28,7 @@ PACKAGE_DIRECTORIES: Final = tuple(
 )
 """Where the Debian package's separate services have their files."""
 SETTLEMENT_DATABASE: Final = "calls.duckdb"
+BOOKS_FILE: Final = "books.json"
 SCHEDULE_FILE: Final = "rates.sqlite"
 RESTORED_FILE: Final = "restored"
 """Name of the file in a restored settlement folder that has the times of the backup and of the restore."""
@@ -47,12 +48,14 @@ class Installation:
         agents: spools, except those of ``nodes``.
         settlements: folders of ``ledger-settle`` that have a database.
         files: all files that may simply be copied.
+        books: the contents of each ``books.json`` before the accounts were listed, which thus have all its closings.
     """
 
     def __init__(self, directories: Sequence[Path]) -> None:
         """Search the directories. Raises ConfigError, OSError."""
         self.roots = list[Path]()
         self.nodes, self.agents, self.settlements, self.files = list[Path](), list[Path](), list[Path](), list[Path]()
+        self.books = dict[Path, bytes]()
         self._names = dict[Path, PurePosixPath]()
         """The name in the backup of each directory, by its real path."""
         for directory in sorted(directories, key=lambda path: len(path.resolve().parts)):
@@ -91,7 +94,9 @@ class Installation:
             skipped += ["index-*", "length-*"]
         elif (directory / SCHEDULE_FILE).is_file():
             skipped += [f"{SCHEDULE_FILE}-journal", f".{SCHEDULE_FILE}.*"]
-        for entry in sorted(directory.iterdir()):
+        entries = sorted(directory.iterdir())
+        self.books |= {entry: entry.read_bytes() for entry in entries if entry.name == BOOKS_FILE}
+        for entry in entries:
             if any(fnmatch(entry.name, pattern) for pattern in skipped):
                 continue
             if entry.is_dir():

@@ -17,6 +17,7 @@ from typing import IO
 from ledger.storage.durable_files import store_error_of
 from ledgerd.backup.backup import copy_source, finish_store, mark_gaps, restore_rows, restoring, write_member
 from ledgerd.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter
+from ledgerd.backup.books_gap import open_books_gap
 from ledgerd.backup.files_to_copy import CLOSED_FILE, copy_sqlite_file, read_spool_path
 from ledgerd.backup.installation import SCHEDULE_FILE, SETTLEMENT_DATABASE, Installation, note_restore
 from ledgerd.backup.live_backup import open_backup_source
@@ -52,7 +53,9 @@ def write_whole_backup(
             # A node does not create its store among other files, and learns what these have again.
             skipped.add(directory.resolve())
     for path in found.files:
-        if path.name == SCHEDULE_FILE:
+        if path in found.books:
+            writer.add(f"{found.name_of(path.parent)}/{path.name}", found.books[path])
+        elif path.name == SCHEDULE_FILE:
             # It changes in place. Its account's journal was listed earlier, and so cannot be ahead of the copy.
             with tempfile.NamedTemporaryFile(prefix=f".{SCHEDULE_FILE}.", dir=path.parent) as snapshot:
                 copy_sqlite_file(path, Path(snapshot.name))
@@ -118,16 +121,23 @@ def restore_whole_backup(reader: BackupReader, targets: list[Path], *, now_ms: i
                     continue
                 for member in members:
                     write_member(place(member.name), member)
-            for database in (path for folder in work for path in [*folder.rglob(SETTLEMENT_DATABASE)]):
-                note_restore(database.parent, reader.about.made_ms, now_ms)
             for node in reader.about.nodes:
                 finish_store(place(node))
             for folder in work:
-                mark_gaps(folder, reader.about.made_ms)
+                mark_as_restored(folder, reader.about.made_ms, now_ms)
         for target, root in zip(targets, reader.about.roots, strict=True):
             _set_owner(target, root.user)
     except OSError as error:
         raise store_error_of(error, error.filename or targets[0]) from error
+
+
+def mark_as_restored(folder: Path, copy_ms: int, now_ms: int) -> None:
+    """Record in the spools, settlement folders and books that they lack everything since a copy. Raises OSError."""
+    for database in list(folder.rglob(SETTLEMENT_DATABASE)):
+        note_restore(database.parent, copy_ms, now_ms)
+    mark_gaps(folder, copy_ms)
+    for settings in list(folder.rglob("carrier.toml")):
+        open_books_gap(settings.parent, copy_ms, now_ms)
 
 
 def _node_of_rows(member: BackupMember, about: BackupInfo) -> str:

@@ -28,6 +28,7 @@ from ledgerd.carrier.reconciliation import Reconciliation
 from ledgerd.carrier.service_status import ServiceStatus
 from ledgerd.carrier_service.access.routes import ACCESS_ROUTES
 from ledgerd.carrier_service.access.sign_in import SIGN_IN, SignIn
+from ledgerd.carrier_service.books.confirmation import CONFIRMATION_ROUTE
 from ledgerd.carrier_service.books.entry_routes import BOOKS_ROUTES
 from ledgerd.carrier_service.books.journal_routes import JOURNAL_ROUTES
 from ledgerd.carrier_service.books.period_closing import CLOSING_ROUTE
@@ -250,6 +251,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     *BOOKS_ROUTES,
     *JOURNAL_ROUTES,
     CLOSING_ROUTE,
+    CONFIRMATION_ROUTE,
     *INVITATION_ROUTES,
     *INVOICE_ROUTES,
     *UPLOAD_ROUTES,

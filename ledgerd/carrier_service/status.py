@@ -19,6 +19,7 @@ from ledgerd.agent.http_api import Metrics as AgentMetrics
 from ledgerd.agent.routing.held_calls import AMBIGUOUS
 from ledgerd.agent.routing.table import HISTORY_MS, HOLD_MS
 from ledgerd.api.context import CONTEXT
+from ledgerd.backup.books_gap import REMEDY, read_books_gap
 from ledgerd.bookkeeping.reminders import token_reminders
 from ledgerd.carrier.reconciliation import Reconciliation, Size
 from ledgerd.carrier.service_status import ChainStatus, ServiceStatus, ServiceTask, WaitingStatus
@@ -127,6 +128,8 @@ def _service_tasks(service: CarrierService, time_ms: int) -> list[ServiceTask]:
             "Ask your operator to correct the mail settings and restart the service, which sends the messages again."
         )
         tasks.append(ServiceTask("mail", f"E-mail could not be sent: {failure}", remedy))
+    if (gap := read_books_gap(service.carrier.path)) is not None:
+        tasks.append(ServiceTask("restore", gap.text, f"{REMEDY}."))
     return tasks
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
+from ledgerd.backup.books_gap import REMEDY, read_books_gap
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.own_chains import (
@@ -53,6 +54,8 @@ def examine_files(carrier: Carrier) -> Iterator[Finding]:
         except StoreDamaged as error:
             yield bad("files", str(error.where), error.summary(), error.hint)
     yield from _check_watches(carrier)
+    if (gap := read_books_gap(carrier.path)) is not None:
+        yield warn("files", "books", f"may be incomplete {gap.interval}", f"{REMEDY} with ledgerctl books confirm")
 
 
 def damaged_file(file: Path, error: LedgerError) -> Finding:

@@ -54,7 +54,7 @@ async function show() {
     if (title === "Trunks") await mountTrunks(page, { path: "v1/trunks", own: status.member, partners, mayEdit });
     else if (title === "Payments") await mountPayments(page, { partner: partner ?? "", mayEdit }, signal);
     else if (title === "Statement of account") await mountAccount(page, { query: parseHash(location.hash).query, mayEdit }, signal);
-    else if (title === "Close the period") mountClosing(page, { own: status.member, partners, mayEdit }, signal);
+    else if (title === "Close the period") mountClosing(page, { own: status.member, partners, mayEdit, gap: status.tasks.find((task) => task.kind === "restore")?.text }, signal);
     else if (title === "Invite or join") mountInvitations(page, mayEdit, signal);
     else if (title === "Reconciliation") await mountReconciliation(page, status, signal);
     else if (title === "Transit") await mountTransit(page, { path: "v1/transit", view: "transit", query: parseHash(location.hash).query }, signal);

@@ -3,6 +3,7 @@
 import pytest
 from playwright.async_api import expect
 
+from ledgerd.backup.books_gap import open_books_gap
 from tests.browser.kit import BROWSER
 from tests.browser.month_kit import Analyst
 from tests.integration.service.books_kit import FIRST, LAST_MONTH, SECOND, carrier_with_open_periods
@@ -33,12 +34,16 @@ async def enter(page, button, result, **values):
 
 async def test_period_is_closed_and_the_account_is_kept(alpha, page, faults):
     analyst = Analyst(page)
+    open_books_gap(alpha.carrier.path, 1_767_225_600_000, 1_767_229_200_000)
     await page.goto(alpha.carrier.api_url)
     await page.get_by_label("Token").fill(alpha.carrier.read_admin_token())
     await analyst.press("Sign in")
     await analyst.sees("Booked balance")
     faults[:] = [fault for fault in faults if "401" not in fault]
+    await analyst.sees("from 2026-01-01 00:00:00 UTC to 2026-01-01 01:00:00 UTC")
     await page.get_by_role("link", name="Close the period").click()
+    await analyst.sees("get new IDs")
+    await analyst.press("Confirm the books")
     await page.get_by_label("Periods that end").fill(SECOND)
     await analyst.press("Check all partners")
     await analyst.press("Close 4 periods")

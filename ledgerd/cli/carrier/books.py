@@ -363,3 +363,29 @@ def close(
         warn_of(report["problems"])
     if report["problems"] or any(row["obstacles"] for row in report["periods"]):
         raise typer.Exit(1)
+
+
+@books_app.command()
+def confirm(
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False, home: Home = None
+) -> None:
+    """Show which interval the books may lack after a restore, and confirm that they are complete again.
+
+    No period can be closed until you do.
+
+    Example: ledgerctl books confirm
+    """
+    from ledgerd.backup.books_gap import JOURNAL_ADVICE, read_books_gap
+    from ledgerd.carrier.books_confirmation import confirm_books
+    from ledgerd.carrier.directory import Carrier
+
+    carrier = Carrier.open(home)
+    if (gap := read_books_gap(carrier.path)) is None:
+        print_line("The books need no confirmation.")
+        return
+    print_line(f"{gap.text}.")
+    print_line(f"{JOURNAL_ADVICE}.")
+    if not yes:
+        typer.confirm("Have you resent the CDRs of this interval, and repeated its changes and erasures?", abort=True)
+    confirm_books(carrier)
+    print_line("The books are confirmed. Close the missing periods again, and then record their payments.")

@@ -16,6 +16,7 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import store_error_of, sync_directory
 from ledgerd.backup.backup import check_backup, restore_single_backup, write_backup
 from ledgerd.backup.backup_file import BackupReader
+from ledgerd.backup.books_gap import REMEDY, read_books_gap
 from ledgerd.backup.files_to_copy import CLOSED_FILE
 from ledgerd.backup.installation import PACKAGE_DIRECTORIES, Installation, kind_of
 from ledgerd.backup.whole_backup import restore_targets, restore_whole_backup, write_whole_backup
@@ -166,6 +167,8 @@ def restore(
     typer.echo(f"{' '.join(map(str, targets))}: {reader.about.kind} as of {made}")
     if reader.about.roots:
         typer.echo(f"Start the services, and run ledgerctl doctor to see which CDRs since {made} you need to resend.")
+    for gap in filter(None, map(read_books_gap, targets)):
+        typer.echo(f"{gap.text}. {REMEDY} with ledgerctl books confirm.")
 
 
 def resent(

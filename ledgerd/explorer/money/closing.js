@@ -15,10 +15,18 @@ const STATES = { blocked: ["blocked", "bad"], ready: ["ready", ""], sent: ["awai
 /**
  * Show the closing of a period in `page`.
  * @param {HTMLElement} page
- * @param {{own: string, partners: string[], mayEdit: boolean}} carrier
+ * @param {{own: string, partners: string[], mayEdit: boolean, gap?: string}} carrier `gap` says what a restore may have lost
  * @param {AbortSignal} signal
  */
-export function mountClosing(page, { own, partners, mayEdit }, signal) {
+export function mountClosing(page, { own, partners, mayEdit, gap }, signal) {
+  if (gap && mayEdit) {
+    const confirm = (_, form) => runForm(form, async () => {
+      await fetchJson("v1/books/confirmation", { body: {}, signal });
+      mountClosing(page, { own, partners, mayEdit }, signal);
+    });
+    setContent(page, pageHeading("Close the period"), confirmationForm(gap, confirm));
+    return;
+  }
   const result = h("div");
   const check = ({ last_day: lastDay }, form) => runForm(form, async () => {
     const reports = new Map();
@@ -48,6 +56,15 @@ export function mountClosing(page, { own, partners, mayEdit }, signal) {
     grid(field("Periods that end on or before", textInput("last_day", { type: "date", value: endOfLastMonth, required: true }))),
     buttons(h("button", null, "Check all partners"))), result);
 }
+
+const confirmationForm = (gap, confirm) => signingForm("Confirm the restored books", confirm,
+  h("p", { class: "banner warn" }, `${gap}.`),
+  h("ol", null,
+    h("li", null, "Repeat this interval's changes to partners, trunks, rates and access."),
+    h("li", null, "Have its CDRs resent, and then repeat its corrections and erasures."),
+    h("li", null, "Remove the journal entries that were made in it from your accounting system: periods and payments get new IDs when you repeat them.")),
+  note("After you confirm, close the missing periods again, and then record their payments."),
+  buttons(h("button", { class: "primary" }, "Confirm the books")));
 
 function reportList(reports, own) {
   const rows = reports.flatMap((report) => report.periods).toSorted((one, other) => Number(other.state === "blocked") - Number(one.state === "blocked"));

@@ -193,5 +193,9 @@ function agreementText({ agreement, offers }, { kind }) {
 
 /** @param {{kind: string, text: string, remedy: string}} task */
 function serviceTask({ kind, text, remedy }) {
-  return { title: text, detail: remedy, isUrgent: true, ...(kind === "token" ? { kind: "Access", href: "#/team", action: "Review" } : { kind: "E-mail" }) };
+  const byKind = {
+    token: { kind: "Access", href: "#/team", action: "Review" }, mail: { kind: "E-mail" },
+    restore: { kind: "Restore", href: "#/closing", action: "Review", stake: Number.MAX_VALUE },
+  };
+  return { title: text, detail: remedy, isUrgent: true, ...byKind[kind] };
 }

@@ -126,6 +126,7 @@ class Obstacle(msgspec.Struct, frozen=True):
         "difference",
         "unexplained",
         "missing",
+        "restored",
     ]
     text: str
     hint: str = ""

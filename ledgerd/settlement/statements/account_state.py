@@ -14,6 +14,7 @@ from typing import Final
 from ledger.state.agreements import pair_of
 from ledger.state.disputes import is_over
 from ledger.util.time_units import DAY_MS
+from ledgerd.backup.books_gap import REMEDY, gap_of_settlement
 from ledgerd.rating.currencies import PlacesOf, iso_places, two_places
 from ledgerd.rating.periods import Calendar, Days, format_day
 from ledgerd.runtime.clock import now_ms
@@ -201,6 +202,8 @@ class AccountState:
             return timing
         threshold = self.threshold_on(days[1])
         obstacles = [*self._find_missing_awards(), *find_gaps(draft), *find_unconfirmed(draft, threshold)]
+        if (gap := gap_of_settlement(self._settlement.folder)) is not None:
+            obstacles.insert(0, Obstacle("restored", f"the books may be incomplete {gap.interval}", REMEDY))
         span_ms = self.calendar.start_ms(days[0]), self.calendar.start_ms(days[1] + 1)
         obstacles += find_missing_calls(read_open_items(self._settlement, self.partner, span_ms))
         obstacles += self._find_billed_before(days, Basis(self.own) if received is None else received.basis)

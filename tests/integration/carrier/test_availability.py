@@ -89,6 +89,7 @@ def set_up_standby(primary, folder, stack):
     folder.mkdir()
     shutil.copy(primary.carrier.path.parent / "standby.backup", folder)
     type_in(folder, on_standby)
+    type_in(folder, "ledgerctl books confirm --yes")
     # Both machines are this one, so the ports differ too.
     file = folder / ".ledgerd" / "carrier.toml"
     ports = dict(zip(("listen", "api", "agent_listen"), free_addresses(3), strict=True))

@@ -71,6 +71,7 @@ def test_a_destroyed_machine_is_restored_and_reaches_the_same_balance(parties):
     assert json.loads(alpha.run("ledger-settle", "balance", "show", "beta", format_day(FIRST), "--json")) == agreed
     alpha.send(before + after + meanwhile)
     alpha.wait_for_calls("beta", (SECOND, THIRD), 5, 5)
+    alpha.run("ledgerctl", "books", "confirm", "--yes")
     balance = agree_on_balance(alpha, beta, [SECOND, THIRD])
     assert cents_from_alpha(balance["payments"]) == owed_by_alpha(before + after + meanwhile)
     assert beta.service.get("/chains/alpha/v1/evidence")["evidence"] == []

@@ -275,6 +275,7 @@ def erase_and_restore(alpha, folder):
         assert result.exit_code == 0, result.output
         if words[0] == "backup":
             shutil.rmtree(alpha.carrier.path)
+    alpha.command("books", "confirm", "--yes")
     alpha.start()
 
 

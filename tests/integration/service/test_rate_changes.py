@@ -63,6 +63,7 @@ def back_up_and_restore(alpha):
     alpha.stop()
     shutil.rmtree(alpha.carrier.path)
     assert CliRunner().invoke(ledgerctl.app, ["restore", backup]).exit_code == 0
+    alpha.command("books", "confirm", "--yes")
     alpha.start()
 
 
