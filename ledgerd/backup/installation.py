@@ -28,7 +28,9 @@ PACKAGE_DIRECTORIES: Final = tuple(
 )
 """Where the Debian package's separate services have their files."""
 SETTLEMENT_DATABASE: Final = "calls.duckdb"
-BOOKS_FILE: Final = "books.json"
+STANDBY_LINK_FILE: Final = "standby.json"
+_READ_FIRST: Final = ("books.json", STANDBY_LINK_FILE)
+"""Files that must not be ahead of the rest of a backup. The books would have a closing that its account lacks."""
 SCHEDULE_FILE: Final = "rates.sqlite"
 RESTORED_FILE: Final = "restored"
 """Name of the file in a restored settlement folder that has the times of the backup and of the restore."""
@@ -48,14 +50,14 @@ class Installation:
         agents: spools, except those of ``nodes``.
         settlements: folders of ``ledger-settle`` that have a database.
         files: all files that may simply be copied.
-        books: the contents of each ``books.json`` before the accounts were listed, which thus have all its closings.
+        contents: of those among them that had to be read before the others were listed.
     """
 
     def __init__(self, directories: Sequence[Path]) -> None:
         """Search the directories. Raises ConfigError, OSError."""
         self.roots = list[Path]()
         self.nodes, self.agents, self.settlements, self.files = list[Path](), list[Path](), list[Path](), list[Path]()
-        self.books = dict[Path, bytes]()
+        self.contents = dict[Path, bytes]()
         self._names = dict[Path, PurePosixPath]()
         """The name in the backup of each directory, by its real path."""
         for directory in sorted(directories, key=lambda path: len(path.resolve().parts)):
@@ -95,7 +97,7 @@ class Installation:
         elif (directory / SCHEDULE_FILE).is_file():
             skipped += [f"{SCHEDULE_FILE}-journal", f".{SCHEDULE_FILE}.*"]
         entries = sorted(directory.iterdir())
-        self.books |= {entry: entry.read_bytes() for entry in entries if entry.name == BOOKS_FILE}
+        self.contents |= {entry: entry.read_bytes() for entry in entries if entry.name in _READ_FIRST}
         for entry in entries:
             if any(fnmatch(entry.name, pattern) for pattern in skipped):
                 continue
@@ -113,7 +115,7 @@ class Installation:
 
     def describe_roots(self) -> list[Root]:
         """Return the directories as a backup records them."""
-        return [Root(str(root), _service_user([root, *root.iterdir()])) for root in self.roots]
+        return [Root(str(root), service_user([root, *root.iterdir()])) for root in self.roots]
 
 
 def kind_of(directory: Path) -> str:
@@ -139,7 +141,7 @@ def read_restore_time(folder: Path) -> tuple[int, int]:
     return 0, 0
 
 
-def _service_user(paths: Collection[Path]) -> str:
+def service_user(paths: Collection[Path]) -> str:
     """Return the first owner other than root of some files; empty if there is none."""
     for path in paths:
         with suppress(KeyError, FileNotFoundError):

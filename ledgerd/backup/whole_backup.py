@@ -53,8 +53,8 @@ def write_whole_backup(
             # A node does not create its store among other files, and learns what these have again.
             skipped.add(directory.resolve())
     for path in found.files:
-        if path in found.books:
-            writer.add(f"{found.name_of(path.parent)}/{path.name}", found.books[path])
+        if path in found.contents:
+            writer.add(f"{found.name_of(path.parent)}/{path.name}", found.contents[path])
         elif path.name == SCHEDULE_FILE:
             # It changes in place. Its account's journal was listed earlier, and so cannot be ahead of the copy.
             with tempfile.NamedTemporaryFile(prefix=f".{SCHEDULE_FILE}.", dir=path.parent) as snapshot:

@@ -17,6 +17,8 @@
     alerts.json           which notifications were sent
     activity.jsonl        who changed trunks or access, and who saw numbers
     outbox.json           e-mail that has not been sent yet
+    books.gap             the interval that a restore may have lost, until it is confirmed
+    standby.json          how the standby is recognised, and how far it is
     invitations/          invitations that were sent or received and are not complete
     chains/NAME/          see Chain
 
@@ -44,7 +46,7 @@ from ledger.errors import ConfigError
 from ledger.genesis import Endpoint, Genesis, genesis_from_json, genesis_to_json
 from ledger.storage.durable_files import replace_file, store_error_of, sync_directory
 from ledgerd.carrier.endpoint import parse_endpoint
-from ledgerd.carrier.location import HOME_VARIABLE, SETTINGS_FILE, home_path, is_initialised
+from ledgerd.carrier.location import HOME_VARIABLE, SETTINGS_FILE, home_path, is_initialised, is_standby
 from ledgerd.carrier.own_chains import (
     OWN_SUFFIX,
     account_names,
@@ -235,6 +237,8 @@ class Carrier:
     def open(cls, home: Path | None = None) -> Carrier:
         """Read the directory ``home``, or else the one that the environment names. Raises ConfigError."""
         path = home_path(home)
+        if is_standby(path) or is_standby(path.parent):
+            raise ConfigError("this machine is a standby", where=str(path), hint="Run the command on the primary")
         if not is_initialised(path):
             raise ConfigError(
                 ("the carrier's directory does not exist, is not initialised, or is not readable by this user"),

@@ -10,6 +10,8 @@ HOME_VARIABLE: Final = "LEDGERD_HOME"
 CHAIN_VARIABLE: Final = "LEDGERD_CHAIN"
 DEFAULT_HOME: Final = "~/.ledgerd"
 SETTINGS_FILE: Final = "carrier.toml"
+PRIMARY_LINK_FILE: Final = "primary.json"
+STANDBY_COPY: Final = "standby-copy"
 
 
 def home_path(option: Path | None = None) -> Path:
@@ -24,9 +26,14 @@ def is_in_use(option: Path | None = None) -> bool:
     ``LEDGERD_HOME=/dev/null`` switches this off.
     """
     named = str(option or os.environ.get(HOME_VARIABLE, ""))
-    return named != os.devnull and (bool(named) or is_initialised(home_path()))
+    return named != os.devnull and (bool(named) or is_initialised(home_path()) or is_standby(home_path()))
 
 
 def is_initialised(home: Path) -> bool:
     """Return whether ``ledgerctl init`` has completed in a directory that this user can read."""
     return os.path.isfile(home / SETTINGS_FILE)  # noqa: PTH113 - Path.is_file raises without permission
+
+
+def is_standby(home: Path) -> bool:
+    """Return whether a directory is that of a standby which has not been promoted."""
+    return os.path.isfile(home / PRIMARY_LINK_FILE)  # noqa: PTH113 - Path.is_file raises without permission

@@ -10,14 +10,17 @@ import os
 import signal
 import ssl
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, closing
+from functools import partial
+from pathlib import Path
 from typing import Final
 
 from aiohttp import web
 
 from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.location import is_standby
 from ledgerd.carrier_service.chain_settings import node_options, settlement_options
 from ledgerd.carrier_service.extensions import peer_routes
 from ledgerd.carrier_service.gateway import make_gateway
@@ -34,48 +37,95 @@ from ledgerd.runtime.disk_usage import warn_world_readable
 from ledgerd.runtime.file_limit import raise_file_limit
 from ledgerd.runtime.logs import get_log
 from ledgerd.runtime.python_process import run_main
+from ledgerd.runtime.ticks import poll_until
+from ledgerd.standby.follower import follow
+from ledgerd.standby.primary import Primary
+from ledgerd.vault.vault import Vault
 from p2p.transport import PATH
 
+STANDBY_POLL_S: Final = 0.1
 THREADS_MAX: Final = 256
 """Threads for blocking work, started as needed. With the default of a few, one slow chain could occupy them all."""
 
 
-def run_service(carrier: Carrier) -> int:
+def run_service(home: Path) -> int:
     """Run the service until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start."""
     os.umask(0o077)
     raise_file_limit()
-    return run_main(_serve(carrier))
+    if is_standby(home):
+        for number in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(number, lambda *_: sys.exit(0))
+        signal.signal(signal.SIGHUP, signal.SIG_DFL if sys.stderr.isatty() else signal.SIG_IGN)
+        follow(home)
+    return run_main(_serve(Carrier.open(home)))
 
 
 async def _serve(carrier: Carrier) -> int:
-    log, stop, loop = get_log("service"), asyncio.Event(), asyncio.get_running_loop()
+    stop, loop = asyncio.Event(), asyncio.get_running_loop()
     loop.set_default_executor(ThreadPoolExecutor(THREADS_MAX))
     had_terminal = sys.stderr.isatty()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     # Files are reloaded without a signal, so SIGHUP only matters if the terminal was closed.
     loop.add_signal_handler(signal.SIGHUP, lambda: stop.set() if had_terminal and not sys.stderr.isatty() else None)
-    async with running_service(carrier) as service:
-        log_missing_modules("ledgerd")
-        warn_world_readable([carrier.path])
-        log.info(
-            "ready",
-            api=service.local_url,
-            listen=f"wss://{service.listen}",
-            agent=f"http://{service.intake.listen}",
-            member=carrier.name,
-        )
-        if not service.intake.listen.is_loopback:
-            log.warning("CDRs come in unencrypted from other machines", listen=str(service.intake.listen))
-        sys.stdout.write(f"{service.local_url}/\n")
-        sys.stdout.flush()
-        await service.run(stop)
-        log.info("stopping", reason="signal")
+    await serve_carrier(carrier, stop, _announce)
     return 0
 
 
+def _announce(service: CarrierService) -> None:
+    log, carrier = get_log("service"), service.carrier
+    log_missing_modules("ledgerd")
+    warn_world_readable([carrier.path])
+    log.info(
+        "ready",
+        api=service.local_url,
+        listen=f"wss://{service.listen}",
+        agent=f"http://{service.intake.listen}",
+        member=carrier.name,
+    )
+    if not service.intake.listen.is_loopback:
+        log.warning("CDRs come in unencrypted from other machines", listen=str(service.intake.listen))
+    sys.stdout.write(f"{service.local_url}/\n")
+    sys.stdout.flush()
+
+
+async def serve_carrier(carrier: Carrier, stop: asyncio.Event, on_ready: Callable[[CarrierService], None]) -> None:
+    """Run the service until ``stop`` is set or the standby takes over. Raises LedgerError if it cannot start."""
+    log = get_log("service")
+    with closing(Primary(carrier.path, on_retired=stop.set)) as primary:
+        while not stop.is_set() and not primary.is_released:
+            if not primary.may_serve():
+                log.warning("waiting for the standby, which may have taken over", see="ledgerctl doctor")
+                await _serve_only_standby(carrier, primary, stop)
+                continue
+            async with running_service(carrier, primary) as service:
+                on_ready(service)
+                await service.run(stop)
+                log.info("stopping", reason="take-over" if primary.is_retired else "signal")
+            primary.open_vaults = None
+            if primary.is_retired:
+                # The standby still needs the last changes.
+                stop.clear()
+
+
+async def _serve_only_standby(carrier: Carrier, primary: Primary, stop: asyncio.Event) -> None:
+    """Answer the standby until it has either taken over or shown that it has not."""
+    where, app = f"{carrier.settings_file}: listen", web.Application()
+    app.router.add_routes([primary.route])
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    read_certificate(carrier.tls_certificate, carrier.tls_key).load_into(tls)
+    async with AsyncExitStack() as port:
+        await serve_app(port, app, parse_address(carrier.settings.listen, where=where), where, tls, FOR_PEERS)
+        await poll_until(lambda: stop.is_set() or primary.is_released or primary.may_serve(), STANDBY_POLL_S)
+
+
+def _open_vaults(service: CarrierService) -> list[Vault]:
+    agents = (runner.running.agent for runner in service.chains.values() if runner.running is not None)
+    return [service.router.vault, *(agent.vault for agent in agents if agent is not None)]
+
+
 @asynccontextmanager
-async def running_service(carrier: Carrier) -> AsyncIterator[CarrierService]:
+async def running_service(carrier: Carrier, primary: Primary | None = None) -> AsyncIterator[CarrierService]:
     """Open the ports and the intake; the chains start with ``run``. Raises ConfigError or StoreError."""
     settings, file = carrier.settings, carrier.settings_file
     listen = parse_address(settings.listen, where=f"{file}: listen")
@@ -91,6 +141,9 @@ async def running_service(carrier: Carrier) -> AsyncIterator[CarrierService]:
     peers.router.add_routes(
         [web.get(PATH, PeerPort(service.transport_of, service.is_closed).handle), *peer_routes(carrier)]
     )
+    if primary is not None:
+        primary.open_vaults = partial(_open_vaults, service)
+        peers.router.add_routes([primary.route])
     async with AsyncExitStack() as ports, AsyncExitStack() as stack:
         stack.push_async_callback(service.close)
         # The intake first: its lock tells a second service on this directory why it cannot start.

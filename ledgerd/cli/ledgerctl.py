@@ -46,6 +46,7 @@ class LedgerctlCommands(Program):
             "backup": ("ctl.backup:backup", "Back up chains, vaults, keys and configuration."),
             "restore": ("ctl.backup:restore", "Restore a backup."),
             "resent": ("ctl.backup:resent", "Confirm that missing CDRs were resent after a restore."),
+            "standby": ("carrier.standby:standby_app", "Set up a standby machine, or promote it."),
             "address": ("carrier.address:address", "Show or change the network address of a partner."),
             "mail": ("carrier.mail:mail_app", "Test e-mail notifications."),
             "adopt": ("carrier.adopt:adopt", "Move a separate node, agent and settlement service to ledgerd serve."),

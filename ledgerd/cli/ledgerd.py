@@ -96,13 +96,13 @@ def serve(
     Example: ledgerd serve --home /var/lib/ledgerd-serve
     """
     import_structlog()
-    from ledgerd.carrier.directory import Carrier
+    from ledgerd.carrier.location import home_path
     from ledgerd.carrier_service.main import run_service
     from ledgerd.runtime.logs import set_up_logs
 
     set_up_logs(log_level, log_format)
     try:
-        sys.exit(run_service(Carrier.open(home)))
+        sys.exit(run_service(home_path(home)))
     except LedgerError as error:
         typer.echo(f"ledgerd: {error.sentence()}", err=True)
         sys.exit(1)

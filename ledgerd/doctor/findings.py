@@ -39,6 +39,7 @@ class Finding:
 
 CHECKS: Final = {
     "files": "whether keys, settings and vaults in the carrier's directory are missing or damaged",
+    "standby": "how far the standby is behind",
     "answer": "whether each address responds, and whether it is a node or an agent",
     "chain": "whether all nodes are on the same chain, and whether it matches the genesis file",
     "proof": "the final block, verified from the genesis file alone",

@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import LedgerError
+from ledgerd.backup.installation import STANDBY_LINK_FILE
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.service_status import ChainStatus, ServiceStatus, WaitingStatus
 from ledgerd.client.default_tokens import use_default_tokens
@@ -25,8 +26,10 @@ from ledgerd.doctor.gather import gather
 from ledgerd.doctor.mail_findings import examine_mail
 from ledgerd.doctor.node_findings import CONNECTION_ADVICE
 from ledgerd.doctor.reconciliation_findings import examine_reconciliation
+from ledgerd.doctor.standby_findings import WAITING_ADVICE, examine_standby
 from ledgerd.doctor.time_left import EXPIRY_ADVICE, check_disk, expiry_level, expiry_text
 from ledgerd.remote import ApiFault, Client
+from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 
 CONCURRENT_CHAINS_MAX: Final = 8
@@ -48,6 +51,7 @@ def examine_service(carrier: Carrier, *, timeout_s: float, chain_name: str = "")
     chain_name: examine only this chain, and keep each of its good findings instead of one summary.
     """
     of_files = [*examine_files(carrier), *(() if chain_name else examine_mail(carrier, timeout_s))]
+    of_files += examine_standby(carrier.path, now_ms())
     try:
         token = carrier.read_admin_token()
     except LedgerError:
@@ -61,7 +65,9 @@ def _examine_running(carrier: Carrier, token: str, *, timeout_s: float, chain_na
         status = msgspec.convert(client.get("/v1/chains"), ServiceStatus)
     except (LedgerError, msgspec.ValidationError) as error:
         if isinstance(error, ApiFault) and not error.status:
-            return [bad("answer", carrier.api_url, "the service is not responding", "Start it with ledgerd serve")]
+            has_standby = (carrier.path / STANDBY_LINK_FILE).exists()
+            todo = "Start it with ledgerd serve" + (f". {WAITING_ADVICE}" if has_standby else "")
+            return [bad("answer", carrier.api_url, "the service is not responding", todo)]
         todo = f"Check that the program at this address is ledgerd serve, running with the directory {carrier.path}"
         return [bad("answer", carrier.api_url, f"unexpected response: {error}", todo)]
     chains = [chain for chain in status.chains if (chain.name == chain_name if chain_name else not chain.view_of)]

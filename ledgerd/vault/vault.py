@@ -55,6 +55,7 @@ from ledgerd.vault.stored_record import (
     document_hash_of,
 )
 from ledgerd.vault.vault_files import ALL_MONTHS, MonthRange, VaultFiles, freeze
+from ledgerd.vault.written_pages import PageMark
 
 __all__ = ["AnyEntry", "RecordPosition", "Vault", "VaultEntry", "VaultRow"]
 
@@ -377,6 +378,14 @@ class Vault:
     def freeze(self) -> AbstractContextManager[Callable[[], None]]:
         """Keep the database file unchanged for a backup, see ``ledgerd.vault.vault_files.freeze``."""
         return freeze(self._files)
+
+    def reserve_for_standby(self) -> AbstractContextManager[None]:
+        """Keep backups and erasures waiting, so that ``freeze`` waits for neither. Raises StoreError."""
+        return self._files.reserve_for_standby()
+
+    def mark_pages(self) -> PageMark | None:
+        """Return a name for the contents of a reserved and frozen database, by which later changes can be listed."""
+        return self._files.mark_pages()
 
     def close(self) -> None:
         """Close the files. May be called twice."""

@@ -27,6 +27,7 @@ from ledgerd.vault.migration import delete_old_key_indexes, migrate, migrate_in_
 from ledgerd.vault.party_index import Parties, PartyName, add_parties, fill_chosen_table
 from ledgerd.vault.record_key_index import RecordKeyIndex, last_record_number
 from ledgerd.vault.schema import CONVERTIBLE_VERSIONS, FORMAT_VERSION, KEY_NAMES_SINCE, add_routes_column, create_tables
+from ledgerd.vault.written_pages import PageMark, WrittenPages
 
 _T = TypeVar("_T")
 
@@ -47,6 +48,7 @@ ROLLBACK_JOURNAL_RECORDS_MIN: Final = 1_000
 times."""
 WRITE_AHEAD_RECORDS_MAX: Final = 200
 """Commits of at most this many records use the write-ahead log: they are written twice, and wait for the disk once."""
+RESERVE_TIMEOUT_S: Final = 2.0
 PAUSE_S: Final = 0.001
 """Time in which another thread can take the lock. Without it, the thread that released the lock would get it again."""
 
@@ -63,6 +65,7 @@ class VaultFiles:
         numbers: finds the database numbers of records by their record keys.
         recent: routes and encoded callee of some new records, by record key; see ``RecentCallees``.
         is_copied: a backup is copying the database file, so all changes stay in the write-ahead log.
+        copy_lock: lets one thread at a time copy the database file. It is taken before the other locks.
     """
 
     def __init__(self, directory: Path, secret: bytes, notify: Notify) -> None:
@@ -81,6 +84,8 @@ class VaultFiles:
         self._notify = notify
         self._journal = ""
         self.is_copied = False
+        self.copy_lock = threading.RLock()
+        self._written: WrittenPages | None = None
         self.names = KeyedHashes(secret)
         self.recent: dict[bytes, tuple[str, bytes]] = {}
         self._keys: OrderedDict[str, KeyFile] = OrderedDict()
@@ -133,7 +138,7 @@ class VaultFiles:
 
     def choose_journal_mode(self, records: int) -> None:
         """Choose SQLite's journal mode for commits of about ``records`` records."""
-        if records >= ROLLBACK_JOURNAL_RECORDS_MIN and not self.is_copied:
+        if records >= ROLLBACK_JOURNAL_RECORDS_MIN and not self.is_copied and self._written is None:
             self.set_journal_mode("TRUNCATE")
         elif records <= WRITE_AHEAD_RECORDS_MAX:
             self.set_journal_mode("WAL")
@@ -160,6 +165,10 @@ class VaultFiles:
             if self.db.in_transaction:
                 self.db.execute("ROLLBACK")
             raise
+        if self._written is not None and self._written.log_bytes() >= CHECKPOINT_BYTES:
+            # As with SQLite's own checkpoints, a failure does not undo the commit, and the next one tries again.
+            with suppress(sqlite3.Error):
+                self.truncate_write_ahead_log()
 
     @contextmanager
     def converted_errors(self) -> Iterator[None]:
@@ -235,7 +244,29 @@ class VaultFiles:
     def truncate_write_ahead_log(self) -> None:
         """Empty the write-ahead log, which still contains deleted data."""
         if not self.is_copied:
+            if self._written is not None:
+                self._written.read_log()
             self.db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+
+    @contextmanager
+    def reserve_for_standby(self) -> Iterator[None]:
+        """Keep backups and erasures waiting, and track the written pages from now on. Raises StoreError."""
+        with ExitStack() as held:
+            for lock in (self.copy_lock, self.erasure_lock):
+                if not lock.acquire(timeout=RESERVE_TIMEOUT_S):
+                    raise StoreLocked("a backup or an erasure is in progress", where=str(self.directory))
+                held.callback(lock.release)
+            if self._written is None:
+                with self.lock, self.converted_errors():
+                    self.set_journal_mode("WAL")
+                    self.db.execute("PRAGMA wal_autocheckpoint = 0")
+                    (page_bytes,) = self.db.execute("PRAGMA page_size").fetchone()
+                    self._written = WrittenPages(self._path.with_suffix(".sqlite-wal"), page_bytes)
+            yield
+
+    def mark_pages(self) -> PageMark | None:
+        """Return a name for the contents of the frozen database file; None unless its pages are tracked."""
+        return None if self._written is None else self._written.mark()
 
     def _connect(self) -> sqlite3.Connection:
         return sqlite3.connect(self._path, isolation_level=None, check_same_thread=False, timeout=0)
@@ -337,12 +368,12 @@ def freeze(files: VaultFiles) -> Iterator[Callable[[], None]]:
     because other threads may replace them afterwards. Raises StoreError. If that happens at the end of the ``with``
     block, the copy is unusable.
     """
-    with ExitStack() as held:
+    with files.copy_lock, ExitStack() as held:
         held.enter_context(files.lock)
         with files.converted_errors():
             files.set_journal_mode("WAL")
             (pages,) = files.db.execute("PRAGMA wal_autocheckpoint").fetchone()
-            files.db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+            files.truncate_write_ahead_log()
             files.db.execute("PRAGMA wal_autocheckpoint = 0")
         files.is_copied = True
         try:

@@ -26,14 +26,11 @@ class InviterUnreachable(PeerError):
 
 def ask_inviter(code: Code, request: Request) -> Reply:
     """Return the inviter's reply. Raises InviterUnreachable, or PeerError if another attempt would not help."""
-    parts = urlsplit(code.endpoint)
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the pin takes the place of an authority
-    connection = http.client.HTTPSConnection(parts.hostname or "", parts.port, timeout=TIMEOUT_S, context=context)
+    connection = connection_to(code.endpoint, TIMEOUT_S)
     try:
         with closing(connection):
             connection.connect()
-            _check_pin(code, connection.sock.getpeercert(binary_form=True))
+            _check_pin(code, pin_of_server(connection))
             connection.request("POST", PATH, encode(request), {"Content-Type": CONTENT_TYPE})
             response = connection.getresponse()
             body = response.read(REPLY_BYTES_MAX)
@@ -55,11 +52,23 @@ def ask_inviter(code: Code, request: Request) -> Reply:
         raise PeerError("invalid reply from the inviter", where=code.endpoint, actual=error, hint=hint) from None
 
 
-def _check_pin(code: Code, certificate: bytes | None) -> None:
+def connection_to(endpoint: str, timeout_s: float) -> http.client.HTTPSConnection:
+    """Return a connection that accepts any certificate. Check ``pin_of_server`` before sending anything."""
+    parts = urlsplit(endpoint)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the pin takes the place of an authority
+    return http.client.HTTPSConnection(parts.hostname or "", parts.port, timeout=timeout_s, context=context)
+
+
+def pin_of_server(connection: http.client.HTTPSConnection) -> bytes:
+    """Return the pin of an open connection's certificate; empty if that is invalid."""
     try:
-        pin = pin_of(x509.load_der_x509_certificate(certificate or b""))
+        return pin_of(x509.load_der_x509_certificate(connection.sock.getpeercert(binary_form=True) or b""))
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
-        pin = b""
+        return b""
+
+
+def _check_pin(code: Code, pin: bytes) -> None:
     if not hmac.compare_digest(pin, code.pin):
         raise PeerError(
             "the server's TLS key does not match the invitation code, so nothing was sent",

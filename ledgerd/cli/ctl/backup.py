@@ -20,7 +20,7 @@ from ledgerd.backup.books_gap import REMEDY, read_books_gap
 from ledgerd.backup.files_to_copy import CLOSED_FILE
 from ledgerd.backup.installation import PACKAGE_DIRECTORIES, Installation, kind_of
 from ledgerd.backup.whole_backup import restore_targets, restore_whole_backup, write_whole_backup
-from ledgerd.carrier.location import home_path, is_in_use, is_initialised
+from ledgerd.carrier.location import home_path, is_in_use, is_initialised, is_standby
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
@@ -72,7 +72,7 @@ def backup(
 
 def _default_directories(home: Path | None) -> list[Path]:
     """Return the carrier's directory, or else those of the Debian package. Raises ConfigError if there are none."""
-    if is_initialised(home_path(home)):
+    if is_initialised(home_path(home)) or is_standby(home_path(home)):
         return [home_path(home)]
     found = [] if is_in_use(home) else [path for path in PACKAGE_DIRECTORIES if path.exists()]
     if not found:
@@ -89,6 +89,12 @@ def _plan_backup(
 ) -> tuple[str, Callable[[IO[bytes]], object]]:
     """Return a description of the backup, and a function that writes it. Raises ConfigError, OSError."""
     first = directories[0]
+    if any(map(is_standby, directories)):
+        from ledgerd.standby.follower import write_backup_of_copy
+
+        if len(directories) > 1 or not with_chain:
+            raise ConfigError("--include and --no-chain cannot be used on a standby")
+        return f"standby {first}", lambda file: write_backup_of_copy(first, file)
     if len(directories) == 1 and (kind := kind_of(first)) and not (first / CLOSED_FILE).exists():
         return f"{kind} {first}", lambda file: write_backup(first, file, with_chain=with_chain, now_ms=now_ms())
     found = Installation(directories)

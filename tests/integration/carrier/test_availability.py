@@ -7,6 +7,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 from contextlib import ExitStack
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,9 +15,11 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 import tomlkit
-from harness.warm_start import run_program, trusted
+from harness.warm_start import run_program, start_speaking, trusted
 
 from ledgerd.carrier.directory import Carrier
+from ledgerd.runtime.clock import now_ms
+from ledgerd.standby.link import read_primary_link
 from tests.carrier_kit import CLOCK_VARIABLES, FAST, free_addresses, make_carrier, make_chain
 from tests.integration.carrier.settling_kit import (
     PROGRAMS,
@@ -35,6 +38,16 @@ from tests.waiting import WAIT_S
 
 DAY = TODAY - 2
 API = "/chains/beta/v1"
+ON_PRIMARY_1_2_0 = """ledgerctl keygen ~/.ledgerd/chains/beta/standby.pem
+ledgerctl key add ~/.ledgerd/chains/beta/standby.pub --role node --chain beta
+ledgerctl backup standby.backup"""
+ON_STANDBY_1_2_0 = """ledgerctl restore standby.backup ~/.ledgerd
+mv ~/.ledgerd/chains/beta/node.pem ~/.ledgerd/chains/beta/voting.pem
+mv ~/.ledgerd/chains/beta/standby.pem ~/.ledgerd/chains/beta/node.pem"""
+TAKE_OVER_1_2_0 = """cat >> ~/.ledgerd/chains/beta/chain.toml <<END
+[node]
+next_key = "$HOME/.ledgerd/chains/beta/voting.pem"
+END"""
 
 
 def commands_of(section):
@@ -83,12 +96,73 @@ def make_home(folder, name, **settings):
     return Carrier.open(make_carrier(folder, name, **settings).path.rename(folder / ".ledgerd"))
 
 
+def start_serving(home, stack):
+    """Start ``ledgerd serve`` without waiting for its service; return the process and its log."""
+    log = home.parent / "serve.log"
+    errors = stack.enter_context(log.open("ab"))
+    process = stack.enter_context(start_speaking("ledgerd.cli.ledgerd", "serve", "--home", home, log=errors))
+    stack.callback(process.kill)
+    return process, log
+
+
+@pytest.mark.parametrize("is_killed", [True, False])
+def test_a_standby_follows_and_takes_over_and_the_old_primary_stays_down(tmp_path, is_killed):
+    settings, folder = {"settlement": {"wait": 1}}, tmp_path / "standby"
+    carriers = make_home(tmp_path / "primary", "alpha", **settings), make_carrier(tmp_path, "beta", **settings)
+    parameters = msgspec.structs.replace(FAST, epoch_slots=100_000, heartbeat_slots=10)
+    make_chain(*carriers, parameters=parameters, partners=TRUNKS)
+    calls, home = [Call(DAY, seconds, "alpha", 60_000 * seconds) for seconds in range(1, 301)], folder / ".ledgerd"
+    (invite, join), (promote,) = commands_of("Set up the standby"), commands_of("Take over")
+    with ExitStack() as stack:
+        primary, beta = (Party(carrier, stack) for carrier in carriers)
+        for party in (primary, beta):
+            party.start()
+        beta.wait_until_running("alpha")
+        primary.wait_until_running("beta")
+        type_in(folder, join.replace("CODE", type_in(tmp_path / "primary", invite).split()[-1]))
+        process, log = start_serving(home, stack)
+        beta.run("ledger-settle", "agreement", "mailbox")
+        agree_on_rates(primary, beta, DAY)
+        primary.service.until(lambda: primary.service.chain("beta")["agreements"])
+        beta.send(calls)
+        primary.send(calls[:100])
+        # The copy is made while calls are on their way.
+        sent_ms, unsent = now_ms(), calls[100:]
+        while unsent and read_primary_link(home).copied_ms <= sent_ms:
+            primary.send([unsent.pop()])
+            time.sleep(0.05)
+        primary.service.until(lambda: read_primary_link(home).copied_ms > sent_ms)
+        assert "behind" in type_in(folder, "ledgerctl doctor")
+        if is_killed:
+            primary.stop(kill=True)
+            with pytest.raises(AssertionError, match="may still be signing"):
+                type_in(folder, promote)
+            assert "may lack" in type_in(folder, f"{promote.strip()} --primary-is-off")
+        else:
+            assert "Nothing was lost" in type_in(folder, promote)
+            assert primary.service.process.wait(WAIT_S) == 0
+
+        assert process.stdout.readline(), log.read_text()
+        standby = Party(Carrier.open(home), stack)
+        standby.service = Served(standby.carrier, process, log)
+        file = primary.carrier.settings_file
+        ports = dict(zip(("listen", "api", "agent_listen"), free_addresses(3), strict=True))
+        file.write_text(tomlkit.dumps(tomlkit.parse(file.read_text()).unwrap() | ports))
+        _, old_log = start_serving(file.parent, stack)
+        standby.service.until(lambda: "waiting for the standby" in old_log.read_text())
+        standby.send(calls[100:] if is_killed else [calls[0], *unsent])
+        standby.wait_for_calls("beta", (DAY, DAY), len(calls), len(calls))
+        standby.run("ledgerctl", "books", "confirm", "--yes")
+        assert cents_from_alpha(agree_on_balance(standby, beta, [DAY])["payments"]) == owed_by_alpha(calls)
+        assert beta.service.get("/chains/alpha/v1/evidence")["evidence"] == []
+        assert "chain started" not in old_log.read_text()
+
+
 def set_up_standby(primary, folder, stack):
-    on_primary, on_standby = commands_of("Set up the standby")
-    type_in(primary.carrier.path.parent, on_primary)
+    type_in(primary.carrier.path.parent, ON_PRIMARY_1_2_0)
     folder.mkdir()
     shutil.copy(primary.carrier.path.parent / "standby.backup", folder)
-    type_in(folder, on_standby)
+    type_in(folder, ON_STANDBY_1_2_0)
     type_in(folder, "ledgerctl books confirm --yes")
     # Both machines are this one, so the ports differ too.
     file = folder / ".ledgerd" / "carrier.toml"
@@ -98,7 +172,7 @@ def set_up_standby(primary, folder, stack):
 
 
 @pytest.mark.parametrize("lost_name", ["primary", "standby"])
-def test_losing_either_machine_costs_no_call_and_no_number(tmp_path, lost_name):
+def test_with_a_standby_of_1_2_0_losing_either_machine_costs_no_call_and_no_number(tmp_path, lost_name):
     settings = {"settlement": {"wait": 1}}
     carriers = make_home(tmp_path / "primary", "alpha", **settings), make_carrier(tmp_path, "beta", **settings)
     # An epoch lasts for hours, so the takeover cannot have waited for its end.
@@ -137,7 +211,7 @@ def test_losing_either_machine_costs_no_call_and_no_number(tmp_path, lost_name):
         shutil.rmtree(lost.carrier.path)
         survivor.send(calls[80:])
         if survivor is standby:
-            type_in(tmp_path / "standby", *commands_of("Take over"))
+            type_in(tmp_path / "standby", TAKE_OVER_1_2_0)
 
         beta.wait_for_calls("alpha", (DAY, DAY), len(calls), len(calls))
         survivor.wait_for_calls("beta", (DAY, DAY), len(calls), len(calls))

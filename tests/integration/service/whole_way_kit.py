@@ -11,6 +11,7 @@ import shutil
 import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from decimal import Decimal
 from types import SimpleNamespace
 
@@ -21,7 +22,7 @@ from ledgerd.agent.dead_letters.queue import DeadLetterQueue, corrected_document
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.directory import ChainKeys, ChainSettings
 from ledgerd.carrier.trunks_file import write_trunks
-from ledgerd.carrier_service.main import THREADS_MAX, running_service
+from ledgerd.carrier_service.main import THREADS_MAX, serve_carrier
 from ledgerd.cli import ledgerctl
 from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.founding import Founder, make_genesis
@@ -61,14 +62,14 @@ class RefusedError(Exception):
 
 def until(read, is_so=bool, expected="another"):
     """Return the first result that meets a condition. A request may be refused while a service starts."""
-    deadline, result = time.monotonic() + WAIT_S, None
+    deadline, result, pause_s = time.monotonic() + WAIT_S, None, 0.03
     while time.monotonic() < deadline:
         try:
             if is_so(result := read()):
                 return result
         except RefusedError as error:
             result = error
-        time.sleep(0.2)
+        time.sleep(pause_s := min(0.2, 1.5 * pause_s))
     raise AssertionError(f"expected {expected}, but the last result was {result}")
 
 
@@ -103,15 +104,18 @@ class Service:
         self._http, self._thread = Served(self.carrier, None, None), None
 
     def start(self):
-        started = Future()
+        self.launch().result(WAIT_S)
+
+    def launch(self):
+        """Return a future that is done once the service is ready."""
+        started, self._stop = Future(), Future()
 
         async def serve():
             loop, stop = asyncio.get_running_loop(), asyncio.Event()
             loop.set_default_executor(ThreadPoolExecutor(THREADS_MAX))
+            self._stop.set_result(lambda: loop.call_soon_threadsafe(stop.set))
             try:
-                async with running_service(self.carrier) as service:
-                    started.set_result(lambda: loop.call_soon_threadsafe(stop.set))
-                    await service.run(stop)
+                await serve_carrier(self.carrier, stop, started.set_result)
             except Exception as error:
                 if started.done():
                     raise
@@ -121,11 +125,12 @@ class Service:
 
         self._thread = threading.Thread(target=lambda: asyncio.run(serve()), daemon=True)
         self._thread.start()
-        self._stop = started.result(WAIT_S)
+        return started
 
     def stop(self):
         if self._thread is not None:
-            self._stop()
+            with suppress(RuntimeError):  # It ends by itself when a standby takes over.
+                self._stop.result(WAIT_S)()
             self._thread.join(WAIT_S)
         self._thread = None
 

@@ -1,0 +1,107 @@
+"""``ledgerctl standby``: sets up a second machine, and lets it take over.
+
+Source: docs/operate/availability.md.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from ledger.errors import ConfigError
+from ledger.storage.durable_files import store_error_of
+from ledgerd.backup.books_gap import REMEDY, read_books_gap
+from ledgerd.backup.installation import STANDBY_LINK_FILE
+from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.endpoint import parse_endpoint
+from ledgerd.carrier.location import home_path
+from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.command_groups import CommandGroup
+from ledgerd.runtime.clock import format_time, now_ms
+from ledgerd.standby import promotion
+from ledgerd.standby.follower import check_owner, create_standby, locked_standby, update_copy
+from ledgerd.standby.link import invite_standby, parse_standby_code, remove_standby
+
+standby_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Set up a standby machine, or promote it.")
+
+
+@standby_app.command()
+def invite(
+    address: Annotated[
+        str, typer.Option(metavar="HOST:PORT", help="Where the standby reaches this machine. [default: your endpoint]")
+    ] = "",
+    home: Home = None,
+) -> None:
+    """On the primary, print the command that sets up the standby.
+
+    Example: ledgerctl standby invite --address 10.0.0.5:9090
+    """
+    carrier = Carrier.open(home)
+    if not (address := address or carrier.settings.endpoint):
+        raise ConfigError("--address is required, because this carrier has no endpoint")
+    try:
+        check_owner(carrier.path)
+        code = invite_standby(carrier, parse_endpoint(address, where="--address"), now_ms())
+    except OSError as error:
+        raise store_error_of(error, carrier.path) from None
+    typer.echo("Run this on the standby within an hour. Keep it secret: it gives access to all your keys and calls.")
+    typer.echo(f"\n    ledgerctl standby join {code}")
+
+
+@standby_app.command()
+def join(
+    code: Annotated[str, typer.Argument(help="The code from ledgerctl standby invite.")], home: Home = None
+) -> None:
+    """Make this machine the standby, and copy the primary's directory. Rerun it to resume an interrupted copy.
+
+    Example: ledgerctl standby join CODE
+    """
+    path = home_path(home)
+    try:
+        create_standby(path, parse_standby_code(code))
+    except OSError as error:
+        raise store_error_of(error, path) from None
+    with locked_standby(path) as link:
+        typer.echo(f"Copying from {link.endpoint}", err=True)
+        copied_ms = update_copy(path, link).copied_ms
+    typer.echo(f"{path} has everything up to {format_time(copied_ms)}. Start ledgerd serve to keep it up to date.")
+
+
+@standby_app.command()
+def promote(
+    primary_is_off: Annotated[
+        bool, typer.Option("--primary-is-off", help="Confirm that the primary, if it is unreachable, is not running.")
+    ] = False,
+    home: Home = None,
+) -> None:
+    """On the standby, take over. A reachable primary is stopped first, and sends its last changes.
+
+    Example: ledgerctl standby promote
+    """
+    path = home_path(home)
+    promotion.promote(path, is_primary_off=primary_is_off)
+    typer.echo("This machine is now the primary. Point your platform and your endpoint's address at it.")
+    gap = read_books_gap(path)
+    typer.echo("Nothing was lost." if gap is None else f"{gap.text}. {REMEDY} with ledgerctl books confirm.")
+
+
+@standby_app.command()
+def remove(
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False, home: Home = None
+) -> None:
+    """On the primary, revoke the standby's access, and let the service start without it.
+
+    Example: ledgerctl standby remove
+    """
+    carrier = Carrier.open(home)
+    if not (carrier.path / STANDBY_LINK_FILE).exists():
+        raise ConfigError("there is no standby", where=str(carrier.path))
+    if not yes:
+        typer.echo("If the standby has taken over, both machines will sign with the same keys.")
+        typer.confirm("Have you made sure that it is not running as the primary?", abort=True)
+    try:
+        remove_standby(carrier)
+    except OSError as error:
+        raise store_error_of(error, carrier.path) from None
+    typer.echo("The standby was removed. Delete its directory, which has your keys and no longer receives erasures.")

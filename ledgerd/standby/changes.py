@@ -1,0 +1,154 @@
+"""The stream of changes that turns one copy of a directory into the next. Applying it twice does no harm.
+
+Each frame is preceded by its length (4 bytes). An empty frame only shows that the sender is still working.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, suppress
+from functools import partial
+from hashlib import sha256
+from pathlib import Path
+from typing import Annotated, Final
+
+import msgspec
+
+from ledger.errors import PeerError
+from ledger.storage.durable_files import sync_directory, write_all
+from ledgerd.audit.frames import Readable
+
+BLOCK_BYTES: Final = 64 * 1024
+DIGEST_BYTES: Final = 16
+FRAME_BYTES_MAX: Final = 2 * BLOCK_BYTES
+KEEP_ALIVE: Final = bytes(4)
+
+Inventory = dict[str, bytes]
+"""The digests of each file's blocks, by its path in the directory. The path of a folder ends with a slash."""
+_Size = Annotated[int, msgspec.Meta(ge=0, le=1 << 46)]
+
+
+class _Frame(msgspec.Struct, frozen=True, array_like=True, tag=True):
+    pass
+
+
+class Remove(_Frame, frozen=True):
+    """Deletes a file or folder."""
+
+    name: str
+
+
+class Write(_Frame, frozen=True):
+    """Creates a folder, or creates or resizes the file that the following blocks belong to."""
+
+    name: str
+    size: _Size
+
+
+class Block(_Frame, frozen=True):
+    """New contents of part of a file."""
+
+    offset: _Size
+    data: bytes
+
+
+class Commit(_Frame, frozen=True):
+    """Ends a complete stream."""
+
+    sequence: int
+    """Numbers the copies that a primary has sent."""
+    copied_ms: int
+    """The copy has everything that the primary had stored by this time on its clock."""
+
+
+class Abort(_Frame, frozen=True):
+    """Ends a stream that must be discarded."""
+
+    reason: str
+
+
+Change = Remove | Write | Block | Commit
+_DECODER: Final[msgspec.msgpack.Decoder[Change | Abort]] = msgspec.msgpack.Decoder(Change | Abort)
+
+
+def digest_of(block: bytes) -> bytes:
+    """Return the digest by which blocks are compared."""
+    return sha256(block).digest()[:DIGEST_BYTES]
+
+
+def encode_frame(frame: Change | Abort) -> bytes:
+    """Return a frame as it is sent."""
+    data = msgspec.msgpack.encode(frame)
+    return len(data).to_bytes(4) + data
+
+
+def read_changes(stream: Readable) -> Iterator[Change]:
+    """Yield the changes up to and including the commit. Raises PeerError if there is none."""
+    while len(head := stream.read(4)) == len(KEEP_ALIVE) and (size := int.from_bytes(head)) <= FRAME_BYTES_MAX:
+        if not size:
+            continue
+        try:
+            frame = _DECODER.decode(stream.read(size))
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            break
+        if isinstance(frame, Abort):
+            raise PeerError(f"the primary could not copy its directory: {frame.reason}")
+        if isinstance(frame, Remove | Write) and not _is_inside(frame.name):
+            raise PeerError("the primary sent an invalid file name", actual=frame.name)
+        yield frame
+        if isinstance(frame, Commit):
+            return
+    raise PeerError("the changes from the primary are incomplete or invalid")
+
+
+def _is_inside(name: str) -> bool:
+    return "\0" not in name and not {"", ".", ".."} & set(name.removesuffix("/").split("/"))
+
+
+def apply_changes(changes: Iterable[Change], directory: Path) -> Commit:
+    """Change a directory durably; return the commit. Raises OSError, PeerError."""
+    folders, handle = set[Path](), -1
+    with ExitStack() as present_file:
+        for change in changes:
+            if isinstance(change, Block):
+                write_all(handle, change.data, change.offset)
+                continue
+            present_file.close()
+            if isinstance(change, Commit):
+                for folder in filter(Path.is_dir, folders):
+                    sync_directory(folder)
+                return change
+            path, handle = directory / change.name, -1
+            folders.add(path.parent)
+            if isinstance(change, Remove):
+                _remove(path)
+            elif change.name.endswith("/"):
+                path.mkdir(mode=0o700, exist_ok=True)
+            else:
+                handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+                present_file.callback(os.close, handle)
+                present_file.callback(os.fsync, handle)
+                os.ftruncate(handle, change.size)
+    raise PeerError("the changes from the primary are incomplete")
+
+
+def _remove(path: Path) -> None:
+    if path.is_dir():
+        shutil.rmtree(path)
+    with suppress(FileNotFoundError, NotADirectoryError):
+        path.unlink()
+
+
+def take_inventory(directory: Path) -> Inventory:
+    """Read a whole directory. Raises OSError."""
+    inventory = {}
+    for path in directory.rglob("*"):
+        name = str(path.relative_to(directory))
+        if path.is_dir():
+            inventory[f"{name}/"] = b""
+            continue
+        with path.open("rb") as file:
+            inventory[name] = b"".join(map(digest_of, iter(partial(file.read, BLOCK_BYTES), b"")))
+    return inventory
