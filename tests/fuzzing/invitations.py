@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from functools import cache
 
 from ledger.codec import decode, encode
@@ -11,6 +12,7 @@ from ledgerd.carrier.invitations.code import Code, parse_code
 from ledgerd.carrier.invitations.guest import check_offer
 from ledgerd.carrier.invitations.messages import Identity, Offer, Reply, Request
 from ledgerd.setup.founding import make_genesis
+from ledgerd.standby.changes import Block, Commit, Remove, Write, encode_frame, read_changes
 from tests.fuzzing.target import Target
 
 CODE = Code("wss://alpha.example:9090", bytes(16), bytes(range(16)))
@@ -51,7 +53,19 @@ def check_reply(data: bytes) -> None:
         assert (received.fingerprint == offer().fingerprint) == (received == offer())
 
 
+def standby_changes() -> list[bytes]:
+    return [b"".join(map(encode_frame, (Remove("a/b/"), Write("a/c", 3), Block(0, b"abc"), Commit(1, 2))))]
+
+
+def check_standby_changes(data: bytes) -> None:
+    *changes, last = read_changes(io.BytesIO(data))
+    names = [change.name for change in changes if isinstance(change, Remove | Write)]
+    assert isinstance(last, Commit)
+    assert not any(name.startswith("/") or ".." in name.split("/") for name in names)
+
+
 TARGETS = (
+    Target("standby-changes", standby_changes, check_standby_changes, (PeerError,)),
     Target("invitation-code", lambda: [CODE.to_text().encode()], check_code, (ConfigError,)),
     Target(
         "invitation-request", lambda: [encode(request())], check_request, (EncodingError, BadSignature, ConfigError)

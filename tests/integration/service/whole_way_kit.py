@@ -189,10 +189,10 @@ class Service:
         letters.add([corrected_document_event(id_, text.encode(), time_ms=now_ms()) for id_, text in documents.items()])
         letters.close()
 
-    def outcomes(self):
+    def outcomes(self, query=""):
         """Return the reconciliation's calls and seconds by outcome, after checking that each day adds up."""
         totals = {}
-        for day in self.request("GET", "/v1/reconciliation")["days"]:
+        for day in self.request("GET", f"/v1/reconciliation{query}")["days"]:
             parts = {**day["outcomes"], "remainder": day["remainder"]}
             for unit in ("calls", "seconds"):
                 assert sum(part[unit] for part in parts.values()) == day["received"][unit]
