@@ -138,6 +138,9 @@ def mark_as_restored(folder: Path, copy_ms: int, now_ms: int) -> None:
     mark_gaps(folder, copy_ms)
     for settings in list(folder.rglob("carrier.toml")):
         open_books_gap(settings.parent, copy_ms, now_ms)
+        for name in ("chains", "invitations"):
+            # A backup has no empty folders, but these are locked to add a partner.
+            (settings.parent / name).mkdir(mode=0o700, exist_ok=True)
 
 
 def _node_of_rows(member: BackupMember, about: BackupInfo) -> str:

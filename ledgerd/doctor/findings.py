@@ -39,7 +39,6 @@ class Finding:
 
 CHECKS: Final = {
     "files": "whether keys, settings and vaults in the carrier's directory are missing or damaged",
-    "standby": "how far the standby is behind",
     "answer": "whether each address responds, and whether it is a node or an agent",
     "chain": "whether all nodes are on the same chain, and whether it matches the genesis file",
     "proof": "the final block, verified from the genesis file alone",
@@ -50,6 +49,7 @@ CHECKS: Final = {
     "votes": "which producers are not voting, and since which height",
     "slots": "which producers are missing slots",
     "signing": "whether each node can vote and produce blocks",
+    "standby": "how far the standby is behind",
     "scrub": "when the disk was last verified, and any damage",
     "archive": "what is archived, and any archiving errors",
     "peers": "missing peers, one-sided connections, and connections without TLS",

@@ -54,7 +54,7 @@ def contents(path):
     return {
         name: data
         for name, data in files(path).items()
-        if not name.endswith(("calls.duckdb", "agent-spool", "restored", "resend"))
+        if not name.endswith(("calls.duckdb", "agent-spool", "restored", "resend", "books.gap"))
     }
 
 
