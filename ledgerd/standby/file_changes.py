@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.errors import StoreError
+from ledgerd.runtime.written_pages import PageMark
 from ledgerd.standby.changes import BLOCK_BYTES, DIGEST_BYTES, Block, Write, digest_of, encode_frame
 from ledgerd.standby.listing import Version, compile_patterns
-from ledgerd.vault.written_pages import PageMark
 
 _APPEND_ONLY: Final = compile_patterns("*.seg", "*/db/*.log", "*/vault/keys-*")
 

@@ -27,6 +27,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from ledger.commitment import PrivateField, PrivatePart
+from ledgerd.runtime.written_pages import PageMark
 from ledgerd.vault.call_id_index import last_unindexed_record
 from ledgerd.vault.erasure import VaultEraser
 from ledgerd.vault.erasure_check import ErasureCheck
@@ -55,7 +56,6 @@ from ledgerd.vault.stored_record import (
     document_hash_of,
 )
 from ledgerd.vault.vault_files import ALL_MONTHS, MonthRange, VaultFiles, freeze
-from ledgerd.vault.written_pages import PageMark
 
 __all__ = ["AnyEntry", "RecordPosition", "Vault", "VaultEntry", "VaultRow"]
 

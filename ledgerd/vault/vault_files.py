@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final, Literal, TypeVar
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError, StoreFull, StoreLocked, StoreVersion
+from ledgerd.runtime.written_pages import PageMark, WrittenPages
 from ledgerd.vault import call_id_index, erasure_log, party_index
 from ledgerd.vault.damaged_tables import drop_renamed_tables, is_damage
 from ledgerd.vault.hash_index import Notify
@@ -27,7 +28,6 @@ from ledgerd.vault.migration import delete_old_key_indexes, migrate, migrate_in_
 from ledgerd.vault.party_index import Parties, PartyName, add_parties, fill_chosen_table
 from ledgerd.vault.record_key_index import RecordKeyIndex, last_record_number
 from ledgerd.vault.schema import CONVERTIBLE_VERSIONS, FORMAT_VERSION, KEY_NAMES_SINCE, add_routes_column, create_tables
-from ledgerd.vault.written_pages import PageMark, WrittenPages
 
 _T = TypeVar("_T")
 
