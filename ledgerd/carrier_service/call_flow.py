@@ -229,6 +229,8 @@ def _explain(delivered: _Delivered, day: int, partner: str, now_ms: int) -> Iter
     span, limits = (day * DAY_MS, (day + 1) * DAY_MS), delivered.limits
     # A letter that a restart wrote twice, or whose call was sent again meanwhile, may outnumber the missing calls.
     dead = delivered.outcomes.pop("dead_letters", Size())
+    if not delivered.left:
+        return
     delivered.explain("dead_letters", dead)
     delivered.explain("duplicates", limits[call_counts.DUPLICATE])
     delivered.explain("discarded", limits[call_counts.REJECTED] - dead)

@@ -75,6 +75,10 @@ class CallSums(NamedTuple):
     """Calls, price difference, the ``Sums`` of each carrier, calls and seconds that wait or lack a price, and
     ``Tolerated``."""
 
+    def amount(self, side: Side) -> int:
+        """Return what the calls cost by one carrier's records."""
+        return self.totals[9 if side else 4]
+
 
 def read_call_sums(tables: DatabaseReader, breakdown: Breakdown) -> list[CallSums]:
     """Return the sums of all answered calls with a partner."""

@@ -5,7 +5,7 @@ Source: docs/settle/payments.md, "Who owes whom".
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 
@@ -26,14 +26,14 @@ from ledgerd.settlement.statements.account_state import NO_CURRENCY, AccountStat
 from ledgerd.settlement.statements.account_views import list_periods
 
 
-def account_facts(account: AccountState, term_days: int | None) -> AccountFacts:
-    """Return the amounts of an account."""
+def account_facts(account: AccountState, term_days: int | None, days: list[DayCharges] | None = None) -> AccountFacts:
+    """Return the amounts of an account. days: its ``day_charges``, if its sums are no longer by day."""
     unreadable = [format_period(each.days) for each in account.closed.in_force if not each.is_readable]
     return AccountFacts(
         partner=account.partner,
         billed=billed_periods(account),
         open=[item for item in (*_open_periods(account), *_claims(account)) if item.currency != NO_CURRENCY],
-        days=_day_charges(account),
+        days=day_charges(account) if days is None else days,
         term_days=term_days,
         currencies=sorted({*account.billing_on(now_ms() // DAY_MS).currencies} - {NO_CURRENCY}),
         is_synced=account.is_synced,
@@ -153,9 +153,10 @@ def _claims(account: AccountState) -> Iterator[OpenAmount]:
         )
 
 
-def _day_charges(account: AccountState) -> list[DayCharges]:
-    amounts = Counter[tuple[int, str, bool]]()
-    for group in account.books.groups:
-        amounts[group.day, group.currency, group.charged_by == account.own] += group.recorded[account.own].amount
-    days = sorted({(day, currency) for day, currency, _ in amounts if currency})
-    return [DayCharges(*key, amounts[*key, True], amounts[*key, False]) for key in days]
+def day_charges(account: AccountState, first_day: int = 0) -> list[DayCharges]:
+    """Return what each day's calls cost by our records."""
+    amounts = defaultdict[tuple[int, str], list[int]](lambda: [0, 0])
+    for each in account.sums:
+        if each.day >= first_day and each.currency:
+            amounts[each.day, each.currency][0 if each.is_incoming else 1] += each.amount(account.own)
+    return [DayCharges(day, currency, revenue, cost) for (day, currency), (revenue, cost) in sorted(amounts.items())]

@@ -5,6 +5,7 @@ Source: docs/settle/payments.md, "Who owes whom".
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from threading import Lock
 from typing import NamedTuple
@@ -12,12 +13,14 @@ from typing import NamedTuple
 from ledger.errors import LedgerError
 from ledger.util.time_units import MINUTE_MS, QUARTER_HOUR_MS
 from ledgerd.bookkeeping.facts import AccountFacts
+from ledgerd.bookkeeping.positions import CHART_DAYS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.views import Account
 from ledgerd.settlement.calls.call_database import CallDatabase, DatabaseReader
 from ledgerd.settlement.calls.call_sums import DaySums
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.service.account_money import account_facts
+from ledgerd.settlement.service.account_money import account_facts, day_charges
+from ledgerd.settlement.service.period_sums import PeriodSums
 from ledgerd.settlement.statements.account_state import AccountState
 from ledgerd.settlement.statements.account_views import VIEW_WAIT_S, describe_account
 
@@ -38,6 +41,7 @@ class AccountReader:
         self._settlement, self._tables, self._change_count = settlement, tables, change_count
         self._readings: dict[str, _Reading] = {}
         self._sums = DaySums()
+        self._periods = defaultdict[str, PeriodSums](PeriodSums)
         self._lock = Lock()
 
     def read_money(self, partners: Sequence[str], final_height: int) -> list[AccountFacts]:
@@ -118,9 +122,11 @@ class AccountReader:
         return accounts
 
     def _summarise(self, account: AccountState, version: object, *, is_described: bool) -> _Reading:
+        days = day_charges(account, account.breakdown.today - CHART_DAYS if account.mail.is_own_records else 0)
         try:
+            account.sums = self._periods[account.partner].merge(account, account.sums)
             described = describe_account(self._settlement, account) if is_described else None
-            facts = account_facts(account, described.payment_days if described else None)
+            facts = account_facts(account, described.payment_days if described else None, days)
         except LedgerError as error:
             return _unreadable(account.partner, error)
         return _Reading(version if account.is_synced else None, facts, described)

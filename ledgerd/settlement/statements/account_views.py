@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import cache
+from functools import cache, lru_cache
 from itertools import chain, takewhile
 from typing import Any, Final, Literal
 
@@ -19,7 +19,7 @@ from ledgerd.rating.money import format_price, to_call_units
 from ledgerd.rating.periods import Days, format_day, format_period, overlaps, parse_period_days, period_of
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis, Books, CallGroup
-from ledgerd.settlement.accounts.entries import Side, other_side
+from ledgerd.settlement.accounts.entries import Entry, Side, other_side
 from ledgerd.settlement.accounts.lines import UNREAD_GAP, make_gap, make_lines, make_payments
 from ledgerd.settlement.accounts.obstacles import known_differences, tolerated_differences
 from ledgerd.settlement.accounts.posting import Draft, draft_statement
@@ -109,11 +109,18 @@ def list_periods(account: AccountState) -> Iterator[AccountPeriod]:
             parts = open_parts(period_of(group.day, account.billing_on(group.day).cycle))
             unbilled.setdefault(next(part for part in parts if part[0] <= group.day <= part[1]), []).append(group)
     for days, groups in unbilled.items():
-        alone = replace(books, groups=groups, statements=(), notes=())
-        alone = replace(alone, rulings=[one for one in books.rulings if days[0] <= one.day <= days[1]])
-        entries = draft_statement(alone, days, Basis(account.own, is_one_sided=True)).entries
+        if rulings := [one for one in books.rulings if days[0] <= one.day <= days[1]]:
+            alone = replace(books, groups=groups, statements=(), notes=(), rulings=rulings)
+            entries = draft_statement(alone, days, Basis(account.own, is_one_sided=True)).entries
+        else:
+            entries = _undisputed_entries(account.own, tuple(groups), days)
         state = "running" if any(find_unfinished(account.calendar, days)) else "due"
         yield make(days, state, b"", make_payments(entries, account.members, account.places_of))
+
+
+@lru_cache(maxsize=4_096)
+def _undisputed_entries(own: Side, groups: tuple[CallGroup, ...], days: Days) -> list[Entry]:
+    return draft_statement(Books(own, groups), days, Basis(own, is_one_sided=True)).entries
 
 
 def review_statement(

@@ -391,3 +391,23 @@ def test_a_repeated_call_is_billed_once_after_backdated_decks(tmp_path):
             until_equal(beta.total, -total)
     finally:
         alpha.stop()
+
+
+def test_an_account_added_up_by_period_equals_that_by_day(tmp_path):
+    alpha = Service(tmp_path, "alpha")
+    beta, seconds = OwnAccount(alpha, "beta"), 0
+    alpha.start()
+    try:
+        alpha.request("POST", "/v1/partners", {"partner": "beta", "trunks": [BETA], "prices": upload(1)})
+        # Each round has calls in open and closed periods, and in an earlier month.
+        for hour, closed in enumerate([(1, 2), (4, 4), None], 10):
+            starts = [*(at(day, hour) for day in range(6)), at(0, hour) - 40 * 86_400, at(1, hour) - 40 * 86_400]
+            calls = [call("beta", start, 10 * hour + index) for index, start in enumerate(starts)]
+            alpha.send([alpha.cdr(each, BETA) for each in calls])
+            seconds += sum(each.seconds for each in calls)
+            until_equal(beta.total, -seconds)
+            if closed:
+                beta.close(*closed)
+            until_equal(beta.read, msgspec.json.decode(settle_output(alpha, "account beta --json")))
+    finally:
+        alpha.stop()
