@@ -46,6 +46,7 @@ from ledgerd.agent.delivery.outbox import Outbox, SignableRecord, SignedTransact
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.agent.spool.spool import Batch, Spool
 from ledgerd.cdr.builder import CarrierProfile
+from ledgerd.cdr.call_routes import decode_slip
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.cdr.platforms.parsed_calls import Source
 from ledgerd.cdr.sensitive_calls import is_reduced
@@ -417,7 +418,7 @@ class SpoolProcessor:
                 if isinstance(outcome, BuiltRecord):
                     rebuilt.append(_CandidateRecord(outcome, documents))
                     continue
-                is_same = outcome == SUPERSEDED
+                is_same = outcome == SUPERSEDED or _is_repeat(documents)
             if known is None and made.refusal:
                 results.reject(documents, made.refusal)
                 continue
@@ -447,7 +448,7 @@ class SpoolProcessor:
             if (
                 onward
                 and onward.entry.record_key not in contents
-                and known in {None, entry.content}
+                and (known in {None, entry.content} or (known and _is_repeat(documents)))
                 and not made.refusal
             ):
                 key = onward.entry.record_key
@@ -457,6 +458,11 @@ class SpoolProcessor:
             results.finished += [part.number for part in documents if isinstance(part, PendingDocument)]
         if rebuilt:
             self._select_new_records(rebuilt, results)
+
+
+def _is_repeat(documents: Sequence[Frame | PendingDocument]) -> bool:
+    slip = slip_of_call(documents)
+    return bool(slip) and decode_slip(slip).is_repeat
 
 
 def _arrival_ms(document: Frame | PendingDocument) -> int:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from ledgerd.agent.agent import Agent
+from ledgerd.agent.routing.delivered_calls import WithdrawnSide
 from ledgerd.agent.routing.held_calls import Documents, RoutedCall
 from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
 from ledgerd.agent.routing.router import Router
@@ -38,6 +39,8 @@ async def pass_on(service: CarrierService, chain: str, agent: Agent, release: Re
         finder = _NewPartners(router, chain, agent, release.partner, service.record_windows())
         fates = await asyncio.to_thread(finder.find, release.calls)
         if not release.is_preview:
+            sides = [WithdrawnSide(call.setup_ms, -(-call.talk_ms // 1000), release.partner) for call in release.calls]
+            await asyncio.to_thread(router.earlier.delivered.withdraw, sides)
             await router.reroute(finder.held, finder.recovered)
     return fates
 

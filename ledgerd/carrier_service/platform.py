@@ -11,12 +11,14 @@ from typing import NamedTuple
 
 from ledgerd.agent.http_api import AgentHttpApi
 from ledgerd.agent.intake.watches import Watches
+from ledgerd.agent.routing.chain_vaults import ChainVault
 from ledgerd.agent.routing.quotes import PriceCalls
 from ledgerd.agent.routing.router import Router, RouterSettings
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.backup.files_to_copy import BackupParts
 from ledgerd.backup.live_backup import serve_backups
-from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.directory import Carrier, Chain
+from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.config.options import Address, AgentConfig, parse_address
@@ -32,6 +34,15 @@ class RunningIntake(NamedTuple):
     router: Router
     api: AgentHttpApi
     listen: Address
+
+
+def vault_of(chain: Chain, runner: ChainRunner | None = None, *, is_retired: bool = False) -> ChainVault:
+    """Return a chain's vault, in which the router looks for repeated calls."""
+    opened = runner.agent.vault if runner is not None and runner.agent is not None else None
+    accounts = runner.partners if runner is not None and chain.is_carriers_own else ()
+    return ChainVault(
+        chain.data / "vault", chain.member_secret, is_retired=is_retired, opened=opened, accounts=accounts
+    )
 
 
 @asynccontextmanager
@@ -50,6 +61,7 @@ async def running_intake(
         sensitive=parse_sensitive(config.sensitive, config.region),
         reserve_bytes=config.reserve_mib * MIB,
         price_calls=price_calls,
+        vaults={chain.name: vault_of(chain) for chain in carrier.chains()},
     )
     router = Router(settings, table)
     async with AsyncExitStack() as stack:

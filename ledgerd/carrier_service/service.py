@@ -34,7 +34,7 @@ from ledgerd.carrier_service.dead_calls import DeadCallFinder
 from ledgerd.carrier_service.destinations import ChainFacts, destinations_of
 from ledgerd.carrier_service.own_partners import found_own_chain
 from ledgerd.carrier_service.partner_rates import quote_calls
-from ledgerd.carrier_service.platform import RunningIntake, running_intake
+from ledgerd.carrier_service.platform import RunningIntake, running_intake, vault_of
 from ledgerd.config.options import Address, AgentConfig
 from ledgerd.http.access import Tokens
 from ledgerd.runtime.clock import now_ms
@@ -296,6 +296,10 @@ class CarrierService:
         facts = [each for each in self.chain_facts() if each.is_closed or each.name not in self.closed]
         destinations = destinations_of(facts, self.carrier.name, self.carrier.settings.other_calls)
         agents = {name: runner.agent.add_documents for name, runner in self.chains.items() if runner.agent is not None}
+        self.router.earlier.vaults.by_chain = {
+            chain.name: vault_of(chain, self.chains.get(chain.name), is_retired=chain.is_closed)
+            for chain in self.carrier.chains()
+        }
         present = self.router.table
         if (present.assignments, present.destinations, self.router.chains) != (
             self.trunks.assignments,

@@ -93,6 +93,8 @@ class RoutingSlip(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """On the carrier's chain, the partner whose side of the call this is."""
     is_further_side: bool = False
     """Whether the call has another record on that chain, which has its energy."""
+    is_repeat: bool = False
+    """The call was delivered before. If it has a record, this is a duplicate even if the CDRs differ."""
 
     def apply_numbers(self, private: list[bytes], route: int) -> None:
         """Put the numbers of one of its routes into a record's private fields, which begin with caller and callee."""

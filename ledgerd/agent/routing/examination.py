@@ -12,6 +12,7 @@ from ledger.errors import LedgerError
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSide
 from ledgerd.agent.routing.quotes import PriceCalls, Quote, QuotedCall, without_rates
 from ledgerd.agent.routing.table import Route, RoutingTable
+from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.cdr.call_routes import CallRoute, talk_seconds
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
@@ -27,14 +28,15 @@ class ReadCall(NamedTuple):
     called: dict[str, CalledNumber]
     """By side."""
     caller: str
+    trunks: Sequence[Trunk] = ()
 
     @classmethod
-    def of(cls, call: SourceCall, route: Route, numbers: NumberReader) -> ReadCall:
+    def of(cls, call: SourceCall, route: Route, numbers: NumberReader, trunks: Sequence[Trunk] = ()) -> ReadCall:
         """Read the numbers of a call. Those of a sensitive call must not be passed on."""
         if call.is_sensitive or not route.routes:
-            return cls(call, route, dict.fromkeys((INCOMING, OUTGOING), CalledNumber()), "")
+            return cls(call, route, dict.fromkeys((INCOMING, OUTGOING), CalledNumber()), "", trunks)
         called = numbers.read_called(CallSides.of_call(call), route.matched, call.caller)
-        return cls(call, route, called, numbers.read_caller(call.caller, route.matched))
+        return cls(call, route, called, numbers.read_caller(call.caller, route.matched), trunks)
 
     def sides(self) -> list[tuple[CallRoute, str, CalledNumber]]:
         """Return the route, the direction and the called number with each partner."""

@@ -113,6 +113,10 @@ class RoutedCall:
     caller: str = ""
     open_sides: Sequence[OpenSide] = ()
     is_attempt: bool = False
+    is_repeat: bool = False
+    """Whether this CDR, or a copy of it, was passed on before."""
+    repeated_for: frozenset[str] = frozenset()
+    """The partners that it was passed on to."""
 
     def documents_for(self, delivery: Delivery) -> Documents:
         """Return its documents as a chain's spool stores them, each with a routing slip."""
@@ -127,6 +131,7 @@ class RoutedCall:
             caller=self.caller,
             account=delivery.account,
             is_further_side=delivery.is_further_side,
+            is_repeat=self.is_repeat,
         )
         stored = [attach_slip(*self.documents[0], encode_slip(slip))]
         if len(self.documents) > 1:
@@ -149,6 +154,8 @@ class RoutedCall:
             return UNREADABLE
         if self.waits_for:
             return WAITING
+        if self.is_repeat and self.sent <= self.repeated_for and self.counted_as != DELIVERED:
+            return REPEATED
         if self.sent - {carrier}:
             return DELIVERED
         return UNASSIGNED if self.is_open and not self.is_attempt else OTHER
@@ -500,7 +507,7 @@ def _merge_delivered(calls: Iterable[RoutedCall]) -> Iterable[tuple[RoutedCall, 
     """Return each call with its seconds. Of new calls that are not held and count alike, one stands for all."""
     groups: dict[Hashable, tuple[RoutedCall, list[int]]] = {}
     for index, call in enumerate(calls):
-        is_plain = not (call.number or call.is_open or call.waits_for)
+        is_plain = not (call.number or call.is_open or call.waits_for or call.is_repeat)
         key = (call.setup_ms // DAY_MS, call.seconds > 0, *call.delivered) if is_plain else index
         groups.setdefault(key, (call, []))[1].append(call.seconds)
     return groups.values()

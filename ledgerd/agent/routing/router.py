@@ -24,8 +24,12 @@ import msgspec
 from ledger.errors import LedgerError, StoreError
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
+from ledgerd.agent.routing.chain_vaults import ChainVault, ChainVaults
+from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.held_calls import Documents, HeldCalls, RoutedCall
 from ledgerd.agent.routing.quotes import PriceCalls, without_rates
+from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
+from ledgerd.agent.routing.repeats import EarlierCalls, RepeatFinder
 from ledgerd.agent.routing.seen_trunks import SeenTrunk, SeenTrunks
 from ledgerd.agent.routing.sorter import CallSorter, SortedCalls
 from ledgerd.agent.routing.table import HOLD_MS, RoutingTable
@@ -75,6 +79,8 @@ class RouterSettings:
     reserve_bytes: int = RESERVE_BYTES
     now_ms: Callable[[], int] = now_ms
     price_calls: PriceCalls = without_rates
+    vaults: Mapping[str, ChainVault] = field(default_factory=dict)
+    """Of all chains, as they are at the start."""
 
 
 class Router(SpoolService):
@@ -84,6 +90,7 @@ class Router(SpoolService):
         table: the present trunks and destinations.
         chains: stores calls in the spool of each running chain, by name.
         held: the calls that are held, and the counts of all.
+        earlier: the calls that were passed on.
         sorter: reads documents as calls.
         numbers: reads the numbers of calls, and learns the formats of their trunks.
         stepping: while it is locked, no call is routed.
@@ -104,6 +111,12 @@ class Router(SpoolService):
         self._settings = settings
         self.held, self._seen = HeldCalls(self.vault, table.carrier), SeenTrunks(self.vault)
         self.sorter = CallSorter(settings.adapters.by_kind, self._waiting, settings.times)
+        vaults = ChainVaults(
+            self.vault, settings.vaults, counted_since_ms=self.held.counted_since_ms, now_ms=settings.now_ms()
+        )
+        self.earlier = EarlierCalls(
+            DeliveredCalls(self.vault), vaults, CdrRecovery(settings.adapters, self.sorter).recover
+        )
         self.numbers = NumberReader(settings.sensitive.region, self.held.read_evidence())
         self._position = self._spool.cursor
         self._oldest_ms: int | None = None
@@ -238,7 +251,8 @@ class Router(SpoolService):
 
     async def step(self) -> bool:
         """Route the next documents and held calls; return whether there was anything to do. Raises StoreError."""
-        result, chains = SortedCalls(self.table, self._settings.now_ms(), self.numbers), self.chains
+        time_ms, chains = self._settings.now_ms(), self.chains
+        result = SortedCalls(self.table, time_ms, self.numbers, RepeatFinder(self.earlier, self.table, chains, time_ms))
         arrived = self._spool.end.sequence
         end, examined = await self._in_thread(partial(self._sort, result))
         self._is_behind = end.sequence < arrived or examined is not None or result.has_more_due
@@ -256,7 +270,15 @@ class Router(SpoolService):
         self._begin_examination(result.table)
         examined = self._sort_held(result)
         result.finish(self._settings.price_calls)
+        for chain, reason in result.repeats.unreadable.items():
+            # A chain that starts has the held calls examined anyway.
+            if self.earlier.vaults.is_retired(chain):
+                self._log.warning("calls held: cannot search a chain for duplicates", chain=chain, error=reason)
+                self._examine_soon()
         return batch.end, examined
+
+    def _examine_soon(self) -> None:
+        self._examine_due_ms = min(self._examine_due_ms, steady_ms() + round(1000 * RETRY_S))
 
     def _sort_held(self, result: SortedCalls) -> int | None:
         if self._examine_after is None:
@@ -292,7 +314,7 @@ class Router(SpoolService):
                 await add(group, list(islice(readings, len(group))))
         except LedgerError as error:
             self._log.warning("calls held: their chain did not take them", chain=chain, error=error.sentence())
-            self._examine_due_ms = min(self._examine_due_ms, steady_ms() + round(1000 * RETRY_S))
+            self._examine_soon()
             for call, delivery in deliveries:
                 call.waits_for |= frozenset(delivery.partners)
         else:
@@ -305,6 +327,7 @@ class Router(SpoolService):
         def save(db: sqlite3.Connection) -> None:
             nonlocal change
             self.held.save(db, result.calls, result.now_ms, result.ambiguous)
+            self.earlier.delivered.save(db, result.repeats.to_remember())
             self.held.save_evidence(db, self.numbers.evidence)
             self._seen.add(db, Counter(result.trunks), result.now_ms)
             self._seen.mark_matched(db, result.routes, result.now_ms)
@@ -345,6 +368,7 @@ class Router(SpoolService):
         if expired:
             self._log.info("calls without a partner expired", count=expired)
         await self._in_thread(partial(self._seen.prune, time_ms - HOLD_MS))
+        await self._in_thread(partial(self.earlier.delivered.prune, time_ms))
         reader = DocumentParser(self.adapters.by_kind, self._settings.sensitive.region)
         if count := await asyncio.to_thread(erase_expired_letters, self.directory, reader, self.vault.erasure, time_ms):
             self._log.info("retention: dead letters deleted", count=count)

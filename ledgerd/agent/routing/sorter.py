@@ -21,6 +21,7 @@ from ledgerd.agent.routing.examination import ReadCall, Verdict, judge_calls
 from ledgerd.agent.routing.held_calls import DAMAGED, Documents, RoutedCall
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT
 from ledgerd.agent.routing.quotes import PriceCalls
+from ledgerd.agent.routing.repeats import RepeatFinder
 from ledgerd.agent.routing.table import Delivery, RoutingTable
 from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
 from ledgerd.agent.spool.spool import Batch
@@ -41,6 +42,7 @@ class SortedCalls:
     table: RoutingTable
     now_ms: int
     numbers: NumberReader
+    repeats: RepeatFinder
     calls: list[RoutedCall] = field(default_factory=list)
     deliveries: dict[str, list[tuple[RoutedCall, Delivery]]] = field(default_factory=dict)
     """For each chain, the calls to send to it."""
@@ -71,19 +73,26 @@ class SortedCalls:
         if not routed.number:
             self.trunks += trunks
             self.ambiguous += route.matched.is_ambiguous
-        self._read.append((routed, ReadCall.of(call, route, self.numbers)))
+        self._read.append((routed, ReadCall.of(call, route, self.numbers, trunks)))
 
     def finish(self, price_calls: PriceCalls) -> None:
         """Decide which of the added calls to deliver, and which to hold."""
+        self.repeats.look_up(self._read)
         verdicts = judge_calls([read for _, read in self._read], price_calls, self.table, self.now_ms)
-        for (routed, read), verdict in zip(self._read, verdicts, strict=True):
-            self._act_on(routed, read, verdict)
+        for index, ((routed, read), verdict) in enumerate(zip(self._read, verdicts, strict=True)):
+            if (route := self.repeats.route_of(index)) is None:
+                deliveries = self._act_on(routed, read, verdict)
+            else:
+                repeat = read._replace(route=route)
+                deliveries = self._act_on(routed, repeat, *judge_calls([repeat], price_calls, self.table, self.now_ms))
+            self.repeats.note(index, deliveries)
 
-    def _act_on(self, routed: RoutedCall, read: ReadCall, verdict: Verdict) -> None:
+    def _act_on(self, routed: RoutedCall, read: ReadCall, verdict: Verdict) -> tuple[Delivery, ...]:
+        """Add a call to the results; return its deliveries."""
         call, route = read.call, read.route
         if verdict.open_sides:
             # A number matters once the partner's account can take the call.
-            due = {partner for delivery in route.deliveries for partner in delivery.partners}
+            due = {partner for delivery in route.deliveries for partner in delivery.partners} - routed.repeated_for
             routed.open_sides = [
                 side for side in verdict.open_sides if side.problem != NUMBER_FORMAT or side.partner in due
             ]
@@ -97,7 +106,7 @@ class SortedCalls:
             and route.routes == routed.routes
             and not may_have_open_side
         ):
-            return
+            return ()
         routed.called, routed.caller, routed.is_attempt = verdict.called, read.caller, call.is_attempt
         routed.setup_ms, routed.seconds = call.setup_ms or call.end_ms, talk_seconds(call)
         routed.routes, routed.waits_for, routed.is_open = route.routes, route.waits_for, route.is_open
@@ -107,6 +116,7 @@ class SortedCalls:
                 routed.mark_sent(delivery)
             else:
                 self.deliveries.setdefault(delivery.chain, []).append((routed, delivery))
+        return route.deliveries
 
     def reject(self, part: PendingDocument, reason: str) -> None:
         """Make a waiting document a dead letter."""
