@@ -50,6 +50,7 @@ from ledgerd.carrier.location import HOME_VARIABLE, SETTINGS_FILE, home_path, is
 from ledgerd.carrier.own_chains import (
     OWN_SUFFIX,
     account_names,
+    read_own_partner,
 )
 from ledgerd.config.option_values import convert_table
 from ledgerd.config.options import parse_address, read_toml
@@ -325,6 +326,14 @@ class Carrier:
             staging.rename(chain.path)
             sync_directory(self.chains_path)
         return chain
+
+
+def find_own_chain(carrier: Carrier, partner: str) -> Chain | None:
+    """Return a partner's view of the open chain that has its account; None if there is none."""
+    if partner in account_names(carrier.own_chain.settlement):
+        return carrier.own_chain.view_of(partner)
+    chains = (chain for chain in carrier.chains() if not chain.is_closed)
+    return next((chain for chain in chains if partner and read_own_partner(chain.settlement) == partner), None)
 
 
 @contextmanager

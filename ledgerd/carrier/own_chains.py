@@ -9,12 +9,9 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
 from ledger.storage.durable_files import store_error_of
-
-if TYPE_CHECKING:
-    from ledgerd.carrier.directory import Carrier, Chain
 
 Standing = Literal["active", "archived", "removed"]
 JOURNAL_DIRECTORY: Final = "own-records"
@@ -55,11 +52,3 @@ def account_folders(settlement: Path) -> dict[str, Path]:
     if partner := read_own_partner(settlement):
         return {partner: settlement}
     return {name: settlement / ACCOUNTS_DIRECTORY / name for name in account_names(settlement)}
-
-
-def find_own_chain(carrier: Carrier, partner: str) -> Chain | None:
-    """Return a partner's view of the open chain that has its account; None if there is none."""
-    if partner in account_names(carrier.own_chain.settlement):
-        return carrier.own_chain.view_of(partner)
-    chains = (chain for chain in carrier.chains() if not chain.is_closed)
-    return next((chain for chain in chains if partner and read_own_partner(chain.settlement) == partner), None)

@@ -23,13 +23,12 @@ from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.agent.routing.trunks import Trunk
-from ledgerd.carrier.directory import Carrier, Chain, ChainKeys, ChainSettings, locked
+from ledgerd.carrier.directory import Carrier, Chain, ChainKeys, ChainSettings, find_own_chain, locked
 from ledgerd.carrier.own_chains import (
     ACCOUNTS_DIRECTORY,
     OWN_SUFFIX,
     account_folders,
     account_names,
-    find_own_chain,
 )
 from ledgerd.carrier.trunks_file import write_trunks
 from ledgerd.carrier_service.rate_drafts import (

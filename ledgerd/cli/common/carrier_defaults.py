@@ -161,9 +161,8 @@ def _variable_of(parameter: inspect.Parameter) -> str:
 
 def choose_chain(home: Path | None, name: str, partner: str) -> Chain:
     """Return the named chain, else the one with the partner, else the only one."""
-    from ledgerd.carrier.directory import Carrier
+    from ledgerd.carrier.directory import Carrier, find_own_chain
     from ledgerd.carrier.invitations.storage import private_chain_with
-    from ledgerd.carrier.own_chains import find_own_chain
 
     carrier = Carrier.open(home)
     if name or not partner:

@@ -13,8 +13,7 @@ import typer
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.agent.routing.trunks import Trunk
-from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.own_chains import find_own_chain
+from ledgerd.carrier.directory import Carrier, find_own_chain
 from ledgerd.carrier.trunk_views import TrunkPreview, TrunkProposals
 from ledgerd.carrier.trunks_file import (
     check_declaration,

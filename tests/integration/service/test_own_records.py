@@ -14,6 +14,7 @@ import msgspec
 import pytest
 from typer.testing import CliRunner
 
+from ledgerd.carrier_service.own_partners import RECORD_WINDOW_MS
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
@@ -59,7 +60,9 @@ def call(sender, start_s, seconds):
 def _fast_chains(monkeypatch):
     for name, value in INTERVALS.items():
         monkeypatch.setattr(name, value)
-    parameters = msgspec.structs.replace(PARAMETERS, heartbeat_slots=20, epoch_slots=30)
+    parameters = msgspec.structs.replace(
+        PARAMETERS, heartbeat_slots=20, epoch_slots=30, record_window_ms=RECORD_WINDOW_MS
+    )
     monkeypatch.setattr("ledgerd.carrier_service.own_partners.PARAMETERS", parameters)
 
 
