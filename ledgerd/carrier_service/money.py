@@ -71,8 +71,11 @@ class MoneyKeeper:
         accounts = defaultdict[str, list[AccountFacts]](list)
         for name, reading in self._readings.items():
             chain = Chain(self._service.carrier, name)
+            runner = self._service.chains.get(name)
+            removed = set() if runner is None else runner.listings.keys() - runner.partners
             for account in self._with_disputes(name, reading.accounts, problems):
-                accounts[chain.name_for(account.partner)].append(account)
+                if account.partner not in removed:
+                    accounts[chain.name_for(account.partner)].append(account)
         balances = compute_balances(books, today)
         totals, partners = sum_positions(balances, accounts)
         unsynced = {name for name, facts in accounts.items() if not all(each.is_synced for each in facts)}
