@@ -16,6 +16,7 @@
     books.payments        empty; shows that books.json must exist
     alerts.json           which notifications were sent
     activity.jsonl        who changed trunks or access, and who saw numbers
+    last-run              empty; its modification time is when the service last ran
     outbox.json           e-mail that has not been sent yet
     books.gap             the interval that a restore may have lost, until it is confirmed
     standby.json          how the standby is recognised, and how far it is
@@ -229,6 +230,7 @@ class Carrier:
         self.profiles_path = path / "profiles"
         self.books = path / "books.json"
         self.activity = path / "activity.jsonl"
+        self.last_run = path / "last-run"
         self.outbox = path / "outbox.json"
         self.invitations_path = path / "invitations"
         self.chains_path = path / "chains"

@@ -20,6 +20,7 @@ from typing import Final
 from aiohttp import web
 
 from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.last_run import check_clock, keep_noting_run
 from ledgerd.carrier.location import is_standby
 from ledgerd.carrier_service.chain_settings import node_options, settlement_options
 from ledgerd.carrier_service.extensions import peer_routes
@@ -33,6 +34,7 @@ from ledgerd.config.options import load_config, parse_address
 from ledgerd.http.certificates import read_certificate
 from ledgerd.programs.ledgerd import FOR_PEERS, serve_app
 from ledgerd.runtime.c_modules import log_missing_modules
+from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.disk_usage import warn_world_readable
 from ledgerd.runtime.file_limit import raise_file_limit
 from ledgerd.runtime.logs import get_log
@@ -132,6 +134,7 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
     api = parse_address(settings.api, where=f"{file}: api")
     hosts = load_config(node_options(settings.node, file), {}).allowed_hosts
     settlement_options(carrier)
+    check_clock(carrier, now_ms())
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     service = CarrierService(carrier)
     certificate = read_certificate(carrier.tls_certificate, carrier.tls_key)
@@ -149,6 +152,7 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
         # The intake first: its lock tells a second service on this directory why it cannot start.
         await service.start()
         stack.callback(asyncio.create_task(service.measure_disk()).cancel)
+        stack.callback(asyncio.create_task(keep_noting_run(carrier)).cancel)
         gateway = make_gateway(service, (*hosts, api.host))
         service.api = await serve_app(ports, gateway, api, f"{file}: api")
         service.listen = await serve_app(ports, peers, listen, f"{file}: listen", tls, FOR_PEERS)

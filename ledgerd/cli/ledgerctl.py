@@ -48,6 +48,7 @@ class LedgerctlCommands(Program):
             "resent": ("ctl.backup:resent", "Confirm that missing CDRs were resent after a restore."),
             "standby": ("carrier.standby:standby_app", "Set up a standby machine, or promote it."),
             "address": ("carrier.address:address", "Show or change the network address of a partner."),
+            "confirm-clock": ("carrier.confirm_clock:confirm_clock", "Confirm today's date after a long stop."),
             "mail": ("carrier.mail:mail_app", "Test e-mail notifications."),
             "adopt": ("carrier.adopt:adopt", "Move a separate node, agent and settlement service to ledgerd serve."),
         },

@@ -21,6 +21,8 @@ def compile_patterns(*patterns: str) -> re.Pattern[str]:
 
 _NOT_COPIED: Final = compile_patterns(
     STANDBY_LINK_FILE,
+    # A copy would keep the time at which it was first made, and the promoted service would distrust its clock.
+    "last-run",
     *("*lost+found", "*/LOCK", "*.sqlite-shm", "*agent/watch.copy", "*/vault/index-*", "*/vault/length-*"),
     *(f"chains/*/data/{name}" for name in ("records", "agent-spool", REBUILD_DIRECTORY, DAMAGED_DIRECTORY)),
     *(f"*/{SETTLEMENT_DATABASE}.{suffix}*" for suffix in ("index", "spill", "erasing", "new", "damaged")),
