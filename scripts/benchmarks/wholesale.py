@@ -46,28 +46,46 @@ def run() -> list[Figure]:
     traffic = Traffic(SHAPE, partners)
     calls = traffic.history(CALLS)
     model, cdrs = Model(calls), list(traffic.arrivals(calls))
+    expected = {partner.name: model.balances(partner) for partner in partners}
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
         (hub,) = make_carriers(Path(directory), 0)
         hub.agent_config.write_text(f'region = "{REGION}"\n')
         api = Client(hub.api_url, hub.read_admin_token(), timeout_s=WAIT_S)
         request = partial(_request, api)
-        with serving(hub) as pid:
+        with serving(hub):
             for partner in partners:
                 add_partner(request, SHAPE, partner)
-            until(lambda: sum(bool(chain["agreements"]) for chain in api.get("/v1/chains")["chains"]) == len(partners))
-            before_s, began_s = tree_cpu_s(pid), time.monotonic()
+            until(lambda: _has_started(api, len(partners)))
+        empty_bytes = _stored_bytes(hub)
+        with serving(hub) as pid:
+            until(lambda: _has_started(api, len(partners)), POLL_S / 3)
+            start_s, began_s = tree_cpu_s(pid), time.monotonic()
             _post(hub, cdrs)
             until(lambda: _is_recorded(api.get("/v1/chains"), len(cdrs)), POLL_S)
-            for partner in partners:
-                expected = model.balances(partner)
-                until(lambda: read_balances(request, partner) == expected, POLL_S)  # noqa: B023 - called at once
-            cpu_s, took_s, megabytes = tree_cpu_s(pid) - before_s, time.monotonic() - began_s, rss_bytes(pid) / 1e6
+            until(lambda: all(read_balances(request, each) == expected[each.name] for each in partners), POLL_S)
+            cpu_s, took_s, megabytes = tree_cpu_s(pid) - start_s, time.monotonic() - began_s, rss_bytes(pid) / 1e6
+            threads = len(list(Path(f"/proc/{pid}/task").iterdir()))
+        added_bytes = _stored_bytes(hub) - empty_bytes
     label = f"the reference carrier with {len(partners)} partners"
     return [
         Figure("wholesale_calls_per_s", f"{label}, from a transit call to its accounts", CALLS / took_s, "/s"),
         Figure("wholesale_call_us", "its CPU time for a call", 1e6 * cpu_s / CALLS, "us"),
+        Figure("wholesale_call_bytes", "what it stores for a call", added_bytes / CALLS, "bytes"),
         Figure("wholesale_rss_mb", "its memory", megabytes, "MB"),
+        Figure("wholesale_threads", "its threads", threads, ""),
+        Figure("wholesale_start_s", "its CPU time to start", start_s, "s"),
     ]
+
+
+def _has_started(api: Client, partners: int) -> bool:
+    money, accounts = api.get("/v1/money"), sum(bool(chain["agreements"]) for chain in api.get("/v1/chains")["chains"])
+    return accounts == partners and not (money["loading"] or money["updating"] or money["problems"])
+
+
+def _stored_bytes(hub: Carrier) -> int:
+    """Return the size of the directory, without the spools through which calls only pass."""
+    files = (file for file in hub.path.rglob("*") if file.is_file())
+    return sum(file.stat().st_size for file in files if "agent" not in file.parts or "vault" in file.parts)
 
 
 def _request(api: Client, method: str, path: str, body: object) -> Any:
