@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from ledger.errors import ConfigError
-from tests.integration.service.billing_model import NUMBERS, Agreement, Call
+from tests.integration.service.billing_model import NUMBERS, Call
 from tests.integration.service.lone_carrier_kit import lone_carrier
 from tests.integration.service.test_own_records import upload
 from tests.integration.service.whole_way_kit import until_equal
@@ -34,7 +34,7 @@ def test_a_start_a_year_later_needs_the_date_to_be_confirmed(tmp_path, monkeypat
         assert files() == before
 
     with lone_carrier(tmp_path, monkeypatch) as alpha:
-        terms = {"prices": upload(Agreement(first_day, "UTC", 1).deck), "terms": {"first_day": str(first_day)}}
+        terms = {"prices": upload(1), "terms": {"first_day": str(first_day)}}
         alpha.request("POST", "/v1/partners", {"partner": "beta", "trunks": ["192.0.2.1"], **terms})
         bill_another_call(1)
         until_equal(alpha.outcomes, {"in_account": (1, 60)})
