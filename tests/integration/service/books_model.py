@@ -38,10 +38,12 @@ class Books:
     def active_partners(self):
         return sorted({partner for call in self.calls if call.day == self.day for partner in call.billed_seconds})
 
-    def close(self, partner):
-        """Bill all that earlier statements have not."""
+    def unbilled(self, partner):
         billed = sum(cents for (name, _), cents in self.closed.items() if name == partner)
-        self.closed[partner, self.day] = self.owed_by(partner) - billed
+        return self.owed_by(partner) - billed
+
+    def close(self, partner):
+        self.closed[partner, self.day] = self.unbilled(partner)
 
     def journal(self):
         charges = [(partner, str(day), cents) for (partner, day), cents in self.closed.items() if cents]

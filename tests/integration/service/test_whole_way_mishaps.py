@@ -189,7 +189,7 @@ class History:
 
     def bill_all_calls(self):
         """Only a billed price is a stored fact: any other needs the called number after a rebuild."""
-        if self.model.active_partners():
+        if any(map(self.model.unbilled, self.model.rates)) or self.model.active_partners():
             self.run([History.close])
 
     def erase(self):
