@@ -232,6 +232,14 @@ class Agent(SpoolService):
         await asyncio.get_running_loop().run_in_executor(self._build_thread, self._builder.stop_workers)
         await self._node_client.close()
 
+    async def reload_dead_letters(self) -> None:
+        """Read the dead letters that were moved into this agent's file. Raises StoreError."""
+        await self._letter_handler.reload()
+
+    def without_retries(self) -> asyncio.Lock:
+        """Return a lock that keeps dead letters from returning to the spool."""
+        return self._letter_handler.retrying
+
     async def add_documents(self, documents: Sequence[tuple[int, bytes]], readings: Sequence[bytes] = ()) -> None:
         """Store documents that another intake has validated, as ``SpoolWriter.append`` does. Raises StoreError."""
         if self._is_stopping:
@@ -386,15 +394,20 @@ class Agent(SpoolService):
                 self._log.error("retention: deletion failed", error=error.sentence())
             await asyncio.sleep(RETAIN_S if self._clock.is_confirmed else IDLE_S)
 
+    @property
+    def confirmed_time_ms(self) -> int | None:
+        """The time by which data may be deleted; None until a node has reported its own."""
+        return min(self._clock.now_ms(), now_ms()) if self._clock.is_confirmed else None
+
     def _delete_expired(self) -> None:
         """Delete months in the vault and dead letters that are past their retention period.
 
         Does nothing until a node has reported its time, because the clock of this machine may be wrong.
         """
         # Deletion is final, so a wrong clock, of this machine or of a single node, must not cause it.
-        if not self._clock.is_confirmed:
+        if (time_ms := self.confirmed_time_ms) is None:
             return
-        time_ms, erasure = min(self._clock.now_ms(), now_ms()), self.vault.erasure
+        erasure = self.vault.erasure
         for month in erasure.apply_retention(time_ms):
             self._log.info("retention: month deleted", month=month.what, records=month.records, held=month.held)
         reader = DocumentParser(self.adapters.by_kind, self._settings.profile.region)

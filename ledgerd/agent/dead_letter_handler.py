@@ -59,6 +59,7 @@ class DeadLetterHandler:
 
     Attributes:
         counters: counts since the start.
+        retrying: held while dead letters return to the spool.
     """
 
     def __init__(
@@ -77,6 +78,7 @@ class DeadLetterHandler:
         self._on_retried = on_retried
         self.sensitive = sensitive
         self.counters = DeadLetterCounters()
+        self.retrying = asyncio.Lock()
         self._letters = letters
         self._writer = writer
         self._adapters = adapters
@@ -132,12 +134,17 @@ class DeadLetterHandler:
         while True:
             await poll_until(lambda: len(self._letters), RETRY_POLL_INTERVAL_S)
             try:
-                await self._in_thread(self._letters.refresh)
+                await self.reload()
                 retries = await self._in_thread(self._letters.retries)
                 for first in range(0, len(retries), RETRY_BATCH_SIZE):
-                    await self._retry(retries[first : first + RETRY_BATCH_SIZE])
+                    async with self.retrying:
+                        await self._retry(retries[first : first + RETRY_BATCH_SIZE])
             except LedgerError as error:
                 self._log.error("dead letters: retry failed", error=error.sentence())
+
+    async def reload(self) -> None:
+        """Read what others have added to the file. Raises StoreError."""
+        await self._in_thread(self._letters.refresh)
 
     def close(self) -> None:
         """Finish the current work and close the file; blocks."""

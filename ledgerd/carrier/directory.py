@@ -43,12 +43,15 @@ import tomlkit
 
 from ledger.codec import MemberId
 from ledger.crypto import PrivateKey
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, StoreError
 from ledger.genesis import Endpoint, Genesis, genesis_from_json, genesis_to_json
 from ledger.storage.durable_files import replace_file, store_error_of, sync_directory
 from ledgerd.carrier.endpoint import parse_endpoint
 from ledgerd.carrier.location import HOME_VARIABLE, SETTINGS_FILE, home_path, is_initialised, is_standby
 from ledgerd.carrier.own_chains import (
+    FORMER_SUFFIX,
+    JOURNAL_DIRECTORY,
+    MOVED_FILE,
     OWN_SUFFIX,
     account_names,
     read_own_partner,
@@ -176,6 +179,30 @@ class Chain:
         """Whether this is the carrier's chain, which has the accounts of all partners without ledgerd."""
         return self.path.name == self.carrier.name + OWN_SUFFIX
 
+    @property
+    def has_single_account(self) -> bool:
+        """Whether it was created for one partner without ledgerd, as release 1.2.0 did."""
+        return os.access(self.settlement / JOURNAL_DIRECTORY, os.F_OK)
+
+    @property
+    def has_moved(self) -> bool:
+        """Whether its single account is now on the carrier's chain."""
+        if not self.has_single_account:
+            return False
+        # The file is written after the move, and outlasts the account.
+        if os.access(self.settlement / JOURNAL_DIRECTORY / MOVED_FILE, os.F_OK):
+            return True
+        try:
+            return read_own_partner(self.settlement) in account_names(self.carrier.own_chain.settlement)
+        except (StoreError, ValueError):
+            return False
+
+    def as_former(self) -> Chain:
+        """Return the chain under the name that it has once its account has moved."""
+        former = Chain(self.carrier, self.path.name)
+        former.name += FORMER_SUFFIX
+        return former
+
     def view_of(self, partner: str) -> Chain:
         """Return a partner's view of the carrier's chain; any other chain itself."""
         return Chain(self.carrier, self.path.name, partner) if self.is_carriers_own else self
@@ -284,6 +311,14 @@ class Carrier:
 
     def chains(self) -> list[Chain]:
         """Return the chains that are in the directory now, closed ones included, ordered by name."""
+        return [chain for chain in self.stored_chains() if not chain.has_moved]
+
+    def former_chains(self) -> list[Chain]:
+        """Return the chains that ``chains`` omits, because their accounts have moved to the carrier's chain."""
+        return [chain.as_former() for chain in self.stored_chains() if chain.has_moved]
+
+    def stored_chains(self) -> list[Chain]:
+        """Return all chains, former ones included, under the names of their directories."""
         names = (file.parent.name for file in self.chains_path.glob("*/chain.toml"))
         return [Chain(self, name) for name in sorted(names) if not name.startswith(".")]
 
@@ -295,7 +330,7 @@ class Carrier:
             raise ConfigError(f"{self.name} has no chain yet", where=str(self.chains_path), hint=hint)
         views = [self.own_chain.view_of(partner) for partner in account_names(self.own_chain.settlement)]
         if name:
-            chains = [*views, *chains]
+            chains = [*views, *chains, *self.former_chains()]
             found = [each for each in chains if each.name == name][:1]
         else:
             chains = [views[0] if each.is_carriers_own and len(views) == 1 else each for each in chains]

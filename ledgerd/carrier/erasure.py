@@ -6,7 +6,6 @@ Source: docs/operate/privacy.md, "Erase personal data".
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
@@ -20,6 +19,7 @@ from ledgerd.agent.erasure.stored_cdrs import StoredCdrs
 from ledgerd.agent.erasure.subject_records import SubjectRecords
 from ledgerd.agent.erasure.verification import REPEAT_SHRED_HINT, VerificationResult, add_open_points, verify_erasures
 from ledgerd.agent.routing.held_calls import HeldCalls, RoutedCall
+from ledgerd.agent.routing.shared_vaults import shared_vault
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.invoice_checks import StoredChecks
 from ledgerd.cdr.mentions import MentionFinder
@@ -152,7 +152,7 @@ class CarrierErasure:
                 self._fail(place, StoreError("the file is missing", where=str(place.vault / "vault.sqlite")))
             return
         try:
-            with closing(Vault(place.vault, read_secret(place.secret))) as vault:
+            with shared_vault(place.vault, read_secret(place.secret)) as vault:
                 self._erase(place, vault, lambda calls: HeldCalls(vault).erase(calls), is_running=False)
         except LedgerError as error:
             self._fail(place, error)

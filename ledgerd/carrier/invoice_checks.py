@@ -13,6 +13,8 @@ import secrets
 import threading
 from collections.abc import Callable, Sequence
 from datetime import date
+from itertools import product
+from operator import attrgetter
 from pathlib import Path
 from typing import Final, Literal
 from zipfile import ZipFile
@@ -109,8 +111,32 @@ class StoredChecks:
             # The list comes first, so that an erasure finds every file, even after a crash.
             replace_private_file(self._list, msgspec.json.encode([*earlier, check]))
             for part, data in parts.items():
-                name, nonce = f"{check.id}.{part}", secrets.token_bytes(_NONCE_BYTES)
-                replace_private_file(self._folder / name, nonce + _cipher(secret).encrypt(nonce, data, name.encode()))
+                self._write_part(check, part, data, secret)
+
+    def _write_part(self, check: CheckSummary, part: str, data: bytes, secret: bytes) -> None:
+        name, nonce = f"{check.id}.{part}", secrets.token_bytes(_NONCE_BYTES)
+        replace_private_file(self._folder / name, nonce + _cipher(secret).encrypt(nonce, data, name.encode()))
+
+    def take_from(self, former: StoredChecks, *, former_secret: bytes, secret: bytes) -> None:
+        """Move the checks of another chain here. Repeating this completes it after a crash."""
+        with _CHANGING:
+            if not (moved := former.read()):
+                return
+            checks = {check.id: check for check in [*moved, *self.read()]}
+            try:
+                self._folder.mkdir(mode=0o700, exist_ok=True)
+                sync_directory(self._folder.parent)
+                replace_private_file(
+                    self._list, msgspec.json.encode(sorted(checks.values(), key=attrgetter("checked_ms")))
+                )
+                for check, part in product(moved, (FINDINGS, PACKAGE)):
+                    if (data := former.read_part(check, part, former_secret)) is not None:
+                        self._write_part(check, part, data, secret)
+                        (former._folder / f"{check.id}.{part}").unlink()
+                sync_directory(former._folder)
+                former._list.unlink()
+            except OSError as error:
+                raise store_error_of(error, self._folder) from None
 
     def read_part(self, check: CheckSummary, part: str, secret: bytes) -> bytes | None:
         """Return the ``FINDINGS`` or the ``PACKAGE`` of a check; None if it has none."""

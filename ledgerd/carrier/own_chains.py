@@ -16,6 +16,10 @@ from ledger.storage.durable_files import store_error_of
 Standing = Literal["active", "archived", "removed"]
 JOURNAL_DIRECTORY: Final = "own-records"
 PARTNER_FILE: Final = "partner"
+MOVED_FILE: Final = "moved"
+"""In the journal that a former chain keeps, once its account is on the carrier's chain."""
+FORMER_SUFFIX: Final = ".former"
+"""Follows the name of a former chain in URLs and commands, because its own name is now that of a view."""
 ACCOUNTS_DIRECTORY: Final = "accounts"
 OWN_SUFFIX: Final = "-own"
 """Follows the carrier's name in that of its chain, and a partner's name in that of its view of this chain."""

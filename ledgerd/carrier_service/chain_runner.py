@@ -50,9 +50,10 @@ from ledgerd.runtime.logs import get_log
 from ledgerd.runtime.threads import run_in_thread
 from ledgerd.runtime.ticks import poll_until
 from ledgerd.settlement.messages.own_accounts import OwnAccounts
-from ledgerd.settlement.messages.own_journal import Listing
+from ledgerd.settlement.messages.own_journal import Listing, Move
+from ledgerd.settlement.service.former_vaults import find_all_destinations
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.vault.call_destinations import CallDestinations, DestinationQuery, find_destinations
+from ledgerd.vault.call_destinations import CallDestinations, DestinationQuery
 from ledgerd.vault.vault import Vault
 from p2p.farewells import Farewells
 
@@ -105,6 +106,8 @@ class ChainRunner:
         handovers: by such partner, from when its calls belong on another chain.
         listings: how each is listed.
         unreadable: those whose journals are damaged. Their calls wait.
+        moves: by such partner, how its account came from a former chain.
+        is_moving: whether this chain's account is moving to the carrier's chain. Its calls wait.
     """
 
     def __init__(self, chain: Chain, platform: AgentConfig, host: ChainHost) -> None:
@@ -130,6 +133,8 @@ class ChainRunner:
         self.handovers: dict[str, int] = {}
         self.listings: dict[str, Listing] = {}
         self.unreadable = frozenset[str]()
+        self.moves: dict[str, Move] = {}
+        self.is_moving = False
         self._revisions: dict[str, int] = {}
         self._starts: AgreementStarts = {}
         self._url = f"{host.local_url}/chains/{chain.name}"
@@ -150,6 +155,8 @@ class ChainRunner:
     @property
     def held_partners(self) -> frozenset[str]:
         """The partners whose calls must wait although the chain runs."""
+        if self.is_moving:
+            return self.partners
         unknown_to_agent = self.partners - self.linking.members if self.linking is not None else frozenset()
         return self.link_keys.held_partners | self.unreadable | unknown_to_agent
 
@@ -169,6 +176,15 @@ class ChainRunner:
         if self.running is not None:
             return self.running.node.state.parameters.record_window_ms
         return (DEFAULT_PARAMETERS if self.genesis is None else self.genesis.parameters).record_window_ms
+
+    def former_chain(self, partner: str) -> Chain | None:
+        """Return the chain on which a partner's account began; None if it began here, or that one was deleted."""
+        # Settlement may find a new account before ``moves`` has it.
+        account = self.accounts.find(partner) if self.accounts is not None else None
+        if account is None or not account.revision or (move := account.journal.move) is None:
+            return None
+        chain = Chain(self.chain.carrier, move.chain).as_former()
+        return chain if chain.path.exists() else None
 
     def set_tokens(self) -> None:
         """Give the chain's API the service's present tokens."""
@@ -235,6 +251,7 @@ class ChainRunner:
         self.handovers = {name: from_ms for name, from_ms in self.handovers.items() if name not in removed}
         self.partners, self.unreadable = frozenset(revisions.keys() - removed), frozenset(revisions.keys() - handovers)
         self._revisions = revisions
+        self.moves = {name: move for name in handovers if (move := self.accounts.of(name).journal.move)}
         self.settlement.woken.set()
         self._host.routes_changed.set()
 
@@ -375,7 +392,7 @@ class ChainRunner:
 
         def find_in_vault(query: DestinationQuery) -> CallDestinations:
             assert agent.profile.linking is not None
-            return find_destinations(agent.vault, agent.profile.linking, query)
+            return find_all_destinations(self, agent.vault, agent.profile.linking, query)
 
         def serve() -> None:
             structlog.contextvars.bind_contextvars(chain=self.chain.name)

@@ -65,11 +65,12 @@ class _Erasures:
         try:
             if not erasure.request.dry_run:
                 await app[UPLOADS].delete_all()
-            for place in await asyncio.to_thread(places_of, service.carrier):
-                progress.place = place.name
-                await _visit(service, erasure, place)
-                if place.chain:
-                    await _visit_settlement(service, erasure, place)
+            async with service.former.paused():
+                for place in await asyncio.to_thread(places_of, service.carrier):
+                    progress.place = place.name
+                    await _visit(service, erasure, place)
+                    if place.chain:
+                        await _visit_settlement(service, erasure, place)
             if not erasure.request.dry_run and any(each.trunks for each in erasure.report.erased):
                 app[OVERVIEW].forget()
             progress.place = ""

@@ -15,17 +15,17 @@ import msgspec
 from aiohttp import hdrs, web
 from msgspec.structs import replace
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
-from yarl import URL
 
 from ledger.errors import FieldError
 from ledgerd.agent.agent import Agent
 from ledgerd.agent.http_api import AgentHttpApi
-from ledgerd.agent.routing.route_corrections import RouteQuery, correct_routes
+from ledgerd.agent.routing.route_corrections import RouteQuery, RouteState, correct_routes
 from ledgerd.agent.routing.withdrawn_calls import Release
-from ledgerd.api.context import VIEWED_PARTNER
 from ledgerd.api.records.agent_vault_search import find_calls
+from ledgerd.carrier.own_chains import FORMER_SUFFIX
 from ledgerd.carrier.reconciliation import Reconciliation
 from ledgerd.carrier.service_status import ServiceStatus
+from ledgerd.carrier_service.access.forwarding import forward_to_former, forward_to_view, not_running
 from ledgerd.carrier_service.access.routes import ACCESS_ROUTES
 from ledgerd.carrier_service.access.sign_in import SIGN_IN, SignIn
 from ledgerd.carrier_service.books.confirmation import CONFIRMATION_ROUTE
@@ -53,12 +53,13 @@ from ledgerd.carrier_service.transit_routes import TRANSIT_ROUTES
 from ledgerd.carrier_service.trunks.routes import TRUNK_ROUTES
 from ledgerd.carrier_service.uploads.routes import UPLOAD_ROUTES, add_uploads
 from ledgerd.http.access import BODY_MEMORY, BodyMemory, host_check_middleware, read_body
-from ledgerd.http.errors import NotFound, ServiceDown
+from ledgerd.http.errors import NotFound
 from ledgerd.http.json_responses import json_response, problem_middleware, raw_response
 from ledgerd.http.openapi import make_document
 from ledgerd.http.routes import Content, Parameter, Route, add_routes, file_response
 from ledgerd.programs.agent_call_queries import QUERIES, READING_ROLE
 from ledgerd.schemas.types import Count, JsonObject, MemberName
+from ledgerd.settlement.service.former_vaults import query_vaults, vaults_of
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 
@@ -124,7 +125,7 @@ async def post_release(request: web.Request) -> web.Response:
     service.tokens.require(request, "settle")
     release = await read_json(request, Release, bytes_max=BODY_BYTES_MAX)
     # A client that disconnects must not let the router continue while the calls are being stored.
-    fates = await asyncio.shield(pass_on(service, _runner_of(request).chain.name, _agent_of(request), release))
+    fates = await asyncio.shield(pass_on(service, _runner_of(request), _agent_of(request), release))
     return json_response(dict(fates))
 
 
@@ -133,7 +134,15 @@ async def post_routes(request: web.Request) -> web.Response:
     service = request.app[SERVICE]
     service.tokens.require(request, "settle")
     query, vault = await read_json(request, RouteQuery, bytes_max=BODY_BYTES_MAX), _agent_of(request).vault
-    states = await asyncio.to_thread(correct_routes, vault, service.trunks.references, service.platform.region, query)
+    runner, references, region = _runner_of(request), service.trunks.references, service.platform.region
+
+    def correct() -> list[list[RouteState]]:
+        with vaults_of(runner, vault, query.member_id) as vaults:
+            return [correct_routes(searched, references, region, query) for searched in vaults]
+
+    # A call counts as current in the vault that lacks it.
+    by_call = zip(*await asyncio.to_thread(correct), strict=True)
+    states = [next((state for state in of_call if state != "current"), "current") for of_call in by_call]
     return json_response({"states": states})
 
 
@@ -157,13 +166,9 @@ async def _add_slash(request: web.Request) -> web.StreamResponse:
 
 async def forward_to_chain(request: web.Request) -> web.StreamResponse:
     """Pass a request to a chain's API, without ``/chains/NAME`` in its path."""
-    runner, url = _runner_of(request), request.rel_url
-    if runner.api is None or runner.api.server is None:
-        raise _not_running(request)
-    path = "/" + url.raw_path.split("/", 3)[3]
-    inner = request.clone(rel_url=URL.build(path=path, query_string=url.raw_query_string, encoded=True))
-    inner[VIEWED_PARTNER] = _viewed_partner(request)
-    return await runner.api.server.request_handler(inner)
+    if (name := request.match_info["chain"]).endswith(FORMER_SUFFIX):
+        return await forward_to_former(request, name)
+    return await forward_to_view(request, _runner_of(request), _viewed_partner(request))
 
 
 async def get_agent_page(request: web.Request) -> web.Response:
@@ -183,7 +188,8 @@ async def post_agent_query(request: web.Request) -> web.Response:
     if request.match_info["query"] == "find":
         partner = _viewed_partner(request)
         return raw_response(await asyncio.to_thread(find_calls, agent.vault, agent.profile.region, body, partner))
-    return raw_response(await asyncio.to_thread(partial(query, agent.vault, agent.profile, body)))
+    ask = partial(query_vaults, _runner_of(request), agent.vault, lambda vault: query(vault, agent.profile, body), body)
+    return raw_response(await asyncio.to_thread(ask))
 
 
 def _runner_of(request: web.Request) -> ChainRunner:
@@ -203,12 +209,8 @@ def _viewed_partner(request: web.Request) -> str:
 def _agent_of(request: web.Request) -> Agent:
     runner = _runner_of(request)
     if runner.running is None or runner.running.agent is None:
-        raise _not_running(request)
+        raise not_running(request)
     return runner.running.agent
-
-
-def _not_running(request: web.Request) -> ServiceDown:
-    return ServiceDown("this chain is not running", where=request.match_info["chain"], hint="Retry in a few seconds")
 
 
 @cache

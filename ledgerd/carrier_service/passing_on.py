@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Mapping
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -22,6 +23,7 @@ from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import HOLD_MS
 from ledgerd.agent.routing.trunks import trunks_of_call
 from ledgerd.agent.routing.withdrawn_calls import Fate, Release, WithdrawnCall
+from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.cdr.builder import private_fields
 from ledgerd.cdr.call_routes import CallRoute, decode_routes, talk_seconds
@@ -31,13 +33,19 @@ from ledgerd.cdr.sensitive_calls import is_reduced
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.number_formats import dial_string
 from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.service.former_vaults import vaults_of
+from ledgerd.vault.vault import Vault
 
 
-async def pass_on(service: CarrierService, chain: str, agent: Agent, release: Release) -> Counter[Fate]:
+async def pass_on(service: CarrierService, runner: ChainRunner, agent: Agent, release: Release) -> Counter[Fate]:
     """Store the calls for their new partners, and count them by what becomes of them. Raises StoreError."""
     async with service.paused_router() as router:
-        finder = _NewPartners(router, chain, agent, release.partner, service.record_windows())
-        fates = await asyncio.to_thread(finder.find, release.calls)
+        with ExitStack() as stack:
+            vaults = await asyncio.to_thread(stack.enter_context, vaults_of(runner, agent.vault, release.partner))
+            finder = _NewPartners(
+                router, runner.chain.name, agent, release.partner, service.record_windows(), vaults=vaults
+            )
+            fates = await asyncio.to_thread(finder.find, release.calls)
         if not release.is_preview:
             sides = [WithdrawnSide(call.setup_ms, -(-call.talk_ms // 1000), release.partner) for call in release.calls]
             await asyncio.to_thread(router.earlier.delivered.withdraw, sides)
@@ -54,6 +62,7 @@ class _NewPartners:
     agent: Agent
     partner: str
     windows_ms: Mapping[str, int]
+    vaults: list[Vault]
     held: list[RoutedCall] = field(default_factory=list)
     """The calls that are still held, without their route with ``partner``."""
     recovered: list[RoutedCall] = field(default_factory=list)
@@ -65,8 +74,11 @@ class _NewPartners:
         recovery = CdrRecovery(self.router.adapters, self.router.sorter)
         return Counter(self._fate_of(call, held[call.setup_ms], recovery) for call in calls)
 
+    def _vault_of(self, call: WithdrawnCall) -> Vault:
+        return next((vault for vault in self.vaults[1:] if vault.private_view(call.record_key)), self.vaults[0])
+
     def _fate_of(self, withdrawn: WithdrawnCall, held: list[RoutedCall], recovery: CdrRecovery) -> Fate:
-        view = self.agent.vault.private_view(withdrawn.record_key)
+        view = self._vault_of(withdrawn).private_view(withdrawn.record_key)
         if view is None or view.erased:
             return "erased"
         fields = {name: private.value for name, private in view.fields.items()}
@@ -96,7 +108,9 @@ class _NewPartners:
     def _route(self, withdrawn: WithdrawnCall, call: SourceCall, documents: Documents, held: RoutedCall | None) -> Fate:
         table, time_ms = self.router.table, now_ms()
         routes = table.route(call, trunks_of_call(call), time_ms, (), ()).routes
-        stored = decode_routes(self.agent.vault.routes_of([withdrawn.record_key]).get(withdrawn.record_key, ""))
+        stored = decode_routes(
+            self._vault_of(withdrawn).routes_of([withdrawn.record_key]).get(withdrawn.record_key, "")
+        )
         ends = next((route for route in stored if route.partner == self.partner), CallRoute(self.partner)).ends
         partners = [route.partner for route in routes]
         new = next(

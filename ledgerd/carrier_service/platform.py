@@ -61,7 +61,7 @@ async def running_intake(
         sensitive=parse_sensitive(config.sensitive, config.region),
         reserve_bytes=config.reserve_mib * MIB,
         price_calls=price_calls,
-        vaults={chain.name: vault_of(chain) for chain in carrier.chains()},
+        vaults={chain.name: vault_of(chain) for chain in carrier.stored_chains()},
     )
     router = Router(settings, table)
     async with AsyncExitStack() as stack:

@@ -6,6 +6,7 @@ Source: docs/operate/service.md, "Reconciliation".
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
 from functools import partial
 from typing import Annotated, Final
 
@@ -13,7 +14,7 @@ import msgspec
 
 from ledger.errors import FieldError, LedgerError
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.call_counts import read_call_counts
+from ledgerd.agent.call_counts import CallCount, read_call_counts
 from ledgerd.agent.routing.router import COLLECT_MAX_S, READ_DOCUMENTS, Router
 from ledgerd.agent.routing.table import HOLD_MS
 from ledgerd.carrier.reconciliation import Reconciliation, Size, UnmatchedTrunk
@@ -60,6 +61,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     before = set(await service.read_router(lambda router: read_call_counts(router.vault, *days)))
     runners = [runner for name, runner in service.chains.items() if name not in service.closed]
     chains = await asyncio.gather(*(count_chain(runner, days) for runner in runners))
+    chains += [former for pair in zip(runners, chains, strict=True) for former in _count_former_chains(*pair, days)]
     flow = await service.read_router(partial(_read_flow, service, runners, days, from_ms // DAY_MS))
     closed_partners = {partner for chain in service.closed.values() for partner in chain.partners}
     flow = flow._replace(chains=chains, changing=set(flow.router) - before, closed_partners=closed_partners)
@@ -124,6 +126,13 @@ def _read_flow(
         now_ms=now_ms(),
         open_sides=open_sides,
     )
+
+
+def _count_former_chains(runner: ChainRunner, counted: ChainCalls, days: Days) -> Iterator[ChainCalls]:
+    """Yield what the former chains of a chain's accounts had counted. Their calls are settled with its own."""
+    for move in runner.moves.values():
+        counts = [count for count in map(CallCount._make, move.counts) if days[0] <= count.day <= days[1]]
+        yield ChainCalls(move.chain, counts, (), counted.pending_since_ms)
 
 
 async def count_chain(runner: ChainRunner, days: Days) -> ChainCalls:

@@ -32,6 +32,7 @@ from ledgerd.carrier_service.chain_settings import read_platform, read_routing
 from ledgerd.carrier_service.closing_notice import announce_closing
 from ledgerd.carrier_service.dead_calls import DeadCallFinder
 from ledgerd.carrier_service.destinations import ChainFacts, destinations_of
+from ledgerd.carrier_service.migration.former_chains import FormerChains
 from ledgerd.carrier_service.own_partners import found_own_chain
 from ledgerd.carrier_service.partner_rates import quote_calls
 from ledgerd.carrier_service.platform import RunningIntake, running_intake, vault_of
@@ -96,6 +97,7 @@ class CarrierService:
         self._notices: dict[str, asyncio.Task[None]] = {}
         self._intake_stack = AsyncExitStack()
         self._intake_lock = asyncio.Lock()
+        self.former = FormerChains(self)
         self.handover_lock = asyncio.Lock()
         self._log = get_log("service")
 
@@ -123,9 +125,12 @@ class CarrierService:
     def find_chain(self, name: str) -> tuple[ChainRunner | None, str]:
         """Return the open chain with a name, or the carrier's chain and the partner whose view has that name."""
         own, partner = self.chains.get(self.carrier.own_chain.name), name.removesuffix(OWN_SUFFIX)
-        if own is not None and partner != name and partner in own.partners:
+        if own is None or name in self.chains:
+            return self.chains.get(name), ""
+        if partner != name and partner in own.partners:
             return own, partner
-        return self.chains.get(name), ""
+        # Release 1.2.0 shortened long names.
+        return next(((own, moved) for moved, move in own.moves.items() if move.chain == name), (None, ""))
 
     def record_windows(self) -> dict[str, int]:
         """Return for how many milliseconds after its end each running chain accepts a call."""
@@ -170,6 +175,7 @@ class CarrierService:
     async def run(self, stop: asyncio.Event) -> None:
         """Follow the directory until ``stop`` is set. Raises what has ended the router."""
         seen = None
+        self.former.start()
         while not stop.is_set():
             is_changed = self.routes_changed.is_set()
             self.routes_changed.clear()
@@ -187,6 +193,7 @@ class CarrierService:
 
     async def close(self) -> None:
         """Accept no more CDRs, and then stop all chains."""
+        await self.former.close()
         await self._intake_stack.aclose()
         for runner in self.chains.values():
             runner.stop.set()
@@ -297,8 +304,8 @@ class CarrierService:
         destinations = destinations_of(facts, self.carrier.name, self.carrier.settings.other_calls)
         agents = {name: runner.agent.add_documents for name, runner in self.chains.items() if runner.agent is not None}
         self.router.earlier.vaults.by_chain = {
-            chain.name: vault_of(chain, self.chains.get(chain.name), is_retired=chain.is_closed)
-            for chain in self.carrier.chains()
+            chain.name: vault_of(chain, self.chains.get(chain.name), is_retired=chain.is_closed or chain.has_moved)
+            for chain in self.carrier.stored_chains()
         }
         present = self.router.table
         if (present.assignments, present.destinations, self.router.chains) != (

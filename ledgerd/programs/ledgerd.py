@@ -250,11 +250,13 @@ async def running_node(
     *,
     serve: ServeApp | None = None,
     start_agent: StartAgent | None = None,
+    vault: Vault | None = None,
 ) -> AsyncIterator[RunningNode]:
     """Run a node while the context is open. Raises ConfigError or StoreError.
 
     stop: set when the process is to end. If the node is still fetching a snapshot then, raises Stopped.
     serve, start_agent: for a node that shares its ports and its intake with the nodes of other chains.
+    vault: the node's vault, if the caller keeps it open.
     """
     genesis, serve = read_genesis(config), serve or serve_app
     if config.key is None:
@@ -292,7 +294,7 @@ async def running_node(
         stack.push_async_callback(node.stop)
         apply_config, calls = await _serve_calls(stack, config, node, renew_certificate)
         # Before the driver starts: after a crash, missing vault entries are restored from pending transactions.
-        vault = _open_vault(stack, config, node)
+        vault = _open_vault(stack, config, node) if vault is None else vault
         for_agent, agent_token = new_token("agent", ["transactions"])
         own = [agent_token] if config.agent_spool is not None else []
         api, public_api = await _serve_api(stack, config, node, tokens, own, vault, serve)

@@ -43,10 +43,12 @@ from ledgerd.settlement.calls.account_calls import read_events
 from ledgerd.settlement.calls.call_database import FILE_NAME, CallDatabase, ReadPosition
 from ledgerd.settlement.calls.damaged_database import is_damage, set_aside
 from ledgerd.settlement.calls.live_matching import LiveMatcher
+from ledgerd.settlement.calls.moved_calls import read_moved_calls, with_account_heights
 from ledgerd.settlement.calls.partner_records import BlockRecords, ChainEvent, RecordsToMatchReader, RecordToMatch
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.calls.rereading import (
     EARLY_MS,
+    days_to_reread,
     find_unapplied,
     finish_rereading,
     reread_height,
@@ -55,7 +57,7 @@ from ledgerd.settlement.calls.rereading import (
     with_routes_fixed,
 )
 from ledgerd.settlement.disputes.time_shifts import confirm_shifts
-from ledgerd.settlement.messages.own_journal import OwnJournal
+from ledgerd.settlement.messages.own_journal import Move, OwnJournal
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.account_reader import AccountReader
 from ledgerd.settlement.service.agent_queries import AgentQueries, FindDestinations
@@ -70,6 +72,7 @@ from ledgerd.settlement.service.page_service import PageService
 from ledgerd.settlement.service.periodic_tasks import PeriodicTask, start_tasks
 from ledgerd.settlement.service.restored_calls import RestoredCalls
 from ledgerd.settlement.service.timestamping import TimestampAuthority, Timestamper
+from ledgerd.settlement.statements.billed_prices import BilledPrices
 from ledgerd.settlement.statements.day_closing import DayCloser
 from ledgerd.settlement.statements.issuer_keys import IssuerKeys
 from ledgerd.settlement.statements.own_calls import OwnCallCounter, OwnCalls
@@ -142,9 +145,13 @@ class SettlementFollower:
         self._settlement, self._signer = settings.settlement, settings.settlement.signer
         self._log = get_log("ledger-settle")
         self.tables = _open_tables(settings, self._signer.chain_id, self._signer.member_id)
+        self._billed = BilledPrices(self._settlement, self.tables)
+        self._moves: dict[str, Move] = {}
+        """By partner, for the accounts that began on another chain."""
         self._matching = LiveMatcher(
             self.tables,
             AgentQueries(settings.agents, local=settings.local_agent).look_up_numbers,
+            find_billed=self._billed.find,
             is_own_records=self._settlement.is_own_records,
         )
         self._revisions: dict[str, int] = {}
@@ -340,6 +347,7 @@ class SettlementFollower:
         self._finish_step()
 
     def _finish_step(self) -> None:
+        self._billed.release()
         position, self._overdue_ms = self.tables.read_position(), self.tables.partner_record_due_ms()
         # Reading blocks again may have shown which offer was accepted.
         if self._links and not self._is_stale:
@@ -352,9 +360,20 @@ class SettlementFollower:
             self._update_terms(client)
         if (first_height := reread_height(self.tables)) is not None and self._links:
             self._log.info("reading calls again", from_height=first_height)
+            self._read_moved_calls()
             self._read_blocks(client, first_height, self.tables.read_position().height)
             finish_rereading(self.tables)
             self.is_incomplete |= bool(self._matching.unreadable)
+
+    def _read_moved_calls(self) -> None:
+        for partner, days in days_to_reread(self.tables).items():
+            if (move := self._moves.get(partner)) is not None:
+                for calls in read_moved_calls(self._settlement.journal_of(partner), days):
+                    self._matching.add_moved_calls(calls, move.time_ms)
+            elif partner in self._agreed.unreadable:
+                # Its journal may have moved calls, so the account is read again once it is repaired.
+                with self.tables.transaction():
+                    self.tables.db.execute("DELETE FROM book.applied WHERE partner = ?", [partner])
 
     def _report_overdue_records(self, client: Client, height: int) -> None:
         """Report calls for which the partner's record is overdue, even if an idle chain has no new blocks."""
@@ -379,7 +398,10 @@ class SettlementFollower:
         self._matching.unreadable = set(agreed.unreadable)
         added_ms = self._earliest_record_ms(agreed.terms)
         node = (lambda time_ms: height_since(client, max(time_ms, added_ms))), partial(self._check_block, client)
-        start_rereading(self.tables, self._restored.with_changes(agreed.terms), first_days, *node)
+        readable = {each.partner for each in agreed.terms}.difference(agreed.unreadable)
+        journals = {partner: self._settlement.journal_of(partner) for partner in readable}
+        self._moves = {partner: move for partner, journal in journals.items() if journal and (move := journal.move)}
+        start_rereading(self.tables, self._restored.with_changes(agreed.terms), first_days, *node, moved=self._moves)
         try:
             terms = with_added_agents(self.tables, agreed.terms, self._agents, now_ms() // DAY_MS)
             start_rereading(self.tables, terms, first_days, *node)
@@ -455,7 +477,7 @@ class SettlementFollower:
             for height, block in enumerate(source.blocks(), first_height):
                 if block.height != height:
                     raise StoreDamaged("the node returned the wrong block", where=client.url, expected=height)
-                yield reader.read(block)
+                yield with_account_heights(reader.read(block), self._moves)
 
     def _add_records(
         self, records: Sequence[RecordToMatch], height: int, time_ms: int, events: Sequence[ChainEvent] = ()

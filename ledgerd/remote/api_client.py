@@ -89,6 +89,10 @@ class Client(ledgerd.Client):
                 error.what, where=f"--{error.where}", expected=error.expected, actual=error.actual
             ) from None
 
+    def for_chain(self, name: str) -> Client:
+        """Return a client for another chain of the same service on this machine."""
+        return Client(f"{self.url.rpartition('/')[0]}/{name}", self._token)
+
     def _run(self, steps: Steps[T]) -> T:
         with self._convert_errors():
             return super()._run(steps)

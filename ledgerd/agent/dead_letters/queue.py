@@ -226,12 +226,22 @@ class DeadLetterQueue:
         self.add([QueueEvent("dropped", id_, time_ms) for id_ in ids])
         self.compact()
 
-    def move_to(self, other: DeadLetterQueue, ids: Sequence[str], time_ms: int) -> None:
-        """Move open dead letters to another queue, with their requested retries and erasures. Raises StoreError."""
-        places = [self._places[id_] for id_ in ids]
-        other.add([self.get(id_) for id_ in ids])
-        other.add([place.retry for place in places if place.retry is not None])
-        other.add([place.due for place in places if place.due is not None])
+    def move_to(
+        self,
+        other: DeadLetterQueue,
+        ids: Sequence[str],
+        time_ms: int,
+        convert: Callable[[QueueEvent], QueueEvent] = lambda letter: letter,
+    ) -> None:
+        """Move open dead letters to another queue, with their requested retries and erasures. Raises StoreError.
+
+        convert: returns a letter as the other queue is to have it.
+        """
+        letters = [convert(self.get(id_)) for id_ in ids]
+        places = {letter.id: self._places[id_] for letter, id_ in zip(letters, ids, strict=True)}
+        other.add(letters)
+        other.add([msgspec.structs.replace(place.retry, id=id_) for id_, place in places.items() if place.retry])
+        other.add([msgspec.structs.replace(place.due, id=id_) for id_, place in places.items() if place.due])
         self.erase(ids, time_ms)
 
     def retries(self) -> list[Retry]:

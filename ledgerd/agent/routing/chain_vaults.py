@@ -9,7 +9,7 @@ Source: docs/operate/service.md, "Repeated CDRs".
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,6 +20,7 @@ from ledger.errors import StoreLocked
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.building.build_results import content_hash_input
 from ledgerd.agent.call_counts import DELIVERED, read_call_counts
+from ledgerd.agent.routing.shared_vaults import shared_vault
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.cdr.account_tags import commitment_in_account
 from ledgerd.cdr.call_routes import CallRoute, decode_routes
@@ -152,7 +153,7 @@ def _opened(location: ChainVault, secret: bytes) -> Iterator[Vault]:
     if location.opened is not None:
         yield location.opened
     elif location.is_retired:
-        with closing(Vault(location.directory, secret)) as vault:
+        with shared_vault(location.directory, secret) as vault:
             yield vault
     else:
         # Opening it here would keep the chain from starting.

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import islice
-from typing import Final
+from typing import Final, cast
 
 from aiohttp import web
 
@@ -41,6 +41,10 @@ from ledgerd.vault.vault import NumberedRecord, Vault
 from ledgerd.vault.void_transactions import read_setup_time
 
 BODY_BYTES_MAX: Final = 16 * 1024
+SEARCH_BODY: Final = (
+    web.RequestKey("search body", bytes) if hasattr(web, "RequestKey") else cast("web.RequestKey[bytes]", "search body")
+)
+"""Kept with a request, so that a service can repeat the search on another chain."""
 FOUND_MAX: Final = 50
 """Maximum number of records in a response; the newest are chosen."""
 CALLS_MAX: Final = 10_000
@@ -66,7 +70,9 @@ async def post_find(request: web.Request) -> OwnRecords:
     """Return the latest records for a phone number or Call-ID, with their status and private parts."""
     context = request.app[CONTEXT]
     context.tokens.require(request, "private")
-    body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
+    request[SEARCH_BODY] = body = request.get(SEARCH_BODY) or await read_body(
+        request, content_type="application/json", bytes_max=BODY_BYTES_MAX
+    )
     if context.writer is None:
         raise NotConfigured(
             "this node does not store numbers or Call-IDs",

@@ -68,7 +68,9 @@ class AccountCalls:
         days = (self.span_ms[1] - self.span_ms[0]) // DAY_MS + 1
         return self.count > CALLS_MAX or self.count * (days - USUAL_DAYS) // days > SURPLUS_CALLS_MAX
 
-    def write(self, path: Path, vault: Vault, record_keys: Callable[[str], Sequence[bytes]], show: ShowProgress) -> int:
+    def write(
+        self, path: Path, vaults: Sequence[Vault], record_keys: Callable[[str], Sequence[bytes]], show: ShowProgress
+    ) -> int:
         """Write the calls; return how many have only a prefix. Raises ConfigError if there are too many.
 
         record_keys: by transaction; none if it is archived.
@@ -90,7 +92,11 @@ class AccountCalls:
             file.write(f"{names},called,caller\n".encode())
             for rows in self._tables.fetch_batches(query, self._values):
                 keys = [in_tx[index] if (in_tx := keys_of(tx_id)) else b"" for tx_id, index, _, _ in rows]
-                callees, callers = self._read_numbers(vault, list(filter(None, keys)))
+                callees, callers = dict[bytes, bytes](), dict[bytes, bytes]()
+                for vault in vaults:
+                    its_callees, its_callers = self._read_numbers(vault, list(filter(None, keys)))
+                    callees |= its_callees
+                    callers |= its_callers
                 for key, (_, _, prefix, cells) in zip(keys, rows, strict=True):
                     if not (called := callees.get(key)):
                         # The call was made, so it must keep its price.

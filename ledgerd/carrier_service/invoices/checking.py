@@ -51,8 +51,11 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.schemas.types import MemberName
+from ledgerd.settlement.calls.moved_calls import read_moved_keys
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
+from ledgerd.settlement.service.former_vaults import vaults_of
 from ledgerd.settlement.service.page_requests import Upload
+from ledgerd.vault.vault import Vault
 
 SYNC_WAIT_S: Final = 20.0
 _RETRY: Final = "Retry in a few seconds"
@@ -111,7 +114,7 @@ async def check_file(
     """Check a file, and store the result unless the file is refused. Raises LedgerError."""
     if (agent := runner.agent) is None:
         raise ServiceDown("this chain is not running", hint=_RETRY)
-    erasures = await asyncio.to_thread(agent.vault.erasure.logged_erasures)
+    erasures = await asyncio.to_thread(_logged_erasures, runner, agent.vault, request.partner)
     profile = PartnerProfile(service.carrier, request.partner)
     choices = await asyncio.to_thread(with_saved_choices, profile, request.choices)
     with tempfile.TemporaryDirectory(prefix="ledgerd-check-") as name:
@@ -148,7 +151,7 @@ async def check_file(
         parts = {FINDINGS: msgspec.json.encode(result.outcome)}
         if findings.has_package:
             parts[PACKAGE] = await asyncio.to_thread((folder / worker.PACKAGE_FILE).read_bytes)
-    if await asyncio.to_thread(agent.vault.erasure.logged_erasures) != erasures:
+    if await asyncio.to_thread(_logged_erasures, runner, agent.vault, request.partner) != erasures:
         raise ServiceDown("personal data was erased during the check", hint="Check the file again")
     check, store = _summarise(request, result, digest, actor), StoredChecks(runner.chain.settlement)
     await asyncio.to_thread(store.add, check, parts, read_secret(runner.chain.member_secret))
@@ -194,6 +197,11 @@ def _with_controls(outcome: Outcome, choices: Choices) -> dict[str, Any]:
     }
 
 
+def _logged_erasures(runner: ChainRunner, vault: Vault, partner: str) -> list[object]:
+    with vaults_of(runner, vault, partner) as vaults:
+        return [searched.erasure.logged_erasures() for searched in vaults]
+
+
 def _prepare(
     runner: ChainRunner,
     request: CheckSettings,
@@ -237,7 +245,11 @@ def _prepare(
     with follower.tables.snapshot() as tables:
         calls = AccountCalls(tables, partner, period)
         write_rates(RateTable(folder / worker.RATES_FILE), agreements, calls.span_ms, calls.products)
-        unknown = calls.write(folder / worker.CALLS_FILE, agent.vault, keys_of, show)
+        moved = read_moved_keys(runner.accounts.of(partner).journal if runner.accounts else None, calls.span_ms)
+        with vaults_of(runner, agent.vault, partner) as vaults:
+            unknown = calls.write(
+                folder / worker.CALLS_FILE, vaults, lambda tx_id: moved.get(tx_id) or keys_of(tx_id), show
+            )
     return _Prepared(job, unknown, agreements=agreements, products=calls.products, account_zone=zone)
 
 

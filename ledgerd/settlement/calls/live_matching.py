@@ -105,10 +105,32 @@ LookUpNumbers = Callable[[PartnerTerms, Sequence[RecordToMatch]], Sequence[Hashe
 """Returns the called numbers of our own records, in their order."""
 
 
+class BilledCall(NamedTuple):
+    """A call as a closed statement has it."""
+
+    direction: str
+    seconds: int
+    units: int | None
+    destination: str
+    is_before_move: bool
+    """Whether it was billed on the former chain of its account."""
+
+
+FindBilled = Callable[[str, Sequence[CallLeg]], Mapping[str, BilledCall]]
+"""Returns by record how some calls with a partner were last billed."""
+
+
 class LiveMatcher:
     """Adds final records to the database, and matches and prices them."""
 
-    def __init__(self, tables: CallDatabase, look_up_numbers: LookUpNumbers, *, is_own_records: bool = False) -> None:
+    def __init__(
+        self,
+        tables: CallDatabase,
+        look_up_numbers: LookUpNumbers,
+        *,
+        is_own_records: bool = False,
+        find_billed: FindBilled | None = None,
+    ) -> None:
         """is_own_records: the partner records nothing, so our record of a call counts for both carriers."""
         self._is_own_records = is_own_records
         self._tables, self._db, self._look_up_numbers = tables, tables.db, look_up_numbers
@@ -127,6 +149,8 @@ class LiveMatcher:
         self.unreadable = set[str]()
         """The partners whose journal or rates are damaged. Their calls get no price, and are read again later."""
         self._is_rereading = False
+        self._find_billed = find_billed
+        self._moved: Mapping[tuple[str, str], KnownNumber] = {}
         self._shifts = ShiftedTimes()
 
     def set_terms(self, terms: Sequence[PartnerTerms]) -> None:
@@ -187,6 +211,15 @@ class LiveMatcher:
         """Add those records of earlier blocks, up to ``height``, that ``rereading`` has removed. Raises StoreError."""
         records = select_for_rereading(self._tables, self._shifts.apply(records))
         self._add(records, events, height, time_ms, f"reread_height = {height + 1}")
+
+    def add_moved_calls(self, calls: Sequence[tuple[RecordToMatch, KnownNumber]], time_ms: int) -> None:
+        """Add those calls from an account's former chain that ``rereading`` awaits. Raises StoreError."""
+        records = select_for_rereading(self._tables, [record for record, _ in calls])
+        self._moved = {(record.partner, record.place): known for record, known in calls}
+        try:
+            self._add(records, (), 0, time_ms, "reread_height = reread_height")
+        finally:
+            self._moved = {}
 
     def _add(
         self, records: Sequence[RecordToMatch], events: Sequence[ChainEvent], height: int, time_ms: int, progress: str
@@ -340,7 +373,36 @@ class LiveMatcher:
             except StoreError as error:
                 self.unreadable.add(tariff.partner)
                 self._price_errors[tariff.partner, calls[0][0].agreement] = error.sentence()
+        self._restore_billed(
+            [leg for calls in scheduled.values() for leg, called in calls if self._lacks_number(leg, called)]
+        )
         return legs
+
+    def _lacks_number(self, leg: CallLeg, called: HashedCalledNumber) -> bool:
+        """Return whether a call has no digits, or only those that the rates needed when its account moved."""
+        if called.prefix and called.shown_digits is None and (moved := self._moved.get((leg.partner, leg.place))):
+            return called.prefix == moved.prefix
+        return not called.prefix
+
+    def _restore_billed(self, legs: Sequence[CallLeg]) -> None:
+        """Give records without a called number the direction and price with which they were billed."""
+        if self._find_billed is None:
+            return
+        for partner, unknown in _by_partner([leg for leg in legs if leg.answer_ms or leg.is_corrected]).items():
+            try:
+                billed = self._find_billed(partner, unknown)
+            except StoreError as error:
+                self._price_errors[partner, unknown[0].agreement] = error.sentence()
+                continue
+            for leg in (leg for leg in unknown if leg.place in billed):
+                call, amendment = billed[leg.place], self._amendments.get(partner, {}).get((True, leg.place))
+                if call.is_before_move and leg.prefix:
+                    continue
+                leg.direction = (amendment and amendment.direction) or call.direction
+                leg.currency = _currency(self._terms.get((partner, leg.agreement)), leg.direction)
+                is_as_billed = (leg.direction, (leg.talk_ms + 999) // 1000) == (call.direction, call.seconds)
+                if is_as_billed and leg.answer_ms is not None:
+                    leg.units, leg.destination = call.units, call.destination
 
     def _price_by_schedule(self, tariff: Tariff, calls: Sequence[tuple[CallLeg, HashedCalledNumber]]) -> None:
         """Give our records of one tariff their prefixes and prices, reading only the rates that they need."""
@@ -356,7 +418,7 @@ class LiveMatcher:
     def _find_numbers(self, records: Sequence[RecordToMatch]) -> dict[int, HashedCalledNumber]:
         """Return the called numbers of our own records, by their index."""
         own = {index: record for index, record in enumerate(records) if record.is_ours}
-        known = find_known_numbers(self._tables, list(own.values())) if self._is_rereading else {}
+        known = {**self._moved, **find_known_numbers(self._tables, list(own.values()))} if self._is_rereading else {}
         groups: dict[tuple[str, int, int], list[int]] = {}
         for index, record in own.items():
             groups.setdefault((record.partner, record.agreement, record.key_number), []).append(index)

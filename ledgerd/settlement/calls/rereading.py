@@ -8,7 +8,7 @@ Source: docs/settle/partners.md, "Follow the calls".
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
@@ -86,12 +86,15 @@ def start_rereading(
     first_key_days: Mapping[str, int],
     height_since: Callable[[int], int],
     check_block: Callable[[int], None],
+    *,
+    moved: Collection[str] = (),
 ) -> None:
     """Remove the calls that new changes affect, and note that they have to be read again.
 
     first_key_days: for each partner, the first day whose records can be read. Earlier calls stay as they are.
     height_since: returns the first block at or after a time.
     check_block: raises an error if the node does not have the blocks from a height on. Nothing is removed then.
+    moved: the partners with calls from a former chain, which precede even the first block.
     """
     changes, position = find_unapplied(tables, terms), tables.read_position()
     if not changes:
@@ -103,7 +106,8 @@ def start_rereading(
             tables.db.execute("INSERT INTO book.applied VALUES (?, ?)", [partner, change.key])
             floor = first_key_days.get(partner, _LAST_DAY)
             first, last = max(change.first_day, floor), _LAST_DAY if change.last_day is None else change.last_day
-            if position.height and first <= last and first * DAY_MS <= position.time_ms + EARLY_MS:
+            has_read_calls = position.height > 0 and first * DAY_MS <= position.time_ms + EARLY_MS
+            if first <= last and (has_read_calls or partner in moved):
                 _remove_calls(tables, partner, first, last, floor)
                 heights.append(change.height if change.is_in_block else position.height)
         if heights:
@@ -191,6 +195,12 @@ def reread_height(tables: DatabaseReader) -> int | None:
     """Return the next block to read again; None if there is nothing to read again."""
     ((height,),) = tables.fetch_cached("SELECT reread_height FROM book.about")
     return None if height is None else int(height)
+
+
+def days_to_reread(tables: DatabaseReader) -> dict[str, tuple[int, int]]:
+    """Return by partner the first and the last day whose calls are being read again."""
+    rows = tables.fetch_rows("SELECT partner, min(first_day), max(last_day) FROM book.reread GROUP BY partner")
+    return {partner: (first, last) for partner, first, last in rows}
 
 
 def finish_rereading(tables: CallDatabase) -> None:

@@ -20,10 +20,10 @@ import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from ledger.errors import StoreDamaged
+from ledger.errors import StoreDamaged, StoreError
 from ledger.state.statements import StatementDigest
 from ledger.storage.durable_files import store_error_of
-from ledgerd.carrier.own_chains import JOURNAL_DIRECTORY, PARTNER_FILE, Standing
+from ledgerd.carrier.own_chains import JOURNAL_DIRECTORY, MOVED_FILE, PARTNER_FILE, Standing
 from ledgerd.settlement.messages.encrypted_messages import is_price_list_part
 from ledgerd.settlement.messages.key_store import NONCE_BYTES, lock_directory
 from ledgerd.vault.key_files import derive_key
@@ -47,6 +47,20 @@ class Listing(msgspec.Struct, frozen=True):
     standing: Standing = "active"
 
 
+class Move(msgspec.Struct, frozen=True):
+    """The account continues on the carrier's chain."""
+
+    chain: str
+    """The name of its former chain."""
+    height: int
+    """What the account adds to the heights of the carrier's chain, so that they follow those of the former one."""
+    time_ms: int
+    parts: list[tuple[int, int]]
+    """The first and the last day in UTC of each file of its calls."""
+    counts: list[tuple[int, str, str, str, int, int, int]]
+    """Each a ``CallCount`` of the former chain's agent."""
+
+
 class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """One step."""
 
@@ -62,6 +76,7 @@ class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     handover: Handover | None = None
     rate_steps: int = 0
     """If not 0, how many steps of the rate schedule count from now on."""
+    move: Move | None = None
     listing: Listing | None = None
 
 
@@ -88,6 +103,8 @@ class OwnJournal:
                 yield
                 return
             with lock_directory(self.path):
+                if (self.path / MOVED_FILE).exists():
+                    raise StoreError("the account has just moved to the carrier's chain", hint="Retry in a few seconds")
                 self._is_locked = True
                 try:
                     yield
@@ -139,9 +156,20 @@ class OwnJournal:
         """How many steps of the rate schedule count; 0 for an account of release 1.2.0 that is not migrated yet."""
         return next((each.rate_steps for each in reversed(self.entries()) if each.rate_steps), 0)
 
+    @property
+    def move(self) -> Move | None:
+        """How the account came to the carrier's chain; None if it began where it is."""
+        return next((each.move for each in self.entries() if each.move), None)
+
+    def account_height(self, chain_height: int) -> int:
+        """Return the height by which the account orders a block of its present chain."""
+        return chain_height + (move.height if (move := self.move) else 0)
+
     def next_height(self, final_height: int = 0) -> int:
         """Return the height of a new step. No block has it, but it must come after all that statements have covered."""
-        return max([final_height, *(max(each.height, each.cut_off + 1) for each in self.entries())])
+        return max(
+            [self.account_height(final_height), *(max(each.height, each.cut_off + 1) for each in self.entries())]
+        )
 
     def write_file(self, name: str, data: bytes) -> None:
         """Store an encrypted file. Raises LedgerError."""

@@ -9,17 +9,17 @@ import csv
 import gzip
 import io
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from itertools import islice
 from typing import Final, NamedTuple
 
-from ledger.cdr import CallRecord, read_record, record_key_of
+from ledger.cdr import read_record, record_key_of
 from ledger.errors import ConfigError
 from ledgerd.audit.statements.record_tree import record_id
-from ledgerd.remote import Client
 from ledgerd.settlement.accounts.views import PostedCall, StatementReview
 from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.calls.moved_calls import ALL_DAYS, read_moved_records
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.chain_records import group_by_transaction, read_transactions
@@ -92,21 +92,34 @@ def _list_rows(
     calls: Mapping[str, ChargedCall], settlement: SettlementClient, agents: AgentQueries, partner: str
 ) -> Iterator[tuple[object, ...]]:
     yield COLUMNS
-    records = _read_records(settlement.signer.clients[0], calls)
+    records = _read_records(settlement, partner, calls)
     while batch := dict(islice(records, CALLS_MAX)):
-        keys = [record_key_of(settlement.member_id, record).hex() for record in batch.values()]
+        keys = [record.key.hex() for record in batch.values()]
         for (place, record), parties in zip(batch.items(), agents.look_up_all_parties(partner, keys), strict=True):
             private = map(_as_cell, (parties.call_id, parties.caller, parties.callee))
             times = map(_format_time, (record.setup_ms, record.answer_ms or record.setup_ms))
             yield *private, *times, *calls[place]
 
 
-def _read_records(client: Client, calls: Mapping[str, ChargedCall]) -> Iterator[tuple[str, CallRecord]]:
-    wanted = group_by_transaction(calls)
+class _Record(NamedTuple):
+    key: bytes
+    setup_ms: int
+    answer_ms: int | None
+
+
+def _read_records(settlement: SettlementClient, partner: str, places: Iterable[str]) -> Iterator[tuple[str, _Record]]:
+    remaining = dict.fromkeys(places)
+    for moved in read_moved_records(settlement.journal_of(partner), ALL_DAYS):
+        if moved.place in remaining:
+            del remaining[moved.place]
+            yield moved.place, _Record(moved.record_key, moved.start_ms, moved.answer_ms)
+    client, wanted = settlement.signer.clients[0], group_by_transaction(remaining)
     heights = (client.get(f"/v1/records/{tx_id}/{indexes[0]}/receipt")["height"] for tx_id, indexes in wanted.items())
     for tx_id, transaction in read_transactions(client, wanted, min(heights, default=1)):
         for index in wanted[tx_id]:
-            yield f"{tx_id}/{index}", read_record(transaction.items[index])
+            record = read_record(transaction.items[index])
+            key = record_key_of(settlement.member_id, record)
+            yield f"{tx_id}/{index}", _Record(key, record.setup_ms, record.answer_ms)
 
 
 def _as_cell(text: str | None) -> str:

@@ -21,6 +21,7 @@ import msgspec
 from ledger.errors import ConfigError, LedgerError
 from ledger.state_entries import DisputeStage, DisputeState
 from ledger.util.caches import drop_oldest
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.seen_trunks import TrunkList
 from ledgerd.carrier.own_chains import read_own_partner
 from ledgerd.rating.periods import Days, format_period, parse_period_days
@@ -41,6 +42,7 @@ from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.call_quality import read_call_quality
 from ledgerd.settlement.calls.difference_totals import read_balances_by_partner
 from ledgerd.settlement.calls.disputed_calls import CallFilter
+from ledgerd.settlement.calls.moved_calls import read_moved_records
 from ledgerd.settlement.calls.overview import (
     count_outcomes,
     find_call,
@@ -296,9 +298,14 @@ class PageService:
         return call
 
     def _read_parties(self, request: WebPageRequest) -> CallParties:
-        place, parties = self._find_call(request.place)["record_ours"], None
-        if place is not None:
-            parties = self._agents.look_up_parties(self._settlement.signer.get(f"/v1/records/{place}")["record_key"])
+        call, parties = self._find_call(request.place), None
+        if (place := call["record_ours"]) is not None:
+            day = int(call["start"].timestamp()) * 1000 // DAY_MS
+            moved = read_moved_records(self._settlement.journal_of(call["partner"]), (day, day))
+            key = next((record.record_key.hex() for record in moved if record.place == place), "")
+            parties = self._agents.look_up_parties(
+                key or self._settlement.signer.get(f"/v1/records/{place}")["record_key"]
+            )
         if parties is None:
             raise NoSuchObject("the numbers for this call were not found on any of your agents")
         return parties

@@ -11,6 +11,7 @@ import shutil
 import textwrap
 from bisect import bisect_right
 from collections.abc import Mapping
+from contextlib import closing, nullcontext
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -26,6 +27,7 @@ from ledgerd.audit.statements import files
 from ledgerd.audit.statements.container import hash_file
 from ledgerd.audit.statements.record_tree import RecordGroup
 from ledgerd.audit.statements.verdict import LIMITS, UNSIGNED
+from ledgerd.carrier.own_chains import FORMER_SUFFIX
 from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.settlement.accounts.views import StatementReview
@@ -79,7 +81,9 @@ def write_proven_statement(
             _write_tree_proof(archive, journal, digest)
         else:
             wanted = group_by_transaction(place for place, _ in read_closed_calls(journal, digest))
-            _write_receipts(archive, client, wanted, read_records_stamps(journal, client) if closed else [])
+            move = journal.move
+            with closing(client.for_chain(move.chain + FORMER_SUFFIX)) if move else nullcontext(client) as node:
+                _write_receipts(archive, node, wanted, read_records_stamps(journal, node) if closed else [])
         if closed:
             archive.writestr(files.STATEMENT_FILE, closed)
             _copy_table(archive, journal, "rates", digest)

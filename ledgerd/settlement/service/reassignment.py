@@ -22,6 +22,7 @@ from ledgerd.remote.exported_chain import height_since, open_export
 from ledgerd.settlement.accounts.views import CorrectionView
 from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
 from ledgerd.settlement.calls.live_matching import UNKNOWN_NUMBER, HashedCalledNumber, LookUpNumbers
+from ledgerd.settlement.calls.moved_calls import read_moved_records
 from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.calls.rereading import EARLY_MS
@@ -93,6 +94,7 @@ def read_own_records(settlement: SettlementClient, days: Days, partner: str) -> 
     """Yield our records of the calls that began on some days in UTC, each with whether it counts for a partner."""
     links, client = settlement.key_store.read_reference_keys(), settlement.signer.clients[0]
     agreed = read_agreed_terms(settlement, links)
+    yield from ((record, True) for record in read_moved_records(settlement.journal_of(partner), days))
     with open_export(client, height_since(client, days[0] * DAY_MS - EARLY_MS)) as source:
         genesis = decode(source.genesis() or b"", Genesis)
         reader = RecordsToMatchReader(settlement.member_id, links, genesis, agreed.reassigned, agreed.starts(links))

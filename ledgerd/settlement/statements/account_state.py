@@ -100,7 +100,8 @@ class AccountState:
         self.history = StatementHistory(self.members, self.mail, periods, self._events)
         self.notes, self.calendar = find_notes(self.mail), read_calendar(tables, partner)
         self.is_synced = tables.wait_until_synced(final_height, 0) and not find_unapplied(tables, self.terms)
-        self.height = tables.read_position().height
+        journal, height = settlement.journal_of(partner), tables.read_position().height
+        self.height = height if journal is None else journal.account_height(height)
 
     @cached_property
     def cases(self) -> list[DisputeCase]:

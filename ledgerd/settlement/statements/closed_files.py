@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from datetime import date, timedelta
 from hashlib import file_digest, sha256
+from itertools import chain
 from typing import Any, Final, Literal
 
 import msgspec
@@ -21,7 +22,7 @@ from ledgerd.audit.statements import files
 from ledgerd.audit.statements.record_tree import StatedRecord, record_id, root_of_set
 from ledgerd.rating.money import format_price
 from ledgerd.rating.periods import Days, format_period
-from ledgerd.settlement.accounts.entries import Entry, Side, other_side
+from ledgerd.settlement.accounts.entries import Cause, Entry, Side, other_side
 from ledgerd.settlement.calls.account_calls import OwnCall, iter_own_calls
 from ledgerd.settlement.messages.account_messages import StatementDetails
 from ledgerd.settlement.messages.balance import statement_payments
@@ -32,7 +33,8 @@ from ledgerd.settlement.statements.issuer_keys import issuer_chain_id
 from ledgerd.settlement.statements.used_rates import UsedRates
 from ledgerd.tables.workbooks import escape_formula
 
-Table = Literal["calls", "rates", "records"]
+Table = Literal["calls", "rates", "records", "prices"]
+_PRICE_COLUMNS: Final = ("place", "period", "charged_by", "destination", "seconds", "price")
 _RECORD_COLUMNS: Final = ("place", "start_ms", "answer_ms", "talk_ms")
 _DAY_ZERO: Final = date(1970, 1, 1)
 
@@ -54,6 +56,10 @@ def store_closed_files(
     with closing(_TableWriter(files.RATE_COLUMNS)) as used_rates:
         for rate in rates.list_rows():
             used_rates.write_row([rate[name] for name in files.RATE_COLUMNS])
+    with closing(_TableWriter(_PRICE_COLUMNS)) as prices:
+        for row in _list_repriced(account, details.entries):
+            prices.write_row(row)
+    prices.store(journal, f"prices-{digest}")
     records.store(journal, f"records-{digest}")
     calls_sha256, rates_sha256 = calls.store(journal, f"calls-{digest}"), used_rates.store(journal, f"rates-{digest}")
     earlier = closed_digests(journal)
@@ -114,6 +120,32 @@ def read_closed_calls(journal: OwnJournal, digest: str) -> Iterator[tuple[str, f
         return ((row["record"], row) for row in calls)
     places = (row["place"] for row in files.read_rows(open_closed_table(journal, "records", digest)))
     return zip(places, calls, strict=True)
+
+
+def repriced_periods(entries: Sequence[Entry]) -> list[Days]:
+    """Return the closed periods in which a statement changes the prices of calls that it does not list."""
+    return sorted({entry.days for entry in entries if entry.causes & (Cause.RATE | Cause.RECOUNT)})
+
+
+def read_repriced_calls(journal: OwnJournal, digest: str) -> Iterator[tuple[str, files.Row]]:
+    """Yield all calls of a statement's ``repriced_periods``, as ``read_closed_calls`` does. Raises StoreError."""
+    if has_record_tree(journal, digest):
+        yield from ((row["place"], row) for row in files.read_rows(open_closed_table(journal, "prices", digest)))
+
+
+def _list_repriced(account: AccountState, entries: Sequence[Entry]) -> Iterator[list[Any]]:
+    for period in repriced_periods(entries):
+        for call in chain.from_iterable(iter_own_calls(account.tables, account.partner, period, -1)):
+            charged_by = account.members[account.own] if call.is_incoming else account.partner
+            price = "" if call.units is None else format_price(call.units)
+            yield [
+                call.record,
+                format_period(period),
+                charged_by,
+                escape_formula(call.destination),
+                call.seconds,
+                price,
+            ]
 
 
 class _TableWriter:

@@ -24,7 +24,7 @@ from tests.integration.service.test_own_records import (  # noqa: F401 - an auto
     billed,
     upload,
 )
-from tests.integration.service.whole_way_kit import RefusedError, Service, until_equal
+from tests.integration.service.whole_way_kit import RefusedError, Service, until, until_equal
 from tests.service_kit import Served
 from tests.unpacking import install_release, unpack_commit
 from tests.waiting import WAIT_S
@@ -181,6 +181,7 @@ def test_an_account_of_release_1_2_0_keeps_its_amounts(alpha, tmp_path_factory):
     beta = OwnAccount(alpha, "beta")
     alpha.start()
     until_equal(beta.total, 2334)
+    until(alpha.carrier.former_chains)
     alpha.rebuild()
     until_equal(beta.total, 2334)
     assert beta.read()["adjustments"] == []

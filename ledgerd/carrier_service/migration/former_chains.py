@@ -1,0 +1,242 @@
+"""Retires the chains that release 1.2.0 had for each partner without ledgerd, and opens one when it is read.
+
+Source: docs/settle/own-records.md, "Accounts from release 1.2.0".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from typing import Final, Protocol
+
+from ledger.errors import ConfigError, LedgerError, StoreError
+from ledgerd.agent.agent import RETAIN_S, Agent
+from ledgerd.agent.routing.router import Router
+from ledgerd.carrier.directory import Carrier, Chain, locked
+from ledgerd.carrier_service.chain_runner import ChainHost, ChainRunner
+from ledgerd.carrier_service.chain_settings import settlement_settings
+from ledgerd.carrier_service.migration.account_move import adopt_retention, finish_move, move_account
+from ledgerd.carrier_service.own_partners import ensure_own_chain
+from ledgerd.config.options import AgentConfig, NodeConfig
+from ledgerd.programs.ledgerd import running_node
+from ledgerd.runtime.logs import get_log
+from ledgerd.runtime.threads import run_in_thread
+from ledgerd.runtime.ticks import poll_until
+from ledgerd.settlement.service.former_vaults import open_vault
+
+POLL_S: Final = 0.1
+STEP_INTERVAL_S: Final = 1.0
+RETRY_DELAY_S: Final = 600.0
+DRAIN_S: Final = 60.0
+"""How long a partner's new calls are held for its chain to record the earlier ones."""
+IDLE_S: Final = 120.0
+"""A former chain's node stops after this long without a request."""
+
+
+class MoveHost(ChainHost, Protocol):
+    """What a move needs from the service."""
+
+    carrier: Carrier
+    platform: AgentConfig
+    chains: dict[str, ChainRunner]
+
+    def update_routes(self) -> None:
+        """Give the router the present chains."""
+
+    def paused_router(self) -> AbstractAsyncContextManager[Router]:
+        """Yield the router between two steps."""
+
+
+class _FormerRunner(ChainRunner):
+    """Runs only the node of a chain."""
+
+    async def _run_node(self, config: NodeConfig) -> None:
+        without_agent = replace(config, agent_spool=None)
+        with open_vault(self.chain, wait_s=0) as vault:
+            async with running_node(without_agent, self.stop, serve=self._serve, vault=vault) as running:
+                self.running, self.error = running, ""
+                try:
+                    await self.stop.wait()
+                finally:
+                    self.running = None
+
+
+class FormerChains:
+    """Moves one account at a time. A chain whose account cannot be moved keeps running."""
+
+    def __init__(self, host: MoveHost) -> None:
+        self._host, self._log = host, get_log("service")
+        self._moving, self._opening = asyncio.Lock(), asyncio.Lock()
+        self._open: dict[str, tuple[ChainRunner, asyncio.Task[None]]] = {}
+        self._readers, self._read_s = Counter[str](), dict[str, float]()
+        self._unfinished = host.carrier.former_chains()
+        self._retry_s: dict[str, float] = {}
+        self._retention_s = 0.0
+        self._stop = asyncio.Event()
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Begin to move accounts, if the directory has any from release 1.2.0."""
+        chains = self._host.carrier.chains()
+        if self._unfinished or any(chain.has_single_account for chain in chains):
+            self._task = asyncio.create_task(self._run(), name="former chains")
+
+    async def close(self) -> None:
+        """Wait for a copy that is being made, and stop the nodes."""
+        self._stop.set()
+        if self._task is not None:
+            await self._task
+        await self._stop_nodes(list(self._open))
+
+    @asynccontextmanager
+    async def paused(self) -> AsyncIterator[None]:
+        """Neither move data nor run a former chain until the ``with`` block ends."""
+        async with self._moving, self._opening:
+            await self._stop_nodes(list(self._open))
+            yield
+
+    @asynccontextmanager
+    async def reading(self, chain: Chain) -> AsyncIterator[ChainRunner]:
+        """Yield a former chain once its node runs, or has failed to start."""
+        name = chain.name
+        async with self._opening:
+            await poll_until(lambda: chain.path.name not in self._host.chains or self._stop.is_set(), POLL_S)
+            if self._stop.is_set():
+                raise StoreError("the service is stopping")
+            if name not in self._open:
+                started = _FormerRunner(chain, self._host.platform, self._host)
+                self._open[name] = started, asyncio.create_task(started.run(), name=f"chain {name}")
+            runner, task = self._open[name]
+            self._readers[name] += 1
+        try:
+            await poll_until(lambda: runner.running is not None or bool(runner.error) or task.done(), POLL_S)
+            runner.set_tokens()
+            yield runner
+        finally:
+            self._readers[name] -= 1
+            self._read_s[name] = time.monotonic()
+
+    async def _stop_nodes(self, names: list[str]) -> None:
+        for runner, task in [self._open.pop(name) for name in names]:
+            runner.stop.set()
+            await task
+
+    async def _run(self) -> None:
+        while not self._stop.is_set():
+            await self._finish_moves()
+            for runner in list(self._host.chains.values()):
+                if _can_move(runner) and self._is_due(runner.chain.name):
+                    await self._attempt(runner.chain.name, self._move(runner))
+                    await self._finish_moves()
+            await self._apply_retention()
+            async with self._opening:
+                unread = [name for name in self._open if not self._readers[name]]
+                await self._stop_nodes([name for name in unread if time.monotonic() > self._read_s[name] + IDLE_S])
+            await asyncio.sleep(STEP_INTERVAL_S)
+
+    def _is_due(self, name: str) -> bool:
+        return not self._stop.is_set() and time.monotonic() >= self._retry_s.get(name, 0)
+
+    async def _attempt(self, name: str, step: Awaitable[None]) -> bool:
+        try:
+            async with self._moving:
+                await step
+        except Exception as error:  # noqa: BLE001 - whatever ends one move must not end the others
+            reason = error.sentence() if isinstance(error, LedgerError) else repr(error)
+            self._log.warning("moving an account failed", chain=name, error=reason)
+            self._retry_s[name] = time.monotonic() + RETRY_DELAY_S
+            return False
+        return True
+
+    def _own_agent(self) -> Agent | None:
+        own = self._host.chains.get(self._host.carrier.own_chain.name)
+        return None if own is None else own.agent
+
+    async def _move(self, runner: ChainRunner) -> None:
+        host, chain = self._host, runner.chain
+        if chain.read_settings().peers:
+            raise ConfigError("another machine also runs this chain", hint="Remove the peers from its chain.toml")
+        await asyncio.to_thread(_create_own_chain, host.carrier)
+        await self._wait_until(lambda: self._own_agent() is not None, "the carrier's chain is not running")
+        own, agent, follower = self._own_agent(), runner.agent, runner.settlement.follower
+        if own is None or agent is None or follower is None:
+            return
+        await asyncio.to_thread(adopt_retention, agent.vault, own.vault, host.carrier.own_chain)
+        url = f"{host.local_url}/chains/{chain.name}"
+        settlement = settlement_settings(chain, url=url, token=host.own_token).settlement
+        try:
+            async with host.paused_router():
+                runner.is_moving = True
+                host.update_routes()
+            async with agent.without_retries():
+                await self._wait_until(lambda: not agent.backlog, "it has calls that are not recorded yet")
+                await run_in_thread(partial(move_account, chain, settlement, follower.tables, agent.vault))
+                await self._retire(runner)
+        finally:
+            if not chain.has_moved:
+                runner.is_moving = False
+            elif not runner.stop.is_set():
+                await self._retire(runner)
+            host.routes_changed.set()
+
+    async def _retire(self, runner: ChainRunner) -> None:
+        runner.stop.set()
+        self._unfinished.append(runner.chain.as_former())
+        self._log.info("account moved to the carrier's chain", chain=runner.chain.name)
+        self._host.routes_changed.set()
+        await poll_until(lambda: runner.api is None, POLL_S)
+
+    async def _wait_until(self, condition: Callable[[], bool], problem: str) -> None:
+        deadline_s = time.monotonic() + DRAIN_S
+        await poll_until(lambda: condition() or self._stop.is_set() or time.monotonic() > deadline_s, POLL_S)
+        if not condition():
+            raise StoreError(problem)
+
+    async def _finish_moves(self) -> None:
+        for chain in list(self._unfinished):
+            if (agent := self._own_agent()) is None or chain.path.name in self._host.chains:
+                continue
+            if self._is_due(chain.name) and await self._attempt(chain.name, _finish(chain, agent)):
+                self._unfinished.remove(chain)
+
+    async def _apply_retention(self) -> None:
+        """Apply the policy of the carrier's vault to the former vaults, which have no agent to do so."""
+        agent = self._own_agent()
+        if time.monotonic() < self._retention_s or agent is None or (time_ms := agent.confirmed_time_ms) is None:
+            return
+        self._retention_s = time.monotonic() + RETAIN_S
+        async with self._moving:
+            await asyncio.to_thread(self._delete_expired, agent, time_ms)
+
+    def _delete_expired(self, agent: Agent, time_ms: int) -> None:
+        for chain in self._host.carrier.former_chains():
+            log = self._log.bind(chain=chain.name)
+            try:
+                with open_vault(chain) as vault:
+                    if (policy := agent.vault.erasure.retention) != vault.erasure.retention:
+                        vault.erasure.set_retention(policy)
+                    for month in vault.erasure.apply_retention(time_ms):
+                        log.info("retention: month deleted", month=month.what, records=month.records, held=month.held)
+            except LedgerError as error:
+                self._log.error("retention: deletion failed", chain=chain.name, error=error.sentence())
+
+
+async def _finish(chain: Chain, own_agent: Agent) -> None:
+    await asyncio.to_thread(finish_move, chain)
+    await own_agent.reload_dead_letters()
+
+
+def _can_move(runner: ChainRunner) -> bool:
+    follower = runner.settlement.follower
+    is_running = runner.agent is not None and follower is not None and follower.caught_up.is_set()
+    return is_running and runner.accounts is not None and not runner.chain.is_carriers_own
+
+
+def _create_own_chain(carrier: Carrier) -> None:
+    with locked(carrier.invitations_path):
+        ensure_own_chain(carrier)

@@ -1,0 +1,95 @@
+"""Gives a call whose number is gone the price at which it was last billed.
+
+After an erasure or retention, a rebuilt database cannot price such a call, and the next adjustment would refund it.
+
+Source: docs/settle/own-records.md, "Billed prices".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from decimal import Decimal
+from itertools import chain, islice
+from typing import Final
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.rating.money import to_call_units
+from ledgerd.rating.periods import format_period, overlaps
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
+from ledgerd.settlement.calls.bulk_insert import create_table
+from ledgerd.settlement.calls.call_database import CallDatabase
+from ledgerd.settlement.calls.live_matching import BilledCall
+from ledgerd.settlement.calls.open_records import CallLeg
+from ledgerd.settlement.messages.own_journal import OwnJournal
+from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.statements.closed_files import (
+    closed_digests,
+    has_record_tree,
+    read_closed_calls,
+    read_repriced_calls,
+    repriced_periods,
+)
+
+_BATCH_ROWS: Final = 20_000
+_COLUMNS: Final = {
+    "place": "VARCHAR", "period": "VARCHAR", "direction": "VARCHAR", "seconds": "BIGINT", "units": "BIGINT",
+    "destination": "VARCHAR",
+}  # fmt: skip
+
+
+class BilledPrices:
+    """Loads closed statements into a temporary table when they are first needed. Only for the database's writer."""
+
+    def __init__(self, settlement: SettlementClient, tables: CallDatabase) -> None:
+        self._settlement, self._db = settlement, tables.db
+        self._loaded = set[str]()
+
+    def find(self, partner: str, legs: Sequence[CallLeg]) -> dict[str, BilledCall]:
+        """Return by record how some calls were last billed. Raises StoreError, duckdb.Error."""
+        if (journal := self._settlement.journal_of(partner)) is None:
+            return {}
+        starts = [leg.start_ms for leg in legs]
+        # A billing day is at most one day from that in UTC.
+        days = min(starts) // DAY_MS - 1, max(starts) // DAY_MS + 1
+        details, billed = self._settlement.correspondence(partner).details, dict[str, tuple[str, BilledCall]]()
+        for digest in closed_digests(journal):
+            statement = details[bytes.fromhex(digest)]
+            entries, is_before_move = statement.entries, statement.height <= journal.account_height(0)
+            if not any(overlaps(entry.days, days) for entry in entries):
+                continue
+            if not has_record_tree(journal, digest):
+                # Earlier releases stored no new prices for these periods, and the old ones no longer apply.
+                repriced = set(map(format_period, repriced_periods(entries)))
+                billed = {place: (period, call) for place, (period, call) in billed.items() if period not in repriced}
+            self._load(journal, digest)
+            create_table(self._db, "unpriced", {"place": "VARCHAR"}, [{"place": leg.place} for leg in legs])
+            rows = self._db.execute(f"FROM billed_{digest} SEMI JOIN unpriced USING (place)").fetchall()
+            billed |= {place: (period, BilledCall._make([*call, is_before_move])) for place, period, *call in rows}
+        return {place: call for place, (_, call) in billed.items()}
+
+    def release(self) -> None:
+        """Drop what was loaded."""
+        while self._loaded:
+            self._db.execute(f"DROP TABLE billed_{self._loaded.pop()}")
+
+    def _load(self, journal: OwnJournal, digest: str) -> None:
+        if digest in self._loaded:
+            return
+        columns = ", ".join(f"{name} {kind}" for name, kind in _COLUMNS.items())
+        self._db.execute(f"CREATE OR REPLACE TEMP TABLE billed_{digest} ({columns})")
+        rows = self._read_rows(journal, digest)
+        while batch := list(islice(rows, _BATCH_ROWS)):
+            create_table(self._db, "billed_batch", _COLUMNS, batch)
+            self._db.execute(f"INSERT INTO billed_{digest} BY NAME FROM billed_batch; DROP TABLE billed_batch")
+        self._loaded.add(digest)
+
+    def _read_rows(self, journal: OwnJournal, digest: str) -> Iterator[dict[str, object]]:
+        for place, row in chain(read_closed_calls(journal, digest), read_repriced_calls(journal, digest)):
+            yield {
+                "place": place,
+                "period": row["period"],
+                "direction": INCOMING if row["charged_by"] == self._settlement.member_id else OUTGOING,
+                "seconds": int(row["seconds"]),
+                "units": to_call_units(Decimal(row["price"])) if row["price"] else None,
+                "destination": row["destination"].removeprefix("'"),
+            }

@@ -1,0 +1,257 @@
+"""A directory that release 1.2.0 wrote continues on the carrier's chain, through kills and a full disk."""
+
+import errno
+import json
+import os
+import signal
+import subprocess
+import sys
+import traceback
+from contextlib import closing
+from itertools import count
+from pathlib import Path
+
+import pytest
+from harness.earlier_releases import RELEASES, install_release, python_of, unpack_commit
+from typer.testing import CliRunner
+
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, corrected_document_event
+from ledgerd.carrier.directory import Carrier
+from ledgerd.cli.verify import verify
+from tests.integration.service.billing_model import Call
+from tests.integration.service.test_own_records import BETA, DAYS, GAMMA, OwnAccount, at, billed, deck
+from tests.integration.service.whole_way_kit import RefusedError, Service, speed_up, until, until_equal
+from tests.integration.statements import kit
+from tests.integration.statements.forgeries import rows_of, unzip
+from tests.service_kit import Served
+from tests.waiting import WAIT_S
+
+ERASED = "442079460999"
+CHECKS = "/v1/chains/gamma-own/invoice-checks"
+IN_RELEASE_1_2_0 = """
+import json, pathlib, sys, pytest
+sys.path.append("scripts")
+from tests.integration.service import test_own_records as kit
+from ledgerd.carrier_service import own_partners
+for name, value in kit.INTERVALS.items():
+    pytest.MonkeyPatch().setattr(name, value)
+own_partners.PARAMETERS = kit.msgspec.structs.replace(kit.PARAMETERS, heartbeat_slots=20, epoch_slots=30)
+alpha, given = kit.Service(pathlib.Path(sys.argv[1]), "alpha"), json.load(sys.stdin)
+beta, gamma = kit.OwnAccount(alpha, "beta"), kit.OwnAccount(alpha, "gamma")
+# One call is damaged after it was routed, and becomes a dead letter of its chain.
+from ledgerd.agent.agent import Agent
+add = Agent.add_documents
+Agent.add_documents = lambda agent, documents, *_: add(
+    agent, [(kind, data.replace(b'"200"', b'"2x0"') if b"call-7" in data else data) for kind, data in documents]
+)
+alpha.start()
+for partner in given["partners"]:
+    alpha.request("POST", "/v1/partners", partner)
+alpha.send(given["cdrs"])
+kit.until_equal(lambda: [beta.total(), gamma.total()], given["totals"])
+beta.close(0, 0)
+kit.until(lambda: alpha.request("GET", "/v1/payments")["periods"])
+for path, body in given["posts"]:
+    alpha.request("POST", path, body)
+kit.until(lambda: "dead_letters" in alpha.outcomes())
+answers = [alpha.request("GET", path) for path in given["reads"]]
+(alpha.inbox.parent / "answers.json").write_text(json.dumps(answers))
+# The last call stays in the outbox of its chain.
+from ledgerd.agent.delivery.delivery import Delivery
+Delivery._take_unsent = lambda _: []
+alpha.send(given["last"])
+kit.until(lambda: "waiting" in alpha.outcomes())
+alpha.stop()
+"""
+KILLED = """
+import os, pathlib, signal, sys, threading, pytest
+sys.path.append("scripts")
+from ledgerd.carrier.directory import Carrier
+from tests.integration.service import test_account_move as test
+test.speed_up(pytest.MonkeyPatch())
+sync = os.fsync
+def sync_or_die(descriptor):
+    if test.is_within(sys.argv[2]):
+        os.kill(os.getpid(), signal.SIGKILL)
+    sync(descriptor)
+os.fsync, alpha = sync_or_die, test.Service.__new__(test.Service)
+alpha.carrier = Carrier.open(pathlib.Path(sys.argv[1]))
+alpha.start()
+threading.Event().wait(test.WAIT_S)
+"""
+
+
+def is_within(*functions):
+    return any(frame.f_code.co_name in functions for frame, _ in traceback.walk_stack(sys._getframe()))
+
+
+def cdr(alpha, day, seconds, called=kit.LONDON, *, sender="beta", **fields):
+    call = Call(f"call-{seconds}", sender, at(day, 12, "UTC") + seconds, seconds, called)
+    return alpha.cdr(call, BETA if sender == "beta" else GAMMA, **fields)
+
+
+def supplier_file():
+    rows = f"{DAYS[1]} 12:00:40,+{kit.LONDON},40\n{DAYS[1]} 15:00:00,+{kit.LONDON},100\n"
+    return {"partner": "gamma", "file": kit.upload("Start time,B number,Duration (s)\n" + rows)}
+
+
+def correct(alpha, day, call_seconds, seconds):
+    rows = rows_of(kit.get(alpha, f"/statements/beta/{DAYS[day]}/cdrs"))
+    (record,) = (row["record"] for row in rows if row["call_id"] == f"call-{call_seconds}")
+    body = {"kind": "correct", "reason": "lost BYE", "changes": [{"record": record, "seconds": seconds}]}
+    until(
+        lambda: alpha.request("POST", f"{kit.PATH}/corrections", {"partner": "beta", "period": str(DAYS[day]), **body})
+    )
+
+
+def change_rates(alpha, text):
+    body = {"first_day": str(DAYS[0]), "prices": kit.upload(text), "mode": "replace", "is_confirmed": True}
+    alpha.request("POST", "/v1/partners/beta/rates", body)
+
+
+@pytest.fixture
+def alpha(tmp_path, monkeypatch):
+    speed_up(monkeypatch)
+    service = Service(tmp_path, "alpha")
+    yield service
+    service.stop()
+
+
+def write_with_release(alpha, release, folder):
+    """Return the payments and invoice checks that the release shows. Each second costs a cent."""
+    install_release(RELEASES["1.2.0"], release)
+    unpack_commit(RELEASES["1.2.0"], release, "tests", "docs")
+    payment = {"partner": "beta", "period": str(DAYS[0]), "date": str(DAYS[5]), "reference": "1", "amount": "2"}
+    given = {
+        "partners": [
+            {"partner": "beta", "trunks": [BETA], "prices": kit.upload(deck(1))},
+            {"partner": "gamma", "trunks": [GAMMA], "their_prices": kit.upload(deck(1))},
+        ],
+        "cdrs": [
+            *(cdr(alpha, *call) for call in [(0, 100), (0, 200, kit.MOBILE), (1, 10), (1, 20, ERASED), (0, 100)]),
+            cdr(alpha, 1, 40, sender="alpha"),
+            cdr(alpha, 1, 7),
+        ],
+        "totals": [-330, 40],
+        "posts": [
+            ("/v1/payments", payment),
+            ("/v1/erasure-requests", {"subject": f"+{ERASED}", "reason": "request"}),
+            (CHECKS, supplier_file()),
+        ],
+        "reads": ["/v1/payments", CHECKS],
+        "last": [cdr(alpha, 1, 3)],
+    }
+    command = [python_of(release), "-c", IN_RELEASE_1_2_0, folder]
+    subprocess.run(command, input=json.dumps(given).encode(), cwd=release, check=True, timeout=3 * WAIT_S)
+    alpha.carrier = Carrier.open(folder / "alpha")
+    alpha._http = Served(alpha.carrier, None, None)
+    return json.loads((folder / "answers.json").read_text())
+
+
+def fill_disk_at_each_step(monkeypatch):
+    """Fail the first sync of a move, then the second of the next attempt, and so on. Return the failures."""
+    sync, failures, steps = os.fsync, [], count()
+
+    def sync_or_fail(descriptor):
+        nonlocal steps
+        if is_within("move_account", "finish_move") and next(steps) == len(failures):
+            failures.append(descriptor)
+            steps = count()
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        sync(descriptor)
+
+    monkeypatch.setattr(os, "fsync", sync_or_fail)
+    monkeypatch.setattr("ledgerd.carrier_service.migration.former_chains.RETRY_DELAY_S", 0)
+    monkeypatch.setattr("ledgerd.carrier_service.migration.former_chains.STEP_INTERVAL_S", 0.05)
+    return failures
+
+
+def test_accounts_of_release_1_2_0_continue_on_the_carriers_chain(alpha, tmp_path_factory, monkeypatch):
+    folder = tmp_path_factory.mktemp("earlier")
+    payments, checks = write_with_release(alpha, tmp_path_factory.mktemp("release"), folder)
+    # Just before and just after the rename.
+    for step in "_copy_link_keys", "_mark_moved":
+        command = [sys.executable, "-c", KILLED, alpha.carrier.path, step]
+        assert subprocess.run(command, cwd=Path(__file__).parents[3], check=False).returncode == -signal.SIGKILL
+    failures = fill_disk_at_each_step(monkeypatch)
+    beta, gamma = OwnAccount(alpha, "beta"), OwnAccount(alpha, "gamma")
+    alpha.start()
+    alpha.send([cdr(alpha, 1, 50, sender="alpha")])
+    until_equal(lambda: [chain.name for chain in alpha.carrier.chains()], ["alpha-own"])
+    assert len(failures) > 10
+    until_equal(lambda: [beta.total(), gamma.total()], [-333, 90])
+    until_equal(alpha.outcomes, {"in_account": (7, 423), "duplicates": (1, 100), "dead_letters": (1, 7)})
+    until_equal(lambda: alpha.request("GET", CHECKS)["checks"], checks["checks"])
+    assert alpha.request("GET", f"{CHECKS}/{checks['checks'][0]['id']}")["outcome"]["findings"]
+    (before,), (after,) = payments["periods"], alpha.request("GET", "/v1/payments")["periods"]
+    assert (after["period"], after["outstanding"]) == (before["period"], "1.00")
+    assert alpha.request("POST", CHECKS, supplier_file())["check"]["amount_ours"] == "0.90"
+    continue_account(alpha, beta, folder / "beta-0.zip")
+    read_and_erase_former_chain(alpha, folder / "beta-0.zip")
+    alpha.rebuild()
+    until_equal(lambda: [beta.total(), gamma.total()], [-735, 90])
+    assert beta.read()["adjustments"] == []
+    alpha.request("PUT", "/v1/trunks/gamma", {"trunks": []})
+    alpha.command("trunks", "assign", "beta", GAMMA)
+    reroute = {"partner": "gamma", "period": str(DAYS[1]), "reason": "wrong trunk"}
+    assert until(lambda: alpha.request("POST", f"{gamma.path}/corrections/reroute", reroute))["passed_on"] == 2
+    until_equal(gamma.total, 0)
+
+
+def continue_account(alpha, beta, first):
+    with closing(DeadLetterQueue(alpha.carrier.own_chain.spool)) as letters:
+        (letter,) = letters
+        letters.add([corrected_document_event(letter.id, json.dumps(cdr(alpha, 1, 7)).encode(), time_ms=0)])
+    alpha.send([cdr(alpha, 0, 5), cdr(alpha, 1, 10)])
+    until_equal(beta.total, -345)
+    until_equal(alpha.outcomes, {"in_account": (9, 435), "duplicates": (2, 110)})
+    correct(alpha, 0, 100, 90)
+    # This code is longer than the digits that settlement had kept.
+    change_rates(alpha, deck(1) + "4477,Mobile,1.80,1/1,EUR\n")
+    until_equal(beta.total, -735)
+    second = beta.close(1, 1)
+    assert billed(second) == {seconds: seconds for seconds in (3, 5, 7, 10, 20, 90)}
+    (genesis := first.with_name("genesis.json")).write_bytes(unzip(first.read_bytes())["genesis.json"])
+    result = CliRunner().invoke(verify.app, f"statement {second} --genesis {genesis} --earlier {first}")
+    assert result.exit_code == 0, result.output
+    assert "beta pays alpha 4.35 EUR" in result.output
+    assert "should credit: 1" in result.output
+
+
+def read_and_erase_former_chain(alpha, first):
+    def find(number):
+        return alpha.request("POST", "/chains/beta-own/v1/records/find", {"number": f"+{number}"})["records"]
+
+    before, again = unzip(first.read_bytes()), first.with_name("again.zip")
+    again.write_bytes(kit.download(alpha, 0))
+    assert unzip(again.read_bytes())["calls.csv"] == before["calls.csv"]
+    assert CliRunner().invoke(verify.app, f"statement {again} --genesis {first.parent}/genesis.json").exit_code == 0
+    place = rows_of(before["calls.csv"])[0]["record"]
+    assert alpha.request("GET", f"/chains/beta-own/v1/records/{place}/receipt")["tx_id"] == place[:64]
+    assert len(alpha.request("GET", "/chains/beta-own.former/v1/records")["records"]) == 5
+    with pytest.raises(RefusedError, match="405"):
+        alpha.request("POST", "/chains/beta-own.former/v1/ingest/kamailio", [cdr(alpha, 2, 1)])
+    assert [len(find(number)) for number in (kit.LONDON, kit.MOBILE, ERASED)] == [5, 1, 0]
+    alpha.command("erase", f"+{kit.MOBILE}", "--reason", "request")
+    assert find(kit.MOBILE) == []
+
+
+def test_erased_calls_keep_their_billed_prices_after_a_rebuild(alpha):
+    beta = OwnAccount(alpha, "beta")
+    alpha.start()
+    alpha.request("POST", "/v1/partners", {"partner": "beta", "trunks": [BETA], "prices": kit.upload(deck(1))})
+    alpha.send([cdr(alpha, 0, 100), cdr(alpha, 0, 1000, ERASED), cdr(alpha, 1, 10, ERASED), cdr(alpha, 2, 1)])
+    until_equal(beta.total, -1111)
+    beta.close(0, 0)
+    change_rates(alpha, deck(2))
+    until_equal(beta.total, -2222)
+    beta.close(1, 1)
+    alpha.command("erase", f"+{ERASED}", "--reason", "request")
+    alpha.rebuild()
+    until_equal(beta.total, -2222)
+    correct(alpha, 0, 100, 50)
+    until_equal(beta.total, -2122)
+    change_rates(alpha, deck(3))
+    until_equal(beta.total, -2020 - 3 * 51)
+    assert billed(beta.close(2, 2)) == {1: 3, 50: 150}
+    assert "unpriced" not in alpha.outcomes()
