@@ -77,6 +77,7 @@ class SettlementOptions(msgspec.Struct, frozen=True):
     balances: Literal["", "day", "month", "cycle"] = ""
     tolerance: str = "0.00"
     timestamp_url: str = ""
+    keep_days: Annotated[int, msgspec.Meta(ge=0, le=36_500)] = 0
 
 
 def read_platform(carrier: Carrier) -> AgentConfig:
@@ -233,6 +234,7 @@ def settlement_settings(chain: Chain, *, url: str, token: str, outbox: MailOutbo
         balances=options.balances if options.balances and not settlement.is_own_records else None,
         tolerance=parse_amount(options.tolerance, f"{where}.tolerance"),
         govern_key=carrier.govern_key,
+        keep_days=options.keep_days,
         timestamps=read_timestamp_authority(carrier),
         look_s=SETTLEMENT_POLL_S,
         is_paced=True,

@@ -74,6 +74,7 @@ from ledgerd.settlement.service.restored_calls import RestoredCalls
 from ledgerd.settlement.service.timestamping import TimestampAuthority, Timestamper
 from ledgerd.settlement.statements.billed_prices import BilledPrices
 from ledgerd.settlement.statements.day_closing import DayCloser
+from ledgerd.settlement.statements.day_dropping import DayDropper
 from ledgerd.settlement.statements.issuer_keys import IssuerKeys
 from ledgerd.settlement.statements.own_calls import OwnCallCounter, OwnCalls
 
@@ -127,6 +128,8 @@ class SettleSettings:
     """Value of differences accepted in automatic balances, in 10^-4 of the currency."""
     govern_key: Path | None = None
     """The key that signs agreements made in the browser. It is read only then, so it may be offline."""
+    keep_days: int = field(default=0, kw_only=True)
+    """The age at which billed calls of partners without ledgerd are dropped; 0: never."""
     timestamps: TimestampAuthority | None = field(default=None, kw_only=True)
     """Used only for an account that is based on our records alone."""
 
@@ -169,6 +172,7 @@ class SettlementFollower:
         """Whether the terms of some agreements are missing."""
         self._closer = DayCloser(self._settlement, self.tables)
         self._counter = OwnCallCounter(self._settlement, self.tables)
+        self._dropper = DayDropper(self._settlement, self.tables, self.count_own_calls, settings.keep_days)
         self.accounts = AccountReader(self._settlement, self.tables, lambda: self.change_count)
         self._terms_reads = self._events_read = 0
         self._read_height: int | None = None
@@ -312,6 +316,7 @@ class SettlementFollower:
         if self._links:
             self.progress.caught_up_ms = now_ms()
             self._closer.take_step({link.member_id for link in self._links})
+            self._dropper.take_step()
         if now_ms() >= self._release_ms:
             self._release_ms = now_ms() + IDLE_MS
             self.tables.release_memory()
@@ -357,6 +362,9 @@ class SettlementFollower:
     def _apply_terms(self, client: Client) -> None:
         """Read the agreements and messages if they may have changed, and then the calls that they affect."""
         if self._is_stale or self._settlement.key_store.read_reference_keys() != self._links:
+            self._update_terms(client)
+        while self.tables.needs_dropped_calls:
+            self._is_stale, self.tables.needs_dropped_calls = True, False
             self._update_terms(client)
         if (first_height := reread_height(self.tables)) is not None and self._links:
             self._log.info("reading calls again", from_height=first_height)

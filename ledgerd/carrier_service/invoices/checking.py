@@ -51,6 +51,7 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.schemas.types import MemberName
+from ledgerd.settlement.calls.account_calls import require_calls
 from ledgerd.settlement.calls.moved_calls import read_moved_keys
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.service.former_vaults import vaults_of
@@ -132,6 +133,9 @@ async def check_file(
             return CheckResult(None, _with_controls(result.outcome, choices))
         await asyncio.to_thread(save_choices, profile, choices.checked(), prepared.account_zone)
         findings.questions += await asyncio.to_thread(_ask_about_decks, runner, profile, prepared, result)
+        if (follower := runner.settlement.follower) is None:
+            raise ServiceDown("this chain is not running", hint=_RETRY)
+        await asyncio.to_thread(require_calls, follower.tables, request.partner, *result.span_ms)
         if result.has_claim:
             findings.questions += await missing_call_questions(
                 service,

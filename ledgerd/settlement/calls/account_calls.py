@@ -10,9 +10,10 @@ from collections.abc import Collection, Iterator, Sequence
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
+from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.statements.record_tree import ID_DIGITS
-from ledgerd.rating.periods import Calendar, Days, runs_of
+from ledgerd.rating.periods import Calendar, Days, format_day, runs_of
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.directions import AssumedCalls, find_assumed
 from ledgerd.settlement.accounts.entries import SIDES, Side
@@ -79,6 +80,18 @@ def billable_sql(tables: DatabaseReader, partner: str, days: Days) -> str:
 def _near_sql(low_ms: int, high_ms: int) -> str:
     """Return a condition that calls billed in a period meet, and by which DuckDB skips the rest of the history."""
     return f"start_ms BETWEEN {low_ms - SHIFT_MS_MAX} AND {high_ms + SHIFT_MS_MAX}"
+
+
+def require_calls(tables: DatabaseReader, partner: str, from_ms: int, until_ms: int) -> None:
+    """Raise ConfigError if calls of a span of time were dropped from the database."""
+    # The database of a closed chain keeps the tables of the release that wrote it.
+    if not tables.fetch_cached("SELECT 1 FROM duckdb_tables() WHERE table_name = 'dropped_day'"):
+        return
+    query = "SELECT min(day) FROM book.dropped_day WHERE partner = ? AND day BETWEEN ? AND ?"
+    ((day,),) = tables.fetch_rows(query, [partner, from_ms // DAY_MS, (until_ms - 1) // DAY_MS])
+    if day is not None:
+        what = f"the calls of {format_day(day)} were dropped from the settlement database"
+        raise ConfigError(what, hint="Ask your operator to keep more days, which restores them")
 
 
 def read_events(tables: DatabaseReader, partner: str = "") -> list[ChainEvent]:
@@ -183,6 +196,8 @@ def iter_calls(tables: DatabaseReader, partner: str, days: Days) -> Iterator[tup
     A row has the last block that changed the call, the start, whether we charge, destination, outcome and currency;
     then record, seconds and price by our record, and by the partner's.
     """
+    calendar = read_calendar(tables, partner)
+    require_calls(tables, partner, calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1))
     for day in range(days[0], days[1] + 1):
         query = f"""SELECT coalesce(greatest(height_ours, height_theirs), 0), billed_ms, {IS_INCOMING}, {_NAME},
                 outcome, coalesce(currency, ''), record_ours, seconds_ours, price_ours,
@@ -299,6 +314,7 @@ def find_own_records(
     record_id = f"left(sha256(place), {ID_DIGITS})" if has_ids else "place"
     calendar = read_calendar(tables, partner)
     low, high = calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1)
+    require_calls(tables, partner, low, high)
     rows = tables.fetch_rows(
         f"""WITH calls AS (SELECT * EXCLUDE (start_ms) FROM book.call_row WHERE {_near_sql(low, high)}), wanted AS (
                 FROM book.seen WHERE partner = $partner AND is_ours AND {_near_sql(low, high)}

@@ -24,6 +24,7 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.calls.damaged_database import DAMAGED_SUFFIX, is_damage, is_locked
 from ledgerd.settlement.calls.database_schema import (
     ACCOUNTS_SINCE_FORMAT,
+    DROPPED_DAYS,
     FORMAT_VERSION,
     PUBLIC_COLUMNS,
     SCHEMA,
@@ -282,6 +283,7 @@ class CallDatabase(LocalReader):
     Attributes:
         db: the connection; tables of the file are in ``book``, and temporary ones in memory, without a prefix.
         damage: the error of a query that found the file damaged; else None.
+        needs_dropped_calls: set when an account has to be read again, because a day without its calls has changed.
     """
 
     def __init__(self, path: Path | None, chain_id: bytes, member_id: str, wait_ms: int) -> None:
@@ -293,7 +295,7 @@ class CallDatabase(LocalReader):
 
         where = ":memory:" if path is None else str(path)
         super().__init__(_connect(f"{where}.spill"))
-        self.wait_ms = wait_ms
+        self.wait_ms, self.needs_dropped_calls = wait_ms, False
         self.damage: Exception | None = None
         self._keys_path = None if path is None else path.with_name(path.name + KEYS_SUFFIX)
         self._duplicates: DuplicateFinder | None = None
@@ -313,6 +315,7 @@ class CallDatabase(LocalReader):
                 self._deleted.unlink()
             self.db.execute(f"ATTACH '{_quote(where)}' AS book")
             self._create_or_check_tables(where, chain_id.hex(), member_id)
+            self.db.execute(DROPPED_DAYS)
             self.db.execute("UPDATE book.about SET wait_ms = ?", [wait_ms])
         except duckdb.IOException as error:
             self.db.close()
@@ -448,6 +451,12 @@ class CallDatabase(LocalReader):
         if names := [f"{day} {partner}" for partner, day in days & closed]:
             self.db.execute("DELETE FROM book.closed_day WHERE day || ' ' || partner IN (SELECT unnest(?))", [names])
             closed.difference_update(days)
+            query = "SELECT DISTINCT partner FROM book.dropped_day WHERE day || ' ' || partner IN (SELECT unnest(?))"
+            for partner in self.db.execute(query, [names]).fetchall():
+                # Until its terms are applied again, the account counts as unread.
+                self.db.execute("DELETE FROM book.applied WHERE partner = ?", partner)
+                self.db.execute("DELETE FROM book.dropped_day WHERE partner = ?", partner)
+                self.needs_dropped_calls = True
 
     def delete_prefixes_without_key(self, first_days: Mapping[str, int]) -> None:
         """Delete the first digits of called numbers for days whose partner-reference keys were deleted.

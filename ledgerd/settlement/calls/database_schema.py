@@ -15,6 +15,7 @@ other tables are internal:
     unmatched  number of our own records that name no partner, by day and reason
     quality    sums of the MOS of our own records, by day, partner, trunk and destination
     closed_day the sums of days that no longer change, and ``closed_record`` the calls that they have singly
+    dropped_day the closed days whose calls were deleted, with their counts for the reconciliation
     day_tree   the Merkle roots and totals by destination of billing days that await a statement, with its secret
     call_row   all calls, with the stored times by which DuckDB skips the rest: ``start_ms`` and ``arrived_ms``
 
@@ -96,6 +97,7 @@ ALTER TABLE record ADD COLUMN product VARCHAR;
 ALTER TABLE settled ADD COLUMN product VARCHAR;
 ALTER TABLE known_number ADD COLUMN product VARCHAR;
 """
+DROPPED_DAYS: Final = "CREATE TABLE IF NOT EXISTS book.dropped_day (partner VARCHAR, day BIGINT, counts BLOB)"
 PUBLIC_COLUMNS: Final = """partner, outcome, why, direction, start, prefix, destination, seconds_ours, seconds_theirs,
     price_ours, price_theirs, worth, currency, record_ours, record_theirs, agreement, found, trunk"""
 """The columns of ``call_row`` that the view ``call`` has."""

@@ -11,6 +11,8 @@ from dataclasses import dataclass, field
 from threading import Lock
 from typing import NamedTuple
 
+import msgspec
+
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.reconciliation import Outcome, Size
 from ledgerd.rating.periods import Days, runs_of
@@ -133,10 +135,14 @@ class OwnCallCounter:
                 of_day.priced.append(PricedCalls(currency, seconds, amount))
             of_day.outcomes[outcome] += Size(calls, seconds)
         days = range(run[0], run[1] + 1)
+        dropped = tables.fetch_by_partner("FROM book.dropped_day")
         for partner, own in counted.items():
             account = self._accounts[partner]
             if corrected := account.corrected.intersection(days):
                 _add_corrections(tables, partner, corrected, own)
+            for day, counts in dropped.get(partner, ()):
+                if day in days:
+                    own.update((day, calls) for calls in msgspec.msgpack.decode(counts, type=list[OwnCalls]))
             account.days = {day: calls for day, calls in account.days.items() if day not in days} | own
             account.known.update(days)
 

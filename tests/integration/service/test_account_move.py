@@ -23,6 +23,7 @@ from tests.integration.service.test_own_records import BETA, DAYS, GAMMA, OwnAcc
 from tests.integration.service.whole_way_kit import RefusedError, Service, speed_up, until, until_equal
 from tests.integration.statements import kit
 from tests.integration.statements.forgeries import rows_of, unzip
+from tests.integration.statements.test_signed_statements import restart
 from tests.service_kit import Served
 from tests.waiting import WAIT_S
 
@@ -255,3 +256,39 @@ def test_erased_calls_keep_their_billed_prices_after_a_rebuild(alpha):
     until_equal(beta.total, -2020 - 3 * 51)
     assert billed(beta.close(2, 2)) == {1: 3, 50: 150}
     assert "unpriced" not in alpha.outcomes()
+
+
+def test_dropped_days_keep_their_amounts_and_return_when_they_change(alpha, monkeypatch):
+    for name in "calls.call_sums.QUIET_MS", "statements.day_closing.INTERVAL_MS", "statements.day_dropping.INTERVAL_MS":
+        monkeypatch.setattr(f"ledgerd.settlement.{name}", 0)
+    beta = OwnAccount(alpha, "beta")
+
+    def is_dropped():
+        body = {"kind": "withdraw", "reason": "test", "changes": [{"record": "0" * 32}]}
+        with pytest.raises(RefusedError) as refusal:
+            alpha.request("POST", f"{kit.PATH}/corrections", {"partner": "beta", "period": str(DAYS[0]), **body})
+        return "were dropped" in str(refusal.value)
+
+    alpha.start()
+    alpha.request("POST", "/v1/partners", {"partner": "beta", "trunks": [BETA], "prices": kit.upload(deck(1))})
+    alpha.send([cdr(alpha, 0, 1000), cdr(alpha, 1, 100), cdr(alpha, 2, 10)])
+    until_equal(beta.total, -1110)
+    first = unzip(beta.close(0, 0).read_bytes())
+    restart(alpha, keep_days=1)
+    until(is_dropped)
+    restart(alpha)
+    until_equal(beta.total, -1110)
+    until_equal(alpha.outcomes, {"in_account": (3, 1110)})
+    assert unzip(kit.download(alpha, 0)) == first
+    alpha.send([cdr(alpha, 0, 1), cdr(alpha, 0, 1000)])
+    until_equal(beta.total, -1111)
+    assert billed(beta.close(1, 1)) == {100: 100, 1: 1}
+    until(is_dropped)
+    change_rates(alpha, deck(2))
+    until_equal(beta.total, -2222)
+    beta.close(2, 2)
+    until(is_dropped)
+    restart(alpha, keep_days=0)
+    until_equal(beta.total, -2222)
+    correct(alpha, 0, 1000, 500)
+    until_equal(beta.total, -1222)
