@@ -315,5 +315,5 @@ def test_books_equal_the_model_throughout_a_history(alpha, seed):
 
 
 def test_books_survive_one_mishap_of_each_kind(alpha):
-    names = "follow rates rebuild erase pay take_over restore rates switch_over retention recover_from_standby"
+    names = "follow rates erase pay take_over restore rates switch_over retention rebuild recover_from_standby"
     run_history(History(alpha, 0), [getattr(History, name) for name in names.split()])
