@@ -25,6 +25,10 @@ REJECTED: Final = "rejected"
 """Calls that became dead letters, and were not retried."""
 EXPIRED: Final = "expired"
 ERASED: Final = "erased"
+DISCARDED: Final = "discarded"
+"""Dead letters that were discarded before they were routed, and so are not counted as RECEIVED."""
+DISCARDED_UNDATED: Final = "discarded_undated"
+"""Such dead letters with an unreadable time, by the day of their arrival."""
 
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS call_count (
     day INTEGER NOT NULL,       -- in UTC, on which the calls began
@@ -70,6 +74,10 @@ class CountChanges:
         if seconds:
             self._calls[key] += calls
             self._seconds[key] += seconds
+
+    def add_without_duration(self, outcome: str, time_ms: int, partner: str) -> None:
+        """Count a call that may have been answered."""
+        self._calls[time_ms // DAY_MS, outcome, partner, ""] += 1
 
     def add_slip(self, outcome: str, slip: bytes, calls: int = 1) -> None:
         """Count the call of a document for the partners on its routing slip, if it has one."""

@@ -55,13 +55,13 @@ class DeadCallFinder:
         known, calls = self._found.get(spool, (None, []))
         if known != version:
             with closing(DeadLetterQueue(spool)) as letters:
-                found = (call for letter in letters for call in _calls_in(letter, adapters, table))
+                found = (call for letter in letters for call in calls_in(letter, adapters, table))
                 calls = [call._replace(spool=str(spool)) for call in found]
             self._found[spool] = version, calls
         return calls
 
 
-def _calls_in(letter: QueueEvent, adapters: Mapping[int, Adapter], table: RoutingTable) -> Iterator[DeadCall]:
+def calls_in(letter: QueueEvent, adapters: Mapping[int, Adapter], table: RoutingTable) -> Iterator[DeadCall]:
     """Yield the call of a dead letter once for each of its partners."""
     if letter.slip:
         slip = decode_slip(letter.slip)

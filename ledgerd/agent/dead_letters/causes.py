@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-_POSITION: Final = re.compile(r"\b(?:line|row|entry) [\d,]+: |\[\d+\]| \(byte \d+\)|^record\.\w+: (?=the call )")
+_POSITION: Final = re.compile(
+    r"\b(?:line|row|entry) [\d,]+: |\[\d+\]| \(byte \d+\)|^record\.\w+: (?=the call )|^HTTP \d+: "
+)
 _DETAILS: Final = re.compile(r" \((?:expected|found) |(?<!e\.g)\. ")
 _VALUE: Final = re.compile(r"""(?<!\w)(["']).*?\1|[^\s(]*(?:\d{3}|[0-9a-f]{16}|[@/])[^\s):,]*""")
 REASON_CHARACTERS_MAX: Final = 300

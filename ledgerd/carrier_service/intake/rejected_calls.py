@@ -16,9 +16,12 @@ from typing import Final, Literal
 import msgspec
 from aiohttp import web
 
+from ledgerd.agent.call_counts import DISCARDED, DISCARDED_UNDATED, CountChanges
 from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
+from ledgerd.agent.routing.router import Router
 from ledgerd.carrier.activity import record_activity
+from ledgerd.carrier_service.dead_calls import calls_in
 from ledgerd.carrier_service.json_requests import read_json
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.cdr.call_routes import decode_slip
@@ -28,6 +31,8 @@ from ledgerd.runtime.count_format import format_count
 from ledgerd.schemas.types import Count
 
 _CACHED_SPOOLS: Final = 256
+_UNREADABLE_ROW: Final = "a row "
+"""Begins the cause of a row in a call export. Such a row is read with its file, so a retry cannot succeed."""
 
 
 class RejectedGroup(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,6 +42,8 @@ class RejectedGroup(msgspec.Struct, frozen=True, kw_only=True):
     cdrs: int
     retrying: int
     """How many of them are about to be retried."""
+    can_retry: bool
+    """False for the unreadable rows of a call export, which have to be imported again."""
     partners: list[str]
     """As far as they are known."""
     last_ms: int
@@ -72,7 +79,8 @@ def _read_groups(spool: Path, _version: tuple[int, ...]) -> list[RejectedGroup]:
     with closing(DeadLetterQueue(spool)) as letters:
         singles = (
             RejectedGroup(
-                cause=cause_of(letter.reason),
+                cause=(cause := cause_of(letter.reason)),
+                can_retry=not cause.startswith(_UNREADABLE_ROW),
                 cdrs=1,
                 retrying=int(letters.is_retry_wanted(letter.id)),
                 partners=[route.partner for route in decode_slip(letter.slip).routes] if letter.slip else [],
@@ -90,6 +98,7 @@ def _merge(groups: Iterable[RejectedGroup]) -> Iterator[RejectedGroup]:
     for cause, alike in by_cause.items():
         yield RejectedGroup(
             cause=cause,
+            can_retry=alike[0].can_retry,
             cdrs=sum(group.cdrs for group in alike),
             retrying=sum(group.retrying for group in alike),
             partners=sorted({partner for group in alike for partner in group.partners}),
@@ -97,7 +106,19 @@ def _merge(groups: Iterable[RejectedGroup]) -> Iterator[RejectedGroup]:
         )
 
 
-def apply_action(spools: Sequence[Path], asked: RejectedCallsAction) -> int:
+def _count_discarded(router: Router, letters: Iterable[QueueEvent]) -> None:
+    """Count the calls that the router has never seen, so that a check of an invoice knows that they are missing."""
+    changes = CountChanges()
+    for letter in letters:
+        for call in calls_in(letter, router.adapters.by_kind, router.table):
+            if not call.is_routed:
+                outcome = DISCARDED if call.has_time else DISCARDED_UNDATED
+                changes.add_without_duration(outcome, call.time_ms, call.partner)
+    with router.vault.transaction() as db:
+        changes.save(db, now_ms())
+
+
+def apply_action(router: Router, spools: Sequence[Path], asked: RejectedCallsAction) -> int:
     """Retry or discard a group, and return its size. Blocks; raises StoreError."""
     count, time_ms = 0, now_ms()
     for spool in spools:
@@ -105,8 +126,9 @@ def apply_action(spools: Sequence[Path], asked: RejectedCallsAction) -> int:
             listed = (letter for letter in letters if letter.time_ms <= asked.last_ms)
             ids = [letter.id for letter in listed if cause_of(letter.reason) == asked.cause]
             if asked.action == "discard":
+                _count_discarded(router, map(letters.get, ids))
                 count += letters.add([QueueEvent("dropped", id_, time_ms) for id_ in ids])
-            else:
+            elif not asked.cause.startswith(_UNREADABLE_ROW):
                 # A second request would replace a CDR that an operator has corrected.
                 count += letters.add(
                     [QueueEvent("retry", id_, time_ms) for id_ in ids if not letters.is_retry_wanted(id_)]
@@ -130,7 +152,9 @@ async def post_rejected_calls(request: web.Request) -> RejectedCalls:
     service = request.app[SERVICE]
     service.tokens.require(request, "settle")
     asked = await read_json(request, RejectedCallsAction)
-    if count := await asyncio.to_thread(apply_action, _spools_of(service), asked):
+    async with service.paused_router() as router:
+        count = await asyncio.to_thread(apply_action, router, _spools_of(service), asked)
+    if count:
         verb = "Discarded" if asked.action == "discard" else "Retried"
         text = f"{verb} {format_count(count, 'rejected CDR')} ({asked.cause})"
         await asyncio.to_thread(record_activity, service.carrier, "books", text)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
@@ -32,6 +32,14 @@ SURPLUS_CALLS_MAX: Final = 30_000
 MARGIN_DAYS: Final = 2
 """Calls this close to a period are included, because the file's time zone is not known yet."""
 USUAL_DAYS: Final = 31 + 2 * MARGIN_DAYS
+
+
+class CallTimes(NamedTuple):
+    """When an account's calls were set up."""
+
+    daily_ends_ms: Sequence[int]
+    """The first and the last call of each day, in order."""
+    mean_interval_ms: int
 
 
 class AccountCalls:
@@ -67,6 +75,12 @@ class AccountCalls:
         """Whether many of the calls are likely to be outside the month of a supplier's file."""
         days = (self.span_ms[1] - self.span_ms[0]) // DAY_MS + 1
         return self.count > CALLS_MAX or self.count * (days - USUAL_DAYS) // days > SURPLUS_CALLS_MAX
+
+    def read_times(self) -> CallTimes:
+        """Return when the calls were set up."""
+        query = f"SELECT min(start_ms), max(start_ms) {self._calls} GROUP BY start_ms // {DAY_MS} ORDER BY 1"
+        ends_ms = [time_ms for ends in self._tables.fetch_rows(query, self._values) for time_ms in ends]
+        return CallTimes(ends_ms, mean_interval_ms=(self.span_ms[1] - self.span_ms[0]) // max(self.count - 1, 1))
 
     def write(
         self, path: Path, vaults: Sequence[Vault], record_keys: Callable[[str], Sequence[bytes]], show: ShowProgress

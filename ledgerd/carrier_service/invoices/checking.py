@@ -23,6 +23,7 @@ from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.invoices import worker
 from ledgerd.carrier_service.invoices.account_files import (
     AccountCalls,
+    CallTimes,
     uploads_in_force,
     write_rates,
 )
@@ -33,7 +34,7 @@ from ledgerd.carrier_service.invoices.answers import (
     save_choices,
     with_saved_choices,
 )
-from ledgerd.carrier_service.invoices.missing_calls import missing_call_questions
+from ledgerd.carrier_service.invoices.missing_calls import find_gaps, missing_call_questions
 from ledgerd.carrier_service.own_rates import OwnRates
 from ledgerd.carrier_service.partner_profiles import PartnerProfile
 from ledgerd.carrier_service.service import CarrierService
@@ -107,6 +108,7 @@ class _Prepared(NamedTuple):
     agreements: Sequence[PartnerTerms]
     products: Sequence[str]
     account_zone: str
+    times: CallTimes
 
 
 async def check_file(
@@ -142,6 +144,7 @@ async def check_file(
                 runner.chain,
                 request.partner,
                 result.span_ms,
+                gaps=find_gaps(prepared.times, result.span_ms) if result.has_more_traffic else [],
                 choices=prepared.job.choices,
                 answers=request.answers,
             )
@@ -254,7 +257,8 @@ def _prepare(
             unknown = calls.write(
                 folder / worker.CALLS_FILE, vaults, lambda tx_id: moved.get(tx_id) or keys_of(tx_id), show
             )
-    return _Prepared(job, unknown, agreements=agreements, products=calls.products, account_zone=zone)
+        times = calls.read_times()
+    return _Prepared(job, unknown, agreements=agreements, products=calls.products, account_zone=zone, times=times)
 
 
 async def _run(job: worker.Job, folder: Path, show: ShowProgress) -> worker.JobResult:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
+from itertools import pairwise
+from typing import Final
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.call_counts import read_call_counts
+from ledgerd.agent.call_counts import DISCARDED, DISCARDED_UNDATED, read_call_counts
 from ledgerd.agent.intake.watched_files import parse_since
 from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.directory import Chain
 from ledgerd.carrier.reconciliation import Size
+from ledgerd.carrier_service.invoices.account_files import CallTimes
 from ledgerd.carrier_service.reconcile import DAYS_MAX, Scope, reconcile
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.config.options import read_toml
@@ -18,6 +21,26 @@ from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.messages import Answer, Question
 from ledgerd.rating.periods import format_day
 from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.count_format import format_count
+
+UNUSUAL_INTERVALS: Final = 5
+"""Fewer than 1 % of the pauses between random calls last this many mean intervals."""
+
+
+def find_gaps(times: CallTimes, span_ms: tuple[int, int]) -> list[tuple[int, int]]:
+    """Return the pauses between calls that a missing export may have left in a span of whole days.
+
+    An export's days may be in another time zone, so an unusual pause of 24 hours counts wherever it begins.
+    """
+    from_ms, until_ms = span_ms[0], min(span_ms[1], now_ms())
+    times_ms = [from_ms, *(time_ms for time_ms in times.daily_ends_ms if from_ms <= time_ms < until_ms), until_ms]
+    unusual_ms = max(DAY_MS, UNUSUAL_INTERVALS * times.mean_interval_ms)
+
+    def is_gap(start_ms: int, end_ms: int) -> bool:
+        next_midnight_ms = start_ms + (from_ms - start_ms) % DAY_MS
+        return end_ms - next_midnight_ms >= DAY_MS or end_ms - start_ms > unusual_ms
+
+    return [pause for pause in pairwise(times_ms) if is_gap(*pause)]
 
 
 async def missing_call_questions(
@@ -26,6 +49,7 @@ async def missing_call_questions(
     partner: str,
     span_ms: tuple[int, int],
     *,
+    gaps: Sequence[tuple[int, int]],
     choices: Choices,
     answers: Collection[str],
 ) -> list[Question]:
@@ -54,16 +78,41 @@ async def missing_call_questions(
     doubts = {}
     if size := sum(deleted.values(), Size()):
         doubts["deleted calls"] = f"Your records for this period lack {size} that expired or were discarded."
+    if count := await _count_discarded(service, partner, span_ms):
+        doubts["discarded CDRs"] = f"You discarded {format_count(count, 'rejected CDR')} that may be from this period."
     skipped_ms = max(await asyncio.to_thread(_skipped_until_ms, chain), now_ms() - HISTORY_MS)
     if not texts and span_ms[0] < skipped_ms:
         doubts["earlier calls"] = f"Calls up to {format_day(skipped_ms // DAY_MS)} may have been skipped as too old."
     elif not texts and (first_day := await _first_day_of_history(service, chain)) * DAY_MS >= span_ms[0] + DAY_MS:
         doubts["earlier calls"] = f"The service has none of your calls from before {format_day(first_day)}."
+    if "earlier calls" in doubts:
+        gaps = [gap for gap in gaps if gap[0] > span_ms[0]]
+    if gaps and not texts:
+        doubts["days without calls"] = _describe_gaps(gaps)
     return [Question(text, []) for text in dict.fromkeys(texts)] + [
         Question(f"{text} If any went to {partner}, import them.", [Answer("No calls are missing", choices, answer_id)])
         for answer_id, text in doubts.items()
         if answer_id not in answers
     ]
+
+
+def _describe_gaps(gaps: Sequence[tuple[int, int]]) -> str:
+    start_ms, end_ms = max(gaps, key=lambda gap: gap[1] - gap[0])
+    days = f"between {format_day(start_ms // DAY_MS)} and {format_day(end_ms // DAY_MS)} (UTC)"
+    others = f", or in {format_count(len(gaps) - 1, 'other gap')} of more than a day" if len(gaps) > 1 else ""
+    return f"The account has no calls {days}{others}."
+
+
+async def _count_discarded(service: CarrierService, partner: str, span_ms: tuple[int, int]) -> int:
+    """Return how many CDRs that may be a partner's calls in a span were discarded before they were routed."""
+    first_day, last_day = span_ms[0] // DAY_MS, (span_ms[1] - 1) // DAY_MS
+    counts = await service.read_router(lambda router: read_call_counts(router.vault, first_day, now_ms() // DAY_MS))
+    return sum(
+        count.calls
+        for count in counts
+        if count.partner in {"", partner}
+        and (count.outcome == DISCARDED_UNDATED or (count.outcome == DISCARDED and count.day <= last_day))
+    )
 
 
 async def _first_day_of_history(service: CarrierService, chain: Chain) -> int:

@@ -22,7 +22,7 @@ from ledgerd.file_checks.invoices.pdf_rows import is_pdf
 from ledgerd.file_checks.verdict.assumptions import Assumption, mark_provisional
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.progress import report_progress
-from ledgerd.file_checks.web.checked_files import CheckedFiles, check_files
+from ledgerd.file_checks.web.checked_files import CheckedFiles, Line, check_files
 from ledgerd.file_checks.web.column_lists import column_lists, unread_column_lists
 from ledgerd.file_checks.web.findings import describe_findings
 from ledgerd.file_checks.web.messages import Answer, Outcome, WritePackage
@@ -62,6 +62,8 @@ class JobResult(msgspec.Struct, frozen=True):
     """When the first day begins and the last one ends."""
     is_rounded_up: bool = False
     """The supplier bills by an increment where the account rates per second."""
+    has_more_traffic: bool = False
+    """The supplier may have calls that the account lacks."""
 
 
 def _check(job: Job, kind: FileKind, stack: ExitStack) -> CheckedFiles:
@@ -144,9 +146,17 @@ def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
         amount_theirs=checked.amount_theirs,
         amount_ours=checked.amount_ours,
         has_claim=checked.has_claim,
+        has_more_traffic=any(map(_has_more_traffic, checked.lines)),
         span_ms=(int(start.timestamp()) * 1000, int(end.timestamp()) * 1000),
         is_rounded_up=any(reason.kind == "rounding rule" for reason in reasons) and _is_rated_per_second(checked),
     )
+
+
+def _has_more_traffic(line: Line) -> bool:
+    theirs, ours = line.theirs, line.ours
+    if theirs.calls is not None:
+        return theirs.calls > (ours.calls or 0)
+    return line.differs and (theirs.seconds is None or theirs.seconds > (ours.seconds or 0))
 
 
 def _is_rated_per_second(checked: CheckedFiles) -> bool:

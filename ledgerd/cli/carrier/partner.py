@@ -61,7 +61,7 @@ def add(
         typer.Option(
             "--from",
             metavar="DATE",
-            help="The account's first day, e.g. 2027-01-04 or yesterday. [default: 36 days ago]",
+            help="The account's first day, e.g. 2027-01-04 or yesterday. [default: a year ago]",
         ),
     ] = "",
     is_preview: Preview = False,

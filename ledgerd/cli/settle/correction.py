@@ -135,6 +135,10 @@ def reroute(
         _print_corrections(view.corrections, at)
     if view.withdrawn:
         typer.echo(f"Calls {'that would be ' * is_dry}passed on to another partner: {view.passed_on:,}.")
+    if view.restored:
+        typer.echo(f"Withdrawn calls {'that would be ' * is_dry}restored: {view.restored:,}.")
+    if view.withdrawn or view.restored or view.repriced:
+        typer.echo("Repeat this command for the other partners of these calls.")
     for calls in view.stranded:
         typer.echo(f"{calls.text}.")
 

@@ -21,15 +21,15 @@ async function act({ target }, action, onChanged) {
  * @param {any[]} groups
  * @param {((groups: any[]) => void) | null} onChanged null if the user may not change anything
  */
-export const rejectedTasks = (groups, onChanged) => groups.map(({ cause, cdrs, retrying, partners, last_ms: lastMs }) => {
+export const rejectedTasks = (groups, onChanged) => groups.map(({ cause, cdrs, retrying, partners, can_retry: canRetry, last_ms: lastMs }) => {
   const whose = partners.length > NAMED_PARTNERS ? f.plural(partners.length, "partner") : partners.join(", ");
   const advice = cause.includes("too old") ? "If a retry does not help, settle these calls with a credit or debit note."
-    : "Retry once the cause is fixed, or import corrected CDRs and discard these.";
+    : canRetry ? "Retry once the cause is fixed, or import corrected CDRs and discard these." : "Correct these rows, import the file again, and discard these.";
   return {
     kind: "Rejected", isUrgent: true, title: `${f.plural(cdrs, "CDR")} rejected: ${cause}`,
     detail: `${whose && `Calls with ${whose}. `}Last rejected ${utcMinute(lastMs)}. ${retrying ? "Retrying…" : advice}`,
     buttons: onChanged && h("span", { class: "buttons", "data-cause": cause, "data-cdrs": cdrs, "data-last": lastMs },
-      h("button", { type: "button", disabled: retrying === cdrs, onclick: (event) => act(event, "retry", onChanged) }, "Retry"),
+      canRetry ? h("button", { type: "button", disabled: retrying === cdrs, onclick: (event) => act(event, "retry", onChanged) }, "Retry") : null,
       h("button", { type: "button", disabled: retrying === cdrs, onclick: (event) => act(event, "discard", onChanged) }, "Discard")),
   };
 });

@@ -49,6 +49,6 @@ function partnerForm(area, done) {
       field("Time zone (for billing days and time-of-day rates)", textInput("billing_timezone", { value: "UTC", required: true })),
       field("Billing cycle", select("cycle", CYCLES)),
       field("Payment terms, days", h("input", { type: "number", name: "payment_days", value: 30, min: 0, max: 366, required: true })),
-      field("First day (by default, 36 days ago)", h("input", { type: "date", name: "first_day" }))),
+      field("First day (by default, a year ago)", h("input", { type: "date", name: "first_day" }))),
     h("p", { class: "filter-end" }, h("button", null, "Preview")));
 }

@@ -8,7 +8,7 @@ import { isOwnRecords } from "../lib/navigation.js";
 import { reloadPage } from "../lib/sign_in.js";
 import { money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { periodOf } from "./disputes.js";
-import { changesText, strandedText } from "./earlier_calls.js";
+import { OTHER_PARTNERS, changesText, strandedText } from "./earlier_calls.js";
 import { commentField, lastMonths, partnerAndPeriodFields, readOnlyNote, readUpload, select, signingForm, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { asSentence, listing, paymentText, problemBanners, section, signatureList, signer, statementPath, tag, utcMinute } from "./parts.js";
@@ -72,7 +72,7 @@ function shiftForm(accounts, query) {
 }
 
 const rerouteQuestion = ({ partner, period }, preview) =>
-  `Apply your current trunks to the calls with ${partner} in ${periodName(period)}? This ${changesText(preview)}. ${strandedText(preview)}`;
+  `Apply your current trunks to the calls with ${partner} in ${periodName(period)}? This ${changesText(preview)}. ${strandedText(preview)} ${isOwnRecords() ? OTHER_PARTNERS : ""}`;
 
 function rerouteForm(accounts, query) {
   const send = async (values, form) => {

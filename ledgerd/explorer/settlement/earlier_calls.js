@@ -1,4 +1,4 @@
-// Applies the current trunks to a partner's earlier calls, one month at a time.
+// Applies the current trunks to earlier calls, one partner and month at a time.
 
 import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
@@ -8,7 +8,9 @@ import { progressBar } from "../lib/uploads.js";
 import { lastMonths, runForm, select, signingForm, submitStep, textInput } from "./forms.js";
 import { periodName } from "./settlement_api.js";
 
-const COUNTS = ["redirected", "reassigned", "repriced", "withdrawn", "passed_on"];
+const COUNTS = ["redirected", "reassigned", "repriced", "withdrawn", "restored", "passed_on"];
+/** A customer's number format also prices the supplier's side, and a call that returns to a partner has to leave another. */
+export const OTHER_PARTNERS = "These changes may affect other accounts. Afterwards, apply the trunks to all partners on the Trunks page.";
 
 export const strandedText = ({ stranded }) => stranded.map(({ text }) => `${text}.`).join(" ");
 
@@ -16,6 +18,7 @@ export const strandedText = ({ stranded }) => stranded.map(({ text }) => `${text
 export const changesText = (counts) => [
   counts.redirected && `corrects the direction of ${f.plural(counts.redirected, "call")}`, counts.reassigned && `adds ${f.plural(counts.reassigned, "call")}`,
   counts.repriced && `corrects the product or number of ${f.plural(counts.repriced, "call")}`,
+  counts.restored && `restores ${f.plural(counts.restored, "withdrawn call")}`,
   counts.withdrawn && `withdraws ${f.plural(counts.withdrawn, "call")}, passing ${f.count(counts.passed_on)} on to another partner`,
 ].filter(Boolean).join(" and ");
 
@@ -24,8 +27,7 @@ const sumOf = (results) => ({
 });
 
 /** Return, for each chain of a partner, the parts of months between two days in which its account has calls. */
-async function findParts({ partner, first, last }) {
-  const { chains } = await fetchJson("v1/chains");
+async function findParts(chains, partner, { first, last }) {
   const parts = [];
   for (const chain of chains.filter(({ state, partners }) => state === "running" && partners.includes(partner))) {
     const request = (path, options) => fetchJson(`chains/${chain.name}/v1/settlement${path}`, options);
@@ -33,7 +35,7 @@ async function findParts({ partner, first, last }) {
     for (const month of lastMonths().reverse()) {
       const [year, number] = month.split("-").map(Number);
       const [from, until] = [[`${month}-01`, first].sort()[1], [f.utcDay(Date.UTC(year, number, 0)), last || "9999"].sort()[0]];
-      if (from <= until && periods.some((row) => row.first_day <= until && from <= row.last_day)) parts.push({ request, month, period: `${from}..${until}` });
+      if (from <= until && periods.some((row) => row.first_day <= until && from <= row.last_day)) parts.push({ request, partner, month, period: `${from}..${until}` });
     }
   }
   return parts;
@@ -42,13 +44,16 @@ async function findParts({ partner, first, last }) {
 async function reroute(parts, body, form) {
   const show = progressBar(form);
   const results = [];
-  for (const { request, month, period } of parts) {
-    show({ step: `${body.is_preview ? "Checking" : "Correcting"} ${periodName(month)}`, percent: 100 * results.length / parts.length });
-    const result = await submitStep("/corrections/reroute", { ...body, period, may_be_empty: true }, request);
-    results.push({ ...result, stranded: result.stranded.map(({ text }) => ({ text: `${periodName(month)}: ${text}` })) });
+  for (const { request, partner, month, period } of parts) {
+    show({ step: `${body.is_preview ? "Checking" : "Correcting"} ${partner}, ${periodName(month)}`, percent: 100 * results.length / parts.length });
+    const result = await submitStep("/corrections/reroute", { ...body, partner, period, may_be_empty: true }, request);
+    results.push({ ...result, partner, stranded: result.stranded.map(({ text }) => ({ text: `${partner}, ${periodName(month)}: ${text}` })) });
   }
   return results;
 }
+
+const changesByPartner = (results) => [...Map.groupBy(results.filter(changesText), ({ partner }) => partner)]
+  .map(([partner, own]) => `For ${partner}, this ${changesText(sumOf(own))}.`).join(" ");
 
 /** @param {string[]} partners */
 export function earlierCallsForm(partners) {
@@ -57,13 +62,14 @@ export function earlierCallsForm(partners) {
     const { partner, reason } = values;
     const report = (text) => setContent(outcome, h("p", { class: "banner" }, text));
     setContent(outcome);
-    const parts = await findParts(values);
-    const previews = await reroute(parts, { partner, reason, is_preview: true }, form);
+    const [{ chains }, parts] = [await fetchJson("v1/chains"), []];
+    for (const name of partner ? [partner] : partners) parts.push(...await findParts(chains, name, values));
+    const previews = await reroute(parts, { reason, is_preview: true }, form);
     const total = sumOf(previews);
-    if (!changesText(total)) report(`The current trunks do not change any call with ${partner} on these days. ${strandedText(total)}`);
-    else if (await ask(`Apply your current trunks to the calls with ${partner}? This ${changesText(total)}. ${strandedText(total)}`, "Apply the trunks")) {
-      const results = await reroute(parts.filter((_, index) => changesText(previews[index])), { partner, reason }, form);
-      report(`The trunks were applied. ${strandedText(sumOf(results))}`);
+    if (!changesText(total)) report(`The current trunks do not change any call${partner && ` with ${partner}`} on these days. ${strandedText(total)}`);
+    else if (await ask(`Apply your current trunks to earlier calls? ${changesByPartner(previews)} ${strandedText(total)}`, "Apply the trunks")) {
+      const results = await reroute(parts.filter((_, index) => changesText(previews[index])), { reason }, form);
+      report(`The trunks were applied. ${strandedText(sumOf(results))} ${partner && OTHER_PARTNERS}`);
     }
   });
   const earliest = `${lastMonths().at(-1)}-01`;
@@ -71,7 +77,7 @@ export function earlierCallsForm(partners) {
   return signingForm("Apply to earlier calls", apply,
     h("p", { class: "note" }, "After correcting a trunk's partner, direction, number format or product, use this to change the calls that have already arrived. " +
       "You will first see how many calls change. Changes to closed periods appear on the next statement."),
-    h("div", { class: "fields-grid wide" }, field("Calls now with", select("partner", partners.map((name) => [name, name]))),
+    h("div", { class: "fields-grid wide" }, field("Calls now with", select("partner", [["", "All partners"], ...partners.map((name) => [name, name])])),
       field("First day", day("first", earliest)), field("Last day (optional)", day("last", "")), field("Reason", textInput("reason", { required: true, maxlength: 500 }))),
     h("p", { class: "filter-end" }, h("button", null, "Review the changes")), outcome);
 }

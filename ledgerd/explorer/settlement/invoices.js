@@ -97,9 +97,10 @@ function resultPanels({ check, outcome }, session, retry, show) {
 function actions(check, session, refresh) {
   const path = `${checksPath()}/${check.id}`;
   const button = (label, action) => [h("button", { type: "button", onclick: () => runForm(area, action) }, label), " "];
+  const purpose = check.state === "clear" ? "review" : "dispute";
   const area = h("div", null, h("p", null,
     check.has_package && session.roles.includes("private")
-      ? button("Download the dispute package", async () => save(`dispute-${check.partner}-${check.first_day}.zip`, await fetchFile(`${path}/package`))) : null,
+      ? button(`Download the ${purpose} package`, async () => save(`${purpose}-${check.partner}-${check.first_day}.zip`, await fetchFile(`${path}/package`))) : null,
     check.state === "disputed" && session.maySign ? button("Mark as resolved", () => fetchJson(`${path}/resolution`, { body: {} }).then(refresh)) : null,
     check.kind === "invoice" && session.maySign ? h("a", { href: bookingUrl(check) }, "Accept the invoice, or hold back a part") : null), statusArea());
   return area;

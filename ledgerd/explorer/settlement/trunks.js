@@ -122,7 +122,7 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
 /** Say what becomes of the calls on a trunk that was assigned to `former`. `form` corrects them, if this page has it. */
 function earlierCallsBanner(former, own, form) {
   const onclick = () => {
-    form.elements.partner.value = former;
+    form.elements.partner.value = "";
     form.elements.reason.focus();
   };
   const resend = form ? "import their CDRs" : "ask your operator to send their CDRs";

@@ -258,6 +258,8 @@ class ReroutingView(msgspec.Struct, frozen=True):
     repriced: int
     """How many get another product or called number, but keep their direction."""
     withdrawn: int
+    restored: int
+    """How many withdrawn calls count again, because their trunk has moved back."""
     reassigned: int
     passed_on: int
     """How many of the withdrawn calls go to another partner."""

@@ -47,6 +47,8 @@ class Amendment(NamedTuple):
     """0: the call counts as unanswered. None: as recorded."""
     direction: str = ""
     """For the carrier that made the record; empty: as it was routed."""
+    moved_talk_ms: int = 0
+    """If the call was withdrawn because its trunk moved, the duration to restore when the trunk moves back."""
 
 
 class AppliedShift(NamedTuple):

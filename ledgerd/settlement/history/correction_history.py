@@ -57,7 +57,10 @@ def find_amendments(own: str, mail: Correspondence) -> dict[tuple[bool, str], Am
             }[correction.kind]
             is_redirected = correction.kind is CorrectionKind.REDIRECT
             direction = DIRECTIONS[bool(record.value)] if is_redirected else before.direction
-            amendments[name] = Amendment(_days_of(correction), message.height, talk_ms, direction)
+            moved_ms = {CorrectionKind.WITHDRAW: record.value, CorrectionKind.REDIRECT: before.moved_talk_ms}
+            amendments[name] = Amendment(
+                _days_of(correction), message.height, talk_ms, direction, moved_talk_ms=moved_ms.get(correction.kind, 0)
+            )
     return amendments
 
 

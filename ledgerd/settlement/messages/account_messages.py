@@ -100,7 +100,8 @@ class CorrectedRecord(Wire, frozen=True):
     index: U32
     value: Count
     """``correct``: the duration in milliseconds. ``reassign``: the hash of called number and minute, or 0.
-    ``redirect``: 0 if the call came to the sender, 1 if it came from the sender."""
+    ``redirect``: 0 if the call came to the sender, 1 if it came from the sender.
+    ``withdraw``: 0 on a chain. In an account's journal, the former duration of a call whose trunk has moved."""
 
     @property
     def record_place(self) -> str:

@@ -66,6 +66,12 @@ class Rerouting:
     repriced: int = 0
     """How many of them keep their direction. A correction that confirms it has them priced again."""
 
+    def add(self, record: RecordToMatch, kind: CorrectionKind, value: int) -> None:
+        """Add the correction of a record."""
+        self.changes.setdefault(kind, []).append(ChangedRecord(record.place, record.start_ms, value))
+        if kind is CorrectionKind.WITHDRAW:
+            self.withdrawn.append(WithdrawnCall(record.record_key, record.start_ms, record.talk_ms))
+
     def count(self, kind: CorrectionKind) -> int:
         """Return how many records get a kind of correction."""
         return len(self.changes.get(kind, ()))
@@ -100,6 +106,7 @@ def find_rerouting(
     )
     found, terms = Rerouting(partner), PartnerTerms(partner, 0)
     as_routed, by_trunks = AgentQueries(agents), AgentQueries(agents, recognise=True)
+    is_on_chain = settlement.journal_of(partner) is None
     while batch := list(islice(records, CALLS_MAX)):
         for is_named, group in groupby(batch, lambda record: bool(record.partner)):
             alike = list(group)
@@ -108,6 +115,8 @@ def find_rerouting(
             states = _query_routes(settlement, RouteQuery(partner, [record.record_key for record in alike]))
             for record, before, now, state in zip(alike, routed, present, states, strict=True):
                 amendment = amendments.get((True, record.place))
+                if amendment is not None and amendment.moved_talk_ms and _matches_partner(now):
+                    found.add(record, CorrectionKind.CORRECT, amendment.moved_talk_ms)
                 change = _change_of(record, before, now, amendment)
                 # An interrupted command may have stored a route without sending its correction.
                 if record.talk_ms and (state == "outdated" or (state == "corrected" and amendment is None)):
@@ -116,9 +125,7 @@ def find_rerouting(
                     change = change or (CorrectionKind.REDIRECT, DIRECTIONS.index(now.direction(record.leg)[0]))
                 if change is not None:
                     kind, value = change
-                    found.changes.setdefault(kind, []).append(ChangedRecord(record.place, record.start_ms, value))
-                    if kind is CorrectionKind.WITHDRAW:
-                        found.withdrawn.append(WithdrawnCall(record.record_key, record.start_ms, record.talk_ms))
+                    found.add(record, kind, 0 if kind is CorrectionKind.WITHDRAW and is_on_chain else value)
                 elif now.is_erased and is_named and record.talk_ms:
                     found.erased += 1
         check_size(sum(map(len, found.changes.values())) or 1)
@@ -143,6 +150,10 @@ def _query_routes(settlement: SettlementClient, query: RouteQuery) -> list[Route
     return states
 
 
+def _matches_partner(present: HashedCalledNumber) -> bool:
+    return present != UNKNOWN_NUMBER and not (present.is_elsewhere or present.is_unassigned or present.is_erased)
+
+
 def _change_of(
     record: RecordToMatch, routed: HashedCalledNumber, present: HashedCalledNumber, amendment: Amendment | None
 ) -> tuple[CorrectionKind, int] | None:
@@ -150,8 +161,8 @@ def _change_of(
     if not record.partner:
         return (CorrectionKind.REASSIGN, number_key_of(record, present)) if present.is_recognised else None
     if present.is_elsewhere:
-        is_withdrawn = amendment is not None and amendment.talk_ms == 0
-        return None if is_withdrawn or not record.talk_ms else (CorrectionKind.WITHDRAW, 0)
+        talk_ms = record.talk_ms if amendment is None or amendment.talk_ms is None else amendment.talk_ms
+        return (CorrectionKind.WITHDRAW, talk_ms) if talk_ms and record.talk_ms else None
     direction, is_assumed = present.direction(record.leg)
     if present == UNKNOWN_NUMBER or present.is_unassigned or is_assumed:
         return None
@@ -197,6 +208,7 @@ def _make_view(found: Rerouting, fates: Counter[Fate]) -> ReroutingView:
         redirected=found.count(CorrectionKind.REDIRECT) - found.repriced,
         repriced=found.repriced,
         withdrawn=found.count(CorrectionKind.WITHDRAW),
+        restored=found.count(CorrectionKind.CORRECT),
         reassigned=found.count(CorrectionKind.REASSIGN),
         passed_on=fates["passed_on"],
         stranded=[_describe(fate, fates[fate], found.partner) for fate in _STRANDED if fates[fate]],

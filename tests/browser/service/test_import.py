@@ -62,6 +62,14 @@ async def test_file_is_imported_and_moved_to_another_partner(alpha, page, faults
     await page.get_by_role("button", name="Apply the trunks").click()
     await expect(page.get_by_role("main")).to_contain_text("The trunks were applied")
     until_equal(lambda: [alpha.owed_to(name) for name in ADDRESSES], [1, COST - 1])
+    trunk = alpha.request("GET", "/v1/trunks")["declared"]["imported_to_beta"]
+    for partner, amounts in (("beta", [COST, 0]), ("gamma", [1, COST - 1])):
+        alpha.request("PUT", "/v1/declared-trunks/imported_to_beta", trunk | {"partner": partner})
+        await page.get_by_role("button", name="Review the changes").click()
+        await expect(page.get_by_role("dialog")).to_contain_text(f"For {partner}, this restores 3 withdrawn calls")
+        await page.get_by_role("button", name="Apply the trunks").click()
+        await expect(page.get_by_role("main")).to_contain_text("The trunks were applied")
+        until_equal(lambda: [alpha.owed_to(name) for name in ADDRESSES], amounts)
 
     await page.goto(f"{alpha.carrier.api_url}/#/reconciliation?month={day(360):%Y-%m}")
     await expect(page.get_by_role("main")).to_contain_text("To be billed")

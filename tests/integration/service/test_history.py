@@ -99,3 +99,72 @@ def test_correct_file_is_not_disputed_while_our_calls_are_missing(alpha, monkeyp
     alpha.send([earliest])
     until(lambda: alpha.owed_to("beta") > 6)
     assert check() == ("clear", "")
+
+
+def test_correct_file_is_not_disputed_after_a_missing_export_or_a_discarded_row(alpha):
+    billed = {age: 100 + age for age in range(50, 80)}
+    alpha.add_supplier("beta")
+    alpha.declare("out1", "beta")
+    theirs = alpha.upload(export(billed))
+
+    def import_all_but(ages, broken_row=""):
+        calls = {age: seconds for age, seconds in billed.items() if age not in ages}
+        alpha.run_job(alpha.upload(export(calls, trunk="out1") + broken_row), "import", choices=IN_UTC)
+        until_equal(lambda: 100 * alpha.owed_to("beta"), sum(calls.values()))
+
+    def check(*answers):
+        result = alpha.run_job(theirs, CHECK, partner="beta", kind="calls", answers=answers)
+        doubts = [question["text"].split(".")[0] for question in result["outcome"]["findings"]["questions"]]
+        return result["check"]["state"], doubts
+
+    import_all_but({60, 61, 62})
+    assert check() == ("provisional", [f"The account has no calls between {day(63)} and {day(59)} (UTC)"])
+
+    import_all_but({60}, "#####,+442079460123,160,out1\n")
+    (group,) = alpha.request("GET", "/v1/rejected-calls")["groups"]
+    assert not group["can_retry"]
+    for action, left in (("retry", [group]), ("discard", [])):
+        body = {"action": action, "cause": group["cause"], "last_ms": group["last_ms"]}
+        assert alpha.request("POST", "/v1/rejected-calls", body)["groups"] == left
+    assert check("days without calls") == ("provisional", ["You discarded 1 rejected CDR that may be from this period"])
+    assert check("days without calls", "discarded CDRs") == ("disputed", [])
+
+    import_all_but(())
+    assert check() == ("clear", [])
+    assert alpha.open_calls() == {}
+
+
+def test_calls_return_with_their_trunk_and_keep_their_manual_corrections(alpha):
+    for name in ("beta", "gamma"):
+        alpha.add_supplier(name)
+    alpha.declare("out1", "beta")
+    alpha.run_job(alpha.upload(export({70: 100, 71: 200, 72: 400}, trunk="out1")), "import", choices=IN_UTC)
+    until_equal(lambda: alpha.owed_to("beta"), 7)
+
+    def correct(partner, path="", **more):
+        body = {"partner": partner, "period": f"{day(72)}..{day(70)}", "reason": "mistake"}
+        return until(
+            lambda: alpha.request("POST", f"/chains/{partner}-own/v1/settlement/corrections{path}", body | more)
+        )
+
+    def apply_trunks(*amounts):
+        for name in ("beta", "gamma"):
+            correct(name, "/reroute", may_be_empty=True)
+        until_equal(lambda: (alpha.owed_to("beta"), alpha.owed_to("gamma")), amounts)
+
+    records = alpha.request("GET", "/chains/beta-own/v1/records")["records"]
+    first, *others = (f"{record['tx_id']}/{record['index']}" for record in records)
+    correct("beta", kind="withdraw", changes=[{"record": first}])
+    correct("beta", kind="correct", changes=[{"record": place, "seconds": 50} for place in others])
+    apply_trunks(1, 0)
+    alpha.declare("out1", "gamma")
+    assert correct("beta", "/reroute")["passed_on"] == 2
+    moved = until(lambda: alpha.owed_to("gamma"))
+    alpha.request("DELETE", "/v1/declared-trunks/out1")
+    assert correct("beta", "/reroute", may_be_empty=True)["restored"] == 0
+    apply_trunks(0, moved)
+    alpha.declare("out1", "beta")
+    apply_trunks(1, 0)
+
+    alpha.request("POST", "/v1/partners/gamma/removal", {})
+    until_equal(lambda: [row["partner"] for row in alpha.request("GET", "/v1/money")["partners"]], ["beta"])
