@@ -62,7 +62,7 @@ async def test_pages_show_only_our_records(alpha, page, faults):
     await page.goto("about:blank")
 
 
-async def test_an_invoice_is_disputed_only_after_its_questions_are_answered(alpha, page, faults):
+async def test_an_invoice_has_a_package_only_after_its_questions_are_answered(alpha, page, faults):
     deck = {"name": "rates.csv", "data": base64.b64encode(b"prefix,destination,rate\n44,UK,0.30\n").decode()}
     alpha.request("POST", "/v1/partners/beta/rates", {"first_day": str(DAY), "their_prices": deck})
     call = Call("out", "alpha", datetime.combine(DAY, time(9), UTC).timestamp(), 200, "442079460101")
@@ -74,7 +74,7 @@ async def test_an_invoice_is_disputed_only_after_its_questions_are_answered(alph
     text = f"Billing period: {DAY} to {DAY}\n\nDestination,Minutes,Amount\nUK,4,1.20\nConnection fee,,0.50\n"
     file = {"name": "invoice.csv", "mimeType": "text/csv", "buffer": text.encode()}
     await page.locator("input[type=file]").set_input_files(file)
-    confirm, package = (page.get_by_role("button", name=name) for name in ("Confirm as read", "Download the dispute"))
+    confirm, package = (page.get_by_role("button", name=name) for name in ("Confirm as read", "Download the review"))
     for open_questions in (2, 1):
         await expect(confirm).to_have_count(open_questions)
         await expect(package).to_have_count(0)
