@@ -62,7 +62,8 @@ export function earlierCallsForm(partners) {
     const { partner, reason } = values;
     const report = (text) => setContent(outcome, h("p", { class: "banner" }, text));
     setContent(outcome);
-    const [{ chains }, parts] = [await fetchJson("v1/chains"), []];
+    const { chains } = await fetchJson("v1/chains");
+    const parts = [];
     for (const name of partner ? [partner] : partners) parts.push(...await findParts(chains, name, values));
     const previews = await reroute(parts, { reason, is_preview: true }, form);
     const total = sumOf(previews);
