@@ -130,6 +130,9 @@ def _service_tasks(service: CarrierService, time_ms: int) -> list[ServiceTask]:
         tasks.append(ServiceTask("mail", f"E-mail could not be sent: {failure}", remedy))
     if (gap := read_books_gap(service.carrier.path)) is not None:
         tasks.append(ServiceTask("restore", gap.text, f"{REMEDY}."))
+    for chain, reason in sorted(service.former.failures.items()):
+        text = f"The account on {chain} could not be moved to the carrier's chain: {reason}"
+        tasks.append(ServiceTask("upgrade", text, "Its calls are still billed. The move is retried every ten minutes."))
     return tasks
 
 

@@ -100,6 +100,8 @@ def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
     for task in status.tasks:
         if task.kind == "token":
             yield warn("token", "service", task.text, task.remedy.removesuffix("."))
+        elif task.kind == "upgrade":
+            yield warn("chain", "service", task.text, task.remedy.removesuffix("."))
     for partner in status.without_trunks:
         todo = (
             f"Assign one on the service's web page, or with ledgerctl trunks assign {partner} TRUNK. If you had "

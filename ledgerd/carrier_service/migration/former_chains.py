@@ -67,7 +67,11 @@ class _FormerRunner(ChainRunner):
 
 
 class FormerChains:
-    """Moves one account at a time. A chain whose account cannot be moved keeps running."""
+    """Moves one account at a time. A chain whose account cannot be moved keeps running.
+
+    Attributes:
+        failures: by chain, why its last move failed.
+    """
 
     def __init__(self, host: MoveHost) -> None:
         self._host, self._log = host, get_log("service")
@@ -75,6 +79,7 @@ class FormerChains:
         self._open: dict[str, tuple[ChainRunner, asyncio.Task[None]]] = {}
         self._readers, self._read_s = Counter[str](), dict[str, float]()
         self._unfinished = host.carrier.former_chains()
+        self.failures: dict[str, str] = {}
         self._retry_s: dict[str, float] = {}
         self._retention_s = 0.0
         self._stop = asyncio.Event()
@@ -150,7 +155,9 @@ class FormerChains:
             reason = error.sentence() if isinstance(error, LedgerError) else repr(error)
             self._log.warning("moving an account failed", chain=name, error=reason)
             self._retry_s[name] = time.monotonic() + RETRY_DELAY_S
+            self.failures[name] = reason
             return False
+        self.failures.pop(name, None)
         return True
 
     def _own_agent(self) -> Agent | None:
@@ -203,6 +210,7 @@ class FormerChains:
                 continue
             if self._is_due(chain.name) and await self._attempt(chain.name, _finish(chain, agent)):
                 self._unfinished.remove(chain)
+                self.failures.pop(chain.path.name, None)
 
     async def _apply_retention(self) -> None:
         """Apply the policy of the carrier's vault to the former vaults, which have no agent to do so."""

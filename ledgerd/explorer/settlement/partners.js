@@ -194,7 +194,7 @@ function agreementText({ agreement, offers }, { kind }) {
 /** @param {{kind: string, text: string, remedy: string}} task */
 function serviceTask({ kind, text, remedy }) {
   const byKind = {
-    token: { kind: "Access", href: "#/team", action: "Review" }, mail: { kind: "E-mail" },
+    token: { kind: "Access", href: "#/team", action: "Review" }, mail: { kind: "E-mail" }, upgrade: { kind: "Upgrade", isUrgent: false },
     restore: { kind: "Restore", href: "#/closing", action: "Review", stake: Number.MAX_VALUE },
   };
   return { title: text, detail: remedy, isUrgent: true, ...byKind[kind] };

@@ -127,8 +127,8 @@ def test_both_sides_close_alone_and_bill_every_call_once_across_two_chains(parti
     assert [period["direction"] for period in periods] == ["receivable"] * 2
     assert sum(int(period["outstanding"].replace(".", "")) for period in periods) == owed_by_alpha(every_call)
 
-    # A CDR of a day that the closed chain has billed cannot get into a statement.
-    alpha.send(settled[:1])
+    # Of a day that the closed chain has billed, a repeated CDR is a duplicate, and a new one cannot be billed.
+    alpha.send([settled[0], Call(FIRST, 7)])
     alpha.wait_for_calls("beta-2", (FIRST, FIRST), 1, 0)
     said = alpha.run("ledger-settle", "balance", "send", "beta", format_day(TODAY - 1), status=1)
     assert "already billed on the closed chain" in said

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import traceback
 from contextlib import closing
+from datetime import timedelta
 from itertools import count
 from pathlib import Path
 
@@ -29,6 +30,7 @@ from tests.waiting import WAIT_S
 
 ERASED = "442079460999"
 CHECKS = "/v1/chains/gamma-own/invoice-checks"
+JOURNAL_DAYS = f"{DAYS[0]}..{DAYS[0] + timedelta(30)}"
 IN_RELEASE_1_2_0 = """
 import json, pathlib, sys, pytest
 sys.path.append("scripts")
@@ -57,6 +59,7 @@ for path, body in given["posts"]:
 kit.until(lambda: "dead_letters" in alpha.outcomes())
 answers = [alpha.request("GET", path) for path in given["reads"]]
 (alpha.inbox.parent / "answers.json").write_text(json.dumps(answers))
+alpha.command("payments", "journal", given["days"], alpha.inbox.parent / "journal.csv")
 # The last call stays in the outbox of its chain.
 from ledgerd.agent.delivery.delivery import Delivery
 Delivery._take_unsent = lambda _: []
@@ -134,6 +137,7 @@ def write_with_release(alpha, release, folder):
             cdr(alpha, 1, 7),
         ],
         "totals": [-330, 40],
+        "days": JOURNAL_DAYS,
         "posts": [
             ("/v1/payments", payment),
             ("/v1/erasure-requests", {"subject": f"+{ERASED}", "reason": "request"}),
@@ -178,7 +182,9 @@ def test_accounts_of_release_1_2_0_continue_on_the_carriers_chain(alpha, tmp_pat
     beta, gamma = OwnAccount(alpha, "beta"), OwnAccount(alpha, "gamma")
     alpha.start()
     alpha.send([cdr(alpha, 1, 50, sender="alpha")])
+    until(lambda: [task for task in alpha.request("GET", "/v1/chains")["tasks"] if task["kind"] == "upgrade"])
     until_equal(lambda: [chain.name for chain in alpha.carrier.chains()], ["alpha-own"])
+    until_equal(lambda: alpha.request("GET", "/v1/chains")["tasks"], [])
     assert len(failures) > 10
     until_equal(lambda: [beta.total(), gamma.total()], [-333, 90])
     until_equal(alpha.outcomes, {"in_account": (7, 423), "duplicates": (1, 100), "dead_letters": (1, 7)})
@@ -187,6 +193,10 @@ def test_accounts_of_release_1_2_0_continue_on_the_carriers_chain(alpha, tmp_pat
     (before,), (after,) = payments["periods"], alpha.request("GET", "/v1/payments")["periods"]
     assert (after["period"], after["outstanding"]) == (before["period"], "1.00")
     assert alpha.request("POST", CHECKS, supplier_file())["check"]["amount_ours"] == "0.90"
+    alpha.command("payments", "journal", JOURNAL_DAYS, folder / "moved.csv")
+    journal, moved = (rows_of((folder / name).read_bytes()) for name in ("journal.csv", "moved.csv"))
+    assert len(journal) == 2
+    assert [{name: row[name] for name in journal[0]} for row in moved] == journal
     continue_account(alpha, beta, folder / "beta-0.zip")
     read_and_erase_former_chain(alpha, folder / "beta-0.zip")
     alpha.rebuild()
