@@ -59,7 +59,7 @@ def test_the_parameters_of_a_chain_are_explained_with_their_defaults() -> None:
 def test_commands_in_the_guide_exist() -> None:
     group = typer.main.get_command(ledgerctl)
     commands = set(group.commands)  # type: ignore[attr-defined]
-    mentioned = set(re.findall(r"ledgerctl ([a-z]+)", TEXT))
+    mentioned = set(re.findall(r"ledgerctl ([a-z][a-z-]*)", TEXT))
     assert mentioned - commands == set()
     assert {"keygen", "genesis", "network", "token", "status"} <= mentioned
 

@@ -17,6 +17,14 @@ class Alone:
     member_id = "alfa"
     check_member = SettlementClient.check_member
 
+    is_own_records = False
+
+    def find_damage(self, _partner):
+        return None
+
+    def journal_of(self, _partner):
+        return None
+
     def __init__(self) -> None:
         self.signer = self
 

@@ -31,6 +31,14 @@ class FakeClient:
 
     member_id = "alba"
 
+    is_own_records = False
+
+    def find_damage(self, _partner):
+        return None
+
+    def journal_of(self, _partner):
+        return None
+
     def __init__(self, agreed: Terms, *sent: Terms, prices: dict[bytes, list[PriceRow]], number: int = 1) -> None:
         self._entry = AgreementEntry(number, 20_000, None, terms_digest(agreed), [bytes(33)] * 2, RULES)
         signed = KeySignature(bytes(20), bytes(64))
