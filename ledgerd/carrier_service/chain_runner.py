@@ -36,6 +36,7 @@ from ledgerd.carrier_service.closing_notice import recall_closing, remember_clos
 from ledgerd.carrier_service.destinations import cover_of_agreements
 from ledgerd.carrier_service.link_key_check import LinkKeyState, check_link_keys
 from ledgerd.carrier_service.routed_intake import RoutedIntake
+from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import Partner
 from ledgerd.config.options import Address, AgentConfig, NodeConfig
 from ledgerd.http.client_limits import ClientLimits
@@ -185,6 +186,14 @@ class ChainRunner:
             return None
         chain = Chain(self.chain.carrier, move.chain).as_former()
         return chain if chain.path.exists() else None
+
+    def with_present_trunks(self, profile: CarrierProfile) -> CarrierProfile:
+        """Return the agent's profile with the trunks that were last saved, which reach the agent a moment later."""
+        everyone, linking = self._host.trunks.references, profile.linking
+        if not isinstance(linking, ChainReferences) or linking.everyone is everyone:
+            return profile
+        partners = _partners_among(everyone.partners, self.partners)
+        return replace(profile, linking=replace(linking, partners=partners, everyone=everyone))
 
     def set_tokens(self) -> None:
         """Give the chain's API the service's present tokens."""

@@ -188,7 +188,9 @@ async def post_agent_query(request: web.Request) -> web.Response:
     if request.match_info["query"] == "find":
         partner = _viewed_partner(request)
         return raw_response(await asyncio.to_thread(find_calls, agent.vault, agent.profile.region, body, partner))
-    ask = partial(query_vaults, _runner_of(request), agent.vault, lambda vault: query(vault, agent.profile, body), body)
+    runner = _runner_of(request)
+    profile = runner.with_present_trunks(agent.profile)
+    ask = partial(query_vaults, runner, agent.vault, lambda vault: query(vault, profile, body), body)
     return raw_response(await asyncio.to_thread(ask))
 
 

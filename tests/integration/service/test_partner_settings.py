@@ -1,6 +1,7 @@
 """Set-up mistakes are undone without losing a call, and the accounts on the carrier's chain stay apart."""
 
 from datetime import timedelta
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -120,3 +121,10 @@ def test_calls_before_an_account_ask_for_rates_and_not_for_an_agreement(alpha, t
     until_equal(lambda: [each["remedy"] for each in alpha.request("GET", "/v1/reconciliation")["items"]], remedies)
     alpha.command("partner", "rates", "delta", *deck, "--from", NOON.date(), "--replace")
     until_equal(lambda: owed(alpha, "delta"), ["1.00 EUR"])
+
+
+def test_a_correction_uses_a_trunk_that_the_agent_has_not_received_yet(alpha, monkeypatch):
+    monkeypatch.setattr("ledgerd.carrier_service.chain_runner.ChainRunner._update_linking", AsyncMock())
+    alpha.declare("out", partner="alpha", direction="outgoing", address=[GAMMA])
+    correction = {"partner": "gamma", "period": str(NOON.date()), "reason": "ours", "is_preview": True}
+    assert alpha.request("POST", "/chains/gamma-own/v1/settlement/corrections/reroute", correction)["withdrawn"] == 1
