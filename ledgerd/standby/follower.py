@@ -67,7 +67,11 @@ def locked_standby(home: Path) -> Iterator[PrimaryLink]:
     try:
         with locked(home):
             if (link := read_primary_link(home)) is None:
-                raise ConfigError("not a standby's directory", where=str(home), hint="Run this command on the standby")
+                raise ConfigError(
+                    "this directory does not belong to a standby",
+                    where=str(home),
+                    hint="Run this command on the standby",
+                )
             yield _apply_stored_changes(home, link)
     except OSError as error:
         raise store_error_of(error, error.filename or home) from None
