@@ -137,17 +137,22 @@ class Settlement:
 
     def compare(self) -> None:
         self.screen.title("Each carrier finds the calls that differ, without exchanging any files")
-        expected = Counter({(kind.outcome, kind.why): count for kind, count in self.day.kinds.items()})
+        expected = Counter(
+            {(kind.outcome, kind.why): count for kind, count in self.day.kinds.items() if kind is not TWICE}
+        )
         ours = self._found(self.carriers[0], expected)
         mirrored = Counter({(MIRRORED.get(one, one), why): count for (one, why), count in expected.items()})
         theirs = _turned(self._found(self.carriers[1], mirrored))
         heads = ("calls", "alpha, EUR", "beta, EUR", "difference")
         self.screen.say(f"{'':<33}{'{:>5}{:>11}{:>11}{:>12}'.format(*heads)}   example (alpha's / beta's duration)")
-        for kind in KINDS:
+        for kind in (kind for kind in KINDS if kind is not TWICE):
             # Of a record that only beta has, only beta knows where the call went.
-            rows = theirs if kind in {ONLY_BETA, TWICE} else ours
+            rows = theirs if kind is ONLY_BETA else ours
             self.screen.say(_line(kind, [row for row in rows if _kind_of(row) == (kind.outcome, kind.why)]))
         self.screen.say("to list these calls at any time, run: ledger-settle differences")
+        beta, repeats = self.carriers[1], self.day.kinds[TWICE]
+        until(lambda: beta.get("/v1/chains")["calls"]["repeated"] == repeats, f"{beta.name} to count its repeated CDRs")
+        self.screen.say(f"calls that {beta.name} received twice, and recorded once: {repeats}")
 
     def _found(self, carrier: ServedCarrier, expected: Counter[tuple[str, str | None]]) -> list[dict[str, Any]]:
         """Return what a carrier finds, once that is all and nothing else."""
@@ -286,8 +291,6 @@ def _line(kind: Kind, rows: Sequence[dict[str, Any]]) -> str:
         for name in ("price_ours", "price_theirs")
     )
     money = f"{ours:>11}{theirs:>11}{theirs - ours:>+12}"
-    if kind is TWICE:
-        money = f"{'counted once':>34}"
     return f"{kind.text:<33}{len(rows):>5}{money}   {_example(rows[0])}"
 
 

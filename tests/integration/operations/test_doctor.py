@@ -210,7 +210,7 @@ def test_doctor_passes_a_healthy_network_and_reports_a_stopped_node(tmp_path: Pa
                 if status == 0:
                     break
             assert (status, not_well(findings)) == (0, set())
-            # Nothing is archived here, or handed on to Kafka, and no proxy tells of calls.
+            # Nothing is archived here, or handed on to Kafka, and no proxy tells of calls. There is no standby.
             assert {each["check"] for each in findings} == set(CHECKS) - {
                 "mail",
                 "archive",
@@ -218,6 +218,7 @@ def test_doctor_passes_a_healthy_network_and_reports_a_stopped_node(tmp_path: Pa
                 "calls",
                 "files",
                 "routing",
+                "standby",
                 "topic",
             }
             for url in (*urls, agent.url):

@@ -61,7 +61,8 @@ def test_two_carriers_settle_their_calls(environment: dict[str, str]) -> None:
     done = run_program(PROGRAM, "--settle", "--calls", "100", environment=environment, timeout=180)
     assert (done.stderr, done.returncode) == ("", 0)
     for name in ("alpha", "beta"):
-        assert f"{name} has found 6 calls that differ" in done.stdout
+        assert f"{name} has found 5 calls that differ" in done.stdout
+    assert "calls that beta received twice, and recorded once: 1\n" in done.stdout
     assert "Closed (accepted): alpha is credited" in done.stdout
     amounts = re.findall(r"(?:Sent to|Agreed with) \w+: (\w+ pays \w+ [\d.]+ EUR)", done.stdout)
     stated, sent, agreed, shown, _ = amounts

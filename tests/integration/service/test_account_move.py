@@ -32,7 +32,7 @@ ERASED = "442079460999"
 CHECKS = "/v1/chains/gamma-own/invoice-checks"
 JOURNAL_DAYS = f"{DAYS[0]}..{DAYS[0] + timedelta(30)}"
 IN_RELEASE_1_2_0 = """
-import json, pathlib, sys, pytest
+import datetime, json, pathlib, sys, pytest
 sys.path.append("scripts")
 from tests.integration.service import test_own_records as kit
 from ledgerd.carrier_service import own_partners
@@ -40,6 +40,7 @@ for name, value in kit.INTERVALS.items():
     pytest.MonkeyPatch().setattr(name, value)
 own_partners.PARAMETERS = kit.msgspec.structs.replace(kit.PARAMETERS, heartbeat_slots=20, epoch_slots=30)
 alpha, given = kit.Service(pathlib.Path(sys.argv[1]), "alpha"), json.load(sys.stdin)
+kit.DAYS[:] = map(datetime.date.fromisoformat, given["dates"])
 beta, gamma = kit.OwnAccount(alpha, "beta"), kit.OwnAccount(alpha, "gamma")
 # One call is damaged after it was routed, and becomes a dead letter of its chain.
 from ledgerd.agent.agent import Agent
@@ -138,6 +139,7 @@ def write_with_release(alpha, release, folder):
         ],
         "totals": [-330, 40],
         "days": JOURNAL_DAYS,
+        "dates": list(map(str, DAYS)),
         "posts": [
             ("/v1/payments", payment),
             ("/v1/erasure-requests", {"subject": f"+{ERASED}", "reason": "request"}),
