@@ -1,4 +1,4 @@
-"""Two carriers upgrade from 1.1.0 in turn while calls arrive, and settle before, between and after the upgrades."""
+"""Two carriers upgrade in turn while calls arrive, and settle before, between and after the upgrades."""
 
 import json
 import subprocess
@@ -42,7 +42,7 @@ make_chain(*(make_carrier(folder, name, **own) for name, own in settings.items()
 
 
 class UpgradingParty(Party):
-    """A carrier that runs copies of ``programs``, those of 1.1.0, until it upgrades."""
+    """A carrier that runs copies of ``programs``, those of an earlier release, until it upgrades."""
 
     def __init__(self, carrier, stack, programs):
         super().__init__(carrier, stack)
@@ -95,11 +95,11 @@ class UpgradingParty(Party):
                 process.kill()
 
 
-@pytest.fixture
-def parties(tmp_path):
-    """Alpha and beta with an agreement, in directories that release 1.1.0 has created."""
-    programs = install_release(RELEASES["1.1.0"], tmp_path / "program")
-    unpack_commit(RELEASES["1.1.0"], programs, "tests/carrier_kit.py")
+@pytest.fixture(params=["1.2.0", "1.1.0"])
+def parties(request, tmp_path):
+    """Alpha and beta with an agreement, in directories that an earlier release has created."""
+    programs = install_release(RELEASES[request.param], tmp_path / "program")
+    unpack_commit(RELEASES[request.param], programs, "tests/carrier_kit.py")
     settings = {}
     for name in ADDRESSES:
         listen, api, agent = free_addresses(3)
