@@ -29,6 +29,7 @@ from ledgerd.cli.common.options import (
     expand_option_classes,
 )
 from ledgerd.cli.common.output import (
+    escape_unprintable,
     print_columns,
     print_error,
     print_facts,
@@ -55,7 +56,7 @@ def status(
 ) -> None:
     """Show each node's sync state, latest blocks, peers, pending records, clock and votes.
 
-    The exit status is 1 if a node does not respond.
+    The output ends with a verdict for each node. The exit status is 1 only if a node does not respond.
 
     Example: ledgerctl status
     """
@@ -71,8 +72,27 @@ def status(
         print_json(found if urls or len(asked) > 1 else found.get(asked[0]))
     elif found:
         print_columns({one: add_readable_times(facts) for one, facts in found.items()})
+        print_line("")
+        for address in dict.fromkeys(asked):
+            verdict = _verdict(found[address]) if address in found else "Needs attention: the status request failed."
+            print_line(escape_unprintable(f"{address}: {verdict}" if len(asked) > 1 else verdict))
     if len(found) < len(set(asked)):
         raise typer.Exit(1)
+
+
+def _verdict(facts: dict[str, Any]) -> str:
+    """Summarise a node's status in one line. Earlier releases lack some of its fields."""
+    sync, signing = facts.get("sync", {}).get("state", "unknown"), facts.get("signing", {}).get("state", "clear")
+    checks = {
+        "stored data is corrupt": facts.get("is_store_damaged"),
+        "the disk is full": facts.get("is_disk_full"),
+        f"the node is not in sync ({sync})": sync != "in-step",
+        f"the node is not sealing blocks ({signing})": facts.get("is_producer") and signing != "clear",
+        "protection against forged calls is reduced": facts.get("call_impairments"),
+    }
+    if problems := [problem for problem, applies in checks.items() if applies]:
+        return f"Needs attention: {'; '.join(problems)}. For advice, run ledgerctl doctor."
+    return "OK: the node is in sync."
 
 
 @show_app.command()

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from ledgerd.carrier.location import is_in_use
-from ledgerd.cli.common.carrier_defaults import ChainName, Home
+from ledgerd.carrier.location import CHAIN_VARIABLE, is_in_use
+from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.common.options import Json, TokenFile, read_token
 from ledgerd.cli.settle.balance import open_tables
@@ -38,12 +38,17 @@ def transit(
     as_json: Json = False,
     *,
     home: Home = None,
-    chain: ChainName = "",
+    chain: Annotated[
+        str,
+        typer.Option(
+            "--chain", metavar="NAME", envvar=CHAIN_VARIABLE, help="Cover only this chain. [default: all chains]"
+        ),
+    ] = "",
     token_file: TokenFile = "",
 ) -> None:
     """Show the revenue, cost and margin of transit calls from one partner to another.
 
-    Without --chain, it covers all of your carrier's chains.
+    Without --chain, it covers all of your carrier's chains. If there are several, the service must be running.
 
     Example: ledger-settle transit 2027-01
     """
@@ -96,14 +101,13 @@ def _print_routes(routes: list[TransitRoute], period: str) -> None:
 
     rows = [
         {"from": route.source, "to": route.target, "destination": route.destination, "calls": f"{route.calls:,}"}
-        | {"minutes": f"{minutes_of(route.seconds):,}", "revenue": f"{route.revenue} {route.revenue_currency}"}
-        | {"cost": f"{route.cost} {route.cost_currency}", "margin": route.margin or "two currencies"}
+        | {"minutes": f"{minutes_of(route.seconds):,}", **_format_amounts(route)}
         for route in routes
     ]
     print_rows(rows, empty=f"no transit calls in {period}")
     margins: dict[str, Decimal] = defaultdict(Decimal)
     for route in routes:
-        if route.margin is not None:
+        if route.margin is not None and route.unpriced < route.calls:
             margins[route.revenue_currency] += Decimal(route.margin)
     for currency, margin in sorted(margins.items()):
         typer.echo(f"Margin in {period}: {margin} {currency}.")
@@ -116,6 +120,16 @@ def _print_routes(routes: list[TransitRoute], period: str) -> None:
     if unknown := sum(route.unknown_number for route in routes):
         calls = format_count(unknown, "call")
         typer.echo(f"The called number of {calls} is erased, sensitive or not in international form.")
+
+
+def _format_amounts(route: TransitRoute) -> dict[str, str]:
+    if route.unpriced == route.calls:
+        return {"revenue": "-", "cost": "-", "margin": "unpriced"}
+    return {
+        "revenue": f"{route.revenue} {route.revenue_currency}",
+        "cost": f"{route.cost} {route.cost_currency}",
+        "margin": route.margin or "two currencies",
+    }
 
 
 def _format_sums(amounts: Iterable[tuple[str, str]]) -> str:

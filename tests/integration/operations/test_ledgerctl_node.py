@@ -158,6 +158,10 @@ def test_status_reports_reachable_and_unreachable_nodes(node: LocalNode) -> None
     assert list(json.loads(done.stdout)) == [node.place.url]
     assert f"  where: {other}" in done.stderr.splitlines()
     assert "chain_name" in ctl(node, "status", is_json=False)
+    assert run(node, "status", node.place.url, other).stdout.splitlines()[-2:] == [
+        f"{node.place.url}: OK: the node is in sync.",
+        f"{other}: Needs attention: the status request failed.",
+    ]
 
 
 def test_show_returns_each_kind_of_item_as_json(

@@ -133,7 +133,7 @@ def test_runbook_recovers_an_isolated_node_with_the_wrong_directory(network: Net
     operator.type("systemctl restart ledgerd")
     section = "A node is cut off, or behind"
     operator.until(commands(section)[0], lambda said: f"ws://127.0.0.1:{port}" in said)
-    assert "alone" in operator.type("ledgerctl status")
+    assert "Needs attention: the node is not in sync (alone)" in operator.type("ledgerctl status")
     place.config.write_text(right)
     operator.follow(section)
     operator.sees(section, "in-step")

@@ -44,6 +44,7 @@ def test_command_says_what_the_margin_excludes(tmp_path: Path) -> None:
         add_legs(tables, "beta", "incoming", INCOMING)
         add_legs(tables, "gamma", "outgoing", OUTGOING)
     result = CliRunner().invoke(settle.app, ["transit", "1970-01", "--folder", str(tmp_path)], catch_exceptions=False)
+    assert result.stdout.splitlines()[1].split()[-3:] == ["-", "-", "unpriced"]
     assert result.stdout.splitlines()[-4:] == [
         "Margin in 1970-01: 0.50 EUR.",
         "Excluded because one side has no price: 3 calls, 3.0 minutes.",
