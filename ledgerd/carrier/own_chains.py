@@ -2,7 +2,7 @@
 
 They are on the carrier's chain, whose only member is the carrier. Release 1.2.0 had such a chain for each account.
 
-Source: docs/settle/own-records.md, "What is stored".
+Source: docs/operate/carrier-chain.md, "What is stored".
 """
 
 from __future__ import annotations

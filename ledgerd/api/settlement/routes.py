@@ -214,7 +214,7 @@ ROUTES: Final = (
         endpoints.get_statement_proof,
         "getStatementProof",
         "Download a statement based on your records alone, with its calls and proof",
-        file_response("application/zip", "See docs/settle/own-records.md."),
+        file_response("application/zip", "See docs/settle/own-statements.md."),
         *_STATEMENT,
         allows_head=False,
     ),

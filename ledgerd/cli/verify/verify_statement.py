@@ -1,6 +1,6 @@
 """``ledger-verify statement``: checks a statement that is based on one carrier's records.
 
-Source: docs/settle/own-records.md, "The statement".
+Source: docs/settle/own-statements.md, "The statement".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A chain carries these only between two members, so they are files in the account's folder: one for each step, encrypted
 with the member secret, and never changed. They are primary data. The log of the books names each by its hash.
 
-Source: docs/settle/own-records.md, "What is stored".
+Source: docs/operate/carrier-chain.md, "What is stored".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Exports the calls of a statement with their telephone numbers, in a form that ``ledger-settle compare`` reads.
 
-Source: docs/settle/own-records.md, "CDRs with numbers".
+Source: docs/settle/own-statements.md, "CDRs with numbers".
 """
 
 from __future__ import annotations

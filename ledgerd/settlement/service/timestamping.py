@@ -1,6 +1,6 @@
 """Obtains RFC 3161 time stamps for the records and statements of an account that is based on our records alone.
 
-Source: docs/settle/own-records.md, "Time stamps".
+Source: docs/settle/own-statements.md, "Time stamps".
 """
 
 from __future__ import annotations

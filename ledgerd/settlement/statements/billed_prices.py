@@ -2,7 +2,7 @@
 
 After an erasure or retention, a rebuilt database cannot price such a call, and the next adjustment would refund it.
 
-Source: docs/settle/own-records.md, "Billed prices".
+Source: docs/settle/own-statements.md, "Billed prices".
 """
 
 from __future__ import annotations

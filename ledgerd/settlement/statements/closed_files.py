@@ -1,6 +1,6 @@
 """Stores a statement that is based on our records alone, with its calls and rates as they were when it was closed.
 
-Source: docs/settle/own-records.md, "The statement".
+Source: docs/settle/own-statements.md, "The statement".
 """
 
 from __future__ import annotations

@@ -40,7 +40,7 @@ ELSEWHERE = {
         1,
         "tests/integration/carrier_service/rate_review/test_rate_preview.py",
     ),
-    ("docs/settle/own-records.md", "The statement"): (1, "tests/integration/service/test_own_records.py"),
+    ("docs/settle/own-statements.md", "The statement"): (1, "tests/integration/service/test_own_records.py"),
     ("docs/start/join.md", "Share a chain"): (2, "tests/integration/carrier/test_invite_and_join.py"),
     ("docs/operate/trunks.md", "Declare a trunk"): (1, "tests/integration/service/test_trunks.py"),
     ("docs/operate/service.md", "Assign trunks"): (1, "tests/integration/service/test_three_carriers.py"),

@@ -106,7 +106,8 @@ class OwnAccount:
 
 def type_documented(service, section, values):
     """Run the commands of a section of the manual, with our values for its names, days and files."""
-    (block,) = (each for each in blocks_of("docs/settle/own-records.md") if each.section == section)
+    blocks = [*blocks_of("docs/settle/own-records.md"), *blocks_of("docs/settle/own-statements.md")]
+    (block,) = (each for each in blocks if each.section == section)
     for line in logical_lines(block.commands):
         program, *arguments = (str(values.get(word, word)) for word in line.split())
         if program == "ledgerctl":
