@@ -30,6 +30,8 @@ class FileReading(NamedTuple):
     """All its columns."""
     columns: tuple[ColumnReading, ...]
     remarks: tuple[str, ...] = ()
+    further_columns: tuple[ColumnReading, ...] = ()
+    """Columns that were read, but which a report does not list."""
 
     def sentence(self) -> str:
         """Return the reading for a report."""

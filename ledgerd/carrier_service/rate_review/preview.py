@@ -67,8 +67,9 @@ def refuse_implausible(warnings: Sequence[str]) -> None:
 
 
 def _describe_columns(reading: FileReading) -> Iterator[DeckPart]:
+    columns = reading.columns + reading.further_columns
     for name in reading.names:
-        uses = (f"{column.label} {column.format}".strip() for column in reading.columns if column.column == name)
+        uses = (f"{column.label} {column.format}".strip() for column in columns if column.column == name)
         yield DeckPart(name, "; ".join(uses))
 
 

@@ -307,7 +307,14 @@ def _load_deck(
     reader.load_rows(number)
     counted, row_notes = _account_for_rows(db, reader, number, used)
     remarks = (*sheet.describe_parts(), counted)
-    reading = FileReading("price", Path(sheet.name).name, sheet.names, reader.describe_columns(), remarks)
+    reading = FileReading(
+        "price",
+        Path(sheet.name).name,
+        sheet.names,
+        columns=reader.describe_columns(),
+        remarks=remarks,
+        further_columns=reader.describe_further_columns(),
+    )
     decimals = [] if choices.call_rounding else reader.rounding_decimals()
     times, unit_note = list(time_guesses(reader)), reader.unit_note()
     db.execute("DROP TABLE price_list_text")

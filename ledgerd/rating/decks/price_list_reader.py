@@ -465,6 +465,11 @@ class PriceListReader:
             columns.append(ColumnReading("increment", "increment", "", str(self.increment)))
         return tuple(dict.fromkeys(columns))
 
+    def describe_further_columns(self) -> tuple[ColumnReading, ...]:
+        """Return the columns that state the currency and unit of the rates."""
+        facts = ("currency",) if self._given_unit else ("currency", "unit")
+        return tuple(ColumnReading(fact, fact, self.column_name(fact)) for fact in facts if fact in self._found)
+
     def _has_first_rate(self) -> bool:
         """Return whether the minimum billed time has another price per minute than the time after it."""
         return (

@@ -44,6 +44,11 @@ def command(alpha, text, *options):
     return alpha.command("partner", "rates", "beta", "--from", DAYS[0], "--their-prices", path, *options)
 
 
+def test_the_preview_lists_the_currency_column_as_used(alpha):
+    preview = review(alpha, "Prefix,Rate,Currency,Increment\n44,0.01,EUR,1/1\n", mode="amend")["preview"]
+    assert {"text": "Currency", "meaning": "currency"} in preview["columns"]
+
+
 def test_the_preview_predicts_the_account_and_each_question_is_asked_once(alpha):
     rows = f"447,Mobile,0.30,,,\n44,UK,0.005,1/1,,\n33,France,0.03,1/1,{DAYS[3]} 14:00,\n34,Spain,0.02,1/1,,\n"
     deck = f"{HEADER}{rows}53,Cuba,,,,Blocked\nA connection fee of EUR 0.01 may apply\n"
