@@ -118,7 +118,7 @@ groups:
           severity: ticket
         annotations:
           summary: "The disk on {{ $labels.instance }} will be full within two weeks at the current rate"
-          description: "Add space or archive old blocks. Plan for 250 bytes per record, including the records of all other members. See docs/operate/runbook.md, The disk is full."
+          description: "Add space or archive old blocks. Plan for the records of all members, not only your own. See docs/operate/runbook.md, The disk is full."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-full"
 
       - alert: LedgerAllowanceNearlyUsed

@@ -32,6 +32,8 @@ from ledgerd.setup.local_processes import LEDGERD, LocalAgent, LocalNode, LocalP
 WAIT_S: Final = 5
 """How long a record waits for the other carrier's; a real one would give it minutes."""
 PARAMETERS: Final = msgspec.structs.replace(DEFAULT_PARAMETERS, slot_ms=500, epoch_slots=600)
+ENERGY: Final = '[energy]\ndevice_class = "none"\ngrid_zone = "GB"\nserver_mw = 850\npue_milli = 1300\n'
+"""Both carriers have their servers in London."""
 COMMAND_S: Final = 60.0
 COLUMNS: Final = "130"
 
@@ -142,6 +144,7 @@ class ServedCarrier(Terminal):
         self._directory = create_carrier(self.home, CarrierSettings(name=name, **addresses))
         with (self.home / "carrier.toml").open("a") as settings:
             settings.write(f"\n[settlement]\nwait = {WAIT_S}\n")
+        self._directory.agent_config.write_text(ENERGY)
         self.partner = partner
         self.token = self._directory.read_admin_token()
         self.service = Service(name, self._directory.api_url, self.home)

@@ -129,6 +129,31 @@ def test_each_amount_is_in_one_column(pair, tmp_path, monkeypatch):
     check_shared_reading(pair, monkeypatch)
 
 
+@pytest.mark.slow
+def test_difference_moves_through_the_columns_as_documented(pair, tmp_path):
+    """The second example of docs/settle/payments.md, "In doubt"."""
+    alpha, beta, file = pair.alpha, pair.beta, Books(tmp_path)
+
+    def read():
+        steps.sync(pair)
+        accounts = {"beta": alpha.service.read_money(0, 0)}
+        file.add_periods(accounts["beta"][0].billed)
+        (total,), _ = sum_positions(compute_balances(file.read(), TODAY), accounts)
+        return columns(total)
+
+    pair.start(deck("10.00"))
+    alpha.record(Cdr("longer", at(20), 60 * 100, is_incoming=False))
+    beta.record(Cdr("longer", at(20), 60 * 104, is_incoming=True))
+    assert read() == {"running": [-1000], "in_doubt": [-40]}
+    steps.send(pair, beta, "2027-01")
+    assert read() == {"awaiting_you": [-1040]}
+    claim = steps.claim(pair, alpha, "2027-01", "duration")
+    assert read() == {"awaiting_you": [-1040], "in_doubt": [40]}
+    steps.answer(beta, claim, "accept")
+    steps.settle(pair, beta, "2027-01")
+    assert read() == {"unpaid": [-1000]}
+
+
 def check_shared_reading(pair, monkeypatch):
     """Check that one reading yields the account and its amounts, as computed in full, until something changes."""
     alpha = pair.alpha
