@@ -114,9 +114,9 @@ class Party:
         self.service.until(has_them)
 
 
-def agree_on_rates(alpha, beta, first_day, folder=None):
+def agree_on_rates(alpha, beta, first_day, folder=None, currency="EUR"):
     rates = (folder or alpha.carrier.path.parent) / "rates.csv"
-    rates.write_text("prefix,destination,rate,currency,increment\n33,France,0.60,EUR,1/1\n")
+    rates.write_text(f"prefix,destination,rate,currency,increment\n33,France,0.60,{currency},1/1\n")
     prices = ("--prices", rates, "--their-prices", rates, "--from", format_day(first_day))
     offer = alpha.run("ledger-settle", "agreement", "propose", "beta", *prices)
     beta.run("ledger-settle", "agreement", "accept", "alpha", re.search(r"accept alpha (\w+)", offer)[1])

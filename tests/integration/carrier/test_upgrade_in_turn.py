@@ -31,6 +31,8 @@ from tests.unpacking import install_release, unpack_commit
 from tests.waiting import WAIT_S
 
 AGREED, SENT_BY_NEW, SENT_BY_OLD, DISPUTED, HELD, BUSY = range(TODAY - 7, TODAY - 1)
+CURRENCIES = {"1.2.0": "KWD", "1.1.0": "EUR"}
+"""By the release to upgrade from. Only later releases can read a statement with the dinar's three decimals."""
 SPARE_TRUNK = "198.51.100.7"
 EARLIER_MODULES = "ledgerd.cli.ledgerd", "ledgerd.cli.settle.settle", "ledgerd.carrier_service.main", "duckdb"
 CREATE_CARRIERS = """
@@ -95,7 +97,7 @@ class UpgradingParty(Party):
                 process.kill()
 
 
-@pytest.fixture(params=["1.2.0", "1.1.0"])
+@pytest.fixture(params=list(CURRENCIES))
 def parties(request, tmp_path):
     """Alpha and beta with an agreement, in directories that an earlier release has created."""
     programs = install_release(RELEASES[request.param], tmp_path / "program")
@@ -114,7 +116,7 @@ def parties(request, tmp_path):
         for party in (alpha, beta):
             party.wait_until_running(party.partner)
         beta.run("ledger-settle", "agreement", "mailbox")
-        agree_on_rates(alpha, beta, AGREED)
+        agree_on_rates(alpha, beta, AGREED, currency=CURRENCIES[request.param])
         yield alpha, beta
 
 
@@ -181,7 +183,9 @@ def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties):
         party.run("ledgerctl", "trunks", "assign", party.partner, SPARE_TRUNK)
     wait_for_calls(parties, (AGREED, BUSY), sum(map(len, calls.values())))
     beta.run("ledger-settle", "dispute", "accept", claim)
-    assert settle(beta, alpha, DISPUTED, BUSY) == owed_by_alpha(calls[DISPUTED] + calls[HELD] + calls[BUSY])
+    (payment,) = agree_on_balance(beta, alpha, (DISPUTED, BUSY))["payments"]
+    units_per_cent = 10 if payment["currency"] == "KWD" else 1
+    assert cents_from_alpha([payment]) == units_per_cent * owed_by_alpha(calls[DISPUTED] + calls[HELD] + calls[BUSY])
     for party in parties:
         kept = json.loads(party.run("ledger-settle", "balance", "show", party.partner, format_day(AGREED), "--json"))
         assert (kept["digest"], kept["payments"]) == (agreed["digest"], agreed["payments"])
