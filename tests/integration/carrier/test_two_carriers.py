@@ -217,6 +217,7 @@ def ask(path, body=None):
     request = urllib.request.Request("http://127.0.0.1:8080/v1/" + path, body and json.dumps(body).encode(), headers)
     return json.load(urllib.request.urlopen(request))
 assert "189.00" in ask("money")["totals"][0]["running"].values()
+assert ask("reconciliation")["items"] == []
 file = {"name": "beta-invoice.csv", "data": base64.b64encode(pathlib.Path("beta-invoice.csv").read_bytes()).decode()}
 check = ask("chains/beta-own/invoice-checks", {"partner": "beta", "file": file})["check"]
 print(check["state"], check["difference"], *ask("money")["totals"][0]["in_doubt"].values())
