@@ -204,10 +204,12 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
     (stored, callees), decided = vault.routes_and_callees(keys), dict[bytes, str]()
     found = list[CallDestination | None]()
     route_in = cache(lambda text: next((each for each in decode_routes(text) if each.partner == partner), None))
-    corrected = [_corrected_callee(callees.get(key, b""), route_in(stored.get(key, ""))) for key in keys]
-    numbers = _hash_numbers(corrected, query, key_of)
+    routes = [route_in(stored.get(key, "")) for key in keys]
+    numbers = _hash_numbers(
+        list(map(_corrected_callee, [callees.get(key, b"") for key in keys], routes)), query, key_of
+    )
     for index, (key, (_, setup_ms)) in enumerate(zip(keys, query.calls, strict=True)):
-        called, route = numbers[index], route_in(stored.get(key, ""))
+        called, route = numbers[index], routes[index]
         if route is None and key not in callees:
             found.append(None)
             continue

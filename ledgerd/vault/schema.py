@@ -91,17 +91,6 @@ CREATE INDEX hold_target_what ON hold_target (what, kind);
 """
 
 
-def add_routes_column(db: sqlite3.Connection) -> None:
-    """Add the column with each record's routes, unless it exists. Release 1.1.0 ignores it, so the format stays.
-
-    Most records have the same few routes, so the column refers to a row of ``route_list``.
-    """
-    db.execute("CREATE TABLE IF NOT EXISTS route_list (number INTEGER PRIMARY KEY, routes TEXT NOT NULL)")
-    db.execute("CREATE UNIQUE INDEX IF NOT EXISTS route_list_routes ON route_list (routes)")
-    if db.execute("SELECT 1 FROM pragma_table_info('record') WHERE name = 'route_list'").fetchone() is None:
-        db.execute("ALTER TABLE record ADD COLUMN route_list INTEGER")
-
-
 def add_transaction_table(db: sqlite3.Connection) -> None:
     """Add the table of transaction ids, unless it exists. Hundreds of records may refer to each."""
     db.execute("CREATE TABLE IF NOT EXISTS tx (number INTEGER PRIMARY KEY, id BLOB NOT NULL)")

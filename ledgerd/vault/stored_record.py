@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
+from ledgerd.vault.encoding.route_lists import ROUTES_SQL
 from ledgerd.vault.encoding.seeded_fields import decode_party
 from ledgerd.vault.key_files import HELD_FILE
 from ledgerd.vault.private_parts import (
@@ -29,7 +30,6 @@ COLUMNS_SQL: Final = (
     f"{body_sql('caller_body')}, {body_sql('callee_body')}, {body_sql('rest_body')}, r.content, {SEALED_FOR_SQL}"
 )
 """The columns of a StoredRecord, from the table ``record``, which must be called ``r``."""
-ROUTES_SQL: Final = "coalesce((SELECT routes FROM route_list WHERE number = r.route_list), '')"
 PARTY_COLUMNS_SQL: Final = f"""r.number, r.record_key, {ROUTES_SQL}, r.period, r.has_own_keys, {SEALED_FOR_SQL},
     r.caller, {body_sql("caller_body")}, r.callee, {body_sql("callee_body")}"""
 TX_ID_SQL: Final = "iif(typeof(r.tx_id) = 'integer', (SELECT id FROM tx WHERE number = r.tx_id), r.tx_id)"

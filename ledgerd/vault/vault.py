@@ -29,6 +29,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from ledger.commitment import PrivateField, PrivatePart
 from ledgerd.runtime.written_pages import PageMark
 from ledgerd.vault.call_id_index import last_unindexed_record
+from ledgerd.vault.encoding.route_lists import ROUTES_SQL, store_route_lists
 from ledgerd.vault.encoding.seeded_fields import REST_FIELDS
 from ledgerd.vault.erasure import VaultEraser
 from ledgerd.vault.erasure_check import ErasureCheck
@@ -50,7 +51,6 @@ from ledgerd.vault.shared_bodies import find_sharing, make_sharing_row
 from ledgerd.vault.stored_record import (
     COLUMNS_SQL,
     PARTY_COLUMNS_SQL,
-    ROUTES_SQL,
     TX_ID_SQL,
     PartyRow,
     RecentCallees,
@@ -68,9 +68,10 @@ NUMBER_MAX: Final = (1 << 63) - 1
 
 _INSERT: Final = """
 INSERT INTO record
-    (record_key, content, period, caller, callee, caller_body, callee_body, rest_body, tx_id, tx_index, route_list)
+    (record_key, content, period, caller, callee, caller_body, callee_body, rest_body, tx_id, tx_index,
+    route_list, post_dial_ms)
 VALUES """
-_INSERT_VALUES: Final = "(?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
+_INSERT_VALUES: Final = "(?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
 INSERT_ROWS: Final = 50
 """Number of rows in one INSERT. Each statement updates ``sqlite_sequence`` and releases the interpreter lock."""
 _BY_NUMBER_AND_KEY: Final = "number = ? AND record_key = ?"
@@ -190,8 +191,8 @@ class Vault:
                 # Replaced, not changed: it gets a new number, so that no earlier erasure affects it.
                 db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", replaced)  # noqa: S608 - names only
                 db.executemany("INSERT INTO tx (id, number) VALUES (?, ?)", tx_ids.items())
-                lists = _store_route_lists(db, {entry.routes for entry in new})
-                _insert_rows(db, [(*row, lists.get(entry.routes)) for row, entry in zip(rows, new, strict=True)])
+                lists = store_route_lists(db, [entry.routes for entry in new])
+                _insert_rows(db, [row + lists[entry.routes] for row, entry in zip(rows, new, strict=True)])
                 update = f"UPDATE record SET tx_id = ?, tx_index = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
                 db.executemany(update, [(*at[key], number, key) for number, key in placed])
                 if rows:
@@ -293,12 +294,12 @@ class Vault:
 
     def store_routes(self, routes: Mapping[bytes, str]) -> None:
         """Replace the routes of records, by record key, durably."""
-        update = f"UPDATE record SET route_list = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
+        update = f"UPDATE record SET route_list = ?, post_dial_ms = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
         with self._lock, self._translated():
             numbered = self._files.numbers.find(list(routes))
             with self._files.transaction() as db:
-                lists = _store_route_lists(db, set(routes.values()))
-                db.executemany(update, [(lists.get(routes[key]), number, key) for number, key in numbered])
+                lists = store_route_lists(db, routes.values())
+                db.executemany(update, [(*lists[routes[key]], number, key) for number, key in numbered])
 
     def private_part(self, record_key: bytes) -> PrivatePart | None:
         """Return the private part of a record; None if the record has none, or if any field of it was erased.
@@ -436,13 +437,6 @@ class Vault:
         # A crash after this leaves keys that open nothing yet.
         keys = self._files.key_file(period).ensure_keys(subjects) if subjects else {}
         return seal_rows(entries, keys, period, positions, secrets.token_bytes(NONCES_BYTES * len(entries)))
-
-
-def _store_route_lists(db: sqlite3.Connection, texts: set[str]) -> dict[str, int]:
-    """Add new routes to the table ``route_list``; return the number of each text, except the empty one."""
-    texts = texts - {""}
-    db.executemany("INSERT OR IGNORE INTO route_list (routes) VALUES (?)", zip(texts))
-    return {text: db.execute("SELECT number FROM route_list WHERE routes = ?", (text,)).fetchone()[0] for text in texts}
 
 
 def _insert_rows(db: sqlite3.Connection, rows: list[Row]) -> None:

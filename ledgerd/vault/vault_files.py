@@ -21,6 +21,7 @@ from ledger.errors import ConfigError, StoreDamaged, StoreError, StoreFull, Stor
 from ledgerd.runtime.written_pages import PageMark, WrittenPages
 from ledgerd.vault import call_id_index, erasure_log, party_index, shared_bodies
 from ledgerd.vault.damaged_tables import drop_renamed_tables, is_damage
+from ledgerd.vault.encoding import route_lists
 from ledgerd.vault.hash_index import Notify
 from ledgerd.vault.key_files import KEY_FILES_OPEN_MAX, KeyFile, fingerprint, months_with_keys, save_missing_lengths
 from ledgerd.vault.keyed_hashes import KeyedHashes
@@ -31,7 +32,6 @@ from ledgerd.vault.schema import (
     CONVERTIBLE_VERSIONS,
     FORMAT_VERSION,
     KEY_NAMES_SINCE,
-    add_routes_column,
     add_transaction_table,
     create_tables,
 )
@@ -299,7 +299,7 @@ class VaultFiles:
         with self.transaction():
             call_id_index.create_table(self.db)
             erasure_log.create_tables(self.db)
-            add_routes_column(self.db)
+            route_lists.create_table(self.db)
             add_transaction_table(self.db)
             shared_bodies.create_triggers(self.db)
         drop_renamed_tables(self.db, self.transaction)
