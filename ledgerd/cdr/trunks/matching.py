@@ -49,6 +49,7 @@ class MatchedTrunks:
 
     def __init__(self, trunks: Sequence[MatchedTrunk] = (), *, is_ambiguous: bool = False) -> None:
         self.trunks, self.is_ambiguous = tuple(trunks), is_ambiguous
+        self._by_side = {trunk.side or OUTGOING: trunk for trunk in reversed(self.trunks)}
 
     @property
     def is_loop(self) -> bool:
@@ -63,7 +64,7 @@ class MatchedTrunks:
 
     def at(self, side: str) -> MatchedTrunk | None:
         """Return the trunk at a side. One whose side is unknown counts as outgoing."""
-        return next((trunk for trunk in self.trunks if (trunk.side or OUTGOING) == side), None)
+        return self._by_side.get(side)
 
 
 _Match = tuple[int, str]
@@ -119,12 +120,16 @@ class TrunkMatcher:
                     continue
                 if rule.tech_prefix:
                     called = sides.as_written().called(side) if called is None else called
-                    if not any(remove_prefix(text, rule.tech_prefix, rule.number_format) for text in called):
+                    if not _has_prefix(called, rule):
                         continue
                 if not rule.fields or _has_fields(sides, rule):
                     matching[index] = rule
             for index, rule in matching.items():
-                if not called or not any(_cuts_into_number(rule, other, called) for other in matching.values()):
+                if (
+                    not called
+                    or len(matching) == 1
+                    or not any(_cuts_into_number(rule, other, called) for other in matching.values())
+                ):
                     yield index, side
         for index in self._assigned_fields:
             if _has_fields(sides, rule := self.rules[index]):
@@ -187,6 +192,13 @@ class TrunkMatcher:
         for each in sorted(named, key=lambda each: each.rule.partner == self._carrier):
             by_partner.setdefault(each.rule.partner, each)
         return list(by_partner.values())
+
+
+def _has_prefix(called: Sequence[str], rule: TrunkRule) -> bool:
+    for text in called:
+        if rule.tech_prefix in text and remove_prefix(text, rule.tech_prefix, rule.number_format):
+            return True
+    return False
 
 
 def _cuts_into_number(rule: TrunkRule, other: TrunkRule, called: Sequence[str]) -> bool:

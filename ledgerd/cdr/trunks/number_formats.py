@@ -38,6 +38,7 @@ its results are cached by block."""
 
 _NOTHING: Final = "(?!)"
 _PLAIN: Final = re.compile(r"(?:sip:)?(\+?[0-9]{7,32})(?:@[^;<]*)?")
+_PLAIN_WITH_PREFIX: Final = re.compile(r"sip:([0-9]{1,10}(?:%23|[#*])\+?[0-9]{7,20})@[^;<]{0,64}")
 _USER: Final = re.compile(r"(?:[^<]*<)?\s*(?:sips?:|tel:)?([^@;:<>]*)", re.IGNORECASE)
 _DIAL_STRING: Final = re.compile(rf"[0-9A-Za-z#*+]{{0,32}}[0-9]{{{DIGITS_MIN}}}")
 _SPACING: Final = re.compile(r"\(0\)|[ .()/-]")
@@ -71,6 +72,8 @@ def dial_string(party: str) -> str:
         return ""
     if plain := _PLAIN.fullmatch(party):
         return plain[1]
+    if plain := _PLAIN_WITH_PREFIX.fullmatch(party):
+        return plain[1].replace("%23", "#")
     user = _USER.match(party) if len(party) <= TEXT_MAX and not _NOT_A_DIAL_STRING.search(party) else None
     text = _SPACING.sub("", unquote(user[1])) if user else ""
     return text if _DIAL_STRING.fullmatch(text) else ""

@@ -11,10 +11,10 @@ import unicodedata
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cache, lru_cache
-from importlib.util import module_from_spec, spec_from_file_location
 from itertools import combinations
-from pathlib import Path
 from typing import Final, NamedTuple
+
+from ledgerd.rating.decks.place_names import load_geodata
 
 MOBILE: Final = "mobile"
 CACHED_NAMES: Final = 65_536
@@ -130,16 +130,7 @@ def _split_words(text: str) -> list[str]:
 @cache
 def country_names() -> dict[str, dict[str, str]]:
     """Return the names of each country by language, from the library ``phonenumbers``."""
-    import phonenumbers
-
-    # An ordinary import of this module loads the whole package around it, which takes seconds.
-    path = Path(phonenumbers.__path__[0], "geodata", "locale.py")
-    spec = spec_from_file_location("phonenumbers.geodata.locale", path)
-    assert spec is not None
-    assert spec.loader is not None
-    module = module_from_spec(spec)
-    spec.loader.exec_module(module)
-    countries: dict[str, dict[str, str]] = module.LOCALE_DATA
+    countries: dict[str, dict[str, str]] = load_geodata("locale").LOCALE_DATA
     return countries
 
 

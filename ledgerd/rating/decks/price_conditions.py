@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.texts import Setting, Text
 from ledgerd.rating.decks.peak_hours import USUAL_PEAK_HOURS, PeakHours
+from ledgerd.rating.decks.place_names import north_american_places
 from ledgerd.rating.decks.zone_names import describe_zone
 
 if TYPE_CHECKING:
@@ -178,14 +179,9 @@ def _jurisdiction_condition_sql(db: DuckDBPyConnection, called: str) -> str:
 @cache
 def states_by_area_code() -> dict[str, str]:
     """Return the state or province of each area code of North America, from the library ``phonenumbers``."""
-    from phonenumbers.geodata import GEOCODE_DATA
-
     areas: dict[str, str] = {}
     codes: defaultdict[str, Counter[str]] = defaultdict(Counter)
-    for prefix, names in GEOCODE_DATA.items():
-        if prefix[0] != "1" or "en" not in names:
-            continue
-        name = names["en"]
+    for prefix, name in north_american_places():
         if len(prefix) == 4:
             areas[prefix[1:]] = name
         if city := re.search(r", ([A-Z]{2})$", name):

@@ -50,7 +50,7 @@ class DeckFile(NamedTuple):
     rates: int
 
 
-class CodeVersion(NamedTuple):
+class CodeVersion(msgspec.Struct, gc=False):
     """The rows that consecutive decks of a series have for a prefix."""
 
     first_upload: int

@@ -6,12 +6,12 @@ it out.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from heapq import merge
 from itertools import groupby
 from typing import NamedTuple
 
-from ledgerd.rating.rate_layers import FOREVER_MS, Layer, Span, visible_spans
+from ledgerd.rating.rate_layers import FOREVER_MS, Layer, visible_spans
 from ledgerd.rating.schedule.deck_files import STAGED, CodeVersion, DeckFile, Series, StatedRow
 from ledgerd.rating.schedule.rates import Rate, Upload
 from ledgerd.rating.schedule.tariff_rates import TariffRates
@@ -53,13 +53,16 @@ class StoredRates(TariffRates):
             for series in {deck.series for deck in decks}
         }
         sources = [(deck, by_series[deck.series]) for deck in decks]
-        rates = {}
-        for prefix in set[str]().union(*by_series.values()):
+        rates = _undated_rates(sources, from_ms, until_ms)
+        for prefix in set[str]().union(*by_series.values()).difference(rates):
             listed = [(deck.upload, _rows_in(versions.get(prefix, ()), deck.number)) for deck, versions in sources]
             conditions = sorted({row.condition for _, rows in listed for row in rows})
             spans = [span for name in conditions for span in visible_spans(_layers(listed, name), from_ms, until_ms)]
             if spans:
-                rates[prefix] = [_make_rate(prefix, span) for span in spans]
+                rates[prefix] = [
+                    _make_rate(prefix, row.stated, (start_ms, end_ms), upload=row.upload, index=row.position)
+                    for start_ms, end_ms, row in spans
+                ]
         return rates
 
     def prefixes(self) -> Iterator[str]:
@@ -71,6 +74,30 @@ class StoredRates(TariffRates):
         """Return the row that a rate has in the file of its upload; None if that is unknown."""
         deck = self._decks[rate.upload]
         return deck.series.line_of(deck.number, rate.prefix, rate.index)
+
+
+def _undated_rates(
+    sources: Sequence[tuple[StoredDeck, Mapping[str, Sequence[CodeVersion]]]], from_ms: int, until_ms: int
+) -> dict[str, list[Rate]]:
+    """Return the rates that need no combining, as most do: only the earliest deck lists them, and without dates."""
+    if not sources:
+        return {}
+    *later, (deck, listed) = sources
+    validity, upload = (max(from_ms, deck.upload.from_ms), until_ms), deck.upload.number
+    if validity[0] >= until_ms or any(other.upload.mode == "replace" for other, _ in later):
+        return {}
+    rates = {}
+    for prefix in set(listed).difference(*(amended for _, amended in later)):
+        own: list[Rate] = []
+        for index, row in enumerate(_rows_in(listed[prefix], deck.number)):
+            is_dated = row.from_ms or row.until_ms not in {None, FOREVER_MS} or row.is_prior
+            if is_dated or (own and row.condition <= own[-1].condition):
+                own = []
+                break
+            own.append(_make_rate(prefix, row, validity, upload=upload, index=index))
+        if own:
+            rates[prefix] = own
+    return rates
 
 
 def _rows_in(versions: Sequence[CodeVersion], upload: int) -> Sequence[StatedRow]:
@@ -91,13 +118,12 @@ def _layers(listed: Sequence[tuple[Upload, Sequence[StatedRow]]], condition: str
         yield Layer(upload.from_ms, upload.mode == "replace", rows, prior_rows)
 
 
-def _make_rate(prefix: str, span: Span[_SourcedRow]) -> Rate:
-    row = span.row.stated
+def _make_rate(prefix: str, row: StatedRow, validity: tuple[int, int], *, upload: int, index: int) -> Rate:
     return Rate(
         prefix=prefix,
         condition=row.condition,
-        from_ms=span.from_ms,
-        until_ms=span.until_ms,
+        from_ms=validity[0],
+        until_ms=validity[1],
         rate=row.rate,
         first_rate=row.first_rate,
         fee=row.fee,
@@ -107,6 +133,6 @@ def _make_rate(prefix: str, span: Span[_SourcedRow]) -> Rate:
         grace_s=row.grace_s,
         included_s=row.included_s,
         destination=row.destination,
-        upload=span.row.upload,
-        index=span.row.position,
+        upload=upload,
+        index=index,
     )

@@ -5,7 +5,7 @@ A wholesale customer's traffic varies far more than a subscriber's, so a pattern
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
@@ -61,7 +61,7 @@ class FraudFeed:
         )
         self._detector = FraudDetector(home, began_ms=min(hours, default=now_ms))
         self._detector.learn(hours, map(PastCalls._make, sums), dict(callers), now_ms)
-        self._fed: dict[int, Counter[int]] = {}
+        self._fed = defaultdict[int, dict[int, int]](dict)
         """The calls that were fed, by the minute in which they ended."""
         self._versions: dict[int, int] = {}
 
@@ -110,13 +110,13 @@ class FraudFeed:
                 sign(seconds) * {_RING_MS}, {END}
             FROM {source} AND {minute} IN ({", ".join(changed) or "NULL"}) ORDER BY {END}"""
         )
-        self._versions, self._fed = versions, {key: self._fed.get(key) or Counter() for key in versions}
+        self._versions, self._fed = versions, defaultdict(dict, {key: self._fed[key] for key in versions})
         present = defaultdict[int, int](int)
         for key, call_id, *call in rows:
             present[call_id] += 1
-            fed = self._fed.setdefault(key, Counter())
-            if present[call_id] > fed[call_id]:
-                fed[call_id] += 1
+            fed = self._fed[key]
+            if present[call_id] > fed.get(call_id, 0):
+                fed[call_id] = present[call_id]
                 yield call
 
 

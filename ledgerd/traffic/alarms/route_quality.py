@@ -15,6 +15,7 @@ from typing import Any, Final
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.calls.fraud.baseline import surprise_of_share
 from ledgerd.calls.fraud.detector_types import SURPRISE_MIN
+from ledgerd.settlement.calls.account_calls import text_sql
 from ledgerd.traffic.alarms.findings import AMOUNT, CURRENCY, CURRENT_MS, Amounts, Calls, Finding, describe_window
 from ledgerd.traffic.alarms.history import Period
 
@@ -76,15 +77,21 @@ class RouteQualityDetector:
             for supplier, destination, scale, count, mean, variance in _read_scores(calls, history.condition)
             if count >= KNOWN_CALLS_MIN
         }
+        known = [route for route, usual in self._attempts.items() if usual.answered >= KNOWN_CALLS_MIN]
+        self._destinations = sorted({route[1] or "" for route in (*known, *self._scores)})
+        """Those that some route has enough history for. Most have too few calls, and need not be read."""
 
     def find(self, calls: Calls) -> Iterator[Finding]:
         """Yield the routes that have dropped, or else the supplier if it has dropped as a whole."""
+        if not self._destinations:
+            return
         findings: dict[tuple[str, Route], Finding] = {}
         # Up to the last moved call, its previous partner is left with only the failed attempts.
         ((moved_ms,),) = calls.query(
             f"SELECT coalesce(max(start_ms), 0) FROM call WHERE {calls.ended_within(max(WINDOWS_MS))} AND {_IS_MOVED}"
         )
         comparable = f"start_ms > {moved_ms} AND start_ms < {calls.now_ms - SETTLING_MS}"
+        comparable += f" AND destination IN ({', '.join(map(text_sql, self._destinations))})"
         for window_ms in WINDOWS_MS:
             condition = f"{calls.ended_within(window_ms)} AND {comparable}"
             attempts = self._read_attempts(calls, condition)

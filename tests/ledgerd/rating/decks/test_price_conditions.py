@@ -13,6 +13,7 @@ from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.calls.notes import comparison_notes
 from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.rating.decks.place_names import north_american_places
 from ledgerd.rating.decks.price_conditions import states_by_area_code
 
 UK, GERMANY, NEW_YORK, BUFFALO, TEXAS = "+442079460101", "+493023125102", "+12125550103", "+17165550104", "+12145550105"
@@ -221,3 +222,12 @@ def test_every_geographic_area_code_has_its_state():
         number = phonenumbers.parse(f"+1{area}2345678")
         if phonenumbers.is_number_geographical(number) and phonenumbers.region_code_for_number(number) in {"US", "CA"}:
             assert str(area) in states
+
+
+@pytest.mark.slow
+def test_north_american_places_equal_those_of_the_whole_library():
+    from phonenumbers.geodata import GEOCODE_DATA
+
+    expected = {prefix: names["en"] for prefix, names in GEOCODE_DATA.items() if prefix[0] == "1" and "en" in names}
+
+    assert expected == dict(north_american_places())
