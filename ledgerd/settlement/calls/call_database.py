@@ -310,8 +310,8 @@ class CallDatabase(LocalReader):
         self._cached = {}
         self._changed_ms: dict[tuple[str, int], int] = {}
         self._touched, self._versions = set[tuple[str, int]](), Counter[tuple[str, int]]()
-        self._closed: set[tuple[str, int]] | None = None
-        """The partners and days in the table ``closed_day``, once they have been read."""
+        self._closed: defaultdict[str, set[int]] | None = None
+        """By partner, the days in the table ``closed_day``, once they have been read."""
         self._cursors, self._cursors_lock = 0, Lock()
         self._is_used = True
         """Whether a query or transaction may have filled DuckDB's cache since it was last released."""
@@ -422,11 +422,12 @@ class CallDatabase(LocalReader):
 
     def closed_days(self, partner: str) -> set[int]:
         """Return the days with a partner whose sums are stored."""
-        return {day for name, day in self._read_closed() if name == partner}
+        return set(self._read_closed().get(partner, ()))
 
-    def _read_closed(self) -> set[tuple[str, int]]:
+    def _read_closed(self) -> defaultdict[str, set[int]]:
         if self._closed is None:
-            self._closed = set(self.db.execute("SELECT partner, day FROM book.closed_day").fetchall())
+            rows = self.db.execute("SELECT partner, list(day) FROM book.closed_day GROUP BY partner").fetchall()
+            self._closed = defaultdict(set, {partner: set(days) for partner, days in rows})
         return self._closed
 
     def changed_ms(self, partner: str, day: int) -> int:
@@ -452,7 +453,7 @@ class CallDatabase(LocalReader):
     def store_day_sums(self, partner: str, days: Sequence[int], sums: bytes, fingerprints: bytes) -> None:
         """Close days with a partner that have the same sums. Raises StoreError."""
         with self.transaction():
-            self._read_closed().update((partner, day) for day in days)
+            self._read_closed()[partner].update(days)
             query = "INSERT INTO book.closed_day SELECT ?, unnest(?), ?, ?"
             self.db.execute(query, [partner, days, sums, fingerprints])
         for day in days:
@@ -467,9 +468,10 @@ class CallDatabase(LocalReader):
     def delete_day_sums(self, days: set[tuple[str, int]]) -> None:
         """Delete the sums of some days in the present transaction. days: each with its partner."""
         closed = self._read_closed()
-        if names := [f"{day} {partner}" for partner, day in days & closed]:
+        if names := [f"{day} {partner}" for partner, day in days if day in closed[partner]]:
             self.db.execute("DELETE FROM book.closed_day WHERE day || ' ' || partner IN (SELECT unnest(?))", [names])
-            closed.difference_update(days)
+            for partner, day in days:
+                closed[partner].discard(day)
             query = "SELECT DISTINCT partner FROM book.dropped_day WHERE day || ' ' || partner IN (SELECT unnest(?))"
             for partner in self.db.execute(query, [names]).fetchall():
                 # Until its terms are applied again, the account counts as unread.

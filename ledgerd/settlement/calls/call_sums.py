@@ -125,20 +125,22 @@ class DaySums:
     ) -> dict[str, list[CallSums]]:
         """Return by partner the same totals as ``read_call_sums``. versions: read before the snapshot began."""
         applied, time_ms = tables.fetch_by_partner("FROM book.applied"), tables.read_position().time_ms
-        with_closed_days = tables.fetch_by_partner("SELECT DISTINCT partner FROM book.closed_day")
+        states = {each.partner: (each, len(applied.get(each.partner, ()))) for each in breakdowns}
+        self._kept = {name: kept for name, kept in self._kept.items() if kept.state == states.get(name, kept.state)}
+        stored = _read_stored_sums(tables, states.keys() - self._kept.keys())
         fresh, wanted = dict[str, _KeptDays](), list[tuple[Breakdown, Days]]()
         for breakdown in breakdowns:
             partner = breakdown.partner
-            state, own_versions = (breakdown, len(applied.get(partner, ()))), versions.get(partner, {})
-            if (kept := self._kept.get(partner)) is not None and kept.state == state:
+            state, own_versions = states[partner], versions.get(partner, {})
+            if (kept := self._kept.get(partner)) is not None:
                 outdated = kept.outdated(own_versions, time_ms)
                 sums, runs = (
                     {day: each for day, each in kept.sums.items() if day not in outdated},
                     list(runs_of(outdated)),
                 )
             else:
-                has_stored_sums = partner in with_closed_days and not _unknown_records(tables, breakdown)
-                sums = _read_closed_days(tables, breakdown) if has_stored_sums else {}
+                has_stored_sums = partner in stored and not _unknown_records(tables, breakdown)
+                sums = _usable_days(stored[partner], breakdown) if has_stored_sums else {}
                 runs = _open_runs(sums)
             fresh[partner] = _KeptDays(state, sums, own_versions, time_ms)
             wanted += [(breakdown, days) for days in runs]
@@ -199,13 +201,16 @@ def make_gaps(sums: Sequence[CallSums], days: Days) -> Iterator[Gap]:
             yield make_gap(kind, calls, sum(each[13] for each in totals))
 
 
-def find_days_to_close(tables: CallDatabase, partner: str, time_ms: int) -> list[int]:
+def read_first_days(tables: DatabaseReader, time_ms: int) -> dict[str, int]:
+    """Return the day of the first call with each partner that has calls on days that have ended."""
+    query = f"SELECT partner, min(start_ms) // {DAY_MS} FROM book.call_row WHERE start_ms < ? GROUP BY partner"
+    return dict(tables.fetch_rows(query, [time_ms // DAY_MS * DAY_MS]))
+
+
+def find_days_to_close(tables: CallDatabase, partner: str, first_day: int, time_ms: int) -> list[int]:
     """Return the open days with a partner that have ended and are quiet, the earliest first."""
     closed = tables.closed_days(partner)
-    query = "SELECT min(start_ms) FROM book.call_row WHERE partner = ? AND start_ms < ?"
-    end_day = (time_ms - QUIET_MS) // DAY_MS
-    ((first_ms,),) = tables.fetch_rows(query, [partner, min(closed, default=end_day) * DAY_MS])
-    days = range(min(closed, default=end_day) if first_ms is None else first_ms // DAY_MS, end_day)
+    days = range(min({first_day, *closed}), (time_ms - QUIET_MS) // DAY_MS)
     return [day for day in days if day not in closed and tables.changed_ms(partner, day) <= time_ms - QUIET_MS]
 
 
@@ -213,7 +218,7 @@ def reopen_coarse_days(tables: CallDatabase, breakdown: Breakdown) -> None:
     """Reopen the days whose sums are too coarse for a new statement or dispute. Raises StoreError."""
     partner, unknown = breakdown.partner, " ".join(_unknown_records(tables, breakdown))
     closed = tables.closed_days(partner)
-    days = closed.difference(_read_closed_days(tables, breakdown))
+    days = closed.difference(_read_closed_days(tables, breakdown)) if closed else set[int]()
     if unknown and closed:
         query = f"""WITH {_NAMED_SQL} SELECT DISTINCT start_ms // {DAY_MS} FROM book.call_row
             WHERE partner = $partner AND {_IS_NAMED}"""
@@ -254,14 +259,20 @@ def close_day(tables: CallDatabase, breakdown: Breakdown, day: int) -> int:
 def read_fingerprints(tables: DatabaseReader, partner: str, own: Side, days: Days) -> dict[int, int]:
     """Return a number for each billing day with calls, which changes with anything that our statement has of them."""
     near = range(days[0] - REACH_DAYS, days[1] + REACH_DAYS + 1)
-    query = "SELECT day, fingerprints FROM book.closed_day WHERE partner = ? AND day BETWEEN ? AND ?"
-    closed = dict(tables.fetch_rows(query, [partner, near[0], near[-1]]))
-    calls, sums = ChargedCalls(tables, partner, days, own, Basis(own)), Counter[int]()
-    for data in closed.values():
-        sums.update(msgspec.msgpack.decode(data, type=dict[int, int]))
-    for utc_days in runs_of(set(near) - closed.keys()):
+    calls = ChargedCalls(tables, partner, days, own, Basis(own))
+    closed, sums = read_stored_fingerprints(tables, partner, (near[0], near[-1]))
+    for utc_days in runs_of(set(near) - closed):
         sums.update(calls.fingerprints(utc_days))
     return {day: total % FINGERPRINTS for day, total in sums.items() if days[0] <= day <= days[1]}
+
+
+def read_stored_fingerprints(tables: DatabaseReader, partner: str, utc_days: Days) -> tuple[set[int], Counter[int]]:
+    """Return those of some days that are closed, and what their calls add to the fingerprint of each billing day."""
+    query = "SELECT day, fingerprints FROM book.closed_day WHERE partner = ? AND day BETWEEN ? AND ?"
+    closed, sums = dict(tables.fetch_rows(query, [partner, *utc_days])), Counter[int]()
+    for data in closed.values():
+        sums.update(msgspec.msgpack.decode(data, type=dict[int, int]))
+    return set(closed), sums
 
 
 def _known_records(tables: DatabaseReader, partner: str) -> set[str]:
@@ -274,11 +285,24 @@ def _unknown_records(tables: DatabaseReader, breakdown: Breakdown) -> set[str]:
     return set(breakdown.named) - _known_records(tables, breakdown.partner) if breakdown.named else set()
 
 
+def _read_stored_sums(tables: DatabaseReader, partners: Collection[str]) -> dict[str, dict[int, bytes]]:
+    """Return the encoded sums by partner and closed day, in order."""
+    stored: dict[str, dict[int, bytes]] = {}
+    query = f"""SELECT partner, day, sums FROM book.closed_day
+        WHERE partner IN ({", ".join(map(text_sql, partners))}) ORDER BY day"""
+    for partner, day, data in tables.fetch_rows(query) if partners else ():
+        stored.setdefault(partner, {})[day] = data
+    return stored
+
+
 def _read_closed_days(tables: DatabaseReader, breakdown: Breakdown) -> dict[int, list[CallSums]]:
-    """Return the stored sums by day, in order, without the days in which a cut-off divides a sum."""
+    return _usable_days(_read_stored_sums(tables, [breakdown.partner]).get(breakdown.partner, {}), breakdown)
+
+
+def _usable_days(stored: Mapping[int, bytes], breakdown: Breakdown) -> dict[int, list[CallSums]]:
+    """Decode stored sums, without the days in which a cut-off divides a sum."""
     cut_offs, closed = _sorted_cut_offs(breakdown), {}
-    query = "SELECT day, sums FROM book.closed_day WHERE partner = ? ORDER BY day"
-    for day, data in tables.fetch_rows(query, [breakdown.partner]):
+    for day, data in stored.items():
         sums = msgspec.msgpack.decode(data, type=list[CallSums])
         spans = (span for each in sums for span in zip(each.first_heights, each.last_heights, strict=True))
         if all(bisect_left(cut_offs, first) == bisect_left(cut_offs, last) for first, last in spans):

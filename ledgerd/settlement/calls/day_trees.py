@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import secrets
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -21,9 +21,9 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.rating.periods import Days
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.entries import SIDES, Side
-from ledgerd.settlement.calls.account_calls import ChargedCalls, read_calendar
+from ledgerd.settlement.calls.account_calls import FINGERPRINTS, ChargedCalls, read_calendar
 from ledgerd.settlement.calls.call_database import CallDatabase, DatabaseReader
-from ledgerd.settlement.calls.call_sums import read_fingerprints
+from ledgerd.settlement.calls.call_sums import read_fingerprints, read_stored_fingerprints
 from ledgerd.settlement.messages.encrypted_messages import StatementWithSecret
 from ledgerd.settlement.messages.statement import StatementLine, StatementPeriod, make_day_roots, make_statement
 from ledgerd.settlement.messages.sum_tree import SumNode
@@ -82,22 +82,26 @@ def _add_lines(parts: Iterable[Sequence[Sequence[StatementLine]]]) -> list[list[
     return [[StatementLine(destination, *each) for destination, each in sums.items()] for sums in totals]
 
 
-def find_days_to_hash(tables: CallDatabase, partner: str, own: Side) -> list[int]:
+def find_days_to_hash(
+    tables: CallDatabase, partner: str, own: Side, is_wanted: Callable[[int], bool] = lambda _: True
+) -> list[int]:
     """Return the billing days with calls that have closed, and have changed since they were hashed, if ever."""
     if not (closed := tables.closed_days(partner)):
         return []
     calendar = read_calendar(tables, partner)
     hashed = dict(tables.fetch_rows("SELECT day, fingerprint FROM book.day_tree WHERE partner = ?", [partner]))
-    fingerprints = read_fingerprints(tables, partner, own, (min(closed) - 1, max(closed) + 1))
+    _, stored = read_stored_fingerprints(tables, partner, (min(closed), max(closed)))
 
     def has_closed(day: int) -> bool:
         utc_days = range(calendar.start_ms(day) // DAY_MS, (calendar.start_ms(day + 1) - 1) // DAY_MS + 1)
         # The days before the first call are never closed.
         return utc_days[-1] in closed and all(each in closed or each < min(closed) for each in utc_days)
 
-    return sorted(
-        day for day, fingerprint in fingerprints.items() if fingerprint != hashed.get(day) and has_closed(day)
-    )
+    # Only if these differ are the calls of open days read, a few of which may be billed on a closed one.
+    changed = (day for day, total in stored.items() if total % FINGERPRINTS != hashed.get(day))
+    days = sorted(day for day in changed if is_wanted(day) and has_closed(day))
+    fingerprints = read_fingerprints(tables, partner, own, (days[0], days[-1])) if days else {}
+    return [day for day in days if fingerprints.get(day) != hashed.get(day)]
 
 
 def hash_day(tables: CallDatabase, partner: str, own: Side, day: int, period: Days, directory: Path) -> int:
@@ -119,7 +123,7 @@ def hash_day(tables: CallDatabase, partner: str, own: Side, day: int, period: Da
 def delete_trees(tables: CallDatabase, partner: str, days: Collection[int]) -> None:
     """Delete the trees of some days, and with the last one of a period its secret. Raises StoreError."""
     query = "SELECT day FROM book.day_tree WHERE partner = ?"
-    if stored := [day for (day,) in tables.fetch_rows(query, [partner]) if day in days]:
+    if days and (stored := [day for (day,) in tables.fetch_rows(query, [partner]) if day in days]):
         with tables.transaction():
             query = "DELETE FROM book.day_tree WHERE partner = ? AND day IN (SELECT unnest(?))"
             tables.db.execute(query, [partner, stored])

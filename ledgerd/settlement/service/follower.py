@@ -139,7 +139,7 @@ class SettlementFollower:
             is_own_records=self._settlement.is_own_records,
         )
         self._revisions: dict[str, int] = {}
-        self._agents = len(settings.agents)
+        self._agents, self._is_paced = len(settings.agents), settings.is_paced
         self._restored = RestoredCalls(
             settings.folder, self.tables, AgentQueries(settings.agents).look_up_numbers, settings.settlement.member_id
         )
@@ -301,6 +301,8 @@ class SettlementFollower:
             self._read_height = final_height
         if self._links:
             self.progress.caught_up_ms = now_ms()
+        # A service shows its accounts first, and then adds up the days that ended while it was stopped.
+        if self._links and (self.caught_up.is_set() or not self._is_paced):
             self._closer.take_step({link.member_id for link in self._links})
             self._dropper.take_step()
         if now_ms() >= self._release_ms:

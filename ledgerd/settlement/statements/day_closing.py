@@ -6,12 +6,18 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from ledger.errors import LedgerError
-from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.rating.periods import period_of
+from ledger.util.time_units import HOUR_MS
+from ledgerd.rating.periods import Days, period_of
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.call_sums import close_day, close_empty_days, find_days_to_close, reopen_coarse_days
+from ledgerd.settlement.calls.call_sums import (
+    close_day,
+    close_empty_days,
+    find_days_to_close,
+    read_first_days,
+    reopen_coarse_days,
+)
 from ledgerd.settlement.calls.day_trees import delete_trees, find_days_to_hash, hash_day
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.account_state import AccountState
@@ -57,18 +63,17 @@ class DayCloser:
 
     def _close_all(self, partners: list[str]) -> Iterator[int]:
         """Close the days that are due, and yield the number of calls of each."""
-        query = "SELECT DISTINCT partner FROM book.call_row WHERE start_ms < ?"
-        with_past_days = {partner for (partner,) in self._tables.fetch_rows(query, [now_ms() // DAY_MS * DAY_MS])}
-        for partner in filter(with_past_days.__contains__, partners):
+        first_days = read_first_days(self._tables, now_ms())
+        for partner in filter(first_days.__contains__, partners):
             try:
-                yield from self._close_days_with(partner)
+                yield from self._close_days_with(partner, first_days[partner])
             except LedgerError as error:
                 get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
 
-    def _close_days_with(self, partner: str) -> Iterator[int]:
+    def _close_days_with(self, partner: str, first_day: int) -> Iterator[int]:
         tables = self._tables
         is_checked = partner in self._checked or not tables.closed_days(partner)
-        if is_checked and not find_days_to_close(tables, partner, now_ms()):
+        if is_checked and not find_days_to_close(tables, partner, first_day, now_ms()):
             return
         account = AccountState(self._settlement, tables, partner, 0)
         # Statements that are not agreed yet count as well, so that agreeing to one reopens no day.
@@ -76,11 +81,16 @@ class DayCloser:
         breakdown = account.breakdown._replace(cut_offs={*account.breakdown.cut_offs, *(one.cut_off for one in sent)})
         reopen_coarse_days(tables, breakdown)
         self._checked.add(partner)
-        for day in close_empty_days(tables, partner, find_days_to_close(tables, partner, now_ms())):
+        for day in close_empty_days(tables, partner, find_days_to_close(tables, partner, first_day, now_ms())):
             yield close_day(tables, breakdown, day)
         billed = account.closed.closed_by
         delete_trees(tables, partner, billed)
-        for day in find_days_to_hash(tables, partner, account.own):
-            period = period_of(day, account.billing_on(day).cycle)
-            if day not in billed and period[0] < period[1]:
-                yield HASH_FACTOR * hash_day(tables, partner, account.own, day, period, self._settlement.folder)
+
+        def period_with(day: int) -> Days:
+            return period_of(day, account.billing_on(day).cycle)
+
+        def needs_tree(day: int) -> bool:
+            return day not in billed and period_with(day) != (day, day)
+
+        for day in find_days_to_hash(tables, partner, account.own, needs_tree):
+            yield HASH_FACTOR * hash_day(tables, partner, account.own, day, period_with(day), self._settlement.folder)

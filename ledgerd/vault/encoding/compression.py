@@ -28,8 +28,8 @@ FIELDS_DICTIONARY: Final = 1
 """The dictionary for fields with their names and salts."""
 VALUES_DICTIONARY: Final = 4
 """The dictionary for their values alone."""
-COMPRESSION_LEVEL: Final = 1
-"""Zstandard's compression level. Higher ones save a twentieth at most, and take longer."""
+COMPRESSION_LEVEL: Final = 3
+"""Zstandard's compression level. Higher ones save an eighth at most, and take up to eight times as long."""
 _DICTIONARY_NUMBERS: Final = range(1, 0x80)
 """Possible first bytes of compressed parts. Uncompressed parts begin with a higher byte."""
 
