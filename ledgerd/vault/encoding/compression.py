@@ -26,7 +26,7 @@ from ledgerd.vault.encoding import old_kamailio_compression
 
 FIELDS_DICTIONARY: Final = 1
 """The dictionary for fields with their names and salts."""
-VALUES_DICTIONARY: Final = 4
+VALUES_DICTIONARY: Final = 5
 """The dictionary for their values alone."""
 COMPRESSION_LEVEL: Final = 3
 """Zstandard's compression level. Higher ones save an eighth at most, and take up to eight times as long."""

@@ -31,3 +31,9 @@ def test_calls_abroad_are_read_as_by_the_library(region, exit_code):
     read = {digits: number for digits in dialled if (number := number_formats._after_exit_code(digits, region))}
     assert len(read) > len(dialled) / 2
     assert read == {digits: number_formats._complete_national(digits, region) for digits in read}
+
+
+@pytest.mark.parametrize("separator", ["%23", "#", "*", "%23+"])
+def test_a_plain_uri_with_a_tech_prefix_is_read_like_one_with_a_display_name(separator):
+    uri = f"sip:9119{separator}442079460000@sbc.example"
+    assert number_formats.dial_string(uri) == number_formats.dial_string(f"Alice <{uri}>") != ""

@@ -64,3 +64,8 @@ def test_the_format_of_seeded_fields_never_changes() -> None:
     fields = decode_fields(data, "rest", record_key)
     assert [field.value for field in fields] == [b"id", b"a", b"b", b"", b'{"sip_code":"200"}']
     assert fields[0].salt == sha256(b"salt/call_id" + head + record_key).digest()
+
+
+def test_the_present_dictionary_never_changes() -> None:
+    content = (Path(compression.__file__).parent / "packing_5.dict").read_bytes()
+    assert sha256(content).hexdigest() == "453a273cf9595e0b257b2faf5df2e6c3b1ac4e81f4078b4e008d71e1bbf18816"
