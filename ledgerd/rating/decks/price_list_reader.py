@@ -232,9 +232,9 @@ class PriceListReader:
         """
         self._check_cells()
         self._expand_ranges()
-        for price in self._prices:
-            query = self._rows_sql(price, number)
-            self._db.execute(f"CREATE TABLE IF NOT EXISTS deck_row AS {query} LIMIT 0; INSERT INTO deck_row {query}")
+        for index, price in enumerate(self._prices):
+            target = "INSERT INTO deck_row" if number or index else "CREATE TABLE deck_row AS"
+            self._db.execute(f"{target} {self._rows_sql(price, number)}")
         # The price in a row that closes a code applied until then.
         closing = f"part = {number} AND action = 'close' AND rate IS NOT NULL AND until_ms > 0"
         self._db.execute(f"""INSERT INTO deck_row
