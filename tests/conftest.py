@@ -15,11 +15,13 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
+from ledgerd.runtime.python_process import GC_OBJECTS
+
 if TYPE_CHECKING:
     from xdist.scheduler import Scheduling
 
 
-pytest_plugins = ["tests.plugins.tiers", "tests.plugins.cpu_time", "tests.plugins.skips"]
+pytest_plugins = ["tests.plugins.caches", "tests.plugins.tiers", "tests.plugins.cpu_time", "tests.plugins.skips"]
 
 # A machine with other work to do is no reason to fail: properties are held, times are not measured here.
 # The examples are seeded; --hypothesis-profile=random draws others in each run.
@@ -106,6 +108,7 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(GC_OBJECTS)  # as in the programs
         gc.enable()
 
 

@@ -13,7 +13,7 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from harness.earlier_releases import RELEASES, install_release, python_of, unpack_commit
+from harness.earlier_releases import RELEASES, python_of, unpack_commit
 from typer.testing import CliRunner
 
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, corrected_document_event
@@ -26,6 +26,7 @@ from tests.integration.statements import kit
 from tests.integration.statements.forgeries import rows_of, unzip
 from tests.integration.statements.test_signed_statements import restart
 from tests.service_kit import Served
+from tests.unpacking import install_release
 from tests.waiting import WAIT_S
 
 ERASED = "442079460999"

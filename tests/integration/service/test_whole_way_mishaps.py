@@ -16,6 +16,7 @@ from datetime import UTC, datetime, time, timedelta
 from decimal import Decimal
 from functools import partial
 from itertools import product
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -23,6 +24,7 @@ from typer.testing import CliRunner
 
 from ledgerd.carrier_service import own_partners
 from ledgerd.cli.agent.agent import app as agent_app
+from ledgerd.rating.schedule.staging import stage_here
 from tests.integration.service.billing_model import Call
 from tests.integration.service.books_model import CUSTOMERS, SPARE, SUPPLIERS, BookedCall, Books
 from tests.integration.service.whole_way_kit import (
@@ -45,6 +47,7 @@ DAILY_STEPS, MISHAPS = 6, 2
 PARTNERS = (*CUSTOMERS, *SUPPLIERS)
 NUMBERS = ("+442079460100", "+442079460177", "+442079460999")
 INTERVALS = {
+    "ledgerd.agent.intake.watches.POLL_INTERVAL_S": 5,  # No calls arrive in files.
     "ledgerd.agent.delivery.delivery.FIRST_POLL_DELAY_MS": 100,
     "ledgerd.agent.delivery.delivery.POLL_INTERVAL_MS": 50,
     "ledgerd.runtime.commit_pace.INTERVAL_S": 0.05,
@@ -364,8 +367,24 @@ MISHAP_WEIGHTS = {
 }  # fmt: skip
 
 
+@pytest.fixture(scope="module")
+def stage_once(tmp_path_factory):
+    """Reading a deck is most of the cost of a new partner, and all histories use the same nine."""
+    decks = {}
+
+    def stage(job):
+        key = job.path.read_bytes(), repr(job._replace(path=job.path.name, folder=None))
+        if key not in decks:
+            decks[key] = stage_here(job._replace(folder=tmp_path_factory.mktemp("deck")))
+        deck = decks[key]
+        return deck._replace(file=deck.file._replace(path=Path(shutil.copy(deck.file.path, job.folder))))
+
+    return stage
+
+
 @pytest.fixture
-def alpha(tmp_path, monkeypatch):
+def alpha(tmp_path, monkeypatch, stage_once):
+    monkeypatch.setattr("ledgerd.rating.schedule.deck_worker.stage_here", stage_once)
     parameters = msgspec.structs.replace(own_partners.PARAMETERS, slot_ms=100, heartbeat_slots=5, epoch_slots=10)
     speed_up(monkeypatch)
     for name, value in INTERVALS.items():
@@ -389,6 +408,7 @@ def test_books_equal_the_model_throughout_a_history(alpha, first_seed):
     steps = company.random.choices(list(MISHAP_WEIGHTS), list(MISHAP_WEIGHTS.values()), k=MISHAPS)
     steps += ["any_step"] * DAILY_STEPS
     company.random.shuffle(steps)
+    print("Steps:", *steps)
     run_histories(company, steps)
 
 
