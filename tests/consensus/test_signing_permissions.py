@@ -309,6 +309,7 @@ def test_engine_without_restart_guard_signs_at_once_and_tracks_no_signatures() -
     assert bench.engines[1].signing.latest_signatures_of([producer_key(0).key_id]) == ([], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_node_equivocates_after_random_disk_losses_and_restores(seed: int) -> None:
     """One node at a time loses its store or gets an old one back, any may restart, one may be cut off at a time."""

@@ -69,6 +69,7 @@ def test_new_node_joins_from_a_peers_snapshot() -> None:
     assert joined.height == net.joining.receiver.height
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slots", [3, 23, 38])
 def test_joined_node_continues_like_any_other(slots: int) -> None:
     cluster = governed(slots)

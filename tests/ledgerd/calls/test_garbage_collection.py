@@ -75,6 +75,7 @@ class Carriers:
         return len(gc.get_objects())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last_step", ["forged", "announced", "arrived", "refused", "answered", "ended"])
 async def test_a_remembered_call_adds_no_object_that_the_collector_looks_at(uncollected, last_step):
     carriers = Carriers(last_step)

@@ -396,6 +396,7 @@ class PowerCut(StoreError):
     """The machine stops at this write."""
 
 
+@pytest.mark.slow
 async def test_a_crash_at_each_write_loses_nothing(filled: Path, genesis: Genesis, tmp_path: Path) -> None:
     """Before and behind every write: after the next start all is as if nothing had happened."""
     crashes = 0

@@ -76,6 +76,7 @@ class Links:
         self.nodes[self.own].driver.peer_down(peer_id)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", [0.2, 1.0])
 @pytest.mark.parametrize("seed", range(4))
 async def test_a_node_comes_back_whatever_one_of_two_peers_sends(

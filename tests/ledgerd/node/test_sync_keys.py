@@ -103,6 +103,7 @@ async def test_sync_accepts_a_key_admitted_earlier_in_the_same_window(monkeypatc
     assert target.counters.records_stored >= 12 + 12
 
 
+@pytest.mark.slow
 async def test_across_admissions_elections_set_changes_and_rotations(monkeypatch: pytest.MonkeyPatch) -> None:
     chain = Chain()
     chain.run(3)
@@ -123,6 +124,7 @@ async def test_across_admissions_elections_set_changes_and_rotations(monkeypatch
     assert target.state.tree.root == observer.head.chain.state.tree.root
 
 
+@pytest.mark.slow
 async def test_a_gap_longer_than_the_window(monkeypatch: pytest.MonkeyPatch) -> None:
     """Several windows, a key admitted in one and used through the next."""
     monkeypatch.setattr(limits, "SYNC_WINDOW_BLOCKS", 32)

@@ -140,6 +140,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 """
 
 
+@pytest.mark.slow
 def test_forked_process_checks_transactions_without_workers() -> None:
     assert subprocess.run([sys.executable, "-c", FORKING], timeout=60, check=False).returncode == 0
 

@@ -39,6 +39,7 @@ def read_rows(file: Path, folder: Path) -> list[list[str]]:
         return list(csv.reader(text))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", [" ", None, "\u00a0"])
 def test_distant_blank_cells_are_dropped_from_the_sheet(tmp_path: Path, text: str | None) -> None:
     """A workbook of 1,000 calls took 100 seconds and 3.2 GB: readers keep each cell up to the last one."""
@@ -49,6 +50,7 @@ def test_distant_blank_cells_are_dropped_from_the_sheet(tmp_path: Path, text: st
     assert read_rows(file, tmp_path) == [[str(cell) for cell in row] for row in ROWS]
 
 
+@pytest.mark.slow
 def test_text_far_below_the_table_follows_it(tmp_path: Path) -> None:
     file = write_workbook(tmp_path / "calls.xlsx", (LAST_ROW, 30, "printed in May"))
     rows = read_rows(file, tmp_path)

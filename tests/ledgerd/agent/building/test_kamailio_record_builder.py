@@ -93,6 +93,7 @@ def test_fast_path_matches_python_and_handles_nearly_all_ordinary_cdrs(
     assert drafted(profile, documents).count(None) <= 4
 
 
+@pytest.mark.slow
 def test_ordinary_posts_are_accepted_by_python_too(documents: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
     """Every sample is ordinary; with one odd value, a post is ordinary only if Python can make a call of it."""
     adapter = KamailioAdapter()

@@ -128,6 +128,7 @@ async def test_a_record_that_nodes_refuse_does_not_hold_back_the_others(tmp_path
     assert sum(world.counted.values()) == 18
 
 
+@pytest.mark.slow
 async def test_records_over_the_daily_allowance_are_kept_and_sent_later(tmp_path: Path) -> None:
     """It may take longer than a transaction lives; and nodes are asked once a minute, not all the time."""
     world = World(tmp_path, allowance=150_000)

@@ -401,6 +401,7 @@ def test_rows_longer_than_a_chunk(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 OPERATIONS = st.lists(st.sampled_from(["row", "part", "rename", "copy", "restart", "look", "wait"]), max_size=25)
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(OPERATIONS)
 def test_every_row_is_read_in_order(operations: list[str]) -> None:

@@ -130,6 +130,7 @@ async def test_rebalance_hands_over_partitions_without_loss_or_duplicates() -> N
     assert len(cluster.members) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 async def test_no_message_is_lost_under_random_crashes_and_failures(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Agents come, crash, find their disk full and share anew, in any order, while messages come in."""

@@ -105,6 +105,7 @@ async def test_moved_file_loses_no_cdrs_whether_or_not_opensips_reopens_it(tmp_p
     assert agent.call_ids == opensips.written
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(st.lists(st.sampled_from(["0", "1", "2", "3", "move", "restart", "agent"]), max_size=25))
 async def test_whatever_happens_each_call_is_read_once(

@@ -32,6 +32,7 @@ def move_trunks(alpha, owners):
     alpha.apply()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 async def test_each_side_stays_with_its_first_partner_whatever_is_repeated(tmp_path, seed):
     draw, owners = random.Random(seed), {name: name for name in ("alpha", *PARTNERS)}
@@ -136,6 +137,7 @@ async def test_a_call_is_remembered_for_a_year_unless_it_is_withdrawn(tmp_path):
         assert await alpha.settle() == {"beta": ["kept"], "gamma": ["withdrawn"]}
 
 
+@pytest.mark.slow
 async def test_a_call_takes_under_fifty_bytes(tmp_path):
     async with Installation(tmp_path) as alpha:
         connect_all(alpha)

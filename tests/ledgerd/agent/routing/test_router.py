@@ -90,6 +90,7 @@ class Installation:
         return {state: count for state, count in self.router.held.counts().items() if count}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 async def test_every_call_reaches_exactly_its_partners_in_any_order_of_events(tmp_path, seed):
     rng, calls = random.Random(seed), {}

@@ -244,6 +244,7 @@ def test_zeros_at_the_end_are_a_torn_write(tmp_path: Path) -> None:
     assert "removed 500 bytes of an incomplete write" in spool.notices[0]
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.binary(max_size=30), min_size=1, max_size=8),
     st.integers(min_value=0),

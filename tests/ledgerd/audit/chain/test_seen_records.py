@@ -26,6 +26,7 @@ def overlay_of(minutes: dict[int, set[bytes]]) -> Overlay:
     return overlay
 
 
+@pytest.mark.slow
 @given(blocks, st.integers(0, 20), st.integers(0, 8))
 def test_behaves_like_a_dict(chain: list[dict[int, set[bytes]]], keys_max: int, unwritten_max: int) -> None:
     expected: dict[int, set[bytes]] = {minute: set() for minute in range(8)}

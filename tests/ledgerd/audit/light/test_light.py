@@ -144,6 +144,7 @@ def test_set_change_beyond_the_reported_final_block_is_tolerated(cluster: Cluste
 # -- checkpoints -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_it_resumes_from_every_height() -> None:
     cluster = Cluster(governed_genesis())
     source = PeerSource(cluster.peers[0], cluster.genesis)
@@ -285,6 +286,7 @@ def losing(begun: int, slots: int) -> Deliver:
     return lambda slot, message: not (isinstance(message, Vote) and begun <= slot < begun + slots)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parted", [0, 7, 17, 18, 33, 41])
 @pytest.mark.parametrize(("lost", "extra"), [(0, 2), (3, 9)])
 def test_fork_at_any_height_accuses_more_producers_than_are_tolerated(parted: int, lost: int, extra: int) -> None:

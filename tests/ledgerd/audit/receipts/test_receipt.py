@@ -97,6 +97,7 @@ def test_receipt_is_refused_with_another_genesis(receipt: bytes) -> None:
 # -- every field -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_any_field_changed_is_refused(receipt: bytes, genesis: Genesis) -> None:
     assert check_every_field(json.loads(receipt), genesis) > 500
 

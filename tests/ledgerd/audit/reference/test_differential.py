@@ -71,6 +71,7 @@ def test_seed_that_forges_an_unsigned_certificate_yields_a_mutant() -> None:
     assert mutant(905_729)
 
 
+@pytest.mark.slow
 def test_every_kind_is_drawn() -> None:
     assert {mutant(seed)[0] for seed in range(360)} == set(KINDS)
 

@@ -54,6 +54,7 @@ def any_step(random: Random, other: str, disputes: list[Any]) -> DisputeStep:
     return DisputeStep(other, step, None, dispute_id, document if has_document else None, signature)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_implementations_agree_on_the_state_after_random_disputes(seed: int) -> None:
     random, both, now_ms = Random(seed), SideBySide(GENESIS), GENESIS.genesis_time_ms

@@ -150,6 +150,7 @@ def referred_receipt(data: bytes, genesis_json: bytes) -> str:
     return verdict.sentence if verdict.ok else verdict.where
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", range(len(RECEIPTS["receipts"])))
 def test_a_receipt_with_any_field_changed(number: int) -> None:
     case = RECEIPTS["receipts"][number]

@@ -97,6 +97,7 @@ def test_every_table_has_the_pinned_hash() -> None:
         load_tables(as_read(pin), carbon_basis)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_implementations_agree_on_mutated_records(seed: int) -> None:
     """Each of many changed records is refused by both for the same rule and field, or by neither."""

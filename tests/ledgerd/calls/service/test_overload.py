@@ -133,6 +133,7 @@ def test_protection_falls_off_gradually_and_no_genuine_call_is_refused(carriers:
     assert told == [set(), *[{Impairment.SLOW}] * 4, {Impairment.SLOW, Impairment.OVERLOADED}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("growth", [0.2, 1, 3])
 def test_no_genuine_call_is_refused_while_the_queue_of_a_proxy_grows(carriers: Carriers, growth: float) -> None:
     """Each second, the proxy falls behind by ``growth`` seconds more."""

@@ -196,6 +196,7 @@ def test_a_guest_can_decline(world):
     assert (world.confirm(invitation).outcome, world.alpha.chains()) == ("declined", [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("inviter_first", [True, False])
 def test_an_interruption_before_or_after_any_write_or_message_is_repaired_by_a_retry(
     tmp_path, monkeypatch, inviter_first

@@ -41,6 +41,7 @@ def read(file, choices=IN_UTC, declared=None, **request):
     return report, calls, dict(trunks)
 
 
+@pytest.mark.slow
 def test_ambiguous_dates_are_asked_about_before_anything_is_stored(tmp_path):
     (file := tmp_path / "calls.csv").write_text("Start,Called,Billsec\n03/04/2025 10:00:00,+442079460123,60\n")
     report, calls, trunks = read(file, partner="beta")

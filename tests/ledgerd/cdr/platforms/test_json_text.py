@@ -32,6 +32,7 @@ def texts_in(text: bytes) -> list[bytes]:
     return [element.text for element in split_json_objects(text, by_lines=has_object_per_line(text))]
 
 
+@pytest.mark.slow
 @given(OBJECTS, st.sampled_from([None, 2]), st.sampled_from(["[,]", "\n", "", ",\n"]))
 def test_objects_are_found_whatever_stands_in_them(objects: list[object], indent: int | None, between: str) -> None:
     texts = [json.dumps(one, indent=indent) for one in objects]

@@ -92,6 +92,7 @@ def odd_documents(draw: st.DrawFn, name: str) -> tuple[bytes, bytes]:
     return document, change(document, re.compile(CORE[name]), draw)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CORE)
 @settings(max_examples=100, derandomize=True)
 @given(st.data())

@@ -55,6 +55,7 @@ def test_declared_format_reads_every_number(number_format, prefix):
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("region", ["DE", "GB", "US", "AT", "IT", "IN", ""])
 @pytest.mark.parametrize("number_format", ["international", "00", "011", "national"])
 def test_undeclared_format_is_never_misread_and_becomes_evident(region, number_format):

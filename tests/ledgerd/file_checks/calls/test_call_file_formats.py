@@ -94,6 +94,7 @@ def test_duration_unit_is_taken_from_the_column_name(name: str, unit: float, tmp
         assert comparison.summary[:8] == (1, 0, 0, 0, 0, 0, 90, 90)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("talk", "seconds"),
     [
@@ -116,6 +117,7 @@ def test_thousands_and_decimal_separators_in_durations_are_inferred(
         assert comparison.db.execute("SELECT min(number) FROM ours").fetchone() == (442_079_460_100,)
 
 
+@pytest.mark.slow
 def test_local_times_and_national_numbers(tmp_path: Path) -> None:
     other = tmp_path / "other.csv"
     text = PLAIN.replace("+4420", "020").replace("+", "00")
@@ -184,6 +186,7 @@ def test_a_hint_names_the_option_of_the_file_that_it_is_about(tmp_path: Path) ->
         assert option in caught.value.hint
 
 
+@pytest.mark.slow
 def test_call_answered_on_one_side_only_is_paired_as_a_difference(tmp_path: Path) -> None:
     """Their file has the time of the answer alone, and ours that of the beginning; one of their times is late.
 
@@ -286,6 +289,7 @@ def test_unrecognised_columns_can_be_mapped_by_the_user(tmp_path: Path) -> None:
         assert comparison.summary.matched == 4
 
 
+@pytest.mark.slow
 def test_file_of_answered_calls_only_is_reported(tmp_path: Path) -> None:
     ours, theirs = tmp_path / "a.csv", tmp_path / "b.csv"
     ours.write_text("".join(line for line in PLAIN.splitlines(keepends=True) if ",a2" not in line))
@@ -306,6 +310,7 @@ def test_file_that_ends_early_is_reported(tmp_path: Path) -> None:
     assert note == "b.csv ends at 2026-12-10T12:00:00Z, and 11 calls in the other file are later"
 
 
+@pytest.mark.slow
 def test_file_of_another_day_is_reported(tmp_path: Path) -> None:
     ours, theirs = tmp_path / "a.csv", tmp_path / "b.csv"
     ours.write_text(PLAIN)

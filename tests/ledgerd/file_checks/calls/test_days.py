@@ -54,6 +54,7 @@ def test_concurrent_calls_to_a_hotline_are_paired_correctly(tmp_path: Path) -> N
     assert all(rang[0][ours] == rang[1][theirs] for ours, theirs in pairs)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call_id", ["one@a", ""], ids=["a Call-ID", "no Call-ID"])
 def test_a_call_that_two_programs_recorded_counts_once(call_id: str, tmp_path: Path) -> None:
     names = "start,answer,end,called,call_id\n"
@@ -118,6 +119,7 @@ def test_two_alike_calls_of_one_second_are_two_if_both_sides_have_two(tmp_path: 
             assert comparison.summary[:6] == expected
 
 
+@pytest.mark.slow
 def test_outcomes_and_destinations_add_up_to_the_totals(tmp_path: Path) -> None:
     day = make_day(seed=5, ahead=CLOCKS["behind"], calls=600)
     files = write_calls(tmp_path / "a.csv", day.ours), write_calls(tmp_path / "b.csv", day.theirs)

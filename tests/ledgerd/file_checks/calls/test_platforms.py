@@ -329,6 +329,7 @@ def test_a_unit_is_told_by_the_usual_talk_if_all_calls_go_to_one_number(tmp_path
         assert (comparison.summary.seconds_ours, comparison.summary.seconds_theirs) == (sum(TALKS), sum(TALKS))
 
 
+@pytest.mark.slow
 def test_workbook_durations_shown_as_hours_are_read_as_minutes(tmp_path: Path) -> None:
     """Cells that a spreadsheet shows as 62:05, and has as more than two days."""
     for shown in ("hh:mm:ss", "[h]:mm"):

@@ -45,6 +45,7 @@ def check(folder, invoice, fee="0"):
         return invoice_json(result)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("layout", FEES)
 @pytest.mark.parametrize(("fee", "difference", "reasons"), [("0.05", "0.00", set()), ("0", "1.00", {"fee"})])
 def test_fee_lines_are_compared_with_the_fees_in_the_deck(tmp_path, layout, fee, difference, reasons):
@@ -55,10 +56,12 @@ def test_fee_lines_are_compared_with_the_fees_in_the_deck(tmp_path, layout, fee,
     assert {reason["reason"] for line in result["lines"] for reason in line["reasons"]} == reasons
 
 
+@pytest.mark.slow
 def test_a_fee_that_may_be_a_one_off_charge_is_a_question(tmp_path):
     assert check(tmp_path, BY_CALLS + "Connection fee,,,,1.00\n")["provisional"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("columns", TAX_COLUMNS)
 @pytest.mark.parametrize(("total", "is_provisional"), [("13.02", False), ("14.02", True)])
 def test_totals_may_include_the_tax_on_each_line(tmp_path, columns, total, is_provisional):

@@ -60,6 +60,7 @@ def test_an_agreeing_rate_does_not_show_the_country_of_national_numbers(tmp_path
         assert invoice_json(check)["provisional"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("currency", ["USD", "RUB", "VND", "NZD"])
 def test_a_deck_in_another_currency_is_refused(currency, tmp_path):
     invoice, ours, deck = write(tmp_path, "Germany,6,60,0.10,6.00\n", GERMAN)
@@ -102,6 +103,7 @@ def test_enough_of_each_side_must_have_a_counterpart(invoiced, ours, last_day, c
     assert [advice in str(doubt.statement()) for doubt in doubts] == ([True] if advice else [])
 
 
+@pytest.mark.slow
 def test_a_line_that_contradicts_itself_is_provisional_until_confirmed(tmp_path):
     files = write(tmp_path, "Germany,6,60,0.10,7.00\n", GERMAN)
     with check_invoice(*files, Choices()) as check:
@@ -111,6 +113,7 @@ def test_a_line_that_contradicts_itself_is_provisional_until_confirmed(tmp_path)
         assert (check.difference, check.is_provisional) == (10_000, False)
 
 
+@pytest.mark.slow
 def test_swapped_invoice_and_deck_are_named_as_such(tmp_path):
     invoice, ours, deck = write(tmp_path, "Germany,6,60,0.10,6.00\n", GERMAN)
     with pytest.raises(ConfigError, match="the invoice and the rate deck appear to be swapped"):

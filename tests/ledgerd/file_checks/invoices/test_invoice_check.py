@@ -191,6 +191,7 @@ def test_lines_are_matched_to_calls_by_date_range_and_prefix(folder: Path) -> No
     }
 
 
+@pytest.mark.slow
 def test_origin_based_prices_are_checked_by_caller_region(folder: Path) -> None:
     calls = [["answer", "duration", "caller", "called"]]
     calls += [
@@ -233,6 +234,7 @@ def test_supplier_call_file_splits_a_difference_into_its_reasons(folder: Path) -
     assert dict(found) == {"talk": 255, "price": 235, "calls only you have": -45, "calls you do not have": 45}
 
 
+@pytest.mark.slow
 def test_incomparable_input_is_refused(folder: Path) -> None:
     dollars = write(folder / "usd.csv", [["Destination", "Minutes", "Amount USD"], ["Germany", 15, "4.50"]])
     with pytest.raises(ConfigError, match="use different currencies"):
@@ -243,6 +245,7 @@ def test_incomparable_input_is_refused(folder: Path) -> None:
         check_of(folder, plain, **november)
 
 
+@pytest.mark.slow
 def test_the_unit_of_our_own_calls_comes_from_the_invoice(folder: Path) -> None:
     """Talk times in decimal minutes whose column does not say so."""
     text = (folder / "ours.csv").read_text().replace(",90,", ",2,").replace("duration", "usage")
@@ -251,6 +254,7 @@ def test_the_unit_of_our_own_calls_comes_from_the_invoice(folder: Path) -> None:
     assert "Germany" not in reasons_of(folder, write(folder / "invoice.csv", rows))
 
 
+@pytest.mark.slow
 def test_invoice_duration_unit_is_inferred_from_the_suppliers_calls(folder: Path) -> None:
     """Nothing on the invoice says that 15 are minutes: it has no prices per minute."""
     rows: list[list[object]] = [["Destination", "Calls", "Usage", "Amount"], ["Germany", 10, 15, "4.50"]]
@@ -260,6 +264,7 @@ def test_invoice_duration_unit_is_inferred_from_the_suppliers_calls(folder: Path
         assert [line.seconds for line in check.lines if line.name == "Germany"] == [900]
 
 
+@pytest.mark.slow
 def test_lines_in_another_currency_are_not_compared(folder: Path) -> None:
     rows: list[list[object]] = [
         ["Destination", "Calls", "Minutes", "Amount", "Currency"],
@@ -301,6 +306,7 @@ def test_per_minute_increment_is_suggested_but_not_assumed(folder):
         assert any("34.00 EUR instead of 25.50: use --increment 60/60" in note for note in notes_of(check))
 
 
+@pytest.mark.slow
 def test_ambiguous_line_is_reported_with_its_effect_on_the_amount(folder):
     rows = [["Item", "Quantity", "Amount"], ["Germany", "15.00", "4.50"], ["Widgets", "40.00", "8.00"]]
     invoice = write(folder / "invoice.csv", rows)

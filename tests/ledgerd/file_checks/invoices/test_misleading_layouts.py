@@ -25,6 +25,7 @@ def check(folder, invoice=INVOICE, ours=OURS, deck=DECK, **choices):
         return result.amount // 100, result.amount_ours // 100, doubts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("invoice", "amount", "doubts"),
     [

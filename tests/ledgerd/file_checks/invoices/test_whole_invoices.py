@@ -36,6 +36,7 @@ def read(folder, text, choices=None):
     return sum(line.amount for line in lines if line.kind == "calls") // 100, doubts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(10), 187, 321, 627])
 def test_generated_csv_is_firm_and_right_and_no_change_to_it_is_missed(seed, tmp_path):
     assert violations(seed, tmp_path / "invoice.csv") == []

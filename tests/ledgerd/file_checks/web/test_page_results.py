@@ -100,6 +100,7 @@ def test_lines_days_and_calls_of_a_comparison_add_up_to_the_known_amounts(worker
     assert "=London" in [row[0] for row in sheets["Lines"]]
 
 
+@pytest.mark.slow
 def test_a_second_added_to_every_call_is_disputed_although_the_calls_match(worker):
     write_calls(0)
     header, *rows = csv.reader(Path("ours.csv").read_text().splitlines())
@@ -151,6 +152,7 @@ def test_an_answer_gives_the_amount_that_its_question_names(worker):
     assert f"{other.figures[1].value} EUR instead of {confirmed.figures[1].value}" in question.text
 
 
+@pytest.mark.slow
 def test_without_a_deck_minutes_are_compared_within_the_period(worker):
     files = {"ours": ["ours.csv"], "theirs": ["theirs.csv"]}
     findings = worker.answer(RunCheck(files, Choices(period="2026-11-02..2026-11-05"))).findings

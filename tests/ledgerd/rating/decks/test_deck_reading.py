@@ -55,6 +55,7 @@ def test_sentences_about_billing_do_not_change_the_unit_of_the_rates(rate):
     assert rate(text + DECK) == rate(DECK + text) == ([6], ())
 
 
+@pytest.mark.slow
 def test_a_unit_that_only_a_note_states_is_asked_about_unless_the_figures_confirm_it(rate):
     deck = f"Rates are per second\n{DECK}"
     _, (question,) = rate(deck)
@@ -69,6 +70,7 @@ def test_confirming_a_note_does_not_confirm_next_weeks_note(rate):
     assert rate(f"{DECK}A connection fee of EUR 0.05 applies\n", answers=question.confirm)[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "deck",
     [
@@ -113,6 +115,7 @@ def test_digits_before_the_country_code_are_removed(rate, start):
     assert rate(DECK.replace("\n4", f"\n{start}4")) == ([6], ())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("deck", "answers", "cents"),
     [

@@ -46,6 +46,7 @@ def test_increments_are_parsed_in_all_common_notations():
         assert {text: read_increment("", text) for text in texts} == dict.fromkeys(texts, Increment(*expected))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("deck", "charge"),
     [
@@ -68,6 +69,7 @@ def test_terms_are_read_without_a_doubt(deck, charge, tmp_path):
     assert rate(tmp_path, deck) == (charge, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("deck", "option", "choices", "charges"),
     [

@@ -48,6 +48,7 @@ def at(caller: str, called: str, answered: str = "2026-12-10 10:00:00") -> Call:
     return caller, called, answered
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("deck", "from_the_uk"),
     [
@@ -82,6 +83,7 @@ def test_price_depends_on_the_prefix_of_the_caller(tmp_path: Path) -> None:
     assert prices(tmp_path, deck, *callers) == [100, 200, 300, 3000, 3000]
 
 
+@pytest.mark.slow
 def test_the_other_file_names_the_caller(tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text(f"answer,duration,called\n2026-12-10 10:00:00,60,{GERMANY}\n")
     (tmp_path / "b.csv").write_text(f"answer,duration,called,caller\n2026-12-10 10:00:00,60,{GERMANY},{TEXAS}\n")
@@ -123,6 +125,7 @@ def test_unqualified_rate_applies_to_all_remaining_hours(deck: str, expected: li
     assert prices(tmp_path, deck, *(at(UK, GERMANY, time) for time in times)) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "deck",
     [

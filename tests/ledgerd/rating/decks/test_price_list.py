@@ -107,6 +107,7 @@ def test_prefixes_are_read_from_lists_ranges_and_split_columns(deck: str, tmp_pa
     assert [price for price, _ in prices(tmp_path, deck, *calls)] == [100, 100, 100]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cells", "prefixes"),
     [

@@ -22,6 +22,7 @@ def with_column(name, cell):
     return DECK.replace("Increment", f"Increment,{name}").replace("/1", f"/1,{cell}").replace("/6", f"/6,{cell}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("deck", "quoted"),
     [

@@ -14,6 +14,7 @@ def _without_cache():
     condition_test.cache_clear()
 
 
+@pytest.mark.slow
 def test_jurisdiction_needs_the_states_of_both_numbers():
     met = condition_test(PriceListConditions(("interstate", "intrastate"), "", "UTC", ()))
     origins = 1718, 1415, 4212, NO_CALLER_NUMBER, UNKNOWN_ORIGIN

@@ -129,6 +129,7 @@ def test_a_term_that_would_be_dropped_is_refused(deck: str, term: str, tmp_path:
     assert term in refusal.value.sentence()
 
 
+@pytest.mark.slow
 def test_the_rounding_of_a_deck_applies_unless_the_user_chooses_another(tmp_path: Path) -> None:
     offer = draft(tmp_path, ROUNDED_UP)
     assert (offer.terms.call_places, offer.billing.rounding) == (2, "up")

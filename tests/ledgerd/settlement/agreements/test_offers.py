@@ -43,6 +43,7 @@ def states(carrier):
     return [offer.state for offer in reversed(partner.offers)]
 
 
+@pytest.mark.slow
 def test_both_carriers_see_the_same_state_of_every_offer(carriers, deck):
     alpha, beta = carriers.alpha.client, carriers.beta.client
     terms = draft(deck)

@@ -62,6 +62,7 @@ def test_both_carriers_price_each_product_by_its_own_deck_and_notices(pair, tmp_
         assert {each.currency: each.amount for each in february.payments}["EUR"] == "0.51"
 
 
+@pytest.mark.slow
 def test_an_offer_covers_the_decks_of_its_products(pair, tmp_path):
     pair.beta.client.publish_mailbox_key()
     offer = draft(tmp_path, product_prices={"premium": deck(tmp_path, 0.3), "cli": deck(tmp_path, 0.2)})
@@ -71,6 +72,7 @@ def test_an_offer_covers_the_decks_of_its_products(pair, tmp_path):
         pair.beta.client.accept_offer("alpha", sent.terms.hex())
 
 
+@pytest.mark.slow
 def test_only_an_offer_with_products_has_terms_that_earlier_releases_reject(tmp_path):
     assert draft(tmp_path).terms.version == 2
     assert draft(tmp_path, their_product_prices={"premium": deck(tmp_path, 0.3)}).terms.version == 3

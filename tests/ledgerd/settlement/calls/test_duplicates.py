@@ -26,6 +26,7 @@ def repeats(record: RecordToMatch, earlier: RecordToMatch) -> bool:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mishap", ["none", "deleted", "damaged", "outdated", "expired"])
 def test_duplicate_detection_matches_the_reference_definition(tmp_path: Path, mishap: str) -> None:
     draw, records = random.Random(mishap), []

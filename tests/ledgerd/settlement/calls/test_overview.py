@@ -73,6 +73,7 @@ def test_outcome_counts_agree_with_the_listed_differences(ours: Carrier) -> None
     assert largest[-1]["worth"] is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ["latest", "largest", "destination", "-ours", "-difference"])
 def test_paging_lists_each_call_once_even_if_calls_are_settled_meanwhile(order: str) -> None:
     ours, _ = follow(make_day(77, lambda _: 41_200, calls=300, common_ids=0.5), steps=1)

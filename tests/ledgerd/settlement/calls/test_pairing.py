@@ -49,6 +49,7 @@ def pair_live(ours: list[Call], theirs: list[Call], steps: int, *, lag_ms: int =
     return set(carrier.tables.fetch_rows(query))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "ahead_ms", "common_ids"), [(1, 41_200, 0.5), (2, -88_000, 0.0)])
 def test_live_pairing_agrees_with_file_pairing(seed: int, ahead_ms: int, common_ids: float) -> None:
     day = make_day(seed, lambda _: ahead_ms, calls=400, common_ids=common_ids)
@@ -76,6 +77,7 @@ def test_a_burst_to_one_number_is_paired_by_length(calls: int) -> None:
     assert pair_live(ours, theirs, 1) == {(index, index) for index in range(calls)}
 
 
+@pytest.mark.slow
 def test_calls_after_the_partner_has_set_its_clock_are_paired() -> None:
     starts_ms = [NOON_MS + 100 * index for index in range(300)]
     ours, theirs = make_calls(starts_ms, 300, lambda index: 90_000 * (index >= 200))

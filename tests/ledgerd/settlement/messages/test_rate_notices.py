@@ -49,6 +49,7 @@ def decks(days):
     return st.lists(rows, min_size=1, unique_by=lambda r: r.prefix)
 
 
+@pytest.mark.slow
 @given(
     decks(st.just(0)),
     st.lists(st.tuples(decks(st.sampled_from([0, 12, 17, 20])), st.sampled_from([3, 11, 17, 19]), st.booleans())),

@@ -33,6 +33,7 @@ def second(pair: Carriers) -> Carrier:
     return second
 
 
+@pytest.mark.slow
 def test_calls_are_priced_after_their_agent_is_added(pair: Carriers, second: Carrier) -> None:
     pair.sync()
     assert pair.beta.tables.fetch_rows(PRICES) == [(None,), (2,)]

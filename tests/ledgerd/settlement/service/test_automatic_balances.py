@@ -50,6 +50,7 @@ def test_balance_is_agreed_automatically_an_hour_after_the_period_ends(pair: Car
     assert [one.actor for one in review(pair, pair.beta, period.period).signatures] == ["automatic"] * 2
 
 
+@pytest.mark.slow
 def test_difference_raises_an_alert_unless_within_the_tolerance(pair: Carriers) -> None:
     pair.start(deck("1.00"))
     pair.alpha.record(Cdr("a", at(34, 100), 60, False))

@@ -146,6 +146,7 @@ CATALOGUE_EDITS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("edit", CATALOGUE_EDITS)
 async def test_an_edited_catalogue_is_discarded(history, tmp_path, edit):
     opened(history.node, tmp_path).close()

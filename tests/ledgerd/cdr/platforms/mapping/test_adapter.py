@@ -887,6 +887,7 @@ def test_corrupted_files_never_crash(of, noise, place):
     assert {outcome(adapter, row) for row in rows} <= {"SourceCall", "FieldError", "EncodingError"}
 
 
+@pytest.mark.slow
 @given(st.sampled_from([0, 1, 2]), st.data())
 def test_damaged_rows_never_crash(index, data):
     row = json.loads(data.draw(st.sampled_from(ROWS[index])))[1]

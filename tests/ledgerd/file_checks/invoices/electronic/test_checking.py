@@ -51,6 +51,7 @@ def test_the_data_in_a_pdf_takes_precedence_and_its_copy_counts_once(check, tmp_
     assert [reason["reason"] for line in result["lines"] for reason in line["reasons"]] == ["price"]
 
 
+@pytest.mark.slow
 def test_a_credit_note_and_an_allowance_on_a_line_reduce_the_amount(check):
     reduced = LINES[0]._replace(amount="4.00", allowance="0.50")
     credit = ubl([Line("Spain Fixed", "1", "LS", "0.30", "0.30")], is_credit=True, discount="0", prepaid="0")
@@ -100,6 +101,7 @@ SPAIN = Line("Spain Fixed", "15", "MIN", "0.10", "1.50")
 RESTATED = (*LINES[:3], SPAIN, LINES[4])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("correction", "amount", "is_provisional"),
     [
