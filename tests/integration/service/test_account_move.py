@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 import traceback
 from contextlib import closing
 from datetime import timedelta
@@ -156,14 +157,18 @@ def write_with_release(alpha, release, folder):
     return json.loads((folder / "answers.json").read_text())
 
 
-def fill_disk_at_each_step(monkeypatch):
-    """Fail the first sync of a move, then the second of the next attempt, and so on. Return the failures."""
+def fill_disk_at_each_step(monkeypatch, is_reported):
+    """Fail the first sync of a move, then the second of the next attempt, and so on. Return the failures.
+
+    No attempt passes its first sync until the event is set, because a successful move removes the task that reports it.
+    """
     sync, failures, steps = os.fsync, [], count()
 
     def sync_or_fail(descriptor):
         nonlocal steps
         if is_within("move_account", "finish_move") and next(steps) == len(failures):
-            failures.append(descriptor)
+            if is_reported.is_set():
+                failures.append(descriptor)
             steps = count()
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         sync(descriptor)
@@ -181,11 +186,12 @@ def test_accounts_of_release_1_2_0_continue_on_the_carriers_chain(alpha, tmp_pat
     for step in "_copy_link_keys", "_mark_moved":
         command = [sys.executable, "-c", KILLED, alpha.carrier.path, step]
         assert subprocess.run(command, cwd=Path(__file__).parents[3], check=False).returncode == -signal.SIGKILL
-    failures = fill_disk_at_each_step(monkeypatch)
+    failures = fill_disk_at_each_step(monkeypatch, is_reported := threading.Event())
     beta, gamma = OwnAccount(alpha, "beta"), OwnAccount(alpha, "gamma")
     alpha.start()
     alpha.send([cdr(alpha, 1, 50, sender="alpha")])
     until(lambda: [task for task in alpha.request("GET", "/v1/chains")["tasks"] if task["kind"] == "upgrade"])
+    is_reported.set()
     until_equal(lambda: [chain.name for chain in alpha.carrier.chains()], ["alpha-own"])
     until_equal(lambda: alpha.request("GET", "/v1/chains")["tasks"], [])
     assert len(failures) > 10
