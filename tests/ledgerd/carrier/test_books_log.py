@@ -34,6 +34,7 @@ def read(home, actor="ann"):
     return [entry.decode(int) for entry in BooksLog(home).read().entries if entry.actor == actor]
 
 
+@pytest.mark.slow
 def test_every_changed_byte_lost_end_and_other_order_is_detected(tmp_path):
     for number in range(3):
         add(tmp_path, number)

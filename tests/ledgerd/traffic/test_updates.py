@@ -136,6 +136,7 @@ def test_any_history_ends_equal_to_the_legs(parts, monkeypatch, seed):
         check(chains, report_of(chains, database, updater))
 
 
+@pytest.mark.slow
 def test_a_call_that_moved_to_another_customer_keeps_its_energy(parts):
     chains, database = parts
     chains.put(0, "incoming", "a", 0, is_withdrawn=True)
@@ -150,6 +151,7 @@ def test_a_call_that_moved_to_another_customer_keeps_its_energy(parts):
     )
 
 
+@pytest.mark.slow
 def test_a_failed_leg_with_its_own_cdr_counts_only_against_its_supplier(parts):
     chains, database = parts
     updater = TrafficUpdater(database)
@@ -190,6 +192,7 @@ def test_a_corrected_leg_with_its_own_cdr_stays_paired(parts, side):
     assert (total.attempts, total.margin, total.energy_wh) == (1, "2.00", 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", [0, 1])
 def test_views_of_partners_warn_of_moved_calls_but_not_of_withdrawn_ones(parts, call):
     chains, database = parts
@@ -205,6 +208,7 @@ def test_views_of_partners_warn_of_moved_calls_but_not_of_withdrawn_ones(parts, 
     assert (warns("supplier"), warns("customer")) == (True, False)
 
 
+@pytest.mark.slow
 def test_one_days_calls_do_not_change_the_currency(parts):
     chains, database = parts
     for call, currency in {0: "USD", 1: "USD", 2: "EUR", 10: "EUR", 11: "EUR"}.items():
@@ -212,6 +216,7 @@ def test_one_days_calls_do_not_change_the_currency(parts):
     assert report_of(chains, database, TrafficUpdater(database), days=(0, 0)).currency == "EUR"
 
 
+@pytest.mark.slow
 def test_unrecorded_energy_is_not_zero(parts):
     chains, database = parts
     chains.put(0, "incoming", "a", 1, energy_mj=0, energy_method="")
@@ -219,6 +224,7 @@ def test_unrecorded_energy_is_not_zero(parts):
     assert (total.energy_wh, total.co2e_g) == (None, None)
 
 
+@pytest.mark.slow
 def test_simultaneous_calls_keep_their_partners_in_whatever_order_accounts_are_read(parts):
     chains, database = parts
     for index, partner in ((0, "a"), (3, "a"), (1, "b"), (2, "b")):
@@ -228,6 +234,7 @@ def test_simultaneous_calls_keep_their_partners_in_whatever_order_accounts_are_r
     assert [tuple(each.key.values()) for each in groups] == [("a", "b"), ("b", "a")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_delivered", "ner"), [(True, 100), (False, 50), (None, None)])
 def test_the_ner_needs_the_causes_of_failures(parts, is_delivered, ner):
     chains, database = parts

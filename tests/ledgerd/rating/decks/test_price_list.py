@@ -74,6 +74,7 @@ def test_prices_are_rounded_half_up(rate: str, price: int, tmp_path: Path) -> No
     assert prices(tmp_path, f"prefix,rate\n44,{rate}\n", ("+442071838750", "10:00:00", 60)) == [(price, "")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rate", "price"),
     [
@@ -196,6 +197,7 @@ def test_invalid_date_is_reported_with_its_line(tmp_path: Path) -> None:
     assert (caught.value.where[-6:], caught.value.actual) == ("line 3", "soon")
 
 
+@pytest.mark.slow
 def test_deck_with_several_currencies_requires_choosing_one(tmp_path: Path) -> None:
     both = "prefix,rate,currency\n44,0.01,EUR\n44,0.012,USD\n"
     with pytest.raises(ConfigError, match="several currencies"):

@@ -55,6 +55,7 @@ def test_imported_history_becomes_the_baseline(tmp_path):
         assert detectors.check(calls)[0] == []
 
 
+@pytest.mark.slow
 def test_earlier_fraud_does_not_hide_the_next():
     rows = steady(at(12, 0))[::50]
     for day in (5, 11):
