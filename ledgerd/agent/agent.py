@@ -25,7 +25,7 @@ from ledger.genesis import Genesis, chain_id_of
 from ledger.state.rule_set_cache import RuleInputs
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.emergency_documents import EmergencyDocuments
-from ledgerd.agent.building.record_builder import RulesInForce, compile_chain_rules
+from ledgerd.agent.building.record_builder import BuilderCopy, RulesInForce, compile_chain_rules
 from ledgerd.agent.building.worker_pool import WorkerPool
 from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
 from ledgerd.agent.delivery.delivery import Delivery, RebuildCallbacks
@@ -96,6 +96,8 @@ RESUME_POLL_S: Final = 0.1
 """How often the agent checks whether it may continue to build records, after it had to pause."""
 IDLE_S: Final = 1.0
 """The longest pause without new CDRs. After it, the documents that wait for others of their call are checked."""
+PACING_MS_MAX: Final = 3_000
+"""The longest time for which a busy agent delays the router."""
 RETAIN_S: Final = 3_600.0
 """How often the retention policy is applied."""
 
@@ -242,12 +244,21 @@ class Agent(SpoolService):
 
     async def add_documents(self, documents: Sequence[tuple[int, bytes]], readings: Sequence[bytes] = ()) -> None:
         """Store documents that another intake has validated, as ``SpoolWriter.append`` does. Raises StoreError."""
+        # The records that workers have built are only in the spool's cache, so a busy builder sets the pace.
+        until_ms = steady_ms() + PACING_MS_MAX
+        while self._spool.is_cache_crowded and steady_ms() < min(until_ms, self._busy_ms + PACING_MS_MAX):  # noqa: ASYNC110 - the builder's thread changes it
+            await asyncio.sleep(BATCH_DELAY_S)
         if self._is_stopping:
             raise StoreError("the agent is stopping", where=str(self.directory))
         await self._writer.append(documents, readings)
         self.intake.counters.spooled += len(documents)
         for kind, group in groupby(documents, itemgetter(0)):
             self._urgent.add_possible(kind, [document for _, document in group])
+
+    @property
+    def builder_copy(self) -> BuilderCopy | None:
+        """What a worker needs to build this agent's records."""
+        return self._builder.builder_copy
 
     @property
     def profile(self) -> CarrierProfile:

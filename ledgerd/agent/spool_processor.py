@@ -38,7 +38,7 @@ from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls
 from ledgerd.agent.building.failed_attempts import SUPERSEDED, AttemptConflicts
 from ledgerd.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
 from ledgerd.agent.building.read_ahead import ReadAhead
-from ledgerd.agent.building.record_builder import CallToBuild, ChainRules, RecordBuilder, slip_of_call
+from ledgerd.agent.building.record_builder import BuilderCopy, CallToBuild, ChainRules, RecordBuilder, slip_of_call
 from ledgerd.agent.building.worker_pool import WorkerPool
 from ledgerd.agent.call_counts import DUPLICATE, REJECTED, CountChanges
 from ledgerd.agent.dead_letters.queue import AddDeadLetters, DeadLetter
@@ -191,6 +191,11 @@ class SpoolProcessor:
     def position(self) -> SpoolPosition:
         """Return the position of the first document that is not processed yet."""
         return self._position
+
+    @property
+    def builder_copy(self) -> BuilderCopy | None:
+        """Return the present builder as a worker gets it; None if there can be no workers."""
+        return None if self._pool is None else self._pool.builder_copy
 
     def parse(self, document: Frame | PendingDocument) -> Source | RejectedDocument:
         """Parse a document without building its record."""

@@ -146,7 +146,8 @@ class ChainRunner:
     @property
     def agent(self) -> Agent | None:
         """The chain's agent, while it can take calls."""
-        return None if self.running is None or self.stop.is_set() else self.running.agent
+        running = self.running
+        return None if running is None or self.stop.is_set() else running.agent
 
     @property
     def sole_partner(self) -> str:
@@ -384,9 +385,9 @@ class ChainRunner:
         self.linking = self._read_linking(node, secret)
         self._check_link_keys(node, self.linking, secret)
         settings = agent_settings(self.chain, self.platform, self.linking, url=self._url, token=self._host.own_token)
-        settings = replace(
-            settings, collect=self._host.wait_until_routed, is_admitted=lambda: node.identity.member_id is not None
-        )
+        # No partner sees the sizes of the transactions on the carrier's chain.
+        collect = None if self.chain.is_carriers_own else self._host.wait_until_routed
+        settings = replace(settings, collect=collect, is_admitted=lambda: node.identity.member_id is not None)
         agent = Agent(settings, vault)
         try:
             agent.start()

@@ -16,8 +16,9 @@ import msgspec
 from ledger.errors import FieldError, LedgerError
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.call_counts import CallCount, read_call_counts, read_received_by_day
+from ledgerd.agent.routing.local_workers import READ_DOCUMENTS
 from ledgerd.agent.routing.open_moves import MoveGroup
-from ledgerd.agent.routing.router import COLLECT_MAX_S, READ_DOCUMENTS, Router
+from ledgerd.agent.routing.router import COLLECT_MAX_S, Router
 from ledgerd.agent.routing.table import HOLD_MS
 from ledgerd.carrier.reconciliation import Reconciliation, Size, UnmatchedTrunk
 from ledgerd.carrier.trunks_file import format_trunk

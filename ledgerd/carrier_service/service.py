@@ -19,6 +19,7 @@ from aiohttp import web
 
 from ledger.errors import LedgerError
 from ledger.genesis import chain_id_of
+from ledgerd.agent.building.record_builder import BuilderCopy
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys
@@ -266,7 +267,13 @@ class CarrierService:
             self.carrier, platform, self.trunks, self.tokens_in_force, price_calls=partial(quote_calls, self)
         )
         self.intake = await self._intake_stack.enter_async_context(intake)
+        self.router.plans.builders = self._builder_copies
         self.routes_changed.set()
+
+    def _builder_copies(self) -> dict[str, BuilderCopy]:
+        """Return the builder of each running chain. The router's thread calls this too."""
+        agents = {name: runner.agent for name, runner in self.chains.copy().items()}
+        return {name: copy for name, agent in agents.items() if agent is not None and (copy := agent.builder_copy)}
 
     def _start_and_stop_chains(self) -> None:
         chains = self.carrier.chains()

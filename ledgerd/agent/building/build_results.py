@@ -48,6 +48,15 @@ class BuiltRecord(msgspec.Struct, array_like=True, tag=3, gc=False):
     """The second record of a transit call, for the partner that it went to."""
 
 
+class PreparedRecord(msgspec.Struct, array_like=True, gc=False):
+    """A record that a worker has built before the call was routed, and what it assumed."""
+
+    builder_version: bytes
+    slip: bytes
+    built_ms: int
+    record: BuiltRecord
+
+
 class SkippedAttempt(msgspec.Struct, array_like=True, tag=4, gc=False):
     """A failed attempt that went to no partner. It gets no record, which would count as a further call."""
 

@@ -71,7 +71,7 @@ class ReadAhead:
             self._readings.popleft()
         workers = self._ready_workers(start)
         if not workers:
-            return self._take_one_built_here(start, now_ms)
+            return self._take_built_here(start, now_ms)
         self._queue_batches(workers + COMMIT_BATCHES, start, now_ms, workers)
         found: list[PreparedBatch] = []
         for reading in self._readings:
@@ -85,9 +85,10 @@ class ReadAhead:
             self._queue_batches(len(found) + workers + COMMIT_BATCHES, start, now_ms, workers)
         return found
 
-    def _take_one_built_here(self, start: SpoolPosition, now_ms: int) -> list[PreparedBatch]:
-        self._queue_batches(1, start, now_ms, 0)
-        found = list(islice(self._readings, 1))
+    def _take_built_here(self, start: SpoolPosition, now_ms: int) -> list[PreparedBatch]:
+        count = COMMIT_BATCHES if self._maker.is_mostly_prepared else 1
+        self._queue_batches(count, start, now_ms, 0)
+        found = list(islice(self._readings, count))
         for reading in found:
             reading.made.result()
         return found
@@ -126,7 +127,7 @@ class ReadAhead:
         """
         behind = self._spool.end.sequence - start.sequence
         # The agent builds less than half a batch itself, which is faster than asking a worker.
-        if self._pool is None or behind < BATCH_DOCUMENTS // 2:
+        if self._pool is None or behind < BATCH_DOCUMENTS // 2 or self._maker.is_mostly_prepared:
             return 0
         if behind >= WORKERS_FROM * (ORDINARY_BACKLOG_FACTOR if self._maker.is_mostly_ordinary else 1):
             self._pool.start()
@@ -140,7 +141,8 @@ class ReadAhead:
         batch = self._read_batch(position)
         if batch.end == position:
             return False
-        if workers and self._pool is not None and batch.frames and self._pool.can_build(batch.frames):
+        needs_building = 2 * sum(not frame.prepared for frame in batch.frames) > len(batch.frames)
+        if workers and self._pool is not None and needs_building and self._pool.can_build(batch.frames):
             made = self._pool.submit(batch.frames, now_ms)
         else:
             made = self._build_here(batch, now_ms)

@@ -8,6 +8,7 @@ Source: docs/connect/agent.md, "What delivery promises".
 from __future__ import annotations
 
 import contextlib
+import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -28,6 +29,7 @@ from ledgerd.agent.building.build_results import (
     BuildResult,
     BuiltRecord,
     PostponedDocument,
+    PreparedRecord,
     RejectedDocument,
     SkippedAttempt,
     content_hash_input,
@@ -51,6 +53,9 @@ from ledgerd.vault.record_rows import encode_new_entries
 
 CHUNK_DOCUMENTS: Final = 250
 """The number of documents that are built together. Their data fits into a core's cache from one step to the next."""
+PREPARED_AGE_MS_MAX: Final = 60_000
+"""An older record from a worker is built again, because its validity depends on the time."""
+_decode_prepared: Final = msgspec.msgpack.Decoder(PreparedRecord).decode
 _KAMAILIO: Final = int(DocumentKind.KAMAILIO)
 _NO_COMMITMENT: Final = bytes(32)
 """Stands in for the commitment to the private fields, whose salts depend on the record key."""
@@ -94,6 +99,8 @@ class RecordBuilder:
     Attributes:
         settings: from these and the chain's rules, a worker process can create an equal builder.
         is_mostly_ordinary: most of the latest documents were built in C.
+        is_mostly_prepared: most of the latest documents came with their records.
+        version: identifies this builder's settings and rules.
     """
 
     def __init__(
@@ -107,7 +114,8 @@ class RecordBuilder:
     ) -> None:
         """adapters: the adapter for each kind of document."""
         self.settings = BuilderSettings(dict(adapters), profile, member_id, times)
-        self.is_mostly_ordinary = False
+        self.is_mostly_ordinary = self.is_mostly_prepared = False
+        self.version = secrets.token_bytes(8)
         self._adapters = adapters
         self._profile = profile
         self._profiles: dict[tuple[Leg | None, Service | None, bool], CarrierProfile] = {}
@@ -122,6 +130,23 @@ class RecordBuilder:
 
     def build_all(self, frames: Sequence[Frame], now_ms: int) -> list[BuildResult]:
         """Return the build result of each document, in order. ``now_ms``: the time by the ledger's clock."""
+        prepared = [self._prepared_record(frame, now_ms) if frame.prepared else None for frame in frames]
+        unprepared = [frame for frame, record in zip(frames, prepared, strict=True) if record is None]
+        self.is_mostly_prepared = 2 * len(unprepared) < len(frames)
+        built = iter(self._build_in_chunks(unprepared, now_ms))
+        return [next(built) if record is None else record for record in prepared]
+
+    def _prepared_record(self, frame: Frame, now_ms: int) -> BuiltRecord | None:
+        """Return a worker's record if it was built as this builder would build it now."""
+        try:
+            prepared = _decode_prepared(frame.prepared)
+        except msgspec.DecodeError:
+            return None
+        has_same_inputs = prepared.builder_version == self.version and prepared.slip == frame.slip
+        is_recent = 0 <= now_ms - prepared.built_ms <= PREPARED_AGE_MS_MAX
+        return prepared.record if has_same_inputs and is_recent else None
+
+    def _build_in_chunks(self, frames: Sequence[Frame], now_ms: int) -> list[BuildResult]:
         outcomes: list[BuildResult] = []
         for first in range(0, len(frames), CHUNK_DOCUMENTS):
             chunk = frames[first : first + CHUNK_DOCUMENTS]
@@ -352,6 +377,20 @@ class RulesInForce(Wire, frozen=True):
     since_ms: TimeMs
     """When this agent began to use these rules, by its own clock. Records of documents that arrived before may follow
     the earlier rules."""
+
+
+class BuilderCopy(NamedTuple):
+    """What a worker needs to build records as an agent does. It contains the member's secret, but no signing key."""
+
+    version: bytes
+    settings: BuilderSettings
+    in_force: RulesInForce
+
+    def make_builder(self) -> RecordBuilder:
+        """Return an equal builder. Raises ConfigError if this release does not support the rules."""
+        builder = RecordBuilder(chain=compile_chain_rules(self.in_force), **self.settings._asdict())
+        builder.version = self.version
+        return builder
 
 
 def genesis_rules(genesis: Genesis) -> RulesInForce:

@@ -5,19 +5,23 @@ Source: docs/operate/trunks.md, "Calls that need a decision".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
+
+import msgspec
 
 from ledger.errors import LedgerError
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSide
 from ledgerd.agent.routing.quotes import PriceCalls, Quote, QuotedCall, without_rates
 from ledgerd.agent.routing.table import Route, RoutingTable
-from ledgerd.agent.routing.trunks import Trunk
+from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
 from ledgerd.cdr.call_routes import CallRoute, talk_seconds
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.call_numbers import CalledNumber, NumberReader
 from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.format_evidence import EvidenceRecorder, FormatEvidence
+from ledgerd.cdr.trunks.matching import MatchKey
 
 
 class ReadCall(NamedTuple):
@@ -59,6 +63,38 @@ class ReadCall(NamedTuple):
             )
             for number in numbers
         ]
+
+
+class Examination(msgspec.Struct, array_like=True, gc=False):
+    """What a new call's CDR shows of its trunks and numbers. A worker can find this out instead of the router."""
+
+    trunks: list[Trunk]
+    match_key: MatchKey
+    called: dict[str, CalledNumber]
+    caller: str
+    assumed_formats: dict[str, str]
+    """With ``shown_formats``, as in ``EvidenceRecorder``."""
+    shown_formats: list[tuple[str, str]]
+
+    def agrees_with(self, evidence: FormatEvidence) -> bool:
+        """Return whether the numbers would be read alike with this evidence."""
+        return all(evidence.usual_format(trunk) == usual for trunk, usual in self.assumed_formats.items())
+
+    def to_read_call(self, call: SourceCall, table: RoutingTable, now_ms: int) -> ReadCall:
+        """Return the call with its route. table: must have the trunks that the call was examined with."""
+        route = table.route_new(call, self.trunks, table.references.matcher.resolve(self.match_key), now_ms)
+        return ReadCall(call, route, self.called, self.caller, self.trunks)
+
+
+def examine(
+    call: SourceCall, table: RoutingTable, now_ms: int, *, region: str, usual_format: Callable[[str], str | None]
+) -> tuple[ReadCall, Examination]:
+    """Match a new call's trunks, and read its numbers."""
+    matcher, evidence = table.references.matcher, EvidenceRecorder(usual_format)
+    trunks, key = trunks_of_call(call), matcher.key_of(CallSides.of_call(call))
+    route = table.route_new(call, trunks, matcher.resolve(key), now_ms)
+    read = ReadCall.of(call, route, NumberReader(region, evidence), trunks)
+    return read, Examination(trunks, key, read.called, read.caller, evidence.assumed, evidence.shown)
 
 
 class Verdict(NamedTuple):

@@ -23,7 +23,9 @@ from ledgerd.agent.routing import open_sides
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSide, OpenSideGroup, save_open_sides, select_open_sides
 from ledgerd.agent.routing.table import HOLD_MS, Delivery
 from ledgerd.agent.spool.frames import attach_slip
-from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_routes, encode_routes, encode_slip
+from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_routes, encode_routes, encode_slip, talk_seconds
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.post_dial_delay import post_dial_ms
 from ledgerd.cdr.trunks.format_evidence import FormatEvidence
 from ledgerd.runtime.clock import now_ms
 from ledgerd.vault.vault import Vault
@@ -108,6 +110,8 @@ class RoutedCall:
     """Its deliveries in this step."""
     reading: bytes = b""
     """The parsed form of its only document, as in ``Frame``, so that a chain's agent need not parse it again."""
+    prepared: dict[tuple[str, str], bytes] = field(default_factory=dict)
+    """By chain and account, the record that a worker has built, which then takes the place of ``reading``."""
     called: dict[str, str] = field(default_factory=dict)
     """With ``caller``, its numbers for the routing slips, by partner."""
     caller: str = ""
@@ -118,6 +122,16 @@ class RoutedCall:
     """Whether this CDR, or a copy of it, was passed on before."""
     repeated_for: frozenset[str] = frozenset()
     """The partners that it was passed on to."""
+
+    def describe(self, call: SourceCall, called: dict[str, str], caller: str) -> None:
+        """Set what its routing slips say of the call."""
+        self.called, self.caller, self.is_attempt = called, caller, call.is_attempt
+        self.post_dial_ms = post_dial_ms(call.raw)
+        self.setup_ms, self.seconds = call.setup_ms or call.end_ms, talk_seconds(call)
+
+    def reading_for(self, delivery: Delivery) -> bytes:
+        """Return what saves a chain's agent the most work."""
+        return self.prepared.get((delivery.chain, delivery.account), self.reading)
 
     def documents_for(self, delivery: Delivery) -> Documents:
         """Return its documents as a chain's spool stores them, each with a routing slip."""

@@ -29,6 +29,7 @@ from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.export_overlap import AnsweredCalls
 from ledgerd.agent.routing.held_calls import Documents, HeldCalls, RoutedCall
 from ledgerd.agent.routing.interrupted_steps import InterruptedSteps
+from ledgerd.agent.routing.local_workers import READ_DOCUMENTS, LocalWorkers
 from ledgerd.agent.routing.open_moves import OpenMoves
 from ledgerd.agent.routing.quotes import PriceCalls, without_rates
 from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
@@ -37,6 +38,7 @@ from ledgerd.agent.routing.seen_trunks import SeenTrunk, SeenTrunks
 from ledgerd.agent.routing.sorter import CallSorter, SortedCalls
 from ledgerd.agent.routing.table import HOLD_MS, RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED, Trunk, table_of, trunks_in
+from ledgerd.agent.routing.work_plans import WorkPlans
 from ledgerd.agent.spool.frames import HEADER_BYTES
 from ledgerd.agent.spool.spool import GROUP_BYTES_MAX, RESERVE_BYTES
 from ledgerd.agent.spool_service import SpoolService, VaultLocation
@@ -51,8 +53,6 @@ from ledgerd.runtime.spool_files import SpoolPosition
 
 T = TypeVar("T")
 
-READ_DOCUMENTS: Final = 2_000
-READ_BYTES: Final = GROUP_BYTES_MAX // 2
 GATHER_S: Final = 0.05
 """The shortest time for which documents are collected, so that a step's disk syncs serve many."""
 IDLE_S: Final = 1.0
@@ -97,6 +97,8 @@ class Router(SpoolService):
         moves: the calls that are between two accounts.
         sorter: reads documents as calls.
         numbers: reads the numbers of calls, and learns the formats of their trunks.
+        plans: what workers need to prepare calls.
+        examined_by_workers: the calls since the start for which a worker's result was used.
         stepping: while it is locked, no call is routed.
     """
 
@@ -127,6 +129,9 @@ class Router(SpoolService):
         )
         self.moves = OpenMoves(self.vault)
         self.numbers = NumberReader(settings.sensitive.region, self.held.read_evidence())
+        self.plans = WorkPlans(settings.adapters.by_kind, settings.times, settings.sensitive.region)
+        self.examined_by_workers = 0
+        self._workers = LocalWorkers(self._spool, self.plans, self.numbers.evidence)
         self._position = self._spool.cursor
         self._oldest_ms: int | None = None
         self._examine_after: int | None = None
@@ -178,7 +183,19 @@ class Router(SpoolService):
         self._start_tasks({"router": self._run(), "upkeep": self._run_upkeep()})
 
     async def _finish_work(self) -> None:
-        """Do nothing: the router has only tasks."""
+        await self._in_thread(self._workers.stop)
+
+    @property
+    def is_saturated(self) -> bool:
+        """Whether workers should leave further CDRs in their topic for now."""
+        return self._spool.is_cache_crowded
+
+    async def route_received(self) -> None:
+        """Route the CDRs that have arrived at once, and wait for that."""
+        end = self._spool.end.sequence
+        while self._position.sequence < end:
+            self.hurry()
+            await asyncio.sleep(GATHER_S)
 
     async def wait_until_routed(self) -> None:
         """Wait for the calls that are on their way to a chain's agent.
@@ -246,7 +263,8 @@ class Router(SpoolService):
             await self._clean_spool()
             if not is_busy:
                 examine_s = (self._examine_due_ms - steady_ms()) / 1000
-                await _wait(grown, IDLE_S if self._waiting.count else max(examine_s, IDLE_S))
+                has_timers = self._waiting.count or self._workers.are_running
+                await _wait(grown, IDLE_S if has_timers else max(examine_s, IDLE_S))
             else:
                 self._pace.note_commit(clock(), self._position.sequence - first)
                 await self._wait_for_group(self._pace.delay_s(clock()))
@@ -273,9 +291,9 @@ class Router(SpoolService):
 
     def _sort(self, result: SortedCalls) -> tuple[SpoolPosition, int | None]:
         """Fill ``result``; return the position after its documents, and the next value of ``_examine_after``."""
-        batch = self._spool.read(self._position, count_max=READ_DOCUMENTS, bytes_max=READ_BYTES)
+        batch = self._workers.read(self._position, result.table, result.now_ms)
         self._oldest_ms = batch.frames[0].time_ms if batch.frames else None
-        self.sorter.sort_new(batch, result)
+        self.sorter.sort_new(batch, result, self.plans.trunks_version(result.table))
         self._begin_examination(result.table)
         examined = self._sort_held(result)
         result.finish(self._settings.price_calls)
@@ -319,7 +337,7 @@ class Router(SpoolService):
         deliveries, has_begun = result.deliveries[chain], False
         try:
             calls = [call.documents_for(delivery) for call, delivery in deliveries]
-            readings = (call.reading for call, _ in deliveries for _ in call.documents)
+            readings = (call.reading_for(delivery) for call, delivery in deliveries for _ in call.documents)
             for group in _groups_of(calls):
                 await add(group, list(islice(readings, len(group))))
                 has_begun = True
@@ -357,6 +375,7 @@ class Router(SpoolService):
         if has_read or result.calls or result.routes or result.changes_parts:
             self._outbox.put([], [], spool=self._spool_id, position=end, also=save)
         parts.count += change
+        self.examined_by_workers += result.examined_by_workers
         if examined is None and self._examine_after is not None and self._examines_all:
             self.held.mark_examined(result.table.assignments)
         self._position, self._examine_after, self._oldest_ms = end, examined, None

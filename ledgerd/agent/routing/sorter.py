@@ -17,18 +17,18 @@ from ledger.errors import LedgerError
 from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls, document_role
 from ledgerd.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
 from ledgerd.agent.dead_letters.queue import DeadLetter
-from ledgerd.agent.routing.examination import ReadCall, Verdict, judge_calls
+from ledgerd.agent.routing.examination import Examination, ReadCall, Verdict, examine, judge_calls
 from ledgerd.agent.routing.held_calls import DAMAGED, Documents, RoutedCall
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT
+from ledgerd.agent.routing.preparation import decode_prepared_call
 from ledgerd.agent.routing.quotes import PriceCalls
 from ledgerd.agent.routing.repeats import RepeatFinder
 from ledgerd.agent.routing.table import Delivery, RoutingTable
 from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
 from ledgerd.agent.spool.spool import Batch
-from ledgerd.cdr.call_routes import CallRoute, talk_seconds
+from ledgerd.cdr.call_routes import CallRoute
 from ledgerd.cdr.platforms.base import TIME_MS_MAX, Adapter
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, decode_call, encode_call, merge_key
-from ledgerd.cdr.platforms.post_dial_delay import post_dial_ms
 from ledgerd.cdr.sensitive_calls import parse_stored
 from ledgerd.cdr.trunks.call_numbers import NumberReader
 
@@ -51,6 +51,7 @@ class SortedCalls:
     """Those of each new call."""
     routes: set[CallRoute] = field(default_factory=set)
     ambiguous: int = 0
+    examined_by_workers: int = 0
     dead: list[DeadLetter] = field(default_factory=list)
     parts: list[NewDocument] = field(default_factory=list)
     """New documents that wait for others of their call."""
@@ -68,14 +69,28 @@ class SortedCalls:
         """Whether documents that wait for others of their call are added, changed or removed."""
         return bool(self.parts or self.finished or self.removed or self.postponed)
 
-    def add(self, routed: RoutedCall, call: SourceCall) -> None:
-        """Find the route of a new or a held call. ``finish`` acts on it."""
+    def add_new(self, routed: RoutedCall, call: SourceCall, examination: Examination | None = None) -> None:
+        """Find the route of a new call. ``finish`` acts on it. examination: from a worker with the same trunks."""
+        evidence = self.numbers.evidence
+        if examination is not None and examination.agrees_with(evidence):
+            read = examination.to_read_call(call, self.table, self.now_ms)
+            self.examined_by_workers += 1
+        else:
+            read, examination = examine(
+                call, self.table, self.now_ms, region=self.numbers.region, usual_format=evidence.usual_format
+            )
+        for trunk, number_format in examination.shown_formats:
+            evidence.add(trunk, number_format)
+        self.routes.update(read.route.routes)
+        self.trunks += read.trunks
+        self.ambiguous += read.route.matched.is_ambiguous
+        self._read.append((routed, read))
+
+    def add_held(self, routed: RoutedCall, call: SourceCall) -> None:
+        """Find the present route of a held call. ``finish`` acts on it."""
         trunks = trunks_of_call(call)
-        route = self.table.route(call, trunks, self.now_ms, routed.sent, routed.routes if routed.number else ())
+        route = self.table.route(call, trunks, self.now_ms, routed.sent, routed.routes)
         self.routes.update(route.routes)
-        if not routed.number:
-            self.trunks += trunks
-            self.ambiguous += route.matched.is_ambiguous
         self._read.append((routed, ReadCall.of(call, route, self.numbers, trunks)))
 
     def finish(self, price_calls: PriceCalls) -> None:
@@ -110,9 +125,7 @@ class SortedCalls:
             and not may_have_open_side
         ):
             return ()
-        routed.called, routed.caller, routed.is_attempt = verdict.called, read.caller, call.is_attempt
-        routed.post_dial_ms = post_dial_ms(call.raw)
-        routed.setup_ms, routed.seconds = call.setup_ms or call.end_ms, talk_seconds(call)
+        routed.describe(call, verdict.called, read.caller)
         routed.routes, routed.waits_for, routed.is_open = route.routes, route.waits_for, route.is_open
         self.calls.append(routed)
         for delivery in route.deliveries:
@@ -136,8 +149,11 @@ class CallSorter:
         self._parts = parts
         self._times = times
 
-    def sort_new(self, batch: Batch, result: SortedCalls) -> None:
-        """Route the complete calls in a batch of the spool, and the calls whose parts have waited long enough."""
+    def sort_new(self, batch: Batch, result: SortedCalls, trunks_version: bytes) -> None:
+        """Route the complete calls in a batch of the spool, and the calls whose parts have waited long enough.
+
+        trunks_version: as in ``WorkPlan``, of the table in ``result``.
+        """
         # During a backlog, reports that arrived in time may still be in the spool.
         self._sort_joined(min(result.now_ms, batch.frames[0].time_ms) if batch.frames else result.now_ms, result)
         for damage in batch.damages:
@@ -145,12 +161,19 @@ class CallSorter:
             result.dead.append(DeadLetter(damage.data, 0, "spool", reason))
         for frame in batch.frames:
             kind, document = frame.kind, frame.document
+            if frame.prepared and (prepared := decode_prepared_call(frame.prepared, trunks_version)):
+                call = decode_call(prepared.reading, document)
+                routed = RoutedCall(
+                    [(kind, document)], frame.time_ms, call.end_ms, reading=prepared.reading, prepared=prepared.records
+                )
+                result.add_new(routed, call, prepared.examination)
+                continue
             source = decode_call(frame.reading, document) if frame.reading else self.parse(kind, document)
             if isinstance(source, str):
                 result.dead.append(DeadLetter(document, kind, "building", source))
             elif isinstance(source, SourceCall) and not self._times.call_wait_ms(source):
                 reading = frame.reading or encode_call(source, document)
-                result.add(RoutedCall([(kind, document)], frame.time_ms, source.end_ms, reading=reading), source)
+                result.add_new(RoutedCall([(kind, document)], frame.time_ms, source.end_ms, reading=reading), source)
             else:
                 key, due_ms = encode(list(merge_key(source))), frame.time_ms + self._wait_ms(source)
                 result.parts.append(NewDocument(key, document_role(source), kind, frame.time_ms, due_ms, document))
@@ -160,7 +183,7 @@ class CallSorter:
         for routed in calls:
             call = self.join(routed.documents)
             if isinstance(call, SourceCall):
-                result.add(routed, call)
+                result.add_held(routed, call)
                 continue
             result.dead += [DeadLetter(document, kind, "building", call) for kind, document in routed.documents]
             routed.is_unreadable = True
@@ -183,7 +206,7 @@ class CallSorter:
             result.postponed += assembled.postponed
             for call, _, own in assembled.calls:
                 documents = [(part.kind, part.document) for part in own]
-                result.add(RoutedCall(documents, own[0].taken_ms, call.end_ms), call)
+                result.add_new(RoutedCall(documents, own[0].taken_ms, call.end_ms), call)
                 result.finished += [part.number for part in own]
 
     def join(self, documents: Documents) -> SourceCall | str:

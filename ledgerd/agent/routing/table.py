@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Collection, Hashable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from typing import Any, ClassVar, Final, NamedTuple
 
 import msgspec
@@ -186,6 +186,10 @@ class RoutingTable:
         spans = (span for destination in self.destinations.values() for span in destination.cover)
         self._cover_limits.extend(sorted(time_ms for span in spans for time_ms in span))
 
+    def __reduce__(self) -> tuple[type[RoutingTable], tuple[object, ...]]:
+        """Pickle it without the caches, which another thread may be changing."""
+        return RoutingTable, tuple(getattr(self, each.name) for each in fields(self) if each.init)
+
     @property
     def assignments(self) -> bytes:
         """A value that changes whenever a call may get other partners."""
@@ -233,12 +237,18 @@ class RoutingTable:
 
         trunks: from ``trunks_of_call``. sent: the partners that already have it. earlier: the routes of a held call.
         """
-        if sent or earlier or call.is_sensitive:
+        if sent or earlier:
             return self._decide(call, trunks, now_ms, sent, earlier)
+        return self.route_new(call, trunks, self.references.match(CallSides.of_call(call)), now_ms)
+
+    def route_new(self, call: SourceCall, trunks: Sequence[Trunk], matched: MatchedTrunks, now_ms: int) -> Route:
+        """Return what to do with a call that has no earlier route, and whose trunks are already matched."""
+        if call.is_sensitive:
+            return self._decide(call, trunks, now_ms, (), ())
         # Most calls come over a few trunks, and are decided alike as long as the same agreements cover them.
         age_ms = now_ms - call.end_ms
         times = bisect_right(self._cover_limits, call.setup_ms), age_ms >= AGREEMENT_WAIT_MS, age_ms >= HISTORY_MS
-        kind = self.references.match(CallSides.of_call(call)), times, call.partner, call.leg, *trunks
+        kind = matched, times, call.partner, call.leg, *trunks
         if (route := self._routes.get(kind)) is None:
             if len(self._routes) >= _CACHED_TRUNKS_MAX:
                 self._routes.clear()

@@ -33,6 +33,8 @@ _HEAD: Final = struct.Struct(">4sQQIBII")
 HEADER_BYTES: Final = _FIELDS.size + _CHECK.size
 FRAME_BYTES_MAX: Final = HEADER_BYTES + SLIP_BYTES_MAX + DOCUMENT_BYTES_MAX
 WITH_SLIP: Final = 0x80
+PREPARED: Final = b"\xc1"
+"""Marks a worker's result among parsed documents. No MessagePack value begins with this byte."""
 
 
 class Frame(msgspec.Struct, frozen=True, gc=False):
@@ -46,6 +48,14 @@ class Frame(msgspec.Struct, frozen=True, gc=False):
     """The parsed document (``ledgerd.cdr.platforms.parsed_calls``), empty if it was not parsed. Not on disk."""
     slip: bytes = b""
     """The call's encoded ``ledgerd.cdr.call_routes.RoutingSlip``; empty if no router has passed the document on."""
+    prepared: bytes = b""
+    """What a worker has computed from the document for this spool's reader; usually empty. Not on disk."""
+
+    def with_reading(self, reading: bytes) -> Frame:
+        """Return the frame with its parsed document or, if ``reading`` begins with PREPARED, a worker's result."""
+        if reading.startswith(PREPARED):
+            return Frame(self.sequence, self.time_ms, self.kind, self.document, b"", self.slip, reading[1:])
+        return Frame(self.sequence, self.time_ms, self.kind, self.document, reading, self.slip) if reading else self
 
 
 def attach_slip(kind: int, document: bytes, slip: bytes) -> tuple[int, bytes]:

@@ -80,10 +80,12 @@ class ParsedDocumentCache:
             self._size -= sum(len(reading) + _OWN_BYTES for reading in readings if reading)
             if not self._found:
                 self._size = 0
-        return [
-            Frame(frame.sequence, frame.time_ms, frame.kind, frame.document, reading, frame.slip) if reading else frame
-            for frame, reading in zip(frames, readings, strict=True)
-        ]
+        return list(map(Frame.with_reading, frames, readings))
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether it is more than half full."""
+        return 2 * self._size > READINGS_BYTES_MAX
 
 
 SEGMENT_BYTES: Final = 16 * 1024 * 1024
@@ -270,6 +272,11 @@ class Spool:
         self._fd = self._fd_segment = -1
 
     # -- reading -----------------------------------------------------------------------------------------------------
+
+    @property
+    def is_cache_crowded(self) -> bool:
+        """Whether the parsed forms of further documents may soon be dropped, unless the reader catches up."""
+        return self._readings.is_crowded
 
     def read(self, start: SpoolPosition, *, count_max: int, bytes_max: int = DOCUMENT_BYTES_MAX) -> Batch:
         """Return the documents from ``start`` on, at least one if there is any, and the damaged parts between them.

@@ -11,7 +11,7 @@ from typing import Final
 from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.agent.intake.intake import validate_document
-from ledgerd.agent.routing.router import READ_BYTES, READ_DOCUMENTS
+from ledgerd.agent.routing.local_workers import READ_BYTES, READ_DOCUMENTS
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED, trunks_of_call
 from ledgerd.carrier_service.intake.call_files import Batches, OpenCallFile, open_call_file

@@ -18,7 +18,7 @@ from aiohttp import web
 from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.call_counts import RECEIVED, read_call_counts
-from ledgerd.agent.routing.router import READ_DOCUMENTS
+from ledgerd.agent.routing.local_workers import READ_DOCUMENTS
 from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.trunks_file import declare_trunk

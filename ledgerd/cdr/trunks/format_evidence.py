@@ -5,6 +5,7 @@ Source: docs/operate/trunks.md, "Number formats".
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 CERTAIN_NUMBERS: Final = 5
@@ -39,6 +40,34 @@ class FormatEvidence:
         needed = max(CERTAIN_NUMBERS, sum(counts.values()) * CERTAIN_PERCENT / 100)
         return next((name for name, count in counts.items() if count >= needed), "")
 
+    def usual_formats(self) -> dict[str, str]:
+        """Return the usual format of each trunk that has one. Another thread may be adding numbers."""
+        return {trunk: usual for trunk in list(self.counts) if (usual := self.usual_format(trunk))}
+
     def copy(self) -> FormatEvidence:
         """Return a copy, for trying calls without counting them."""
         return FormatEvidence(dict(self.counts))
+
+
+class EvidenceRecorder(FormatEvidence):
+    """Notes what reading one call's numbers assumes and shows, without counting it.
+
+    Attributes:
+        assumed: the usual format of each trunk that was asked for.
+        shown: the arguments of each ``add``.
+    """
+
+    def __init__(self, usual_format: Callable[[str], str | None]) -> None:
+        super().__init__()
+        self._usual_format = usual_format
+        self.assumed: dict[str, str] = {}
+        self.shown: list[tuple[str, str]] = []
+
+    def add(self, trunk: str, number_format: str) -> None:
+        """Note a number that fits only one format."""
+        self.shown.append((trunk, number_format))
+
+    def usual_format(self, trunk: str) -> str:
+        """Return and note a trunk's usual format."""
+        usual = self.assumed[trunk] = self._usual_format(trunk) or ""
+        return usual

@@ -69,6 +69,8 @@ class MatchedTrunks:
 
 _Match = tuple[int, str]
 """The index of a rule whose conditions hold, and the side at which they do; empty if its field does not say."""
+MatchKey = tuple[tuple[_Match, ...], bool, bool]
+"""All that decides a call's trunks: its matches, and whether it is an attempt or a leg that the platform placed."""
 
 
 class TrunkMatcher:
@@ -81,11 +83,22 @@ class TrunkMatcher:
         self._assigned_fields = [index for index in anywhere if not rules[index].is_declared]
         self._at_any_address = [index for index in anywhere if rules[index].is_declared]
         self._by_address: dict[str, list[int]] = {}
-        self._decided: dict[tuple[tuple[_Match, ...], bool, bool], MatchedTrunks] = {}
+        self._decided: dict[MatchKey, MatchedTrunks] = {}
+
+    def __reduce__(self) -> tuple[type[TrunkMatcher], tuple[object, ...]]:
+        """Pickle it without the caches, which another thread may be changing."""
+        return TrunkMatcher, (self.rules, self._carrier)
 
     def match(self, sides: CallSides) -> MatchedTrunks:
         """Return the trunks of a call."""
-        key = tuple(self._find_matches(sides)), sides.is_attempt, is_outgoing_leg(sides.raw)
+        return self.resolve(self.key_of(sides))
+
+    def key_of(self, sides: CallSides) -> MatchKey:
+        """Compare a call with the rules. Any matcher with the same rules can resolve the result."""
+        return tuple(self._find_matches(sides)), sides.is_attempt, is_outgoing_leg(sides.raw)
+
+    def resolve(self, key: MatchKey) -> MatchedTrunks:
+        """Return the trunks for a result of ``key_of``."""
         if (matched := self._decided.get(key)) is None:
             if len(self._decided) >= CACHED_MAX:
                 self._decided.clear()

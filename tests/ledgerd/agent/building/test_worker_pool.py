@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from ledger.errors import StoreFull
-from ledgerd.agent.building import read_ahead, worker_pool
+from ledgerd.agent.building import process_pool, read_ahead
 from ledgerd.agent.building.build_results import BuildResult, BuiltRecord, PostponedDocument, RejectedDocument
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder, genesis_rules
@@ -177,7 +177,7 @@ async def test_killing_workers_loses_and_duplicates_no_records(
 ) -> None:
     monkeypatch.setattr(read_ahead, "WORKERS_FROM", 10)
     monkeypatch.setattr(read_ahead, "BATCH_DOCUMENTS", 5)
-    monkeypatch.setattr(worker_pool, "RESTART_DELAY_S", 0.0)
+    monkeypatch.setattr(process_pool, "RESTART_DELAY_S", 0.0)
     pools: list[WorkerPool] = []
 
     def make_pool(maker: RecordBuilder) -> WorkerPool:
