@@ -88,8 +88,8 @@ KEEP_FACTOR: Final = 10
 REFRESH_INTERVAL_S: Final = 60.0
 """Time after which disputes are read again, because some end by a deadline."""
 _REASONS: Final = {reason_name(reason): text for reason, text in REASONS.items()}
-CACHED_VIEWS: Final = ("overview", "accounts", "review", "balances", "disputes", "rates", "agreements")
-"""The views that open pages request again every few seconds."""
+CACHED_VIEWS: Final = ("overview", "accounts", "balances", "disputes", "rates", "agreements")
+"""The views that open pages request again every few seconds, except a review, whose obstacles must be current."""
 EXPORT_KEEP_S: Final = 3_600
 
 

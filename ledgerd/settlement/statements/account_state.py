@@ -16,6 +16,7 @@ from ledger.state.agreements import pair_of
 from ledger.state.disputes import is_over
 from ledger.util.time_units import DAY_MS
 from ledgerd.backup.books_gap import REMEDY, gap_of_settlement
+from ledgerd.carrier.reconciliation import OpenItem
 from ledgerd.rating.currencies import PlacesOf, iso_places, two_places
 from ledgerd.rating.periods import Calendar, Days, format_day
 from ledgerd.runtime.clock import now_ms
@@ -68,6 +69,24 @@ def open_account(
         yield AccountState(settlement, snapshot, partner, height)
 
 
+@contextmanager
+def open_period(
+    settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days, *, wait_s: float = SYNC_WAIT_S
+) -> Iterator[AccountState]:
+    """Yield the account for a statement, as it is after the calls that it lacks were looked up.
+
+    In the opposite order, a call that arrives in between would be neither on the statement nor an obstacle.
+    """
+    with open_account(settlement, tables, partner, wait_s=wait_s) as earlier:
+        if find_overlap(earlier.closed, days) is not None or list(earlier.find_timing_obstacles(days)):
+            yield earlier
+            return
+    items = earlier.read_open_items(days)
+    with open_account(settlement, tables, partner, wait_s=wait_s) as account:
+        account.open_items[days] = items
+        yield account
+
+
 def find_unfinished(calendar: Calendar, days: Days) -> Iterator[Obstacle]:
     """Yield the obstacle for a period that has not ended. The chain requires that it has ended in UTC as well."""
     zone = calendar.zone_on(days[1])
@@ -86,6 +105,7 @@ class AccountState:
         terms: of each agreement, the latest last.
         is_synced: whether the calls reflect all final records, agreements and corrections.
         height: the last block whose records are in the books.
+        open_items: by period, the calls that had not reached the account before this moment.
     """
 
     def __init__(self, settlement: SettlementClient, tables: DatabaseReader, partner: str, final_height: int) -> None:
@@ -103,6 +123,7 @@ class AccountState:
         self.is_synced = tables.wait_until_synced(final_height, 0) and not find_unapplied(tables, self.terms)
         journal, height = settlement.journal_of(partner), tables.read_position().height
         self.height = height if journal is None else journal.account_height(height)
+        self.open_items: dict[Days, list[OpenItem]] = {}
 
     @cached_property
     def cases(self) -> list[DisputeCase]:
@@ -196,6 +217,11 @@ class AccountState:
             text = "the latest change of rates or calls takes effect with the next block"
             yield Obstacle("unread", text, "Retry in a minute")
 
+    def read_open_items(self, days: Days) -> list[OpenItem]:
+        """Return the calls of a period that have not reached the account by now. Raises ApiFault."""
+        span_ms = self.calendar.start_ms(days[0]), self.calendar.start_ms(days[1] + 1)
+        return read_open_items(self._settlement, self.partner, span_ms)
+
     def find_obstacles(self, days: Days, draft: Draft, received: SentStatement | None = None) -> list[Obstacle]:
         """Return the reasons why we cannot send a draft, or agree to the partner's statement that should equal it."""
         if (overlap := find_overlap(self.closed, days)) is not None:
@@ -206,8 +232,9 @@ class AccountState:
         obstacles = [*self._find_missing_awards(), *find_gaps(draft), *find_unconfirmed(draft, threshold)]
         if (gap := gap_of_settlement(self._settlement.folder)) is not None:
             obstacles.insert(0, Obstacle("restored", f"the books may be incomplete {gap.interval}", REMEDY))
-        span_ms = self.calendar.start_ms(days[0]), self.calendar.start_ms(days[1] + 1)
-        obstacles += find_missing_calls(read_open_items(self._settlement, self.partner, span_ms))
+        obstacles += find_missing_calls(
+            self.open_items[days] if days in self.open_items else self.read_open_items(days)
+        )
         obstacles += self._find_billed_before(days, Basis(self.own) if received is None else received.basis)
         if sum(entry.causes == Cause.CALLS for entry in draft.entries) > len(SIDES):
             hint = "Settle the days before and after the change separately"

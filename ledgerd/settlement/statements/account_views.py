@@ -44,7 +44,7 @@ from ledgerd.settlement.history.statement_history import SentStatement, Statemen
 from ledgerd.settlement.messages.balance import statement_gaps, statement_lines, statement_payments, statement_places
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.account_doubts import find_doubts
-from ledgerd.settlement.statements.account_state import AccountState, find_unfinished, open_account
+from ledgerd.settlement.statements.account_state import AccountState, find_unfinished, open_account, open_period
 from ledgerd.settlement.statements.statements import draft_digest
 
 VIEW_WAIT_S: Final = 3.0
@@ -130,7 +130,7 @@ def review_statement(
 
     ours: return the one that we would send, even if one was sent. Raises LedgerError.
     """
-    with open_account(settlement, tables, partner, wait_s=VIEW_WAIT_S) as account:
+    with open_period(settlement, tables, partner, days, wait_s=VIEW_WAIT_S) as account:
         left_out = read_left_out(account.tables, days)
         if (agreed := _review_agreed(account.history, account.closed, partner, days, left_out)) is not None:
             return agreed

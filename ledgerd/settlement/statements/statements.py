@@ -55,7 +55,7 @@ from ledgerd.settlement.messages.statement import (
     statement_digest,
 )
 from ledgerd.settlement.statements.account_doubts import find_doubts
-from ledgerd.settlement.statements.account_state import AccountState, open_account
+from ledgerd.settlement.statements.account_state import AccountState, open_period
 from ledgerd.settlement.statements.closed_files import store_closed_files
 
 NO_APPROVAL: Final = Approval()
@@ -126,7 +126,7 @@ def send_statement(
 
     If the account is based on our records alone, this closes the period.
     """
-    with settlement.changing(partner), open_account(settlement, tables, partner) as account:
+    with settlement.changing(partner), open_period(settlement, tables, partner, days) as account:
         draft = account.draft(days, Basis(account.own))
         overrides = _apply_approval(account.find_obstacles(days, draft), approval)
         if approval.digest not in {"", draft_digest(draft)}:
@@ -219,7 +219,7 @@ def agree_to_statement(
     settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days, approval: Approval = NO_APPROVAL
 ) -> AgreedStatement:
     """Agree to the partner's statement of a period on the chain, which closes the period. Raises LedgerError."""
-    with open_account(settlement, tables, partner) as account:
+    with open_period(settlement, tables, partner, days) as account:
         raise_first(filter(None, [find_overlap(account.closed, days)]))
         sent = account.history.pending(other_side(account.own)).get(days)
         if sent is None or sent.statement.period.chain_id != settlement.signer.chain_id:
