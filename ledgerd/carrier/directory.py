@@ -21,6 +21,7 @@
     outbox.json           e-mail that has not been sent yet
     books.gap             the interval that a restore may have lost, until it is confirmed
     standby.json          how the standby is recognised, and how far it is
+    workers.json          how each worker is recognised
     invitations/          invitations that were sent or received and are not complete
     chains/NAME/          see Chain
 
@@ -49,7 +50,7 @@ from ledger.genesis import Endpoint, Genesis, genesis_from_json, genesis_to_json
 from ledger.storage.durable_files import replace_file, store_error_of, sync_directory
 from ledgerd.backup.installation import TRAFFIC_DATABASE
 from ledgerd.carrier.endpoint import parse_endpoint
-from ledgerd.carrier.location import HOME_VARIABLE, SETTINGS_FILE, home_path, is_initialised, is_standby
+from ledgerd.carrier.location import HOME_VARIABLE, SETTINGS_FILE, home_path, is_initialised, is_standby, is_worker
 from ledgerd.carrier.own_chains import (
     FORMER_SUFFIX,
     JOURNAL_DIRECTORY,
@@ -274,6 +275,9 @@ class Carrier:
         path = home_path(home)
         if is_standby(path) or is_standby(path.parent):
             raise ConfigError("this machine is a standby", where=str(path), hint="Run the command on the primary")
+        if is_worker(path):
+            hint = "Run the command on the service's machine"
+            raise ConfigError("this machine is a worker", where=str(path), hint=hint)
         if not is_initialised(path):
             raise ConfigError(
                 ("the carrier's directory does not exist, is not initialised, or is not readable by this user"),

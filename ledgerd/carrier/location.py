@@ -11,6 +11,7 @@ CHAIN_VARIABLE: Final = "LEDGERD_CHAIN"
 DEFAULT_HOME: Final = "~/.ledgerd"
 SETTINGS_FILE: Final = "carrier.toml"
 PRIMARY_LINK_FILE: Final = "primary.json"
+SERVICE_LINK_FILE: Final = "service.json"
 STANDBY_COPY: Final = "standby-copy"
 
 
@@ -26,7 +27,8 @@ def is_in_use(option: Path | None = None) -> bool:
     ``LEDGERD_HOME=/dev/null`` switches this off.
     """
     named = str(option or os.environ.get(HOME_VARIABLE, ""))
-    return named != os.devnull and (bool(named) or is_initialised(home_path()) or is_standby(home_path()))
+    kinds = is_initialised, is_standby, is_worker
+    return named != os.devnull and (bool(named) or any(is_kind(home_path()) for is_kind in kinds))
 
 
 def is_initialised(home: Path) -> bool:
@@ -37,3 +39,8 @@ def is_initialised(home: Path) -> bool:
 def is_standby(home: Path) -> bool:
     """Return whether a directory is that of a standby which has not been promoted."""
     return os.path.isfile(home / PRIMARY_LINK_FILE)  # noqa: PTH113 - Path.is_file raises without permission
+
+
+def is_worker(home: Path) -> bool:
+    """Return whether a directory is that of a worker."""
+    return os.path.isfile(home / SERVICE_LINK_FILE)  # noqa: PTH113 - Path.is_file raises without permission

@@ -39,6 +39,8 @@ ItemKind = Literal[
     "number_format",
     "moving",
     "silent_days",
+    "unread_messages",
+    "expired_messages",
 ]
 
 
@@ -112,6 +114,33 @@ class UnmatchedTrunk(msgspec.Struct, frozen=True):
     trunk: str
 
 
+class PartitionProgress(msgspec.Struct, frozen=True):
+    """How far one partition of a Kafka topic has been read."""
+
+    partition: int
+    stored_offset: int
+    """The service has all earlier messages."""
+    end_offset: int
+    reader: str
+    """The worker that reads it, or the carrier's name if the service does; empty if nobody does."""
+
+    @property
+    def unread(self) -> int:
+        """The number of messages that the service lacks."""
+        return max(self.end_offset - self.stored_offset, 0)
+
+
+class TopicProgress(msgspec.Struct, frozen=True):
+    """How far a Kafka topic with CDRs has been read."""
+
+    topic: str
+    partitions: list[PartitionProgress]
+    expired: int
+    """The messages that the brokers deleted before they were read."""
+    error: str
+    """Why the end offsets are unknown or out of date; empty if they are current."""
+
+
 class Reconciliation(msgspec.Struct, frozen=True):
     """The calls that were received, compared with where they are now."""
 
@@ -119,6 +148,7 @@ class Reconciliation(msgspec.Struct, frozen=True):
     """The latest first."""
     items: list[OpenItem]
     unmatched_trunks: list[UnmatchedTrunk]
+    topics: list[TopicProgress] = msgspec.field(default_factory=list)
 
     def totals(self) -> dict[str, Size]:
         """Return the sums of all days: ``received``, each outcome, and ``remainder``."""

@@ -67,6 +67,17 @@ class ServiceTask(msgspec.Struct, frozen=True):
     remedy: str
 
 
+class WorkerStatus(msgspec.Struct, frozen=True):
+    """A worker on another machine."""
+
+    name: str
+    state: Literal["invited", "up", "failing", "down"]
+    partitions: int = 0
+    cdrs: int = 0
+    """Those that it has sent since the service started."""
+    error: str = ""
+
+
 class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The state of the service."""
 
@@ -85,3 +96,6 @@ class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     tasks: list[ServiceTask] = []
     disk: DiskUsage | None = None
     """The usage of the whole directory; None until it is measured."""
+    workers: list[WorkerStatus] = msgspec.field(default_factory=list)
+    prepared_calls: int = 0
+    """The calls since the start that workers have prepared, on this machine or on others."""

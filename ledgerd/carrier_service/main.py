@@ -21,7 +21,7 @@ from aiohttp import web
 
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.last_run import check_clock, keep_noting_run
-from ledgerd.carrier.location import is_standby
+from ledgerd.carrier.location import is_standby, is_worker
 from ledgerd.carrier_service.alarms.routes import ALARMS
 from ledgerd.carrier_service.chain_settings import node_options, settlement_options
 from ledgerd.carrier_service.extensions import peer_routes
@@ -46,6 +46,8 @@ from ledgerd.standby.follower import follow
 from ledgerd.standby.link import WAITING_ADVICE
 from ledgerd.standby.primary import Primary
 from ledgerd.vault.vault import Vault
+from ledgerd.workers.messages import PATH as WORKER_PATH
+from ledgerd.workers.worker import run_worker
 from p2p.transport import PATH
 
 STANDBY_POLL_S: Final = 0.1
@@ -59,6 +61,8 @@ def run_service(home: Path) -> int:
     """Run the service until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start."""
     os.umask(0o077)
     raise_file_limit()
+    if is_worker(home):
+        return run_worker(home)
     if is_standby(home):
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, lambda *_: sys.exit(0))
@@ -136,6 +140,10 @@ async def _report_waiting(primary: Primary) -> None:
         log.error("CDRs are refused because of the standby", see="ledgerctl doctor", hint=hint)
 
 
+async def _answer_worker(service: CarrierService, request: web.Request) -> web.Response:
+    return await service.intake.workers.handle(request)
+
+
 def _open_vaults(service: CarrierService) -> list[Vault]:
     agents = (runner.running.agent for runner in service.chains.values() if runner.running is not None)
     return [service.router.vault, *(agent.vault for agent in agents if agent is not None)]
@@ -159,6 +167,7 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
     peers.router.add_routes(
         [web.get(PATH, PeerPort(service.transport_of, service.is_closed).handle), *peer_routes(carrier)]
     )
+    peers.router.add_post(WORKER_PATH, partial(_answer_worker, service))
     if primary is not None:
         primary.open_vaults = partial(_open_vaults, service)
         peers.router.add_routes([primary.route])

@@ -26,14 +26,16 @@ from ledgerd.http.http_server import HttpServer
 from ledgerd.programs.agent_sources import ConfiguredSources, cdr_source_settings
 from ledgerd.programs.ledger_agent import MIB, STOP_S, read_join_timeouts, start_server
 from ledgerd.runtime.keyfile import Token, read_secret
+from ledgerd.workers.hub import WorkerHub
 
 
 class RunningIntake(NamedTuple):
-    """The router, its HTTP API, and the address of that."""
+    """The router, its HTTP API, the address of that, and its workers."""
 
     router: Router
     api: AgentHttpApi
     listen: Address
+    workers: WorkerHub
 
 
 def vault_of(chain: Chain, runner: ChainRunner | None = None, *, is_retired: bool = False) -> ChainVault:
@@ -67,7 +69,9 @@ async def running_intake(
     async with AsyncExitStack() as stack:
         stack.push_async_callback(router.stop)
         stack.enter_context(serve_backups(BackupParts("agent", carrier.spool, None, router.vault, carrier.spool)))
-        watches = Watches(sources.open(router, f"ledgerd.{carrier.name}"))
+        workers = WorkerHub(carrier.path, router, config.kafka_config)
+        stack.push_async_callback(workers.close)
+        watches = Watches(sources.open(router, f"ledgerd.{carrier.name}", workers.share_topic))
         stack.push_async_callback(watches.stop)
         api = AgentHttpApi(router, tokens, watches.watches)
         server = HttpServer(api)
@@ -75,4 +79,4 @@ async def running_intake(
         listen = await start_server(server, address, where)
         router.start()
         watches.start()
-        yield RunningIntake(router, api, listen)
+        yield RunningIntake(router, api, listen, workers)

@@ -33,6 +33,7 @@ from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
+from ledgerd.workers.open_items import find_missing_messages
 
 SYNC_WAIT_S: Final = 2.0
 """How long to wait for a chain's settlement to read the latest final block."""
@@ -62,6 +63,9 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     days = (time_ms - HOLD_MS if scope.from_ms is None else from_ms) // DAY_MS, (until_ms - 1) // DAY_MS
     if days[1] - days[0] > DAYS_MAX:
         raise FieldError("the span is too long", where="until_ms", expected=f"at most {DAYS_MAX} days after from_ms")
+    # Only what concerns one account, such as a statement, is worth a request to the brokers.
+    workers = service.intake.workers
+    read = await workers.check_topics() if scope.partner else workers.recent_check()
     moves = await _count_moves(service, scope.partner, days[0] * DAY_MS, until_ms)
     before = set(await service.read_router(lambda router: read_call_counts(router.vault, *days)))
     runners = [runner for name, runner in service.chains.items() if name not in service.closed]
@@ -72,8 +76,8 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     flow = flow._replace(chains=chains, changing=set(flow.router) - before, closed_partners=closed_partners)
     window_ms = max(service.record_windows().values(), default=HOLD_MS)
     rows, missing = balance_calls(flow._replace(record_window_ms=window_ms))
-    if (router := service.router).backlog >= READ_DOCUMENTS + router.unjoined_document_count:
-        missing.append(Missing("waiting", "", 0, time_ms, Size(router.backlog)))
+    if (router := service.router).backlog >= READ_DOCUMENTS + router.unjoined_document_count or not read.is_routed:
+        missing.append(Missing("waiting", "", 0, time_ms, Size(router.backlog or 1)))
     missing = [calls for calls in missing if _is_within(calls, scope.partner, from_ms, until_ms)]
     doubts = list(find_moving(moves, missing, time_ms))
     if scope.partner and scope.from_ms is not None:
@@ -93,7 +97,11 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     own_until_ms = {name: each.handovers.get(name, TIME_MS_MAX) for each in runners for name in each.listings}
     return Reconciliation(
         days=rows,
-        items=make_open_items(missing, priced, service.carrier.name, zones, own_until_ms),
+        items=[
+            *(item for topic in read.topics for item in find_missing_messages(topic)),
+            *make_open_items(missing, priced, service.carrier.name, zones, own_until_ms),
+        ],
+        topics=read.topics,
         unmatched_trunks=[
             UnmatchedTrunk(partner, trunk) for partner, trunk in unmatched if scope.partner in {"", partner}
         ],

@@ -92,6 +92,8 @@ async def service_status(service: CarrierService) -> ServiceStatus:
     return ServiceStatus(
         member=carrier.name,
         version=program_version(),
+        workers=service.intake.workers.workers(),
+        prepared_calls=service.router.examined_by_workers,
         chains=sorted(chains, key=lambda chain: chain.name),
         calls=counts,
         waiting={
@@ -270,6 +272,15 @@ def service_metrics(status: ServiceStatus) -> Iterator[Metric]:
     if status.unassigned_left_ms is not None:
         unassigned.add_metric([], status.unassigned_left_ms / 1000)
     yield from (up, blocked, calls, age, left, unassigned)
+    workers = GaugeMetricFamily(
+        "ledgerd_service_worker_up",
+        "1 if a worker is connected and can read its topics, 0 otherwise.",
+        labels=["worker"],
+    )
+    for worker in status.workers:
+        if worker.state != "invited":
+            workers.add_metric([worker.name], int(worker.state == "up"))
+    yield workers
 
 
 def reconciliation_metrics(found: Reconciliation) -> Iterator[Metric]:

@@ -48,6 +48,7 @@ class LedgerctlCommands(Program):
             "restore": ("ctl.backup:restore", "Restore a backup."),
             "resent": ("ctl.backup:resent", "Confirm that missing CDRs were resent after a restore."),
             "standby": ("carrier.standby:standby_app", "Set up a standby machine, or promote it."),
+            "worker": ("carrier.worker:worker_app", "Add or remove workers on other machines."),
             "address": ("carrier.address:address", "Show or change the network address of a partner."),
             "confirm-clock": ("carrier.confirm_clock:confirm_clock", "Confirm today's date after a long stop."),
             "mail": ("carrier.mail:mail_app", "Test e-mail notifications."),

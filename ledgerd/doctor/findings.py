@@ -50,6 +50,7 @@ CHECKS: Final = {
     "slots": "which producers are missing slots",
     "signing": "whether each node can vote and produce blocks",
     "standby": "how far the standby is behind",
+    "worker": "whether each worker is connected, and can read its topics",
     "scrub": "when the disk was last verified, and any damage",
     "archive": "what is archived, and any archiving errors",
     "peers": "missing peers, one-sided connections, and connections without TLS",

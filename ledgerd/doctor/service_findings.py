@@ -28,6 +28,7 @@ from ledgerd.doctor.node_findings import CONNECTION_ADVICE
 from ledgerd.doctor.reconciliation_findings import examine_reconciliation
 from ledgerd.doctor.standby_findings import examine_standby
 from ledgerd.doctor.time_left import EXPIRY_ADVICE, check_disk, expiry_level, expiry_text
+from ledgerd.doctor.worker_findings import findings_of_workers
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
@@ -82,6 +83,7 @@ def _examine_running(carrier: Carrier, token: str, *, timeout_s: float, chain_na
     return sort_findings(
         [
             *findings_of_routes(status),
+            *findings_of_workers(status.workers),
             *examine_reconciliation(client, status),
             *_without_repeated_disks([*of_disk, *of_parts]),
         ]

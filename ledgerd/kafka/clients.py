@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -301,21 +302,20 @@ ASSIGNMENT_CHECK_S: Final = 0.05
 """Interval of checks whether the consumer knows its partitions."""
 
 
-async def read_newest_messages(address: TopicAddress, client_file: Path | None, count: int) -> list[bytes]:
-    """Return the newest messages of a topic, up to ``count`` of each partition.
-
-    Raises ConfigError, or LedgerError if the cluster fails.
-    """
+@asynccontextmanager
+async def _whole_topic(
+    address: TopicAddress, client_file: Path | None, timeout_s: float
+) -> AsyncIterator[tuple[Consumer, list[Partition]]]:
+    """Yield a new consumer without a group, and all partitions of a topic. Raises LedgerError."""
     consumer = make_consumer(address, client_file, None)
     try:
-        async with asyncio.timeout(2 * REQUEST_TIMEOUT_MS / 1000):
+        async with asyncio.timeout(timeout_s):
             await consumer.start()
             check_topic_exists(address, await consumer.topics(), "READ")
-            # Without a group, a consumer gets all partitions.
             consumer.subscribe([address.topic])
             while not (partitions := sorted(consumer.assignment())):  # noqa: ASYNC110 - the library has no event for it
                 await asyncio.sleep(ASSIGNMENT_CHECK_S)
-            return await _read_partitions(consumer, partitions, count)
+            yield consumer, partitions
     except Exception as error:
         fault = explain_error(error, address, "")
         if fault is error:
@@ -323,6 +323,12 @@ async def read_newest_messages(address: TopicAddress, client_file: Path | None, 
         raise fault from error
     finally:
         await consumer.stop()
+
+
+async def read_newest_messages(address: TopicAddress, client_file: Path | None, count: int) -> list[bytes]:
+    """Return the newest messages of a topic, up to ``count`` of each partition. Raises LedgerError."""
+    async with _whole_topic(address, client_file, CALL_TIMEOUT_S) as (consumer, partitions):
+        return await _read_partitions(consumer, partitions, count)
 
 
 async def _read_partitions(consumer: Any, partitions: Sequence[Any], count: int) -> list[bytes]:
@@ -335,3 +341,10 @@ async def _read_partitions(consumer: Any, partitions: Sequence[Any], count: int)
             batches = await consumer.getmany(partition, timeout_ms=MESSAGES_TIMEOUT_MS, max_records=count)
             found += [message.value for messages in batches.values() for message in messages if message.value]
     return found
+
+
+async def read_offset_ranges(address: TopicAddress, client_file: Path | None, timeout_s: float) -> dict[int, range]:
+    """Return the offsets of the messages that can be read in each partition. Raises LedgerError."""
+    async with _whole_topic(address, client_file, timeout_s) as (consumer, partitions):
+        first, end = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
+        return {each.partition: range(first[each], end[each]) for each in partitions}

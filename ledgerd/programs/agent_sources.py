@@ -5,7 +5,8 @@ Source: docs/connect/agent.md, "Watched files", and docs/connect/kafka.md.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -19,6 +20,7 @@ from ledgerd.agent.intake.followed_export import ExportFollower
 from ledgerd.agent.intake.followed_file import FileFollower
 from ledgerd.agent.intake.hep_options import HEP_OPTION, parse_hep_settings
 from ledgerd.agent.intake.hep_receiver import HepReceiver, HepSettings
+from ledgerd.agent.intake.kafka_offsets import SavedOffsets
 from ledgerd.agent.intake.kafka_topic import KafkaTopicReader, TopicSettings, parse_topic_settings
 from ledgerd.agent.intake.radius_server import RadiusServer, RadiusSettings, parse_radius_settings
 from ledgerd.agent.intake.watched_database import DatabaseSettings, DatabaseWatch, parse_database_settings
@@ -44,6 +46,7 @@ FROM: Final = "from"
 """Name in logs and answers of the source that is given with ``--from``: a Kafka topic or a database."""
 
 SourceSettings = FolderSettings | FollowedFileSettings | TopicSettings | DatabaseSettings | HepSettings | RadiusSettings
+ShareTopic = Callable[[TopicSettings, Adapter], Watch]
 
 
 def cdr_source_settings(config: AgentConfig) -> Mapping[str, Mapping[str, Any]]:
@@ -121,14 +124,17 @@ class ConfiguredSources:
             import_aiokafka()
             consumer_group(kafka_config, "")
 
-    def open(self, agent: SpoolService, group: str) -> list[Watch]:
+    def open(self, agent: SpoolService, group: str, share_topic: ShareTopic | None = None) -> list[Watch]:
         """Open and return the sources, which then pass their CDRs to ``agent``.
 
         group: the default consumer group. Agents in one group share the messages of a topic.
+        share_topic: opens a topic that workers may read.
         """
-        return [self._open_source(one, agent, group) for one in self._settings]
+        return [self._open_source(one, agent, group, share_topic) for one in self._settings]
 
-    def _open_source(self, source: SourceSettings, agent: SpoolService, default_group: str) -> Watch:
+    def _open_source(
+        self, source: SourceSettings, agent: SpoolService, default_group: str, share_topic: ShareTopic | None
+    ) -> Watch:
         keep, positions = agent.intake.keep, agent.directory / "watch"
         if isinstance(source, DatabaseSettings):
             chosen = {name: adapter for name, adapter in self._by_name.items() if name == source.source}
@@ -151,13 +157,15 @@ class ConfiguredSources:
         if isinstance(source, RadiusSettings):
             return RadiusServer(source, adapter, keep)
         group = source.group or consumer_group(self._kafka_config, default_group)
+        if share_topic is not None:
+            return share_topic(replace(source, group=group), adapter)
         return KafkaTopicReader(
             source,
             adapter,
             keep,
             open_consumer=partial(make_consumer, source.address, self._kafka_config, group),
             group=group,
-            directory=positions,
+            offsets=SavedOffsets(positions, source.name, source.address.topic, group),
             has_room=lambda: agent.has_room,
         )
 

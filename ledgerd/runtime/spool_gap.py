@@ -14,6 +14,8 @@ from ledger.storage.durable_files import replace_file
 from ledger.util.time_units import HOUR_MS
 
 GAP_FILE: Final = "resend"
+EXPIRED_SUFFIX: Final = ".expired.json"
+"""Of the file in ``watch`` that counts the messages which a topic deleted before they were read."""
 
 
 class SpoolGap(msgspec.Struct, frozen=True):

@@ -11,7 +11,6 @@ Source: docs/operate/availability.md.
 
 from __future__ import annotations
 
-import os
 import secrets
 import time
 from collections.abc import Iterator
@@ -29,6 +28,7 @@ from ledgerd.backup.installation import service_user
 from ledgerd.carrier.directory import locked
 from ledgerd.carrier.invitations.code import SECRET_BYTES, Code, pin_of
 from ledgerd.carrier.location import STANDBY_COPY, is_standby
+from ledgerd.carrier.machine_links import check_owner
 from ledgerd.runtime.logs import get_log
 from ledgerd.standby.changes import Commit, Inventory, apply_changes, encode_frame, read_changes, take_inventory
 from ledgerd.standby.connection import InventoryRequired, ask_primary
@@ -53,12 +53,6 @@ def create_standby(home: Path, code: Code) -> None:
         home.chmod(0o700)
         credential = code.secret + secrets.token_bytes(SECRET_BYTES)
         write_link(home, PrimaryLink(endpoint=code.endpoint, pins=[code.pin], credential=credential))
-
-
-def check_owner(home: Path) -> None:
-    """Raise ConfigError if the service could not read the files that this user creates."""
-    if home.stat().st_uid != os.geteuid():
-        raise ConfigError("the directory belongs to another user", where=str(home), hint="Run the command as that user")
 
 
 @contextmanager

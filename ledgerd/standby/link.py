@@ -5,23 +5,20 @@ Source: docs/operate/availability.md.
 
 from __future__ import annotations
 
-import secrets
 from hashlib import sha256
 from pathlib import Path
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 import msgspec
-from cryptography import x509
 
-from ledger.errors import ConfigError, StoreDamaged
-from ledger.storage.durable_files import replace_file, store_error_of, sync_directory
-from ledger.util.time_units import HOUR_MS
+from ledger.errors import ConfigError
+from ledger.storage.durable_files import replace_file, sync_directory
 from ledgerd.backup.installation import STANDBY_LINK_FILE
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.directory import Carrier, locked
-from ledgerd.carrier.invitations.code import SECRET_BYTES, Code, parse_code, pin_of
+from ledgerd.carrier.invitations.code import Code, parse_code
 from ledgerd.carrier.location import PRIMARY_LINK_FILE
-from ledgerd.http.certificates import read_certificate
+from ledgerd.carrier.machine_links import CODE_LIFETIME_MS, new_code, read_link_file
 from ledgerd.standby.changes import Inventory
 
 WAITING_ADVICE: Final = (
@@ -30,9 +27,7 @@ WAITING_ADVICE: Final = (
 )
 PATH: Final = "/standby/1"
 CODE_PREFIX: Final = "standby-"
-CODE_LIFETIME_MS: Final = HOUR_MS
 Step = Literal["copy", "stop", "exit"]
-S = TypeVar("S", bound=msgspec.Struct)
 
 
 class StandbyLink(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,23 +75,12 @@ class StandbyRequest(msgspec.Struct, frozen=True):
 def read_standby_link(home: Path) -> StandbyLink | None:
     """Return a primary's record, None if it has no standby. Raises StoreError."""
     hint = "If the standby has not taken over, run ledgerctl standby remove, and set it up again"
-    return _read(home / STANDBY_LINK_FILE, StandbyLink, hint)
+    return read_link_file(home / STANDBY_LINK_FILE, StandbyLink, hint)
 
 
 def read_primary_link(home: Path) -> PrimaryLink | None:
     """Return a standby's record, None if the directory is not a standby's. Raises StoreError."""
-    return _read(home / PRIMARY_LINK_FILE, PrimaryLink, "Set up the standby again in an empty directory")
-
-
-def _read(path: Path, kind: type[S], hint: str) -> S | None:
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=kind)
-    except FileNotFoundError:
-        return None
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        raise StoreDamaged("the file is damaged", where=str(path), hint=hint) from None
-    except OSError as error:
-        raise store_error_of(error, path) from None
+    return read_link_file(home / PRIMARY_LINK_FILE, PrimaryLink, "Set up the standby again in an empty directory")
 
 
 def write_link(home: Path, link: StandbyLink | PrimaryLink) -> None:
@@ -107,8 +91,7 @@ def write_link(home: Path, link: StandbyLink | PrimaryLink) -> None:
 
 def invite_standby(carrier: Carrier, endpoint: str, now_ms: int) -> str:
     """Return the code with which one machine can become the standby. Raises LedgerError, OSError."""
-    certificate = x509.load_der_x509_certificate(read_certificate(carrier.tls_certificate, carrier.tls_key).der)
-    code = Code(endpoint, pin_of(certificate), secrets.token_bytes(SECRET_BYTES))
+    code = new_code(carrier, endpoint)
     with locked(carrier.path):
         if (link := read_standby_link(carrier.path)) is not None and link.sequence:
             raise ConfigError("there is already a standby", hint="Run ledgerctl standby remove first")

@@ -17,9 +17,10 @@ from ledger.storage.durable_files import sync_directory
 from ledgerd.backup.backup import finish_store
 from ledgerd.backup.whole_backup import mark_as_restored
 from ledgerd.carrier.location import PRIMARY_LINK_FILE, SETTINGS_FILE, STANDBY_COPY
+from ledgerd.carrier.machine_links import check_owner
 from ledgerd.runtime.clock import now_ms
 from ledgerd.standby.connection import PrimaryBusy, PrimaryOutdated, PrimaryUnreachable, ask_primary
-from ledgerd.standby.follower import check_is_complete, check_owner, locked_standby, update_copy
+from ledgerd.standby.follower import check_is_complete, locked_standby, update_copy
 from ledgerd.standby.link import PrimaryLink, write_link
 
 STOP_TIMEOUT_S: Final = 120.0

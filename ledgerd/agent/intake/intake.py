@@ -403,6 +403,6 @@ def check_post_without_cdrs(body: bytes) -> None:
 
 def _encode_parsed_documents(found: Sequence[FoundDocument]) -> Sequence[bytes]:
     """Return the parsed documents, encoded for the spool, so that they need not be parsed again."""
-    if not any(one.source for one in found):
+    if not any(one.source or one.prepared for one in found):
         return ()
-    return [encode_call(one.source, one.document) for one in found]
+    return [one.prepared or encode_call(one.source, one.document) for one in found]

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Protocol
 
 import msgspec
 
@@ -17,7 +18,7 @@ from ledgerd.kafka.clients import Consumer, Partition, wait_for_answer
 from ledgerd.runtime.spool_gap import reread_from_ms
 
 
-class _Offsets(msgspec.Struct, frozen=True):
+class OffsetsFile(msgspec.Struct, frozen=True):
     """The offset in each partition up to which the spool has all messages."""
 
     topic: str
@@ -25,13 +26,43 @@ class _Offsets(msgspec.Struct, frozen=True):
     offsets: dict[int, int]
 
 
+def offsets_file(directory: Path, name: str) -> PositionFile[OffsetsFile]:
+    """Return the file with the offsets of a watch."""
+    return PositionFile(directory / f"{name}.offsets.json", OffsetsFile)
+
+
+class OffsetStore(Protocol):
+    """Knows how far each partition is in the spool. Methods raise LedgerError."""
+
+    async def load(self) -> None:
+        """Prepare for joining the consumer group."""
+
+    async def resume_at(self, consumer: Consumer, partition: Partition, offset: int, /) -> int:
+        """Return where to continue in a partition in which the consumer group has reached ``offset``."""
+
+    async def save(self, offsets: Mapping[Partition, int], assigned: set[Partition], /) -> None:
+        """Save the offsets up to which all messages are stored. This is called regularly, even without a change."""
+
+    def note_committed(self, offsets: Mapping[Partition, int], /) -> None:
+        """Note that the consumer group has these offsets."""
+
+    async def note_deleted(self, partition: Partition, first_offset: int, /) -> None:
+        """Note that reading continues at the first message that the brokers still have."""
+
+
+async def offset_at(consumer: Consumer, partition: Partition, time_ms: int) -> int | None:
+    """Return the offset of the first message from a time on; None if there is none."""
+    first = (await wait_for_answer(consumer.offsets_for_times({partition: time_ms})))[partition]
+    return None if first is None else int(first.offset)
+
+
 class SavedOffsets:
     """The offsets of the partitions that this agent reads. Methods raise StoreError."""
 
-    def __init__(self, path: Path, topic: str, group: str) -> None:
-        """path: in a subdirectory of the spool."""
-        self._file = PositionFile(path, _Offsets)
-        self._saved = _Offsets(topic, group, {})
+    def __init__(self, directory: Path, name: str, topic: str, group: str) -> None:
+        """directory: a subdirectory of the spool. name: of the watch."""
+        self._file = offsets_file(directory, name)
+        self._saved = OffsetsFile(topic, group, {})
         self._is_loaded = False
         self._from_ms: int | None = None
         self._resumed = set[int]()
@@ -55,8 +86,7 @@ class SavedOffsets:
             return offset
         saved = self._saved.offsets.get(partition.partition)
         if saved is None and self._from_ms is not None:
-            first = (await wait_for_answer(consumer.offsets_for_times({partition: self._from_ms})))[partition]
-            saved = None if first is None else first.offset
+            saved = await offset_at(consumer, partition, self._from_ms)
         return offset if saved is None else min(saved, offset)
 
     async def save(self, offsets: Mapping[Partition, int], assigned: set[Partition]) -> None:
@@ -66,6 +96,8 @@ class SavedOffsets:
         saved = msgspec.structs.replace(
             self._saved, offsets=kept | {partition.partition: offset for partition, offset in offsets.items()}
         )
+        if not offsets or saved == self._saved:
+            return
         try:
             await asyncio.to_thread(self._file.write, saved)
         except OSError as error:
@@ -75,3 +107,7 @@ class SavedOffsets:
     def note_committed(self, offsets: Mapping[Partition, int]) -> None:
         """Note that the consumer group has these offsets, so that its own can be trusted from now on."""
         self._resumed.update(partition.partition for partition in offsets)
+
+    async def note_deleted(self, partition: Partition, _first_offset: int) -> None:
+        """Stop going back to a saved offset that the brokers no longer have."""
+        self._resumed.add(partition.partition)

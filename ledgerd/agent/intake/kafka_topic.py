@@ -13,7 +13,6 @@ import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any, Final
 
 import structlog
@@ -21,7 +20,7 @@ import structlog
 from ledger.errors import ConfigError, EncodingError, LedgerError, StoreError
 from ledgerd.agent.intake.intake import BATCH_RECORDS, TIME_SLICE_S
 from ledgerd.agent.intake.kafka_messages import MessageReader
-from ledgerd.agent.intake.kafka_offsets import SavedOffsets
+from ledgerd.agent.intake.kafka_offsets import OffsetStore
 from ledgerd.agent.intake.watches import StoreDocuments, WatchCounters, check_options
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.kafka.clients import (
@@ -103,12 +102,10 @@ class KafkaTopicReader:
         *,
         open_consumer: OpenConsumer,
         group: str,
-        directory: Path,
+        offsets: OffsetStore,
         has_room: Callable[[], bool] = lambda: True,
     ) -> None:
         """group: the consumer group that ``open_consumer`` joins. has_room: returns whether the disk has space.
-
-        directory: for the file with the offsets, in the spool's directory.
 
         Raises ConfigError if the settings have columns, but the adapter does not need any.
         """
@@ -120,7 +117,7 @@ class KafkaTopicReader:
         self._keep = keep
         self._open_consumer = open_consumer
         self._group = group
-        self._saved = SavedOffsets(directory / f"{settings.name}.offsets.json", settings.address.topic, group)
+        self._saved = offsets
         self._has_room = has_room
         self._refused_since_s: float | None = None
         """When the disk began to refuse messages; None if the last ones were stored."""
@@ -259,11 +256,11 @@ class KafkaTopicReader:
             return
         ours = set(consumer.assignment())
         offsets = {one: offset for one, offset in self._next.items() if one in ours}
+        await self._saved.save(offsets, ours)
         if offsets == self._committed:
             return
         from aiokafka.errors import CommitFailedError, IllegalStateError, RebalanceInProgressError
 
-        await self._saved.save(offsets, ours)
         try:
             await wait_for_answer(consumer.commit(offsets))
         except (CommitFailedError, IllegalStateError, RebalanceInProgressError) as error:
@@ -352,7 +349,12 @@ class KafkaTopicReader:
             offset=offset,
             hint="Set the topic's retention period longer than your longest outage",
         )
+        turn = self._turn
         await wait_for_answer(consumer.seek_to_beginning(partition))
+        first = await wait_for_answer(consumer.position(partition))
+        await self._saved.note_deleted(partition, first)
+        if turn == self._turn:
+            self._next[partition] = first
 
     async def _read_past_damage(self, consumer: Consumer) -> Mapping[Any, Sequence[Message]]:
         """Read each partition separately, and skip messages that are damaged on the brokers' disks.

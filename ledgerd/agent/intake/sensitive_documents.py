@@ -39,7 +39,7 @@ def remove_sensitive_parties(calls: SensitiveCallDetector, adapter: Adapter, one
             reduced = calls.remove_parties(source, marks_call=is_beginning)
         else:
             return one
-        return one._replace(document=reduced.raw.encode(), source=None)
+        return one._replace(document=reduced.raw.encode(), source=None, prepared=b"")
     except LedgerError as error:
         return one._replace(fault=error)
 

@@ -30,6 +30,7 @@ from ledgerd.settlement.accounts.views import AccountPeriod, Payment, StatementR
 from ledgerd.settlement.service.page_requests import BalanceRequest, WebPageRequest
 from ledgerd.settlement.service.page_service import PageService
 from ledgerd.settlement.service.stated_balances import StatedBalance
+from ledgerd.workers.open_items import find_missing_messages
 
 T = TypeVar("T")
 _EXPECTED_KINDS: Final = frozenset({"waiting", "number_format", "dead_letters"})
@@ -146,10 +147,20 @@ async def post_closing(request: web.Request) -> ClosingReport:
     """Close the periods that have no obstacles, or only list them."""
     service = request.app[SERVICE]
     bearer = service.tokens.require(request, "settle")
-    asked, report = await read_json(request, ClosingRequest), ClosingReport([], [])
+    asked = await read_json(request, ClosingRequest)
     if asked.partner:
         check_partner(request, asked.partner)
     actor = author_of(bearer.name, asked.person).actor
+    async with service.intake.workers.checking_once() as read:
+        report = await _close_all(service, asked, actor)
+    # A period whose calls are all unread is not in the list.
+    missing = (item for topic in read.topics for item in find_missing_messages(topic))
+    report.problems.extend(MoneyProblem(service.carrier.name, f"{item.text}. {item.remedy}") for item in missing)
+    return report
+
+
+async def _close_all(service: CarrierService, asked: ClosingRequest, actor: str) -> ClosingReport:
+    report = ClosingReport([], [])
     # Read first, so that a call that arrives meanwhile is either here or in its account.
     expected = await _read_expected_calls(service, asked)
     for name, runner in sorted(service.chains.items()):

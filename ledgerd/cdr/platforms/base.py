@@ -99,6 +99,8 @@ class FoundDocument(NamedTuple):
     """The line on which the document begins, from 1; 0 if the text is not read by lines."""
     source: Source | None = None
     """The parsed document, if it was already parsed."""
+    prepared: bytes = b""
+    """What a worker has computed from it, for the spool's cache."""
 
 
 class NonCallRow(NamedTuple):

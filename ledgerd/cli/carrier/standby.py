@@ -16,11 +16,12 @@ from ledgerd.backup.installation import STANDBY_LINK_FILE
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.endpoint import parse_endpoint
 from ledgerd.carrier.location import home_path
+from ledgerd.carrier.machine_links import check_owner
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.runtime.clock import format_time, now_ms
 from ledgerd.standby import promotion
-from ledgerd.standby.follower import check_owner, create_standby, locked_standby, update_copy
+from ledgerd.standby.follower import create_standby, locked_standby, update_copy
 from ledgerd.standby.link import invite_standby, parse_standby_code, remove_standby
 
 standby_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Set up a standby machine, or promote it.")

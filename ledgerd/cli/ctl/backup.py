@@ -24,7 +24,7 @@ from ledgerd.carrier.location import home_path, is_in_use, is_initialised, is_st
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
-from ledgerd.runtime.spool_gap import GAP_FILE, read_gap
+from ledgerd.runtime.spool_gap import EXPIRED_SUFFIX, GAP_FILE, read_gap
 
 
 def backup(
@@ -198,10 +198,11 @@ def resent(
         spools = [spool]
     else:
         raise ConfigError("spool not found", where=f"--spool {spool}", expected="an agent's spool directory")
-    incomplete = [directory for directory in spools if read_gap(directory) is not None]
-    for directory in incomplete:
+    incomplete = [directory / GAP_FILE for directory in spools if read_gap(directory) is not None]
+    incomplete += spools[0].glob(f"watch/*{EXPIRED_SUFFIX}")
+    for file in incomplete:
         try:
-            (directory / GAP_FILE).unlink()
+            file.unlink()
         except OSError as error:
-            raise store_error_of(error, directory / GAP_FILE) from error
+            raise store_error_of(error, file) from error
     typer.echo("The missing CDRs are marked as resent." if incomplete else "No CDRs are marked as missing.")

@@ -14,7 +14,7 @@ from typing import Annotated
 import typer
 
 from ledger.errors import ConfigError, LedgerError
-from ledgerd.carrier.location import SETTINGS_FILE, home_path, is_in_use, is_standby
+from ledgerd.carrier.location import SETTINGS_FILE, home_path, is_in_use, is_standby, is_worker
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.options import Json, Urls, choose_urls, read_token
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line
@@ -83,7 +83,10 @@ def _examine_carrier(home: Path | None, chain: str, timeout_s: float) -> list[Fi
     from ledgerd.doctor.file_findings import damaged_file
     from ledgerd.doctor.service_findings import examine_service
     from ledgerd.doctor.standby_findings import examine_standby
+    from ledgerd.doctor.worker_findings import examine_worker
 
+    if is_worker(home_path(home)):
+        return list(examine_worker(home_path(home), timeout_s))
     if is_standby(home_path(home)):
         return list(examine_standby(home_path(home), now_ms()))
     try:

@@ -16,7 +16,7 @@ const OUTCOMES = {
   expired: "Expired", dead_letters: "Dead letters", discarded: "Discarded", closed_chain: "On a closed chain",
 };
 /** @type {Record<string, string>} */
-const KINDS = { unassigned: "Trunks", no_customer: "No customer", no_supplier: "No supplier", number_format: "Number format", no_agreement: "Agreement", unreferenced: "Not billed", dead_letters: "Rejected", remainder: "Remainder", moving: "Moving" };
+const KINDS = { unassigned: "Trunks", no_customer: "No customer", no_supplier: "No supplier", number_format: "Number format", no_agreement: "Agreement", unreferenced: "Not billed", dead_letters: "Rejected", remainder: "Remainder", moving: "Moving", unread_messages: "Kafka", expired_messages: "Kafka" };
 /** @type {Record<string, string>} */
 const WORTH = { no_customer: "They cost you", no_supplier: "They are billed at", number_format: "In doubt: up to" };
 const DAY_MS = 86_400_000;

@@ -7,22 +7,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
+from typing import Final
 
 from ledgerd.carrier.reconciliation import OpenItem
 from ledgerd.settlement.accounts.views import Obstacle
+
+_ON_THEIR_WAY: Final = frozenset({"waiting", "unread_messages"})
 
 
 def find_missing_calls(items: Sequence[OpenItem]) -> Iterator[Obstacle]:
     """Yield an obstacle for each item. Calls that are on their way must arrive; the others are accepted together."""
     missing = [item for item in items if item.size.calls > 0]
-    total = sum(item.size.calls for item in missing if item.kind != "waiting")
+    total = sum(item.size.calls for item in missing if item.kind not in _ON_THEIR_WAY)
     for item in missing:
         worth = (
             "of unknown value"
             if item.worth is None
             else f"worth about {Decimal(item.worth.amount):,} {item.worth.currency}"
         )
-        if item.kind == "waiting":
+        if item.kind in _ON_THEIR_WAY:
             yield Obstacle("waiting", f"{item.text}, {worth}", item.remedy)
         else:
             verb = "be wrong by" if item.kind == "moving" else "lack"

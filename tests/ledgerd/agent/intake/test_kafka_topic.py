@@ -18,6 +18,7 @@ from aiokafka.errors import GroupAuthorizationFailedError, KafkaConnectionError
 
 from ledger.errors import ConfigError, LedgerError, StoreError, StoreFull
 from ledgerd.agent.intake import kafka_topic
+from ledgerd.agent.intake.kafka_offsets import SavedOffsets
 from ledgerd.agent.intake.kafka_topic import KafkaTopicReader, TopicSettings, parse_topic_settings
 from ledgerd.agent.intake.watches import Watches
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
@@ -60,7 +61,12 @@ class Disk:
 def agent(cluster: Cluster, disk: Disk, number: int = 0) -> KafkaTopicReader:
     settings = TopicSettings(f"t{number or ''}", "kamailio", ADDRESS)
     return KafkaTopicReader(
-        settings, KAMAILIO, disk.keep, open_consumer=cluster.open, group="agents", directory=disk.positions
+        settings,
+        KAMAILIO,
+        disk.keep,
+        open_consumer=cluster.open,
+        group="agents",
+        offsets=SavedOffsets(disk.positions, settings.name, settings.address.topic, "agents"),
     )
 
 
@@ -183,7 +189,7 @@ async def test_agent_with_a_full_disk_leaves_the_group_and_rejoins_later(monkeyp
         full.keep,
         open_consumer=cluster.open,
         group="agents",
-        directory=full.positions,
+        offsets=SavedOffsets(full.positions, settings.name, settings.address.topic, "agents"),
         has_room=lambda: has_room,
     )
     await one.poll()

@@ -1,0 +1,35 @@
+"""Describes the messages of Kafka topics that the service lacks, for the reconciliation.
+
+Source: docs/operate/workers.md, "Offsets and closing".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ledgerd.carrier.reconciliation import ItemKind, OpenItem, Size, TopicProgress
+from ledgerd.runtime.count_format import format_count
+
+
+def find_missing_messages(progress: TopicProgress) -> Iterator[OpenItem]:
+    """Yield the items of a topic. Each message counts as one call, which may be of any partner and day."""
+    topic, behind = f"Kafka topic {progress.topic}", [each for each in progress.partitions if each.unread]
+    unread = sum(each.unread for each in behind)
+    if progress.error:
+        text = f"an unknown number of unread messages in {topic} ({progress.error})"
+        yield _item("unread_messages", max(unread, 1), text, "Restore the connection to Kafka", "ledgerctl doctor")
+    elif behind:
+        text = f"{format_count(unread, 'unread message')} in {format_count(len(behind), 'partition')} of {topic}"
+        is_being_read = all(each.reader for each in behind)
+        remedy = "Retry in a few minutes" if is_being_read else "Find out why these partitions have no reader"
+        yield _item("unread_messages", unread, text, remedy, "" if is_being_read else "ledgerctl doctor")
+    if progress.expired:
+        text = f"{format_count(progress.expired, 'message')} that expired unread in {topic}"
+        remedy = "Send the CDRs of the outage again, and then confirm that"
+        yield _item("expired_messages", progress.expired, text, remedy, "ledgerctl resent")
+
+
+def _item(kind: ItemKind, messages: int, text: str, remedy: str, command: str) -> OpenItem:
+    return OpenItem(
+        kind=kind, partner="", size=Size(messages), first_ms=0, worth=None, text=text, remedy=remedy, command=command
+    )

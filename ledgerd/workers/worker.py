@@ -1,0 +1,141 @@
+"""A worker: reads its partitions, prepares the calls, and sends them to the service. It stores nothing.
+
+Source: docs/operate/workers.md.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, NoReturn
+
+from ledger.errors import ConfigError, LedgerError
+from ledgerd.agent.building.settings_copies import deserialize_settings
+from ledgerd.agent.intake.kafka_topic import KafkaTopicReader, TopicSettings
+from ledgerd.agent.intake.watches import Watches
+from ledgerd.agent.routing.preparation import PreparationTask, Preparer
+from ledgerd.agent.spool.frames import Frame
+from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.parsed_calls import encode_call
+from ledgerd.kafka.clients import import_aiokafka, make_consumer
+from ledgerd.runtime.c_modules import log_missing_modules
+from ledgerd.runtime.clock import steady_ms
+from ledgerd.runtime.logs import get_log
+from ledgerd.runtime.python_process import run_main
+from ledgerd.workers.connection import Session
+from ledgerd.workers.enrolment import read_service_link
+from ledgerd.workers.messages import HEARTBEAT_S, Cdr, CdrBatch, Heartbeat, News, StoredOffsets, WorkerSettings
+from ledgerd.workers.offsets import ReportedOffsets
+
+GATHER_S: Final = 0.25
+"""The pause after reading all messages, so that the next request carries many."""
+
+
+class _GatheringReader(KafkaTopicReader):
+    async def poll(self) -> bool:
+        has_more = await super().poll()
+        if not self.counters.waiting:
+            await asyncio.sleep(GATHER_S)
+        return has_more
+
+
+class Worker:
+    """The work of one session."""
+
+    def __init__(self, session: Session, news: News) -> None:
+        """news: the response to the session's first heartbeat."""
+        self._session, session.id = session, news.session
+        self._preparing = asyncio.Lock()
+        self._apply(news)
+
+    def _apply(self, news: News) -> None:
+        self._usual_formats, self._clock_offset_ms = news.usual_formats, news.now_ms - steady_ms()
+        if news.settings:
+            self._settings: WorkerSettings = deserialize_settings(news.settings)
+            self._preparer = Preparer(self._settings.plan)
+
+    async def run(self) -> NoReturn:
+        """Read the topics until a request fails; then leave their groups, and raise LedgerError."""
+        watches = Watches([self._open_topic(*topic) for topic in self._settings.topics])
+        watches.start()
+        try:
+            while True:
+                await asyncio.sleep(HEARTBEAT_S)
+                error = next(filter(None, (watch.counters.error for watch in watches.watches)), "")
+                self._apply(await self._session.ask(Heartbeat(self._settings.plan.version, error), News))
+        finally:
+            await watches.stop()
+
+    def _open_topic(self, topic: TopicSettings, kind: int) -> KafkaTopicReader:
+        if (adapter := self._settings.plan.adapters.get(kind)) is None:
+            raise ConfigError("workers do not support this source", where=f"watch.{topic.name}", actual=topic.source)
+
+        async def send(_: Adapter, found: Sequence[FoundDocument], /, **_options: bool) -> list[LedgerError | None]:
+            async with self._preparing:
+                cdrs = await asyncio.to_thread(self._prepare, kind, found)
+            await self._session.ask(CdrBatch(topic.name, cdrs), int)
+            return [each.fault for each in found]
+
+        return _GatheringReader(
+            topic,
+            adapter,
+            send,
+            open_consumer=partial(make_consumer, topic.address, self._session.link.kafka_file, topic.group),
+            group=topic.group,
+            offsets=ReportedOffsets(topic.name, partial(self._session.ask, kind=StoredOffsets)),
+        )
+
+    def _prepare(self, kind: int, found: Sequence[FoundDocument]) -> list[Cdr]:
+        now_ms = steady_ms() + self._clock_offset_ms
+        frames = [
+            Frame(0, now_ms, kind, each.document, encode_call(each.source, each.document))
+            for each in found
+            if each.fault is None
+        ]
+        results = iter(self._preparer.prepare(PreparationTask(frames, self._usual_formats, now_ms)))
+        return [
+            Cdr(each.document, next(results), "", each.line)
+            if each.fault is None
+            else Cdr(each.document, b"", each.fault.sentence().encode(errors="replace").decode(), each.line)
+            for each in found
+        ]
+
+
+async def work(home: Path) -> NoReturn:
+    """Work for the service until cancelled, reconnecting whenever it fails."""
+    logged = ""
+    while True:
+        try:
+            session = Session(read_service_link(home))
+            news = await session.ask(Heartbeat(), News)
+            get_log("worker").info("connected to the service", worker=news.worker, service=session.link.endpoint)
+            logged = ""
+            await Worker(session, news).run()
+        except LedgerError as error:
+            if error.sentence() != logged:
+                logged = error.sentence()
+                get_log("worker").error("worker is not connected to its service", error=logged)
+        await asyncio.sleep(HEARTBEAT_S)
+
+
+def run_worker(home: Path) -> int:
+    """Work until SIGTERM or SIGINT; return the exit status. Raises LedgerError if the worker cannot start."""
+    read_service_link(home)
+    import_aiokafka()
+    log_missing_modules("ledgerd")
+    signal.signal(signal.SIGHUP, signal.SIG_DFL if sys.stderr.isatty() else signal.SIG_IGN)
+
+    async def work_until_signal() -> int:
+        working = asyncio.create_task(work(home))
+        for number in (signal.SIGTERM, signal.SIGINT):
+            asyncio.get_running_loop().add_signal_handler(number, working.cancel)
+        with suppress(asyncio.CancelledError):
+            await working
+        return 0
+
+    return run_main(work_until_signal())
