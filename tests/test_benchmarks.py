@@ -78,6 +78,7 @@ KEYS = {
         *("wholesale_partners_cpu_ratio", "wholesale_partners_rss_mb", "wholesale_partners_threads"),
         *("wholesale_partners_idle_percent", "wholesale_partners_start_s", "wholesale_partners_page_ms"),
         *("wholesale_file_s", "wholesale_file_ratio"),
+        *("workers_central_share", "workers_overhead_ratio", "carrier_two_core_speedup"),
         "partners_call_us",
         "start_page_ms",
         "start_page_current_ms",

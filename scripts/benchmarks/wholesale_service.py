@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime
 from http import HTTPStatus
@@ -49,6 +49,7 @@ class WholesaleService:
 
     Attributes:
         calls: all that it was sent.
+        send: delivers CDRs; by default, over HTTP.
         pid: of the running service.
         start_s: the CPU time from its latest start until it had read all accounts.
     """
@@ -60,6 +61,7 @@ class WholesaleService:
         self.api = Client(self.carrier.api_url, self.carrier.read_admin_token(), timeout_s=WAIT_S)
         self.traffic, self.pid, self.start_s = Traffic(shape, partners), 0, 0.0
         self._partners, self.calls, self._cdrs = partners, list[Call](), 0
+        self.send: Callable[[Sequence[bytes]], None] = self._post_cdrs
         # A worker process for each of hundreds of decks would take longer than the measurements.
         with patch("ledgerd.rating.schedule.deck_worker.SMALL_TEXT_BYTES", 1 << 20), serving_here([self.carrier]):
             until(lambda: self.api.get("/v1/chains"))
@@ -119,19 +121,22 @@ class WholesaleService:
     def post(self, calls: Sequence[Call]) -> None:
         """Post the CDRs of calls, some of them late or twice."""
         cdrs = list(self.traffic.arrivals(calls))
-        with closing(AgentConnection(self.carrier.agent_url, "kamailio", self.carrier.read_admin_token())) as post:
-            for first in range(0, len(cdrs), POST_CALLS):
-                answer = post(json.dumps(cdrs[first : first + POST_CALLS]).encode(), "application/json")
-                if answer.status != HTTPStatus.ACCEPTED:
-                    raise RuntimeError(f"the intake responded with {answer}")
+        self.send([json.dumps(cdr).encode() for cdr in cdrs])
         self.calls += calls
         self._cdrs += len(cdrs)
 
-    def wait_until_priced(self) -> None:
+    def _post_cdrs(self, cdrs: Sequence[bytes]) -> None:
+        with closing(AgentConnection(self.carrier.agent_url, "kamailio", self.carrier.read_admin_token())) as post:
+            for first in range(0, len(cdrs), POST_CALLS):
+                answer = post(b"[%b]" % b", ".join(cdrs[first : first + POST_CALLS]), "application/json")
+                if answer.status != HTTPStatus.ACCEPTED:
+                    raise RuntimeError(f"the intake responded with {answer}")
+
+    def wait_until_priced(self, poll_s: float = POLL_S) -> None:
         """Wait until both sides of each answered call are in an account."""
-        until(self._is_recorded, POLL_S)
+        until(self._is_recorded, poll_s)
         sides = 2 * sum(call.talk_ms > 0 for call in self.calls)
-        until(lambda: self._priced_sides() == sides, POLL_S)
+        until(lambda: self._priced_sides() == sides, poll_s)
 
     def _priced_sides(self) -> int:
         days = self.api.get("/v1/reconciliation")["days"]

@@ -51,6 +51,12 @@ class Place:
             _call("setns", home, _NEW_NETWORK)
             os.close(home)
 
+    def set_connected(self, *, is_connected: bool) -> None:
+        """Cut a namespace off from the others, or connect it again."""
+        assert self.namespace is not None
+        with self.inside():
+            _ip(f"link set eth0 {'up' if is_connected else 'down'}")
+
     def udp(self, port: int = 0) -> socket.socket:
         """Return a socket with this address. Raises OSError where the port is taken."""
         with self.inside():

@@ -18,8 +18,10 @@ import msgspec
 import pytest
 from aiokafka import AIOKafkaProducer, TopicPartition
 from chaoslab.machines import Machine
+from harness.kafka_broker import why_no_broker
 from harness.warm_start import run_program
 
+from ledgerd.agent.intake.kafka_offsets import SavedOffsets
 from ledgerd.agent.intake.kafka_topic import KafkaTopicReader, parse_topic_settings
 from ledgerd.audit.receipts.receipt import verify_receipt
 from ledgerd.cdr.platforms.registry import Adapters
@@ -36,7 +38,7 @@ from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import AGENT, LocalProcess, stop_all
 from tests.integration.cluster_kit import Warm, WarmAgent, WarmNode, get, post, wait_until, wall_ms
-from tests.integration.kafka_kit import Broker, why_no_broker
+from tests.integration.kafka_kit import Broker
 from tests.integration.operations.runbook_kit import Operator, commands
 from tests.integration.settlement.carrier_commands import Carrier
 from tests.integration.settlement.settle_run_kit import Settling, make_cdrs, post_calls
@@ -262,7 +264,7 @@ async def test_tls_and_password_login_works_and_refusals_are_explained(broker: B
             keep,
             open_consumer=lambda: make_consumer(address, file, group),
             group=group,
-            directory=tmp_path / "watch",
+            offsets=SavedOffsets(tmp_path / "watch", "t", address.topic, group),
         )
         try:
             for _ in range(30):
@@ -327,7 +329,7 @@ async def test_transactions_leave_no_lag_and_a_dead_broker_is_reported(
         keep,
         open_consumer=lambda: make_consumer(address, None, "transactions"),
         group="transactions",
-        directory=tmp_path / "watch",
+        offsets=SavedOffsets(tmp_path / "watch", "t", address.topic, "transactions"),
     )
 
     async def read_until(count: int) -> None:
@@ -375,7 +377,7 @@ async def test_a_restored_spool_rereads_the_topic(broker: Broker, tmp_path: Path
             keep,
             open_consumer=lambda: make_consumer(address, None, name),
             group=name,
-            directory=tmp_path / spool / "watch",
+            offsets=SavedOffsets(tmp_path / spool / "watch", "t", address.topic, name),
         )
         try:
             async with asyncio.timeout(60):

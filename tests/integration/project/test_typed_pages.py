@@ -50,6 +50,7 @@ ELSEWHERE = {
     ("docs/operate/leaving.md", "Continue on a successor"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),
     ("docs/operate/upkeep.md", "Backup and restore"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),
     ("docs/operate/availability.md", "Set up the standby"): (2, "tests/integration/carrier/test_availability.py"),
+    ("docs/operate/workers.md", "Add a worker"): (3, "tests/integration/workers/test_workers.py"),
     ("docs/operate/availability.md", "Take over"): (1, "tests/integration/carrier/test_availability.py"),
     ("docs/operate/availability.md", "A member without a node"): (4, "tests/integration/carrier/test_availability.py"),
     ("README.md", "Run a carrier"): (1, "tests/integration/carrier/test_two_carriers.py"),

@@ -1,0 +1,42 @@
+"""Adds workers to a carrier with the commands of the manual, and runs ``ledgerd serve`` as a process."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+from typing import Final
+
+from harness.stage import NotHeld
+from ledgerd.carrier.directory import Carrier
+
+TOPIC: Final = "cdrs"
+PARTITIONS: Final = 6
+
+
+def ledgerctl(home: Path, *words: str) -> str:
+    """Run a command on a directory, and return its output. Raises NotHeld if it fails."""
+    command = [str(Path(sys.executable).with_name("ledgerctl")), *words, "--home", str(home)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise NotHeld(f"ledgerctl {' '.join(words[:2])}: {done.stderr}")
+    return done.stdout
+
+
+def watch_topic(carrier: Carrier, broker: str) -> None:
+    """Have a carrier read Kamailio's CDRs from the topic."""
+    with carrier.agent_config.open("a") as file:
+        file.write(f'[watch.cdrs]\ntopic = "kafka://{broker}/{TOPIC}"\nsource = "kamailio"\n')
+
+
+def enrol_worker(carrier: Carrier, home: Path) -> None:
+    """Make a directory that of a worker with its name. The service must be running."""
+    code = ledgerctl(carrier.path, "worker", "invite", home.name).split()[-1]
+    ledgerctl(home, "worker", "join", code)
+
+
+def start_serving(home: Path) -> subprocess.Popen[bytes]:
+    """Start a service or a worker, with its log beside its directory."""
+    with home.with_suffix(".log").open("ab") as log:
+        command = [sys.executable, "-m", "ledgerd.cli.ledgerd", "serve", "--home", str(home)]
+        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)

@@ -1,0 +1,203 @@
+"""Workers behind a real Kafka broker: the accounts equal the model, and every feature sees their calls."""
+
+import asyncio
+import json
+import os
+import shlex
+import subprocess
+import sys
+from contextlib import ExitStack
+from datetime import timedelta
+from functools import partial
+
+import pytest
+from aiokafka import TopicPartition
+from aiokafka.admin import AIOKafkaAdminClient, RecordsToDelete
+from harness.kafka_broker import ROOT, KafkaBroker, why_no_broker
+from harness.reference_carrier.installation import add_partner, chain_path, declare_trunks, first_terms
+from harness.reference_carrier.model import Model
+from harness.reference_carrier.partners import REGION, Shape, make_partners
+from harness.reference_carrier.traffic import CARRIER_ADDRESS, Traffic
+from harness.warm_start import start_program
+from msgspec.structs import replace
+
+from ledger.errors import PeerError
+from ledgerd.carrier.directory import ChainKeys
+from ledgerd.workers.connection import ask_service
+from ledgerd.workers.enrolment import read_service_link
+from ledgerd.workers.messages import Heartbeat, News, OffsetReport, StoredOffsets
+from tests.integration.documented_commands import blocks_of
+from tests.integration.service.test_reference_carrier import TODAY, check_accounts, send
+from tests.integration.service.whole_way_kit import RefusedError, TwoServices, speed_up, until, until_equal
+from tests.integration.standby.kit import ServiceWithStandby, ledgerctl_output
+
+pytestmark = pytest.mark.skipif(bool(why_no_broker()), reason=why_no_broker())
+shares_broker = pytest.mark.xdist_group("workers")
+LAST_DAY = TODAY - timedelta(3)
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory):
+    broker = KafkaBroker(tmp_path_factory.mktemp("kafka"))
+    broker.start()
+    yield broker
+    broker.kill()
+
+
+class Workers(ExitStack):
+    """A service's topic and workers."""
+
+    def __init__(self, service, broker, topic, source="kamailio"):
+        super().__init__()
+        self.service, self.broker, self.topic, self.processes = service, broker, topic, {}
+        asyncio.run(broker.make_topic(topic, 2))
+        watch = f'topic = "kafka://{broker.address}/{topic}"\nsource = "{source}"\ngroup = "{topic}"\n'
+        service.carrier.agent_config.write_text(f'region = "{REGION}"\n[watch.cdrs]\n{watch}')
+        self.callback(lambda: [self.stop(name) for name in list(self.processes)])
+
+    def home(self, name):
+        return self.service.carrier.path.with_name(name)
+
+    def add(self, name):
+        """Type the manual's commands."""
+        blocks = [block for block in blocks_of("docs/operate/workers.md") if block.section == "Add a worker"]
+        invite, join, serve, show = (shlex.split(line) for block in blocks for line in block.commands.splitlines())
+        values = {"worker-1": name, "10.0.0.5:9090": self.service.carrier.settings.listen}
+        values["CODE"] = self.service.command(*(values.get(word, word) for word in invite[1:])).split()[-1]
+        ledgerctl_output(*(values.get(word, word) for word in join[1:]), "--home", self.home(name))
+        assert serve == ["ledgerd", "serve"]
+        self.start(name)
+        until(lambda: json.loads(self.service.command(*show[1:], "--json"))[-1]["partitions"])
+
+    def start(self, name):
+        with self.home(name).with_suffix(".log").open("ab") as log:
+            self.processes[name] = start_program(["ledgerd.cli.ledgerd", "serve", "--home", str(self.home(name))], log)
+
+    def stop(self, name):
+        self.processes[name].terminate()
+        assert self.processes.pop(name).wait(60) == 0
+
+    def produce(self, cdrs):
+        asyncio.run(self.broker.put(self.topic, [json.dumps(cdr).encode() for cdr in cdrs]))
+
+    async def expire_all(self):
+        admin = AIOKafkaAdminClient(bootstrap_servers=self.broker.address)
+        await admin.start()
+        await admin.delete_records({TopicPartition(self.topic, number): RecordsToDelete(-1) for number in range(2)})
+        await admin.close()
+
+
+@shares_broker
+def test_held_calls_and_a_private_chain_equal_the_model(tmp_path, monkeypatch, broker):
+    speed_up(monkeypatch)
+    shape = Shape(today=TODAY, partners=3, with_ledgerd=1, days=4, prefixes=400, us_rows=60)
+    *without_ledgerd, joined = partners = make_partners(shape)
+    traffic, two = Traffic(shape, partners), TwoServices(tmp_path, monkeypatch, partner=joined.name)
+    calls, alpha = traffic.history(600), two.alpha
+    with Workers(alpha, broker, "private") as workers, two:
+        workers.add("one")
+        workers.add("two")
+        workers.produce(traffic.arrivals(calls[:200]))
+        for partner in without_ledgerd:
+            add_partner(alpha.request, shape, partner)
+        two.agree_on(first_terms(shape, joined))
+        declare_trunks(alpha.request, joined)
+        two.beta.set_trunks([{"field": "address", "value": CARRIER_ADDRESS}])
+        workers.produce(traffic.arrivals(calls[100:400]))
+        send(two.beta, filter(None, (call.partners_cdr(joined) for call in calls[:400])))
+        check_accounts(alpha, partners, Model(calls[:400]))
+        workers.produce(traffic.arrivals(calls[400:]))
+        send(two.beta, filter(None, (call.partners_cdr(joined) for call in calls[400:])))
+        check_accounts(alpha, partners, model := Model(calls))
+        owed = model.balance(joined, shape.first_day, LAST_DAY)
+        assert two.settle(alpha, f"{shape.first_day}..{LAST_DAY}") == -100 * owed
+        status = alpha.request("GET", "/v1/chains")
+        assert status["prepared_calls"]
+        assert [(each["state"], each["cdrs"] > 0) for each in status["workers"]] == [("up", True)] * 2
+        check_access(alpha, workers, monkeypatch)
+
+
+def check_access(alpha, workers, monkeypatch):
+    link = read_service_link(workers.home("one"))
+    settings = ask_service(link, Heartbeat(is_check=True), News).settings
+    assert all(ChainKeys.read(chain.path).secret in settings for chain in alpha.carrier.chains())
+    assert b"PrivateKey" not in settings
+    assert [file.name for file in workers.home("one").iterdir()] == ["service.json"]
+    assert "has 2 partitions" in ledgerctl_output("doctor", "--home", workers.home("one"))
+    with pytest.raises(PeerError, match="TLS key"):
+        ask_service(replace(link, pin=bytes(16)), Heartbeat(), News)
+    with pytest.raises(PeerError, match="restarting"):
+        ask_service(link, OffsetReport("cdrs", {0: 10**6}), StoredOffsets, session="earlier")
+    monkeypatch.setattr("ledgerd.workers.connection.program_version", lambda: "1.0.0")
+    with pytest.raises(PeerError, match="the service's version"):
+        ask_service(link, Heartbeat(), News)
+    alpha.command("worker", "remove", "one")
+    with pytest.raises(PeerError, match="does not accept"):
+        ask_service(link, Heartbeat(), News)
+    until_equal(lambda: [each["partitions"] for each in alpha.request("GET", "/v1/chains")["workers"]], [2])
+
+
+@shares_broker
+def test_no_message_is_missed_silently_after_a_restore_an_outage_or_expiry(tmp_path, monkeypatch, broker):
+    speed_up(monkeypatch)
+    shape = Shape(today=TODAY, partners=2, days=4, prefixes=400, us_rows=60)
+    partners, alpha = make_partners(shape), ServiceWithStandby(tmp_path)
+    traffic = Traffic(shape, partners)
+    first, second, third = (traffic.history(100) for _ in range(3))
+    step = {"partner": partners[0].name, "period": f"{shape.first_day}..{LAST_DAY}", "step": "send"}
+    close = partial(alpha.request, "POST", f"{chain_path(partners[0])}/settlement/balances", step)
+
+    def read_items():
+        items = alpha.request("GET", f"/v1/reconciliation?partner={partners[0].name}")["items"]
+        return {item["kind"]: item["size"]["calls"] for item in items}
+
+    with Workers(alpha, broker, "restored") as workers:
+        alpha.start()
+        workers.callback(alpha.stop)
+        for partner in partners:
+            add_partner(alpha.request, shape, partner)
+        workers.add("one")
+        workers.produce(traffic.arrivals(first))
+        alpha.command("backup", alpha.backup)
+        workers.produce(traffic.arrivals(second))
+        check_accounts(alpha, partners, Model(first + second))
+        alpha.restore_backup()
+        alpha.start()
+        check_accounts(alpha, partners, Model(first + second))
+        alpha.request("POST", "/v1/books/confirmation", {})
+
+        workers.stop("one")
+        workers.produce(cdrs := list(traffic.arrivals(third)))
+        with pytest.raises(RefusedError, match=f"{len(cdrs)} unread messages"):
+            close()
+        report = alpha.request("POST", "/v1/books/closing", {"last_day": str(LAST_DAY)})
+        assert "unread messages" in str(report["problems"])
+        asyncio.run(workers.expire_all())
+        workers.start("one")
+        until_equal(read_items, {"expired_messages": len(cdrs)})
+        with pytest.raises(RefusedError, match="expired unread"):
+            close()
+
+        workers.produce([{"call_id": "invalid"}])
+        until_equal(lambda: read_items().get("dead_letters"), 1)
+        alpha.retry_dead_letters(lambda _: cdrs[0])
+        alpha.command("worker", "remove", "one")
+        workers.produce(cdrs)
+        alpha.command("resent")
+        check_accounts(alpha, partners, Model(first + second + third))
+        until(close)
+
+        call = next(call for call in second if call.talk_ms)
+        path, number = f"{chain_path(call.customer.partner)}/records/find", f"+{call.called}"
+        assert alpha.request("POST", path, {"number": number})["records"]
+        alpha.command("erase", number, "--reason", "request")
+        assert alpha.request("POST", path, {"number": number})["records"] == []
+
+
+@pytest.mark.timeout(900)
+def test_the_small_chaos_run(tmp_path):
+    environment = os.environ | {"PYTHONPATH": str(ROOT / "scripts"), "TMPDIR": str(tmp_path)}
+    command = [sys.executable, "-m", "chaoslab.workers", "--small", "--faults", "6", "--seed", "1"]
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "3 statements agree" in done.stdout
