@@ -52,18 +52,7 @@ async def service_status(service: CarrierService) -> ServiceStatus:
     )
     in_doubt = await service.read_router(lambda router: router.held.partners_with_numbers_in_doubt()) if waiting else ()
     carrier, facts = service.carrier, list(service.chain_facts())
-    chains = [
-        each for name, runner in service.chains.items() if name not in service.closed for each in _with_views(runner)
-    ]
-    chains += [
-        ChainStatus(
-            name=name,
-            kind="own" if each.is_own_records else _kind(each.is_shared, each.partners),
-            partners=sorted(each.partners),
-            state="closed",
-        )
-        for name, each in service.closed.items()
-    ]
+    chains = _all_chains(service)
     chosen, problems = chain_of_each_partner(facts), list(service.problems.values())
     if other_calls := carrier.settings.other_calls:
         own = next((each for each in facts if each.name == other_calls and takes_other_calls(each)), None)
@@ -110,6 +99,22 @@ async def service_status(service: CarrierService) -> ServiceStatus:
         unassigned_left_ms=None if deadline_ms is None else deadline_ms - time_ms,
         disk=service.disk.usage if service.disk is not None else None,
     )
+
+
+def _all_chains(service: CarrierService) -> list[ChainStatus]:
+    chains = [
+        each for name, runner in service.chains.items() if name not in service.closed for each in _with_views(runner)
+    ]
+    chains += [
+        ChainStatus(
+            name=name,
+            kind="own" if each.is_own_records else _kind(each.is_shared, each.partners),
+            partners=sorted(each.partners),
+            state="closed",
+        )
+        for name, each in service.closed.items()
+    ]
+    return chains
 
 
 def _window_left_ms(window_ms: int | None, age_ms: int) -> int:

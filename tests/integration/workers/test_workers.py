@@ -90,7 +90,7 @@ class Workers(ExitStack):
 @shares_broker
 def test_held_calls_and_a_private_chain_equal_the_model(tmp_path, monkeypatch, broker):
     speed_up(monkeypatch)
-    shape = Shape(today=TODAY, partners=3, with_ledgerd=1, days=4, prefixes=400, us_rows=60)
+    shape = Shape(today=TODAY, partners=5, with_ledgerd=1, days=4, prefixes=400, us_rows=60)
     *without_ledgerd, joined = partners = make_partners(shape)
     traffic, two = Traffic(shape, partners), TwoServices(tmp_path, monkeypatch, partner=joined.name)
     calls, alpha = traffic.history(600), two.alpha
