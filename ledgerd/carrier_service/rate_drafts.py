@@ -211,7 +211,10 @@ def describe_stored(draft: DraftRates, zone: str) -> Iterator[str]:
     calls = f"{product} calls".lstrip()
     who = f"you charge {partner} for its {calls}" if direction == INCOMING else f"{partner} charges for your {calls}"
     rates = format_count(upload.rates, "amended rate" if upload.mode == "amend" else "rate")
-    yield f"From {format_start(upload.from_ms, zone)}, {who} at {rates} in {upload.terms.currency}."
+    if upload.rates:
+        yield f"From {format_start(upload.from_ms, zone)}, {who} at {rates} in {upload.terms.currency}."
+    else:
+        yield "The deck only closes or blocks codes."
     if draft.before.uploads:
         unlisted = "keep their rates" if upload.mode == "amend" else "are closed"
         yield f"This is upload {upload.number}. Codes that it does not list {unlisted}."

@@ -28,6 +28,8 @@ from ledgerd.tables.file_reading import FileReading
 LISTED_MAX: Final = 100
 """Number of changes of each kind that are listed."""
 NOTES_MAX: Final = 100
+DATED_CHANGES_MAX: Final = 100_000
+"""Number of changes whose dates are compared with the deck's start."""
 
 
 def build_preview(draft: DraftRates, traffic: RecentTraffic) -> DeckPreview:
@@ -81,6 +83,7 @@ def _compare(draft: DraftRates, effects: DeckEffects) -> tuple[CodeChanges, bool
     notice_end_ms = calendar.start_ms(notice_day + draft.notice_days)
     counts, short_notice, has_split_codes = Counter[str](), 0, False
     largest = defaultdict[str, list[tuple[int, bool, int, Change]]](list)
+    changed_at_start = set[str]()
     for position, change in enumerate(compare_rates(draft.before, draft.after, start_ms)):
         if position == LISTED_MAX and not draft.before.uploads:
             counts = Counter(new=draft.upload.rates)
@@ -88,6 +91,8 @@ def _compare(draft: DraftRates, effects: DeckEffects) -> tuple[CodeChanges, bool
         is_early = change.kind == "increase" and draft.notice_days > 0 and change.from_ms < notice_end_ms
         counts[change.kind] += 1
         short_notice += is_early
+        if change.from_ms == start_ms and len(changed_at_start) < DATED_CHANGES_MAX:
+            changed_at_start.add(change.prefix)
         if change.kind == "new" and not has_split_codes:
             has_split_codes = any(change.prefix[:length] in effects.called for length in range(1, len(change.prefix)))
         heappush(largest[change.kind], (abs(effects.by_code[change.prefix]), is_early, -position, change))
@@ -106,11 +111,14 @@ def _compare(draft: DraftRates, effects: DeckEffects) -> tuple[CodeChanges, bool
         )
         for _, is_early, _, change in sorted((entry for heap in largest.values() for entry in heap), reverse=True)
     ]
+    dates = draft.deck.earlier_dates
+    postponed_ms = [time_ms for time_ms, codes in dates.items() if not changed_at_start.isdisjoint(codes.split())]
     changes = CodeChanges(
         counts={kind: counts[kind] for kind in get_args(ChangeKind)},
         short_notice=short_notice,
         notice_days=draft.notice_days,
         notice_start=format_start(calendar.start_ms(notice_day), draft.zone),
         listed=listed,
+        postponed_from=format_start(min(postponed_ms), draft.zone) if postponed_ms else "",
     )
     return changes, has_split_codes

@@ -70,6 +70,8 @@ class CodeChanges(Struct, frozen=True):
     notice_start: str
     listed: list[CodeChange]
     """Of each kind, those with the largest effect."""
+    postponed_from: str = ""
+    """The earliest date that the file gives for a change, if that is before the deck's start."""
 
 
 class TrafficCost(Struct, frozen=True):

@@ -91,6 +91,8 @@ def _print_changes(preview: DeckPreview) -> None:
     print_line("")
     print_line(f"Changes: {counts}{shown}")
     print_rows(rows)
+    if changes.postponed_from:
+        print_line(f"The file has changes from {changes.postponed_from}, but nothing changes before the day in --from.")
     if changes.short_notice:
         period = f"the {changes.notice_days}-day notice period, counted from {changes.notice_start}"
         print_line(f"{format_count(changes.short_notice, 'increase')} would take effect within {period}.")

@@ -48,8 +48,11 @@ function questionPanel(deck, revise) {
   return panel;
 }
 
+const postponement = ({ start, changes: { postponed_from: stated } }) => (stated
+  ? [`The file has changes from ${stated}, but calls before ${start} would keep their old rates. To follow the file, set the effective day to ${stated.slice(0, 10)}`] : []);
+
 function saveForm(decks, label, save) {
-  const warnings = decks.flatMap(({ review }) => review.preview.warnings);
+  const warnings = decks.flatMap(({ review }) => [...postponement(review.preview), ...review.preview.warnings]);
   const fields = {
     ...Object.fromEntries(decks.map(({ request }) => [FILE_FIELDS[request.direction], request.file])),
     settings: Object.fromEntries(decks.map(({ request, review }) => [request.direction, review.settings])),

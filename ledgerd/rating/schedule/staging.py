@@ -49,6 +49,8 @@ class StagedDeck(NamedTuple):
     file: DeckFile
     has_closings: bool
     """Whether some rows close their code."""
+    earlier_dates: dict[int, str]
+    """The codes that the file dates before the deck's start, separated by spaces; by that time."""
 
 
 def stage_here(job: DeckJob) -> StagedDeck:
@@ -62,7 +64,18 @@ def stage_here(job: DeckJob) -> StagedDeck:
         start_ms = _find_start(db, price_list, job)
         # The date in a title matters only if there are earlier rates, as in a file check.
         rows = _rows(db, undated_ms=0 if job.is_first else price_list.effective_ms)
-        return StagedDeck(price_list, write_deck_file(job.folder / "deck.sqlite", rows, start_ms), has_closings)
+        file = write_deck_file(job.folder / "deck.sqlite", rows, start_ms)
+        earlier_dates = {} if job.is_first else _find_earlier_dates(db, price_list, start_ms)
+        return StagedDeck(price_list, file, has_closings, earlier_dates)
+
+
+def _find_earlier_dates(db: DuckDBPyConnection, deck: PriceList, start_ms: int) -> dict[int, str]:
+    query = """WITH dated AS (
+            SELECT prefix, coalesce(nullif(from_ms, 0), $undated) AS stated_ms FROM deck_row WHERE action <> 'prior'
+        ), code AS (SELECT prefix, max(stated_ms) AS last_ms FROM dated
+            WHERE stated_ms BETWEEN 1 AND $start GROUP BY prefix)
+        SELECT last_ms, string_agg(prefix, ' ') FROM code WHERE last_ms < $start GROUP BY last_ms"""
+    return dict(db.execute(query, {"undated": deck.effective_ms, "start": start_ms}).fetchall())
 
 
 def _check_can_price(deck: PriceList, path: Path) -> None:

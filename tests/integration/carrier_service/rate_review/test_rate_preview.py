@@ -49,6 +49,17 @@ def test_the_preview_lists_the_currency_column_as_used(alpha):
     assert {"text": "Currency", "meaning": "currency"} in preview["columns"]
 
 
+def test_the_preview_reports_changes_that_the_first_day_postpones(alpha):
+    unchanged, later = "44,UK,0.01,1/1,2020-01-15,\n", f"33,France,0.03,1/1,{DAYS[3]},\n"
+
+    def postponed_from(rows, day):
+        preview = review(alpha, HEADER + unchanged + later + rows, mode="amend", first_day=str(DAYS[day]))["preview"]
+        return preview["changes"]["postponed_from"]
+
+    for row in (f"447,Mobile,0.10,1/1,{DAYS[1]},\n", f"447,Mobile,0.20,1/1,{DAYS[1]},Closed\n"):
+        assert [postponed_from(row, day) for day in (1, 2)] == ["", str(DAYS[1])]
+
+
 def test_the_preview_predicts_the_account_and_each_question_is_asked_once(alpha):
     rows = f"447,Mobile,0.30,,,\n44,UK,0.005,1/1,,\n33,France,0.03,1/1,{DAYS[3]} 14:00,\n34,Spain,0.02,1/1,,\n"
     deck = f"{HEADER}{rows}53,Cuba,,,,Blocked\nA connection fee of EUR 0.01 may apply\n"
