@@ -26,10 +26,11 @@ from ledgerd.file_checks.verdict.choices import add_options
 from ledgerd.file_checks.web.column_lists import column_lists
 from ledgerd.file_checks.web.controls import Control, page_controls
 from ledgerd.file_checks.web.findings import answers_to
-from ledgerd.file_checks.web.messages import Question
+from ledgerd.file_checks.web.messages import ColumnChoice, Question
 from ledgerd.file_checks.web.wording import page_text
 
 _ZONE_QUESTION: Final = "The times in this file have no time zone. Choose it in the “Time zone” setting."
+_SIDE_LABELS: Final = {"customer": "Customer (name, trunk or IP)", "supplier": "Supplier (name, trunk or IP)"}
 _TWO_ZONES: Final = ("UTC", "Asia/Tokyo")
 
 Batches = Iterator[tuple[list[FoundDocument], int]]
@@ -54,6 +55,9 @@ def open_call_file(job: ImportJob, report: ImportReport, stack: ExitStack) -> Op
     defaults = {"timezone": job.choices.timezone or "UTC", "country": job.choices.country or job.region}
     export = stack.enter_context(ExportFile(path, add_options(job.choices, defaults)))
     report.columns = column_lists([export.file.reading()])["ours"]
+    for role, label in _SIDE_LABELS.items():
+        column = export.side_columns[role].name if role in export.side_columns else ""
+        report.columns.columns.append(ColumnChoice(role, label, column, is_used=bool(column)))
     if not (export.file.is_zoned or job.choices.timezone):
         report.questions.append(Question(_ZONE_QUESTION, []))
     for guess in open_questions(path, export):

@@ -6,6 +6,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
+from ledgerd.carrier_service.intake.imported_rows import RowDigest
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.controls import Control
@@ -26,6 +27,8 @@ class ImportRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     product: str = ""
     before_ms: Count | None = None
     """Import only the calls that were set up before this time."""
+    includes_reread: bool = False
+    """Also import the rows that an earlier import read differently. They become further calls."""
 
 
 class ImportJob(msgspec.Struct, frozen=True, kw_only=True):
@@ -79,6 +82,8 @@ class ImportReport(msgspec.Struct, kw_only=True, tag=True):
     sample: list[SampleCall] = []
     already_received: int = 0
     """The answered calls of the same days that the service had received before."""
+    reread: int = 0
+    """The calls that an earlier import read differently. They are skipped without `includes_reread`."""
 
 
 class NewTrunks(msgspec.Struct, frozen=True, tag=True):
@@ -102,3 +107,6 @@ class Batch(msgspec.Struct, frozen=True, tag=True):
 
     kind: int
     documents: list[ReadDocument]
+    """Empty in a preview."""
+    rows: list[RowDigest | None]
+    """One for each document, also in a preview; None unless it is a call that the settings can change."""

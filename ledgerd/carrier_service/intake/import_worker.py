@@ -24,6 +24,7 @@ from ledgerd.carrier_service.intake.import_messages import (
     ReadDocument,
     SampleCall,
 )
+from ledgerd.carrier_service.intake.imported_rows import RowDigest
 from ledgerd.carrier_service.uploads.job_process import Progress, serve_job
 from ledgerd.cdr.call_routes import talk_seconds
 from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
@@ -31,12 +32,15 @@ from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.platforms.leg_direction import INCOMING
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, encode_call
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.file_checks.exports.export_file import cells_of
 from ledgerd.file_checks.web.column_lists import unread_column_lists
 from ledgerd.file_checks.web.messages import Question
 from ledgerd.file_checks.web.wording import page_error
 
 SAMPLE_CALLS: Final = 10
-_PARTNER_QUESTION: Final = "This file names no trunks. Enter the partner whose calls it contains."
+_PARTNER_QUESTION: Final = (
+    "This file names no trunks. Enter the partner whose calls it contains, or choose its customer and supplier columns."
+)
 
 
 def run_job(job: ImportJob) -> Iterator[Progress | NewTrunks | Batch | ImportReport]:
@@ -64,10 +68,13 @@ def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Ite
     undeclared = {name: trunk for name, trunk in trunks.items() if name not in job.declared}
     is_storing = not (request.is_preview or report.questions)
     for documents, percent in _in_large_batches(file.read(next(iter(trunks), IMPORTED))):
-        batch = Batch(int(file.adapter.kind), [])
+        batch = Batch(int(file.adapter.kind), [], [])
         for document in documents:
             source = _parse(file.adapter, document)
-            if not _count(source, job, table, report) or not is_storing:
+            if not _count(source, job, table, report):
+                continue
+            batch.rows.append(_digest_of(source, report))
+            if not is_storing:
                 continue
             fault = source if isinstance(source, str) else ""
             reading = encode_call(source, document.document) if isinstance(source, SourceCall) else b""
@@ -79,13 +86,22 @@ def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Ite
         valid, invalid = report.calls + report.parts, sum(report.unreadable.values())
         if has_too_many_invalid(valid=valid, invalid=invalid):
             raise too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
-        if batch.documents:
+        if batch.rows:
             yield batch
         yield Progress("Importing the calls" if is_storing else "Counting the calls", percent)
         if report.questions and report.sample:
             # The answers may change every figure.
             return
     report.is_imported = is_storing
+
+
+def _digest_of(source: Source | str, report: ImportReport) -> RowDigest | None:
+    if not isinstance(source, SourceCall) or not report.controls:
+        return None
+    # An export's own IDs number its equal rows.
+    call_id = "" if source.call_id == source.from_tag else source.call_id
+    reading = source.setup_ms, source.answer_ms, source.end_ms, source.caller, source.callee, call_id
+    return RowDigest.of(source.raw if report.platform else cells_of(source.raw), reading)
 
 
 def _in_large_batches(batches: Batches) -> Batches:

@@ -9,6 +9,7 @@ import asyncio
 import tempfile
 from contextlib import aclosing
 from functools import partial
+from itertools import compress
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +24,7 @@ from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.trunks_file import declare_trunk
 from ledgerd.carrier_service.intake.import_messages import Batch, ImportJob, ImportReport, ImportRequest, NewTrunks
+from ledgerd.carrier_service.intake.imported_rows import ImportedRows
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.carrier_service.uploads.job_process import run_in_process
@@ -68,21 +70,26 @@ async def post_import(request: web.Request) -> UploadState:
 
 
 async def _import_file(service: CarrierService, file: UploadedFile, job: ImportJob) -> ImportReport:
-    report, stored = ImportReport(choices=job.choices), 0
+    report, stored, reread = ImportReport(choices=job.choices), 0, 0
     with tempfile.TemporaryDirectory(prefix="ledgerd-import-") as folder:
         await asyncio.to_thread(file.copy_to, Path(folder, job.file))
         async with aclosing(run_in_process(_WORKER, Path(folder), job, file.show)) as messages:
             async for encoded in messages:
                 if isinstance(message := _decode(encoded), Batch):
-                    await _store(service, message)
-                    stored += len(message.documents)
+                    batch, count = await _check_reread(service, message, job.request)
+                    reread += count
+                    if batch.documents:
+                        await _store(service, batch)
+                        stored += len(batch.documents)
                 elif isinstance(message, NewTrunks):
                     for name, trunk in message.trunks.items():
                         await asyncio.to_thread(declare_trunk, service.carrier, name, trunk, may_replace=True)
                     service.reload_trunks()
                 else:
                     report = message
+    report.reread = reread
     if stored:
+        await service.read_router(lambda router: ImportedRows(router.vault).prune(now_ms()))
         text = f"Imported {format_count(stored, 'CDR')} from a file"
         await asyncio.to_thread(record_activity, service.carrier, "books", text, job.request.partner or "")
         if report.refusal:
@@ -94,6 +101,15 @@ async def _import_file(service: CarrierService, file: UploadedFile, job: ImportJ
     return report
 
 
+async def _check_reread(service: CarrierService, batch: Batch, request: ImportRequest) -> tuple[Batch, int]:
+    """Return what to store of a batch, and how many of its rows an earlier import read differently."""
+    rows = list(filter(None, batch.rows))
+    reread = await service.read_router(lambda router: ImportedRows(router.vault).find_reread(rows))
+    is_kept = [request.includes_reread or row not in reread for row in batch.rows]
+    kept = Batch(batch.kind, list(compress(batch.documents, is_kept)), list(compress(batch.rows, is_kept)))
+    return kept, sum(row in reread for row in rows)
+
+
 async def _store(service: CarrierService, batch: Batch) -> None:
     while service.router.backlog - service.router.unjoined_document_count > BACKLOG_MAX:  # noqa: ASYNC110 - no event
         await asyncio.sleep(PAUSE_S)
@@ -101,6 +117,8 @@ async def _store(service: CarrierService, batch: Batch) -> None:
         FoundDocument(data, FieldError(fault) if fault else None, line, decode_call(reading, data) if reading else None)
         for data, line, fault, reading in batch.documents
     ]
+    # After a crash between these two steps, the same settings still import the rows.
+    await service.read_router(lambda router: ImportedRows(router.vault).save(list(filter(None, batch.rows)), now_ms()))
     async with service.paused_router() as router:
         await router.intake.keep(router.adapters.by_kind[batch.kind], documents)
         router.hurry()

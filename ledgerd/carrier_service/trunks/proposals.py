@@ -18,6 +18,7 @@ from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
 from ledgerd.carrier.trunk_views import FormatQuestion, ProposedTrunk, TrunkProposals
 from ledgerd.carrier_service.trunks.samples import CallDescriber, TriedCall, read_held, trial_reader, try_call
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, Direction
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TrunkDeclaration, TrunkRule
 from ledgerd.cdr.trunks.detection import DialPlan, detect_plans
@@ -65,7 +66,7 @@ def _propose(
     """Yield a trunk for each tech prefix that calls with one address or field value have."""
     side, known, counts = source.direction, dict[str, str](), Counter[str]()
     for tried in calls:
-        dialled = max(CallSides.of_call(tried.call).as_written().called(side), key=len, default="")
+        dialled = _dialled_at(tried.call, side)
         other = tried.called[OUTGOING if side == INCOMING else INCOMING]
         counts[dialled] += 1
         if dialled:
@@ -87,6 +88,17 @@ def _propose(
         )
         if own and not any(prefix.startswith(plan.tech_prefix) for prefix in declared):
             yield ProposedTrunk(trunk=trunk, calls=own, example=describer.mask(plans[plan][0]))
+
+
+def _dialled_at(call: SourceCall, side: Direction) -> str:
+    """Return the dial string that is most likely to have a side's tech prefix."""
+    sides = CallSides.of_call(call).as_written()
+    spellings = sides.called(side)
+    if side == OUTGOING and any(trunk.direction == INCOMING for trunk in trunks_of_call(call)):
+        # The customer's prefix is not the supplier's, and a number with a plus may only have been normalised.
+        received = sides.called(INCOMING)
+        spellings = [text for text in spellings if text not in received and text[0] != "+"] or spellings
+    return max(spellings, key=len, default="")
 
 
 def _trunk_for_answer(

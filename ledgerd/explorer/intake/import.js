@@ -7,6 +7,7 @@ import { acceptFiles, progressBar, uploadedFile } from "../lib/uploads.js";
 import { controlField, controlValue, readOnlyNote, runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { listing, minutes, utcMinute } from "../settlement/parts.js";
 
+const REREAD = [["", "Skip them"], ["yes", "Import them as further calls"]];
 const DIRECTIONS = [["outgoing", "Calls to the partner"], ["incoming", "Calls from the partner"]];
 
 /**
@@ -37,7 +38,7 @@ function filePanel(file, carrier) {
     report = await upload.run("import", { ...changed, is_preview: isPreview }, progressBar(form));
     request = changed;
     if (report.is_imported) await upload.remove();
-    setContent(content, report.is_imported ? importedView(report, carrier) : previewView());
+    setContent(content, report.is_imported ? importedView(report, request, carrier) : previewView());
   });
   const entered = () => requestOf(Object.fromEntries(new FormData(form)), report);
   const answer = (choices) => {
@@ -45,7 +46,8 @@ function filePanel(file, carrier) {
     run({ ...entered(), choices: { ...entered().choices, ...Object.fromEntries(changes) } }, true);
   };
   const start = async () => {
-    if (!overlapText(report) || await ask(overlapText(report), "Import anyway")) run(request, false);
+    const risk = request.includes_reread && rereadText(report, request) || overlapText(report);
+    if (!risk || await ask(risk, "Import anyway")) run(request, false);
   };
   function previewView() {
     const isSettled = !report.refusal && !report.questions.length;
@@ -53,7 +55,7 @@ function filePanel(file, carrier) {
       report.refusal ? h("p", { class: "banner warn", role: "alert" }, report.refusal) : null,
       report.questions.map(({ text, answers }) => h("p", { class: "banner" }, text,
         answers.map(({ label, choices }) => [" ", h("button", { type: "button", onclick: () => answer(choices) }, label)]))),
-      isSettled ? [figures(report, carrier), overlapText(report) ? h("p", { class: "banner warn" }, overlapText(report)) : null] : null,
+      isSettled ? [figures(report, carrier), warning(rereadText(report, request)), warning(overlapText(report))] : null,
       report.sample.length ? listing("First calls", [["Start, UTC"], ["Caller"], ["Called number"], ["Seconds", "n"]],
         report.sample.map((call) => [f.utcSecond(call.setup_ms), call.caller, call.called, f.count(call.seconds)]), "") : null,
       h("details", { open: !isSettled || report.names_no_trunks && !request.partner }, h("summary", null, "Settings"), settingFields(report, request)),
@@ -67,9 +69,15 @@ function filePanel(file, carrier) {
   return { form, preview: () => run(request, true) };
 }
 
-const overlapText = ({ platform, already_received: count }) => (count && !platform
-  ? `The service already has ${f.plural(count, "answered call")} from these days. If this file contains any of them, and they came from another source or were ` +
-    "read with other settings, they may be billed twice. To leave them out, set “Only calls before”." : "");
+const warning = (text) => (text ? h("p", { class: "banner warn" }, text) : null);
+
+const rereadText = ({ reread }, request) => (reread
+  ? `An earlier import read ${f.plural(reread, "call")} of this file differently, e.g. in another time zone. ` +
+    (request.includes_reread ? "Such calls are billed twice, unless you have discarded or withdrawn the earlier ones." : "Such calls are skipped, and stay as they were first read.") : "");
+
+const overlapText = ({ platform, calls, reread, already_received: count }) => (count && !platform && reread < calls
+  ? `The service already has ${f.plural(count, "answered call")} from these days. If this file contains any of them, and they came from another source or ` +
+    "a differing export, they may be billed twice. To leave them out, set “Only calls before”." : "");
 
 function figures(report, { own, partners }) {
   const owner = (name) => (!name ? "on unassigned trunks (held until you assign them)" : name === own ? "without a partner"
@@ -86,18 +94,19 @@ function figures(report, { own, partners }) {
     ["Rejected", lines(report.unreadable, (cause, count) => `${f.plural(count, "row")}: ${cause}`)]);
 }
 
-const importedView = (report, carrier) => [
+const importedView = (report, request, carrier) => [
   h("p", { class: "banner", role: "status" }, "The file was imported. Its new calls are being added to ", h("a", { href: "#/" }, "the accounts"), ".",
     report.by_partner[""] ? [" Next, ", h("a", { href: "#/trunks" }, "assign their trunks"), "."] : null),
-  figures(report, carrier)];
+  warning(rereadText(report, request)), figures(report, carrier)];
 
-function settingFields({ names_no_trunks: needsPartner, controls, columns, choices, refusal }, request) {
+function settingFields({ names_no_trunks: needsPartner, controls, columns, choices, refusal, reread }, request) {
   const columnField = ({ field: name, label, column }) => field(label,
     select(`column.${name}`, [["", column ? `${column} (auto)` : "Automatic"], ...columns.names.map((text) => [text, text])], { ...choices.columns, ...choices.ours_columns }[name]));
   return [h("div", { class: "fields-grid" },
     needsPartner ? [field("Partner", textInput("partner", { list: "partners", value: request.partner ?? "" })), field("The file contains", select("side", DIRECTIONS, request.direction)),
       field("Product", textInput("product", { value: request.product ?? "", placeholder: "Default" }))] : null,
     controls.map((control) => controlField(control, choices[control.field])),
+    reread ? field("Calls that were read differently before", select("reread", REREAD, request.includes_reread ? "yes" : "")) : null,
     field("Only calls before (UTC)", h("input", { type: "datetime-local", name: "before_ms", value: request.before_ms ? new Date(request.before_ms).toISOString().slice(0, 16) : "" }))),
   columns?.names.length ? h("details", { open: Boolean(refusal) }, h("summary", null, "Columns"), h("div", { class: "fields-grid" }, columns.columns.map(columnField))) : null];
 }
@@ -107,6 +116,7 @@ function requestOf(values, { controls, columns }) {
   const choices = given(controls.map((control) => [control.field, controlValue(control, values[control.field])]));
   choices.ours_columns = given((columns?.columns ?? []).map(({ field: name }) => [name, values[`column.${name}`]]));
   return given(Object.entries({
+    includes_reread: Boolean(values.reread),
     choices, partner: values.partner?.trim(), direction: values.side, product: values.product?.trim(), before_ms: values.before_ms && Date.parse(`${values.before_ms}Z`),
   }));
 }

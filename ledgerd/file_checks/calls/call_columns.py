@@ -117,6 +117,8 @@ CALL_COLUMNS: Final = ColumnVocabulary(
             disconnectcause hangupcause terminationcause cause causecode q850cause endreason answered success
         direction: direction calldirection richtung sens direccion direzione richting kierunek направление calltype type
         cause:
+        customer:
+        supplier:
         lrn: lrn calledlrn dstlrn destinationlrn termlrn lrnnumber routingnumber locationroutingnumber rn
         trunk: trunk trunkname trunkgroup trunkid idtrunk outtrunk carrier supplier vendor provider gateway terminator
             route dstchannel dstgwgroupid lieferant anbieter fournisseur proveedor troncal транк

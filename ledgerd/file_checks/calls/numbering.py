@@ -337,6 +337,7 @@ class NumberEvidence:
                     other = self._with_bare_lengths(DialPlan(country, prefixes=(*plan.prefixes, prefix)), group)
                     before, after = self._fit(plan, group), self._fit(other, group)
                     gains.append(_Gain(prefix, other, group, before, after))
+            gains = [gain for gain in gains if not any(self._is_start_of(gain, longer) for longer in gains)]
             best = max(gains, key=_Gain.rank, default=None)
             if best is None or not (guess := self._prefix_guess(best, gains)):
                 break
@@ -345,6 +346,15 @@ class NumberEvidence:
                 break
             plan = self._with_bare_lengths(best.plan)
         return plan
+
+    def _is_start_of(self, gain: _Gain, longer: _Gain) -> bool:
+        """Return whether a prefix is only what several have in common, as 770 is for 7701 and 7702."""
+        is_subgroup = longer.prefix.startswith(gain.prefix) and CERTAIN_NUMBERS <= len(longer.group) < len(gain.group)
+        if not is_subgroup or longer.after < VALID - RIVAL_MARGIN:
+            return False
+        # The numbers of one country may be valid in another by accident.
+        countries = {country_of(longer.plan.read(digits)) for digits in longer.group}
+        return len(countries) > 1 and self._fit(gain.plan, longer.group) < longer.after - LONG_MARGIN
 
     def _prefix_guess(self, best: _Gain, gains: Sequence[_Gain]) -> Guess | None:
         example = f"numbers such as {best.group[0]} in {self._file}"

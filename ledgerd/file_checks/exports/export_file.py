@@ -10,11 +10,13 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from ledgerd.agent.routing.trunks import IMPORTED
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, OUTBOUND
 from ledgerd.file_checks.calls.call_selection import DIRECTION, inbound_guesses
 from ledgerd.file_checks.calls.call_table import NOT_A_CALL
+from ledgerd.file_checks.exports.side_columns import SIDE_FIELDS, find_side_columns
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, UNREADABLE
 from ledgerd.rating.call_matching import remove_duplicates
@@ -28,6 +30,7 @@ _TRUNK_NAME: Final = re.compile(r"trunk|gateway|carrier|^(?:dst)?channel$", re.I
 _ONE_SIDE: Final = re.compile(
     r"ingress|egress|incoming|outgoing|bound|^(?:in|out|src|dst|dest|orig|term|source|channel)", re.IGNORECASE
 )
+_ADDED_FIELDS: Final = SIDE_FIELDS | {"trunk", "as_read", "called_as_written"}
 
 
 class ExportRow(msgspec.Struct, array_like=True):
@@ -57,6 +60,7 @@ class ExportFile(PricedFiles):
         """Read the file. Raises ConfigError."""
         super().__init__({"ours": path}, None, choices, has_details=True)
         self.file = self.sides["ours"].file
+        self.side_columns = find_side_columns(self.file)
         self._create_view()
 
     def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:
@@ -108,6 +112,7 @@ class ExportFile(PricedFiles):
         trunk_fields = [name for name in names if _TRUNK_NAME.search(name)]
         trunk_column = next((column.name for column in self.file.roles.named_columns("trunk")), "")
         two_way = {name for name in ("trunk", trunk_column, *trunk_fields) if not _ONE_SIDE.search(name)}
+        needs_trunk = source != IMPORTED or not self.side_columns
         # Equal rows may be two calls in the same second, which the file check counts too.
         cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.called_text,
                 row_number() OVER (PARTITION BY {fields} ORDER BY texts.rowid), {fields}
@@ -117,15 +122,23 @@ class ExportFile(PricedFiles):
         while batch := cursor.fetchmany(BATCH_ROWS):
             for number, why, cells, called_text, occurrence, *values in batch:
                 document: dict[str, Any] = {name: cell.strip() for name, cell in zip(names, cells, strict=True) if cell}
-                if not any(map(document.get, trunk_fields)):
+                sides = {field: document[name] for name, field in self.side_columns.values() if name in document}
+                if not any(map(document.get, trunk_fields)) and (needs_trunk or trunk_column or not sides):
                     document["trunk"] = document.get(trunk_column, source)
                 call = _Call(*values)
                 if call.leg:
                     # An inbound call must not match the trunk on which a supplier bills outbound ones.
                     document = {f"incoming_{name}" if name in two_way else name: document[name] for name in document}
+                    sides = {field: value for field, value in sides.items() if field.endswith("_ip")}
+                document |= sides
                 document["as_read"] = None if why else _describe_call(call, occurrence)
                 document["called_as_written"] = (called_text or "").strip()
                 yield ExportRow(number, f"a row {why}" if why else "", msgspec.Raw(msgspec.json.encode(document)))
+
+
+def cells_of(document: str) -> list[str]:
+    """Return the cells of a row's document, without those that depend on how the file was read."""
+    return [value for name, value in msgspec.json.decode(document).items() if name not in _ADDED_FIELDS]
 
 
 def _describe_call(call: _Call, occurrence: int) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
 from ledgerd.agent.routing.sorter import CallSorter
 from ledgerd.agent.routing.table import RoutingTable
+from ledgerd.agent.routing.trunks import trunks_of_call
 from ledgerd.carrier_service.intake.import_messages import Batch, ImportJob, ImportRequest, NewTrunks
 from ledgerd.carrier_service.intake.import_worker import run_job
 from ledgerd.cdr.platforms.registry import Adapters
@@ -68,11 +69,51 @@ def test_calls_without_trunks_get_the_named_partner_and_direction(tmp_path, dire
     assert [(*route.waits_for, *route.directions) for route in routes] == [("beta", direction), ("beta", "incoming")]
 
 
+NUMBERS = ["442079461", "447400123", "33612345", "491711234", "2348031234", "923001234", "525551234", "254712345"]
+
+
+def transit_export(folder, header, cells):
+    """Write calls that were dialled with two similar tech prefixes or none; return the file and their numbers."""
+    numbers = [f"{NUMBERS[index % 8]}{100 + 7 * index}" for index in range(120)]
+    rows = (
+        f"2025-03-20 10:00:07,{('7701', '7702', '')[index % 3]}{number},{60 + index},{cells}\n"
+        for index, number in enumerate(numbers)
+    )
+    (file := folder / "calls.csv").write_text(f"Start,Called,Billsec,{header}\n{''.join(rows)}")
+    return file, numbers
+
+
+@pytest.mark.parametrize(
+    ("header", "cells", "columns"),
+    [
+        ("Orig IP,Term IP,Orig media IP", "192.0.2.1,192.0.2.2,192.0.2.3", {}),
+        ("callerip,calleeip", "192.0.2.1,192.0.2.2", {}),
+        ("Customer,Vendor name", "Beta Ltd,Gamma Inc", {}),
+        ("Peer 1,Peer 2", "Beta Ltd,192.0.2.2", {"customer": "Peer 1", "supplier": "Peer 2"}),
+    ],
+)
+def test_transit_calls_get_both_sides_and_lose_their_whole_prefix(tmp_path, header, cells, columns):
+    file, numbers = transit_export(tmp_path, header, cells)
+    report, calls, _ = read(file, Choices(timezone="UTC", ours_columns=columns))
+    assert (report.refusal, report.questions) == ("", [])
+    assert [call.callee for call in calls] == [f"+{number}" for number in numbers]
+    customer, supplier, *_ = cells.split(",")
+    sides = {(trunk.direction, trunk.value) for call in calls for trunk in trunks_of_call(call)}
+    assert sides - {("", supplier)} == {("incoming", customer), ("outgoing", supplier)}
+
+
+def test_one_of_several_addresses_is_not_guessed(tmp_path):
+    file, _ = transit_export(tmp_path, "Orig IP,Source IP,Term IP", "192.0.2.1,192.0.2.2,192.0.2.3")
+    report, calls, _ = read(file)
+    assert (report.names_no_trunks, calls) == (True, [])
+
+
 def test_preset_needs_a_zone_and_its_calls_can_be_recovered():
     file = FIXTURES / "freeswitch-1.10.12" / "Master.csv"
     assert read(file, Choices())[1] == []
     report, (call, *_), _ = read(file, Choices(timezone="Asia/Kolkata"))
     assert report.platform
+    assert read(file)[1][0].raw == call.raw
     assert read(file)[1][0].setup_ms - call.setup_ms == 330 * 60_000
     recovery = CdrRecovery(Adapters(), SORTER)
     assert recovery.recover(call.raw.encode(), lambda other: other.end_ms == call.end_ms, call.setup_ms)

@@ -1,0 +1,73 @@
+"""Remembers how imported rows were read, so that other settings, such as a time zone, cannot make them new calls.
+
+Source: docs/connect/import.md, "Import a file again".
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import defaultdict
+from collections.abc import Sequence
+from hashlib import sha256
+from typing import Final, NamedTuple
+
+import msgspec
+
+from ledger.batch_crypto import hmac_each
+from ledger.util.time_units import DAY_MS
+from ledgerd.agent.routing.delivered_calls import KEEP_MS
+from ledgerd.vault.vault import Vault
+
+_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS imported_row (
+    cells INTEGER, reading INTEGER, import_day INTEGER, PRIMARY KEY (cells, reading)
+) WITHOUT ROWID"""
+
+
+class RowDigest(NamedTuple):
+    """The hashes of a row as it is written, and of that row with the call that it was read as."""
+
+    cells: bytes
+    reading: bytes
+
+    @classmethod
+    def of(cls, cells: object, reading: object) -> RowDigest:
+        """Hash two JSON values."""
+        return cls(*(sha256(msgspec.json.encode(value)).digest() for value in (cells, [cells, reading])))
+
+
+class ImportedRows:
+    """Keyed hashes of the imported rows, in the router's vault. Methods block, and raise StoreError."""
+
+    def __init__(self, vault: Vault) -> None:
+        self._vault, self._key = vault, vault.content_hash(b"imported rows")
+        with vault.transaction() as db:
+            db.execute(_SCHEMA)
+
+    def find_reread(self, rows: Sequence[RowDigest]) -> set[RowDigest]:
+        """Return the rows that were imported before, but never as the same call."""
+        keys, readings = self._keys(rows), defaultdict[int, set[int]](set)
+        query = "SELECT cells, reading FROM imported_row WHERE cells IN (SELECT value FROM json_each(?))"
+        with self._vault.read_connection() as db:
+            for cells, reading in db.execute(query, (str([cells for cells, _ in keys]),)):
+                readings[cells].add(reading)
+        return {
+            row
+            for row, (cells, reading) in zip(rows, keys, strict=True)
+            if cells in readings and reading not in readings[cells]
+        }
+
+    def save(self, rows: Sequence[RowDigest], now_ms: int) -> None:
+        """Remember rows."""
+        query = "INSERT OR IGNORE INTO imported_row SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]'), ?"
+        keys = msgspec.json.encode(sorted(self._keys(rows))).decode()
+        with self._vault.transaction() as db:
+            db.execute(f"{query} FROM json_each(?)", (now_ms // DAY_MS, keys))
+
+    def prune(self, now_ms: int) -> None:
+        """Forget the rows whose calls are too old to be imported."""
+        with self._vault.transaction() as db:
+            db.execute("DELETE FROM imported_row WHERE import_day < ?", ((now_ms - KEEP_MS) // DAY_MS,))
+
+    def _keys(self, rows: Sequence[RowDigest]) -> list[tuple[int, int]]:
+        hashes = hmac_each(self._key, b"", [digest for row in rows for digest in row], 8)
+        return list(struct.iter_unpack("<qi4x", b"".join(hashes)))

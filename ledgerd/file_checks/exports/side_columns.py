@@ -1,0 +1,89 @@
+"""Finds the columns of an export that say where each call came from and where it went.
+
+Source: docs/connect/import.md, "Transit calls".
+"""
+
+from __future__ import annotations
+
+import re
+from ipaddress import ip_address
+from typing import Final, NamedTuple
+
+from ledgerd.agent.routing.trunks import direction_of
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.trunks.call_sides import bare_address
+from ledgerd.file_checks.calls.call_file import CallFile
+from ledgerd.file_checks.calls.column_contents import Column
+from ledgerd.tables.column_names import split_column_name
+
+
+class _Side(NamedTuple):
+    direction: str
+    address_field: str
+    partner_words: str
+    address_words: str
+
+
+_SIDES: Final = {
+    "customer": _Side(
+        INCOMING, "src_ip", "customer|client|originator", r"orig\w*|src|source|ingress|in|incoming|inbound|caller|from"
+    ),
+    "supplier": _Side(
+        OUTGOING,
+        "dst_ip",
+        "supplier|vendor|provider|terminator",
+        r"term\w*|dst|dest\w*|egress|out|outgoing|outbound|callee|to",
+    ),
+}
+SIDE_FIELDS: Final = frozenset({"src_ip", "dst_ip", "incoming_trunk", "outgoing_trunk"})
+"""The CDR fields to which the columns are copied."""
+_NOT_THE_PARTNER: Final = re.compile(r"media|rtp|sdp|local")
+
+
+class SideColumn(NamedTuple):
+    """A column that identifies the customer or the supplier."""
+
+    name: str
+    cdr_field: str
+    """The field in which trunks look for its value."""
+
+
+def find_side_columns(file: CallFile) -> dict[str, SideColumn]:
+    """Return the columns for ``customer`` and ``supplier``.
+
+    A side that the user has not named is detected only if both sides are then known, because a file with one side
+    usually has the calls of one partner.
+    """
+    given = {role: columns[0] for role in _SIDES if role in file.own.columns and (columns := file.roles.named(role))}
+    detected = {role: column for role, side in _SIDES.items() if (column := _detect(file, side)) is not None}
+    chosen = detected | given if len(detected | given) == len(_SIDES) else given
+    return {role: SideColumn(column.name, _cdr_field(column, _SIDES[role])) for role, column in chosen.items()}
+
+
+def _detect(file: CallFile, side: _Side) -> Column | None:
+    names = {column: split_column_name(column.name) for column in file.sample.columns if column.filled}
+    if trunks := [column for column in names if direction_of(column.name) == side.direction]:
+        return trunks[0]
+    addresses = [
+        column
+        for column, name in names.items()
+        if re.search(rf"\b(?:{side.partner_words}|{side.address_words})(?:ip)?\b", name)
+        and not _NOT_THE_PARTNER.search(name)
+        and column.mostly(_is_address)
+    ]
+    partners = [column for column, name in names.items() if re.fullmatch(f"(?:{side.partner_words})(?: name)?", name)]
+    return next((columns[0] for columns in (addresses, partners) if len(columns) == 1), None)
+
+
+def _cdr_field(column: Column, side: _Side) -> str:
+    if direction_of(column.name) == side.direction:
+        return column.name
+    return side.address_field if column.mostly(_is_address) else f"{side.direction}_trunk"
+
+
+def _is_address(text: str) -> bool:
+    try:
+        ip_address(bare_address(text.strip()))
+    except ValueError:
+        return False
+    return True
