@@ -61,6 +61,8 @@ class CheckSummary(msgspec.Struct, frozen=True, kw_only=True):
     resolved_ms: int | None = None
     is_erased: bool = False
     """Whether an erasure has deleted the findings and the dispute package."""
+    is_booked: bool = False
+    """Whether a disputed invoice has been entered in the books since. Then only what is held back is in doubt."""
 
 
 def _replaces(new: CheckSummary, old: CheckSummary) -> bool:

@@ -86,6 +86,8 @@ class Worth(msgspec.Struct, frozen=True):
 
     amount: str
     currency: str
+    is_estimate: bool = False
+    """Whether it is based on the average price of other calls."""
 
 
 class OpenItem(msgspec.Struct, frozen=True):

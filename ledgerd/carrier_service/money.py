@@ -104,10 +104,10 @@ class MoneyKeeper:
                 each.partner, open=[OpenAmount("claim", each.currency, to_call_units(Decimal(each.difference)))]
             )
             for each in disputes
-            if not self._has_accepted_invoice(each)
+            if not self.has_accepted_invoice(each)
         ]
 
-    def _has_accepted_invoice(self, check: CheckSummary) -> bool:
+    def has_accepted_invoice(self, check: CheckSummary) -> bool:
         """Return whether the books have an invoice for a check's days. Then only what is held back is in doubt."""
         first, last = (check.first_day - EPOCH).days, (check.last_day - EPOCH).days
         invoiced_days = {

@@ -22,7 +22,7 @@ NAMED_PARTNERS_MAX: Final = 3
 _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "unassigned": (
         "{size} on unassigned trunks",
-        "Assign each trunk to its partner, and your customers' trunks to {carrier} (“Not a partner”)",
+        "Assign each trunk to its partner, and your subscribers' trunks to {carrier} (“Not a partner”)",
         "ledgerctl trunks list",
     ),
     "no_customer": (
@@ -155,4 +155,4 @@ def _estimate(size: Size, priced: Sequence[OwnCalls]) -> Worth | None:
     if not seconds or size.seconds <= 0:
         return None
     ((currency, total_seconds),) = seconds.most_common(1)
-    return Worth(format_total(size.seconds * amounts[currency] // total_seconds), currency)
+    return Worth(format_total(size.seconds * amounts[currency] // total_seconds), currency, is_estimate=True)

@@ -50,9 +50,11 @@ async function show() {
     const status = await fetchJson("v1/chains", { signal });
     const session = await readSession(signal);
     const partners = [...new Set(status.chains.flatMap((chain) => chain.partners))];
+    const shared = status.chains.flatMap((chain) => (chain.kind === "own" ? [] : chain.partners));
+    const unshared = partners.filter((name) => !shared.includes(name));
     const mayEdit = session?.roles.includes("settle") ?? true;
     const { partner } = parseHash(location.hash).query;
-    if (title === "Trunks") await mountTrunks(page, { path: "v1/trunks", own: status.member, partners, mayEdit });
+    if (title === "Trunks") await mountTrunks(page, { path: "v1/trunks", own: status.member, partners, mayEdit, unshared });
     else if (title === "Payments") await mountPayments(page, { partner: partner ?? "", mayEdit }, signal);
     else if (title === "Statement of account") await mountAccount(page, { query: parseHash(location.hash).query, mayEdit }, signal);
     else if (title === "Close the period") mountClosing(page, { own: status.member, partners, mayEdit, gap: status.tasks.find((task) => task.kind === "restore")?.text }, signal);

@@ -12,12 +12,13 @@ from typing import Final
 import msgspec
 from aiohttp import hdrs, web
 
-from ledger.errors import FieldError
+from ledger.errors import FieldError, StoreError
 from ledgerd.carrier.directory import Chain
 from ledgerd.carrier.invoice_checks import FINDINGS, PACKAGE, CheckSummary, StoredChecks
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.invoices.checking import CheckRequest, CheckResult, CheckSettings, SupplierFile, check_file
 from ledgerd.carrier_service.json_requests import read_json
+from ledgerd.carrier_service.money_routes import MONEY
 from ledgerd.carrier_service.service import SERVICE
 from ledgerd.carrier_service.uploads.routes import UPLOAD_ID, UPLOAD_PATH, UPLOADS, upload_of
 from ledgerd.carrier_service.uploads.uploaded_files import UploadState
@@ -52,6 +53,15 @@ def _find_check(request: web.Request) -> tuple[Chain, CheckSummary]:
     if check is None:
         raise NotFound("no such check", where="check_id", actual=check_id)
     return chain, check
+
+
+def _with_booking(request: web.Request, check: CheckSummary) -> CheckSummary:
+    try:
+        is_booked = check.state == "disputed" and request.app[MONEY].has_accepted_invoice(check)
+    except StoreError:
+        # Damaged books are reported on the start page, and must not hide the checks.
+        return check
+    return msgspec.structs.replace(check, is_booked=is_booked)
 
 
 async def _read_part(chain: Chain, check: CheckSummary, part: str) -> bytes | None:
@@ -97,7 +107,7 @@ async def get_checks(request: web.Request) -> CheckList:
     request.app[SERVICE].tokens.require(request, "settle-read")
     checks = StoredChecks(_runner_of(request).chain.settlement).read()
     _, partner = request.app[SERVICE].find_chain(request.match_info["chain"])
-    return CheckList([check for check in reversed(checks) if partner in {"", check.partner}])
+    return CheckList([_with_booking(request, check) for check in reversed(checks) if partner in {"", check.partner}])
 
 
 async def get_check(request: web.Request) -> CheckResult:
@@ -106,7 +116,7 @@ async def get_check(request: web.Request) -> CheckResult:
     tokens.require(request, "settle-read")
     chain, check = _find_check(request)
     findings = await _read_part(chain, check, FINDINGS) if tokens.may_see_numbers(request) else None
-    return CheckResult(check, None if findings is None else msgspec.json.decode(findings))
+    return CheckResult(_with_booking(request, check), None if findings is None else msgspec.json.decode(findings))
 
 
 async def get_package(request: web.Request) -> web.Response:

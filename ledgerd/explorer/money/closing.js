@@ -30,13 +30,15 @@ export function mountClosing(page, { own, partners, mayEdit, gap }, signal) {
   const result = h("div");
   const check = ({ last_day: lastDay }, form) => runForm(form, async () => {
     const reports = new Map();
-    const list = h("div");
+    const [progress, list] = [h("p", { class: "note" }), h("div")];
     // One request for each partner shows progress, and stays within a proxy's timeout.
     const request = async (names, isPreview) => {
-      for (const partner of names) {
+      for (const [done, partner] of [...names].entries()) {
+        progress.textContent = `${isPreview ? "Checking" : "Closing"} account ${done + 1} of ${[...names].length}. Keep this page open.`;
         reports.set(partner, await fetchJson("v1/books/closing", { body: { last_day: lastDay, partner, is_preview: isPreview }, signal }));
         setContent(list, reportList([...reports.values()], own));
       }
+      progress.textContent = "";
     };
     const ready = () => [...reports.values()].flatMap((report) => report.periods).filter((row) => row.state === "ready");
     const confirmation = h("div");
@@ -44,7 +46,7 @@ export function mountClosing(page, { own, partners, mayEdit, gap }, signal) {
       await request(new Set(ready().map((row) => row.partner)), false);
       setContent(confirmation);
     });
-    setContent(result, signingForm(`Periods up to ${periodName(lastDay)}`, close, list, confirmation));
+    setContent(result, signingForm(`Periods up to ${periodName(lastDay)}`, close, list, progress, confirmation));
     await request(partners.toSorted(), true);
     if (ready().length) {
       setContent(confirmation, note("A closed period cannot be reopened: later changes appear on the next statement. Partners that run ledgerd are sent their statements for approval."),

@@ -1,12 +1,21 @@
 // Leads a new installation to its first checked invoice.
 
 import { section } from "../settlement/parts.js";
+import { isZero } from "../settlement/settlement_api.js";
 import { itemList } from "../settlement/todo.js";
 
-/** Return the steps until the first call is in an account; null afterwards. `status` is the response to v1/chains. */
-export function firstSteps({ calls, chains, without_trunks: withoutTrunks }) {
+/**
+ * Return the steps until an invoice has been checked or an amount booked; null afterwards.
+ * @param {any} status the response to v1/chains
+ * @param {any} money the response to v1/money; null while it is unknown
+ * @param {boolean} lacksChecks whether it is known that no invoice has been checked
+ */
+export function firstSteps({ calls, chains, without_trunks: withoutTrunks }, money, lacksChecks) {
   const partners = new Set(chains.flatMap((chain) => chain.partners));
-  if (calls.delivered || chains.some((chain) => chain.kind !== "own")) return null;
+  const isUnbooked = money?.partners.every(({ balance }) => isZero(balance.payable) && isZero(balance.receivable));
+  const supplier = lacksChecks && isUnbooked && money.partners.find(({ running }) => !isZero(running.payable))?.partner;
+  const account = chains.findLast((chain) => chain.partners.includes(supplier));
+  if (calls.delivered && !account || chains.some((chain) => chain.kind !== "own")) return null;
   const steps = [
     { isDone: Object.values(calls).some(Boolean), title: "Load your calls", href: "#/import", action: "Load calls",
       detail: "Drop an export from your switch, up to a year old. Calls are held until their partner is known." },
@@ -14,7 +23,8 @@ export function firstSteps({ calls, chains, without_trunks: withoutTrunks }) {
       detail: "You need its rate deck. The partner does not have to install anything." },
     { isDone: partners.size > withoutTrunks.length, title: "Say which calls are that partner's", href: "#/trunks", action: "Choose",
       detail: "Trunks are proposed from your calls." },
-    { isDone: false, title: "Check your first invoice", detail: "Open a supplier's account below, and drop its invoice under Statements, Supplier invoices." },
+    { isDone: false, title: "Check your first invoice", href: account && `chains/${account.name}/#/settlement/invoices`, action: "Start",
+      detail: account ? `Drop an invoice from ${supplier}. For another supplier, open its account below.` : "Once a supplier's calls are priced, drop its invoice to compare the two." },
   ];
   return section("First steps", null, itemList(steps.map((step, place) => (step.isDone ? { kind: "Done", title: step.title } : { ...step, kind: `Step ${place + 1}` }))));
 }

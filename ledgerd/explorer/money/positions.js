@@ -50,11 +50,11 @@ export function balanceCell(partner, positions) {
 /** Return the names of periods that are separated by commas. */
 export const periodNames = (periods) => periods.split(",").filter(Boolean).map(periodName).join(", ");
 
-/** Return a row of figures for each currency. */
-export const totalTiles = ({ totals }) => totals.map((total) => h("section", { class: "tiles money", "aria-label": `Total in ${total.currency}` },
+/** Return each column's totals, with a figure for each currency. */
+export const totalTiles = ({ totals }) => (!totals.length ? null : h("section", { class: "tiles money", "aria-label": `Total in ${totals.map((total) => total.currency).join(", ")}` },
   COLUMNS.map((column) => {
-    const amounts = amountsIn(column, [total]);
-    return h("div", { class: "tile" }, h("h2", null, column.title), amounts.length ? amounts : h("span", { class: "owing" }, muted(`None in ${total.currency}`)));
+    const amounts = amountsIn(column, totals);
+    return h("div", { class: "tile" }, h("h2", null, column.title), amounts.length ? amounts : h("span", { class: "owing" }, muted("None")));
   })));
 
 /** Return a chart for each currency. */

@@ -40,6 +40,7 @@ export function settlementPage(section, show) {
 
 const ownRecordsNote = ({ own_records: partner }) => (partner ? h("p", { class: "note" }, h("strong", null, "Based on our records alone. "),
   `${partner} has not confirmed these calls or amounts. `, h("a", { href: `../../#/rates?partner=${partner}` }, "Change the rates"),
+  " · ", h("a", { href: "#/settlement/invoices" }, "Check an invoice"), " · ", h("a", { href: `../../#/account?partner=${partner}` }, "Balance and entries"),
   " · ", h("a", { href: `../../#/settings?partner=${partner}` }, "Partner settings")) : null);
 
 /** In a carrier's service the tabs are in the header, so that one row is enough. */

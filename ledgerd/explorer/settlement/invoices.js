@@ -14,6 +14,7 @@ const KINDS = { invoice: "Invoice", calls: "Call file" };
 const STATES = {
   provisional: ["provisional", "warn-tag"], disputed: ["disputed", "bad"], clear: ["nothing to dispute", "good"], resolved: ["resolved", "good"], superseded: ["superseded", ""],
 };
+const stateTag = (check) => (check.is_booked ? tag("booked") : tag(...STATES[check.state]));
 const chainName = () => location.pathname.split("/").at(-2);
 const checksPath = () => `${serviceUrl()}v1/chains/${chainName()}/invoice-checks`;
 const daysOf = (check) => periodName(check.first_day === check.last_day ? check.first_day : `${check.first_day}..${check.last_day}`);
@@ -62,7 +63,7 @@ function uploadForm(accounts, show) {
 
 const checkList = (checks) => section("Checked files", null, listing("Checked files",
   [["Period"], ["Partner"], ["File"], ["State"], ["Supplier", "n"], ["Your calls", "n"], ["Difference", "n"], ["Checked by"]],
-  checks.map((check) => [h("a", { href: viewUrl("settlement/invoices", { check: check.id }) }, daysOf(check)), check.partner, KINDS[check.kind], tag(...STATES[check.state]),
+  checks.map((check) => [h("a", { href: viewUrl("settlement/invoices", { check: check.id }) }, daysOf(check)), check.partner, KINDS[check.kind], stateTag(check),
     ...[check.amount_theirs, check.amount_ours, check.difference].map((amount) => amountText(amount, check.currency)), check.checked_by]),
   "No files have been checked yet."));
 
@@ -73,7 +74,7 @@ const sentences = (texts) => h("ul", { class: "gaps" }, texts.map((text) => h("l
 function resultPanels({ check, outcome }, session, retry, show) {
   if (!check) return [h("p", { class: "banner warn", role: "alert" }, outcome.refusal), settingsForm(outcome, retry, true)];
   const findings = outcome?.findings;
-  const summary = section(`${KINDS[check.kind]} from ${check.partner}, ${daysOf(check)}`, tag(...STATES[check.state]),
+  const summary = section(`${KINDS[check.kind]} from ${check.partner}, ${daysOf(check)}`, stateTag(check),
     h("p", null, h("strong", null, findings?.verdict ?? `Difference: ${amountText(check.difference, check.currency)}`)),
     h("p", { class: "note" }, `Checked by ${check.checked_by}, ${utcMinute(check.checked_ms)}. `,
       check.resolved_by ? `Resolved by ${check.resolved_by}, ${utcMinute(check.resolved_ms)}. ` : "",
@@ -101,8 +102,8 @@ function actions(check, session, refresh) {
   const area = h("div", null, h("p", null,
     check.has_package && session.roles.includes("private")
       ? button(`Download the ${purpose} package`, async () => save(`${purpose}-${check.partner}-${check.first_day}.zip`, await fetchFile(`${path}/package`))) : null,
-    check.state === "disputed" && session.maySign ? button("Mark as resolved", () => fetchJson(`${path}/resolution`, { body: {} }).then(refresh)) : null,
-    check.kind === "invoice" && session.maySign ? h("a", { href: bookingUrl(check) }, "Accept the invoice, or hold back a part") : null), statusArea());
+    check.state === "disputed" && !check.is_booked && session.maySign ? button("Mark as resolved", () => fetchJson(`${path}/resolution`, { body: {} }).then(refresh)) : null,
+    check.kind === "invoice" && !check.is_booked && session.maySign ? h("a", { href: bookingUrl(check) }, "Accept the invoice, or hold back a part") : null), statusArea());
   return area;
 }
 

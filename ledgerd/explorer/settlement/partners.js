@@ -59,10 +59,11 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
   };
   let isCurrent = false;
   let hasRefreshed = false;
+  let lacksChecks = false;
   const [content, accounts, below] = [h("div"), h("div"), h("div")];
   const { controls, arrange } = accountOrder(() => draw());
   const draw = () => {
-    update(content, problem ? h("p", { class: "banner warn", role: "alert" }, `${problem} This page may be out of date.`) : null, overview(status, { books, reconciled, rejected, alarms, money, isCurrent }));
+    update(content, problem ? h("p", { class: "banner warn", role: "alert" }, `${problem} This page may be out of date.`) : null, overview(status, { books, reconciled, rejected, alarms, money, isCurrent, lacksChecks }));
     const amounts = money?.totals ? money : null;
     const { active, archived, count } = accountTables(status, books, amounts, arrange);
     controls.hidden = count <= PLAIN_ACCOUNTS_MAX;
@@ -109,6 +110,11 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
     showAlarms(await request(ALARMS_PATH).catch((error) => ({ failures: isAboutToken(error) ? [] : [errorText(error)] })));
     showRejected(await request(REJECTED_PATH).then(({ groups }) => groups, () => null));
     await readOverview({ isPrevious: false });
+    const ownChain = status.chains.find((chain) => chain.view_of && chain.state === "running")?.view_of;
+    if (mayEdit && ownChain && firstSteps(status, money?.totals ? money : null, true)) {
+      lacksChecks = await request(`v1/chains/${ownChain}/invoice-checks`).then(({ checks }) => !checks.length, () => false);
+      draw();
+    }
     do await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
     while (document.hidden && !signal.aborted);
     if (signal.aborted) return;
@@ -123,7 +129,7 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
   open();
 }
 
-function overview(status, { books, reconciled, rejected, alarms, money, isCurrent }) {
+function overview(status, { books, reconciled, rejected, alarms, money, isCurrent, lacksChecks }) {
   const running = status.chains.filter((chain) => chain.state === "running" && chain.partners.length);
   const offers = new Map(running.flatMap((chain) => openOffers(chain, books.get(chain.name))));
   const amounts = money?.totals ? money : null;
@@ -137,7 +143,7 @@ function overview(status, { books, reconciled, rejected, alarms, money, isCurren
     money?.error ? h("p", { class: "banner warn", role: "alert" }, `The amounts could not be loaded. ${money.error}`) : null,
     !money || amounts?.loading.length ? h("p", { class: "banner", role: "status" }, "The amounts are still being added up.") : null,
     amounts ? [missingBanners(amounts.problems), totalTiles(amounts)] : null,
-    firstSteps(status),
+    firstSteps(status, amounts, lacksChecks),
     section("Needs action", muted(isLoading ? "Loading…" : !isCurrent ? "Updating…" : tasks.length ? f.plural(tasks.length, "item") : ""),
       tasks.length ? taskList(tasks) : !isLoading && isCurrent && h("p", { class: "empty-note" }, "No action is needed.")),
   ];

@@ -53,7 +53,7 @@ export function reconciliationTasks({ items, unmatched_trunks: trunks }, status)
     const [href, action] = item.needs_rates ? [`#/rates?partner=${item.partner}`, "Upload"] : item.partner && !chain ? [] : remedyLink(item.kind, `chains/${chain?.name}/`, "");
     const leftMs = item.kind === "unassigned" ? status.unassigned_left_ms : status.waiting[item.partner]?.window_left_ms;
     const expiry = typeof leftMs !== "number" || !["unassigned", "no_agreement", "waiting"].includes(item.kind) ? "" : ` The oldest expires in ${f.plural(Math.max(0, Math.floor(leftMs / DAY_MS)), "day")}.`;
-    const worth = item.worth ? `${WORTH[item.kind] ?? "Worth about"} ${money(item.worth.amount, item.worth.currency)}.` : "The value is unknown.";
+    const worth = item.worth ? `${!item.worth.is_estimate && WORTH[item.kind] || "Worth about"} ${money(item.worth.amount, item.worth.currency)}.` : "The value is unknown.";
     const remedy = item.kind === "waiting" ? "The chain with this partner is missing or not running" : item.remedy;
     return {
       kind: KINDS[item.kind] ?? "Waiting", title: capitalised(item.text), href, action, isUrgent: !expiry || leftMs < URGENT_MS,

@@ -55,7 +55,7 @@ export const gapList = (gaps, partner) => h("ul", { class: "gaps" }, gaps.filter
 
 export const showUnpriced = settlementPage("Statements", async (page, { query, session }, signal) => {
   const { groups } = await requestSettlement(`/unpriced${queryString({ partner: query.partner })}`, { signal });
-  const cause = (group) => (group.direction === "" ? "recorded only by the partner" : group.prefix ? "no rate for this prefix" : "called number unknown");
+  const cause = (group) => (group.direction === "" ? "recorded only by the partner" : group.prefix ? `no rate for this prefix${group.product ? ` in the product ${group.product}` : ""}` : "called number unknown");
   const advice = session.own_records ? ["To bill calls that have no rate, ", h("a", { href: `../../#/rates?partner=${session.own_records}` }, "upload a rate deck"), " that applies from their day."]
     : ["A rate notice applies only to future calls. To bill these calls, agree on a ", link("settlement/corrections", "credit or debit note"), ", or on a new agreement with an earlier start date."];
   setContent(page, pageHeading("Calls without a price", query.partner ? ` with ${query.partner}` : ""),

@@ -37,9 +37,10 @@ export const showTrunks = settlementPage("Trunks", async (page, { session }, sig
 /**
  * Show the trunks in `page`.
  * @param {HTMLElement} page
- * @param {{path: string, own: string, partners: string[], mayEdit: boolean}} options `own` stands for "not a partner".
+ * @param {{path: string, own: string, partners: string[], mayEdit: boolean, unshared?: string[]}} options `own` stands for "not a partner",
+ *   and `unshared` are the partners that see no calls.
  */
-export async function mountTrunks(page, { path, own, partners, mayEdit }) {
+export async function mountTrunks(page, { path, own, partners, mayEdit, unshared = [] }) {
   const ownerName = (name) => (name === own ? "Not a partner" : name);
   const owners = [["", "Choose…"], ...[...partners, own].map((name) => [name, ownerName(name)])];
   const [summary, seen, assigned, status] = [h("div"), h("div"), h("div"), h("p", { class: "unseen", role: "status" })];
@@ -74,7 +75,8 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
 
   async function assign(partner, { field: name, value, direction }) {
     const effect = partner === own ? `Mark ${value} as not belonging to a partner?`
-      : `Assign ${value} to ${partner}? ${partner} will see the calls that use it${state.held ? ", including those that are being held" : " from now on"}. Once a call has been shared, this cannot be undone.`;
+      : unshared.includes(partner) ? `Assign ${value} to ${partner}? Its new and held calls are added to that account.`
+        : `Assign ${value} to ${partner}? ${partner} will see the calls that use it${state.held ? ", including those that are being held" : " from now on"}. Once a call has been shared, this cannot be undone.`;
     const assumed = partner === own || !lacksDirection({ field: name, value, direction }) ? ""
       : " No direction is set for this trunk. Unless a CDR shows that a call is incoming, the call is treated as " +
         `outgoing and you pay ${partner} for it. If the trunk only carries calls from ${partner}, cancel and add it ` +

@@ -21,7 +21,7 @@ export async function lossesView(query, signal) {
 }
 
 function causeCell(cause) {
-  if (!cause) return muted("No rate change explains the loss. Check the routing, the billing increments and the exchange rate.");
+  if (!cause) return muted("No rate change explains the loss. Compare the selling and buying rates, and check the billing increments and the exchange rate.");
   const whose = cause.direction === "outgoing" ? `${cause.partner}'s rate` : `Your rate to ${cause.partner}`;
   const change = cause.old_rate === cause.new_rate ? "changed its fees or increments" : `went from ${cause.old_rate} to ${cause.new_rate} ${cause.currency}`;
   return [`${whose} for +${cause.prefix} ${change}`, second(utcMinute(cause.from_ms), cause.file ? `, ${cause.file}` : "")];

@@ -270,7 +270,7 @@ def read_differences(
 
 
 class UnpricedCalls(msgspec.Struct, frozen=True):
-    """Answered calls without a price, for one month and prefix."""
+    """Answered calls without a price, for one month, product and prefix."""
 
     month: str
     partner: str
@@ -281,14 +281,16 @@ class UnpricedCalls(msgspec.Struct, frozen=True):
     seconds: int
     record: str
     """A record of one of these calls."""
+    product: str = ""
 
 
 def read_unpriced_calls(tables: DatabaseReader, partner: str = "") -> list[UnpricedCalls]:
     """Return the groups of unpriced calls with the most minutes. partner: empty for all."""
     rows = tables.fetch_rows(
         f"""SELECT strftime(start, '%Y-%m'), partner, coalesce(direction, ''), coalesce(left(prefix, 6), ''), count(*),
-                sum(coalesce(seconds_ours, seconds_theirs)) AS seconds, min(coalesce(record_ours, record_theirs))
-            FROM book.call WHERE (? = '' OR partner = ?) AND outcome <> 'duplicate'
+                sum(coalesce(seconds_ours, seconds_theirs)) AS seconds, min(coalesce(record_ours, record_theirs)),
+                coalesce(product, '')
+            FROM book.call_row WHERE (? = '' OR partner = ?) AND outcome <> 'duplicate'
                 AND (seconds_ours > 0 AND price_ours IS NULL OR seconds_theirs > 0 AND price_theirs IS NULL)
             GROUP BY ALL ORDER BY seconds DESC, 1, 2, 3, 4 LIMIT {PAGE_CALLS}""",
         [partner, partner],

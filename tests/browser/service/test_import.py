@@ -82,6 +82,43 @@ async def test_file_is_imported_and_moved_to_another_partner(alpha, page, faults
     await page.goto("about:blank")
 
 
+async def test_first_steps_lead_from_unpriced_calls_to_a_booked_invoice(alpha, page, faults):
+    url, main, month = alpha.carrier.api_url, page.get_by_role("main"), f"{day(70):%Y-%m}"
+    alpha.declare("gold", "beta", product="gold")
+    alpha.run_job(alpha.upload(export({70: 400}, trunk="gold")), "import", choices={"timezone": "UTC"})
+    until(lambda: alpha.request("GET", "/chains/beta-own/v1/settlement/unpriced")["groups"])
+    await sign_in(alpha, page, faults)
+    await page.goto(f"{url}/chains/beta-own/#/settlement/unpriced")
+    await expect(main).to_contain_text("no rate for this prefix in the product gold")
+
+    await page.get_by_role("link", name="Change the rates").click()
+    for rate, age in (("0.12", 99), ("0.15", 80)):
+        deck = f"Prefix,Destination,Rate (EUR),Increment,Effective\n44,United Kingdom,{rate},1/1,{day(age)}\n"
+        await page.get_by_label("Rate deck (CSV").set_input_files(as_file(deck))
+        await page.get_by_label("Product").fill("gold")
+        if age == 80:
+            await page.get_by_role("button", name="Preview", exact=True).click()
+            await expect(page.get_by_role("alert")).to_contain_text(f"set the effective day to {day(age)}")
+        await page.get_by_label("Effective day").fill(str(day(age)))
+        await page.get_by_role("button", name="Preview", exact=True).click()
+        await page.get_by_role("button", name="Apply the rates").click()
+        await expect(main).to_contain_text(f"From {day(age)}, beta charges")
+    until_equal(lambda: alpha.owed_to("beta"), 1)
+
+    await page.goto(url)
+    await page.get_by_role("region", name="First steps").get_by_role("link", name="Start").click()
+    invoice = f"Period: {day(70)} - {day(70)}\n\nDestination,Calls,Minutes,Amount EUR\nUnited Kingdom,1,6.67,2.00\n"
+    await page.locator("input[type=file]").set_input_files(as_file(invoice))
+    await expect(page.get_by_role("table", name="Checked files")).to_contain_text("disputed")
+    closing = {"last_day": str(day(35)), "partner": "beta", "is_preview": False}
+    until(lambda: alpha.request("POST", "/v1/books/closing", closing)["periods"][0]["state"] == "closed")
+    entry = {"kind": "invoice", "partner": "beta", "period": month, "amount": "2.00", "reference": "B-1"}
+    alpha.request("POST", "/v1/books/entries", entry | {"currency": "EUR", "date": str(day(1))})
+    await page.reload()
+    await expect(page.get_by_role("table", name="Checked files")).to_contain_text("booked")
+    await page.goto("about:blank")
+
+
 async def test_rejected_cdrs_are_retried_and_discarded_by_cause(alpha, page, faults):
     old = [
         kamailio_cdr(f"{name}-{age}", OWN_ADDRESS, address, end_ms=now_ms() - age * DAY_MS)
