@@ -337,8 +337,12 @@ class NumberEvidence:
                     other = self._with_bare_lengths(DialPlan(country, prefixes=(*plan.prefixes, prefix)), group)
                     before, after = self._fit(plan, group), self._fit(other, group)
                     gains.append(_Gain(prefix, other, group, before, after))
-            gains = [gain for gain in gains if not any(self._is_start_of(gain, longer) for longer in gains)]
-            best = max(gains, key=_Gain.rank, default=None)
+            whole = [
+                gain
+                for gain in gains
+                if not any(self._is_start_of(gain, other) or self._cuts_country_code(gain, other) for other in gains)
+            ]
+            best = max(whole, key=_Gain.rank, default=None)
             if best is None or not (guess := self._prefix_guess(best, gains)):
                 break
             guesses.append(guess)
@@ -355,6 +359,12 @@ class NumberEvidence:
         # The numbers of one country may be valid in another by accident.
         countries = {country_of(longer.plan.read(digits)) for digits in longer.group}
         return len(countries) > 1 and self._fit(gain.plan, longer.group) < longer.after - LONG_MARGIN
+
+    def _cuts_country_code(self, gain: _Gain, shorter: _Gain) -> bool:
+        """Return whether a prefix includes the start of a country code, as 77014 does of 7701 44 and 7701 49."""
+        if not gain.prefix.startswith(shorter.prefix) or len(gain.group) >= len(shorter.group):
+            return False
+        return self._fit(DialPlan(prefixes=(shorter.prefix,)), shorter.group) >= max(VALID, gain.after) - RIVAL_MARGIN
 
     def _prefix_guess(self, best: _Gain, gains: Sequence[_Gain]) -> Guess | None:
         example = f"numbers such as {best.group[0]} in {self._file}"
