@@ -5,7 +5,7 @@ import { choiceLinks, emptyCell, field, pageHeading } from "../lib/components.js
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { readOnlyNote, runForm, select, signingForm, textInput } from "../settlement/forms.js";
-import { listing, section, tag, utcMinute } from "../settlement/parts.js";
+import { longListing, section, tag, utcMinute } from "../settlement/parts.js";
 import { headlineMoney, periodName } from "../settlement/settlement_api.js";
 import { amountField, buttons, dateField, doneBanner, grid, newRequestId, note, openForm, reversalForm, rowButton, saveOrCancel, textField } from "./book_forms.js";
 import { CREDIT_PATH, creditForm, creditPanel } from "./credit_limits.js";
@@ -44,18 +44,18 @@ export async function mountPayments(page, { partner, mayEdit }, signal) {
 
 function periodsPanel(periods, onRecord) {
   const unpaidFirst = [...periods.filter((row) => row.state !== "paid").reverse(), ...periods.filter((row) => row.state === "paid")];
-  return section("Agreed periods", null, listing("Agreed and closed periods", [["Partner"], ["Period", "long"], ["Due"], ["Amount", "n"], ["Paid", "n"], ["Outstanding", "long"], [""]],
+  return section("Agreed periods", null, longListing("Agreed and closed periods", [["Partner"], ["Period", "long"], ["Due"], ["Amount", "n"], ["Paid", "n"], ["Outstanding", "long"], [""]],
     unpaidFirst.map((row) => [h("a", { href: viewUrl("payments", { partner: row.partner }) }, row.partner), periodName(row.period),
       [row.due_date, " ", tag(row.state, STATES[row.state])], headlineMoney(row.amount, row.currency), headlineMoney(row.paid, row.currency),
       row.state === "paid" ? emptyCell() : h("strong", null, owingText(row.direction, row.partner, row.outstanding, row.currency)),
       row.state !== "paid" && onRecord ? rowButton("Record a payment", () => onRecord(row)) : emptyCell()]), "No period has been agreed or closed yet."));
 }
 
-const onAccountPanel = (credits) => (credits.length ? section("On account", null, listing("Money on account", [["Partner"], ["Not yet set against a period", "long"]],
+const onAccountPanel = (credits) => (credits.length ? section("On account", null, longListing("Money on account", [["Partner"], ["Not yet set against a period", "long"]],
   credits.map((row) => [h("a", { href: viewUrl("account", { partner: row.partner }) }, row.partner), owingText(row.direction, row.partner, row.amount, row.currency)]), "")) : null);
 
 const paymentsPanel = (payments, onReverse) => section("Recorded payments", null,
-  listing("Recorded payments", [["Date"], ["Payment", "long"], ["Period", "long"], ["Reference", "long"], ["Recorded by", "long"], ["", "long"]], payments.map((row) => [
+  longListing("Recorded payments", [["Date"], ["Payment", "long"], ["Period", "long"], ["Reference", "long"], ["Recorded by", "long"], ["", "long"]], payments.map((row) => [
     row.date, h(row.reversed_by ? "s" : "span", null, paymentText(row)), periodNames(row.period) || "On account", row.reference,
     [row.recorded_by, h("span", { class: "second" }, utcMinute(row.recorded_ms))],
     row.reversed_by ? [tag("reversed"), h("span", { class: "second" }, `by ${row.reversed_by} on ${row.reversed_on}: ${row.reversal_reason}`)]

@@ -5,7 +5,7 @@ import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { runForm, signingForm, textInput } from "../settlement/forms.js";
-import { listing, section } from "../settlement/parts.js";
+import { listing, longListing, section } from "../settlement/parts.js";
 import { rateCell } from "./deck_preview.js";
 
 /** @param {HTMLElement} page @param {any} status the response to v1/chains */
@@ -25,7 +25,7 @@ export function mountNumberRates(page, { chains }) {
         field("Day (UTC)", h("input", { type: "date", name: "day", value: f.utcDay(Date.now()) }))),
       h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Look up"))),
     results,
-    section("Change a partner's rates", null, listing("Partners", [["Partner", "long"], ["Rates change by"]], partners, "No partners yet.")));
+    section("Change a partner's rates", null, longListing("Partners", [["Partner", "long"], ["Rates change by"]], partners, "No partners yet.")));
 }
 
 function resultView({ rates, missing_chains: missing }) {

@@ -11,7 +11,7 @@ import { firstSteps } from "../money/first_steps.js";
 import { ALARMS_PATH, alarmTasks } from "../money/alarms.js";
 import { COLUMNS, balanceCell, dayCharts, missingBanners, moneyTask, partnerCells, totalTiles } from "../money/positions.js";
 import { taskList } from "../money/task_groups.js";
-import { isDoubt, listing, offerPath, section, tag } from "./parts.js";
+import { isDoubt, FIRST_ROWS, listing, offerPath, section, showAllButton, tag } from "./parts.js";
 import { reconciliationTasks } from "./reconciliation.js";
 import { errorText } from "./settlement_api.js";
 import { byStake, findOtherTasks } from "./todo.js";
@@ -60,12 +60,17 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
   let isCurrent = false;
   let hasRefreshed = false;
   let lacksChecks = false;
+  let showsAll = false;
+  const showAll = () => {
+    showsAll = true;
+    draw();
+  };
   const [content, accounts, below] = [h("div"), h("div"), h("div")];
   const { controls, arrange } = accountOrder(() => draw());
   const draw = () => {
     update(content, problem ? h("p", { class: "banner warn", role: "alert" }, `${problem} This page may be out of date.`) : null, overview(status, { books, reconciled, rejected, alarms, money, isCurrent, lacksChecks }));
     const amounts = money?.totals ? money : null;
-    const { active, archived, count } = accountTables(status, books, amounts, arrange);
+    const { active, archived, count } = accountTables(status, books, amounts, { arrange, showAll: showsAll ? null : showAll });
     controls.hidden = count <= PLAIN_ACCOUNTS_MAX;
     update(accounts, active);
     update(below, amounts ? dayCharts(amounts) : null, archived);
@@ -149,7 +154,7 @@ function overview(status, { books, reconciled, rejected, alarms, money, isCurren
   ];
 }
 
-function accountTables(status, books, amounts, arrange) {
+function accountTables(status, books, amounts, { arrange, showAll }) {
   const positions = Map.groupBy(amounts?.partners ?? [], (position) => position.partner);
   const rowOf = (partner) => [partnerCell(partner, status, books), ...partnerCells(positions.get(partner) ?? []), amounts ? balanceCell(partner, positions.get(partner) ?? []) : null];
   const active = new Set(status.chains.flatMap((chain) => (chain.is_archived ? [] : chain.partners)));
@@ -160,7 +165,8 @@ function accountTables(status, books, amounts, arrange) {
   const columns = [["Partner", "long"], ...COLUMNS.map(({ title }) => [title, "long"]), ["Booked balance", "long"]];
   return {
     count: shown.length + archived.length,
-    active: [listing("Accounts by partner", columns, rows, shown.length ? "No account matches." : "You have no partners yet."),
+    active: [listing("Accounts by partner", columns, showAll ? rows.slice(0, FIRST_ROWS) : rows, shown.length ? "No account matches." : "You have no partners yet."),
+      showAll && rows.length > FIRST_ROWS ? showAllButton(rows.length, showAll) : null,
       rows.length ? h("p", { class: "note" }, "Running: not on a statement yet, based on your records. In doubt: open claims, and what the partner's differing records would change.") : null],
     archived: archivedRows.length ? h("div", { class: "accounts" }, section("Archived", null, listing("Archived accounts", columns, archivedRows, ""))) : null,
   };

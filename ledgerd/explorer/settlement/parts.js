@@ -12,6 +12,25 @@ export const section = (title, beside, ...content) => h("section", { class: "pan
 /** Return a table whose caption is only for screen readers, or a sentence if there are no rows. */
 export const listing = (caption, columns, rows, empty) => (rows.length ? table(caption, columns, rows, { hidden: true }) : h("p", { class: "empty-note" }, empty));
 
+/** A longer list shows only this many rows at first, so that what follows it stays within reach. */
+export const FIRST_ROWS = 25;
+
+export const showAllButton = (count, onclick) => h("p", { class: "filter-end" }, h("button", { type: "button", onclick }, `Show all ${f.count(count)}`));
+
+/** Return a listing that is shortened and can be filtered if it has many rows. */
+export function longListing(caption, columns, rows, empty) {
+  if (rows.length <= FIRST_ROWS) return listing(caption, columns, rows, empty);
+  const texts = rows.map((row) => row.flat(2).map((cell) => cell?.textContent ?? (cell || "")).join(" ").toLowerCase());
+  const list = h("div");
+  const filter = h("input", { type: "search", "aria-label": `Filter ${caption.toLowerCase()}`, placeholder: "Filter", oninput: () => draw(FIRST_ROWS) });
+  const draw = (limit) => {
+    const matches = rows.filter((_, place) => texts[place].includes(filter.value.trim().toLowerCase()));
+    list.replaceChildren(listing(caption, columns, matches.slice(0, limit), "Nothing matches this filter."), matches.length > limit ? showAllButton(matches.length, () => draw(Infinity)) : "");
+  };
+  draw(FIRST_ROWS);
+  return [h("p", null, filter), list];
+}
+
 export const tag = (text, kind = "") => h("span", { class: `tag ${kind}` }, text);
 export const capitalised = (text) => text.replace(/^./, (first) => first.toUpperCase());
 export const minutes = (seconds) => new Intl.NumberFormat("en", { minimumFractionDigits: 1, maximumFractionDigits: 1 }).format(seconds / 60);

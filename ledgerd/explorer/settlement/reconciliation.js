@@ -4,10 +4,10 @@ import { fetchJson, parseHash, queryString, viewUrl } from "../lib/api.js";
 import { emptyCell, field, pageHeading } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { taskList } from "../money/task_groups.js";
 import { lastMonths, select } from "./forms.js";
 import { capitalised, listing, minutes, section } from "./parts.js";
 import { money, periodName } from "./settlement_api.js";
-import { itemList } from "./todo.js";
 
 /** @type {Record<string, string>} */
 const OUTCOMES = {
@@ -86,7 +86,7 @@ export async function mountReconciliation(page, status, signal) {
   const size = (/** @type {any} */ part, kind = "") => (part?.calls || part?.seconds ? [h("span", { class: kind }, f.count(part.calls)), part.seconds ? h("span", { class: "second" }, `${minutes(part.seconds)} min`) : null] : emptyCell());
   setContent(page, pageHeading("Reconciliation"),
     h("p", { class: "lead" }, "Where each answered call is now. A transit call counts once for each partner."),
-    tasks.length ? section("Needs action", null, itemList(tasks)) : null,
+    tasks.length ? section("Needs action", null, taskList(tasks)) : null,
     section("Calls by day", field("Period", period), listing("Calls by day", [["Day, UTC"], ["Received", "n"], ...used.map((name) => [OUTCOMES[name], "n"]), ["Remainder", "n"]],
       days.map((day) => [f.dayName(day.day), size(day.received), ...used.map((name) => size(day.outcomes[name])), size(day.remainder, "warn")]),
       "No answered calls have arrived for this period."),

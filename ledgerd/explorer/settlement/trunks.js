@@ -8,7 +8,7 @@ import { declaredTrunks } from "./declared_trunks.js";
 import { earlierCallsForm } from "./earlier_calls.js";
 import { readOnlyNote, select, signingForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
-import { capitalised, listing, section, tag } from "./parts.js";
+import { capitalised, listing, longListing, section, tag } from "./parts.js";
 import { errorText, requestSettlement } from "./settlement_api.js";
 
 const LISTED_TRUNKS = 50;
@@ -112,7 +112,7 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
     const directionCell = (partner, trunk) => (partner !== own && lacksDirection(trunk) ? tag("outgoing assumed", "warn-tag") : trunk.direction || "both");
     setContent(summary, explanation(state.held));
     setContent(seen, seenTable(state.seen, filter.value, ownerCell));
-    setContent(assigned, listing("Assigned trunks", [["Partner"], ["Trunk", "long"], ["Direction"], ["Action", "n"]], Object.entries(state.assigned).flatMap(([partner, trunks]) =>
+    setContent(assigned, longListing("Assigned trunks", [["Partner"], ["Trunk", "long"], ["Direction"], ["Action", "n"]], Object.entries(state.assigned).flatMap(([partner, trunks]) =>
       trunks.map((trunk) => [ownerName(partner), trunkCell(trunk), directionCell(partner, trunk), removeButton(partner, trunk)])), "No trunks are assigned yet."));
   }
 

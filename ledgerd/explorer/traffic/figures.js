@@ -49,9 +49,9 @@ function totals({ total, currency, energy: methods }) {
     tile("MOS", main?.mean.toFixed(2) ?? "–", [main ? `${scaleName(main.scale)}: ${percent(main.bad_percent)} bad. ` : "",
       otherScales.map((each) => `${scaleName(each.scale)}: ${each.mean.toFixed(2)}. `), `${percent(total.unmeasured_percent)} unmeasured`]),
     tile("Energy", total.energy_wh ? energy(total.energy_wh) : "–", total.energy_wh ? `${mass(total.co2e_g)} CO₂e${energyGap}` : "not recorded"),
-    tile("Revenue", amount(total.revenue, currency), perMinute(total.revenue_per_minute)),
-    tile("Cost", amount(total.cost, currency), perMinute(total.cost_per_minute)),
-    tile("Margin", amount(total.margin, currency), total.calls_without_margin
+    tile("Revenue", tileAmount(total.revenue, currency), perMinute(total.revenue_per_minute)),
+    tile("Cost", tileAmount(total.cost, currency), perMinute(total.cost_per_minute)),
+    tile("Margin", tileAmount(total.margin, currency), total.calls_without_margin
       ? `excludes ${f.count(total.calls_without_margin)} of ${f.plural(total.answered, "answered call")}` : `${percent(total.margin_percent)} of revenue`));
 }
 
@@ -87,4 +87,11 @@ function energySection({ energy: methods, left_out: omissions }) {
     each.intensity_table, f.count(each.answered), energy(each.energy_wh), mass(each.co2e_g)]);
   return section("Energy by method", null, listing("Energy and CO₂e", columns, rows, "These calls were recorded without energy. An operator can add an [energy] section to agent.toml."),
     rows.length ? h("p", { class: "note" }, "Devices, network and servers; a transit call counts once. ", omissions.find(({ kind }) => kind === "energy")?.text) : null);
+}
+
+/** In a narrow tile, the currency moves to the next line instead of being split. */
+function tileAmount(text, currency) {
+  const element = amount(text, currency);
+  element.textContent = element.textContent.replace("\u00a0", " ");
+  return element;
 }

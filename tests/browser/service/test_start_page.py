@@ -41,6 +41,7 @@ async def test_tasks_are_grouped_and_accounts_are_searched_and_sorted(alpha, pag
     await page.reload()
     await analyst.sees("200 payments are overdue")
     await expect(page.get_by_role("link", name="Record")).to_have_count(0)
+    await expect(names).to_have_count(25)
     await page.get_by_label("Find an account").fill("NER-19")
     await page.get_by_label("Sort by").select_option("Overdue")
     await expect(names).to_have_text(
@@ -48,4 +49,16 @@ async def test_tasks_are_grouped_and_accounts_are_searched_and_sorted(alpha, pag
     )
     await page.get_by_text("200 payments are overdue").click()
     await expect(page.get_by_role("link", name="Record")).to_have_count(200)
+    await page.get_by_label("Find an account").fill("")
+    await analyst.press("Show all 200")
+    await expect(names).to_have_count(200)
+
+    assigned = {f"partner-{number}": [{"field": "address", "value": f"192.0.2.{number}"}] for number in range(200)}
+    trunks = alpha.request("GET", "/v1/trunks") | {"assigned": assigned}
+    await page.route("**/v1/trunks", lambda route: route.fulfill(json=trunks))
+    await page.get_by_role("link", name="Trunks", exact=True).click()
+    rows = page.get_by_role("table", name="Assigned trunks").locator("tbody td:first-child")
+    await expect(rows).to_have_count(25)
+    await page.get_by_label("Filter assigned trunks").fill("2.177")
+    await expect(rows).to_have_text(["partner-177"])
     await page.unroute_all(behavior="ignoreErrors")
