@@ -154,10 +154,10 @@ def _sum_in_groups(
     tables: DatabaseReader, wanted: Sequence[tuple[Breakdown, Days]]
 ) -> Iterator[tuple[str, int, CallSums]]:
     """Yield as ``_sum_days`` does, with one query for all accounts that need the same days."""
-    alike = defaultdict[tuple[Days, Side, frozenset[str]], list[Breakdown]](list)
+    alike = defaultdict[tuple[Days, frozenset[str]], list[Breakdown]](list)
     for breakdown, days in wanted:
-        alike[days, breakdown.own, frozenset(breakdown.named)].append(breakdown)
-    for (days, _, _), breakdowns in alike.items():
+        alike[days, frozenset(breakdown.named)].append(breakdown)
+    for (days, _), breakdowns in alike.items():
         yield from _sum_days(tables, breakdowns, days)
 
 
@@ -322,10 +322,10 @@ def _sum_calls(tables: DatabaseReader, breakdown: Breakdown, days: Days) -> list
 def _sum_days(tables: DatabaseReader, breakdowns: Sequence[Breakdown], days: Days) -> list[tuple[str, int, CallSums]]:
     """Return the sums of some days in UTC, each after its partner and day.
 
-    breakdowns: they differ only in their partners and cut-offs.
+    breakdowns: they differ only in their partners, sides and cut-offs.
     """
-    (_, own, _, named, today), partners = breakdowns[0], [breakdown.partner for breakdown in breakdowns]
-    first, second = sides = ("ours", "theirs") if own == 0 else ("theirs", "ours")
+    named, today = breakdowns[0].named, breakdowns[0].today
+    partners, sides = {breakdown.partner: breakdown.own for breakdown in breakdowns}, ("ours", "theirs")
     sums = ", ".join(
         f"""count(*) FILTER ({is_answered_sql(side)}), CAST(coalesce(sum(seconds_{side}), 0) AS BIGINT),
             {units_sql(f"sum(price_{side})")}, count(*) FILTER (seconds_{side} > 0 AND price_{side} IS NULL),
@@ -337,8 +337,8 @@ def _sum_days(tables: DatabaseReader, breakdowns: Sequence[Breakdown], days: Day
     cut_offs = sorted({0, *(height for breakdown in breakdowns for height in breakdown.cut_offs)})
     buckets = ", ".join(_bucket_sql(f"block_{side}", cut_offs) for side in sides)
     rows = tables.fetch_rows(
-        f"""WITH {_NAMED_SQL}, calls AS (
-                SELECT *, {records[0]} AS first_record, {records[1]} AS second_record,
+        f"""WITH {f"{_NAMED_SQL}," if named else ""} calls AS (
+                SELECT *, {records[0]} AS our_record, {records[1]} AS their_record,
                     coalesce(height_ours, 0) AS block_ours, coalesce(height_theirs, 0) AS block_theirs
                 FROM book.call_row WHERE start_ms >= {days[0] * DAY_MS} AND start_ms < {(days[1] + 1) * DAY_MS}
                 -- Withdrawn calls stay, so that their adjustment has its cause.
@@ -350,15 +350,29 @@ def _sum_days(tables: DatabaseReader, breakdowns: Sequence[Breakdown], days: Day
             coalesce(currency, '') AS money,
             CASE WHEN {IS_ANSWERED} IS NOT TRUE THEN 'matched'
                 WHEN outcome IN ('matched', 'waiting') THEN outcome ELSE 'differs' END AS kind,
-            coalesce(is_corrected, FALSE) AS corrected, first_record, second_record,
-            min(block_{first}), min(block_{second}), max(block_{first}), max(block_{second}),
+            coalesce(is_corrected, FALSE) AS corrected, our_record, their_record,
+            min(block_ours), min(block_theirs), max(block_ours), max(block_theirs),
             count(*), {units_sql("sum(abs(worth))")}, {sums}, count(*) FILTER ({is_gap}),
             CAST(coalesce(sum(greatest(seconds_ours, seconds_theirs)) FILTER ({is_gap}), 0) AS BIGINT), {TOLERATED_SQL}
         FROM calls
-        GROUP BY partner, utc_day, day, is_incoming, money, kind, corrected, first_record, second_record, {buckets}""",
-        {"named": " ".join(named)},
+        GROUP BY partner, utc_day, day, is_incoming, money, kind, corrected, our_record, their_record, {buckets}""",
+        # With a parameter, DuckDB plans the query twice, which takes longer than adding up a small day.
+        {"named": " ".join(named)} if named else (),
     )
-    return [(row[0], row[1], CallSums._make((*row[2:7], row[7:9], row[9:11], row[11:13], row[13:]))) for row in rows]
+    ours_first = (
+        (row[0], row[1], CallSums._make((*row[2:7], row[7:9], row[9:11], row[11:13], row[13:]))) for row in rows
+    )
+    return [(name, day, _swap_carriers(each) if partners[name] else each) for name, day, each in ours_first]
+
+
+def _swap_carriers(sums: CallSums) -> CallSums:
+    common, first, second, further = sums.totals[:2], sums.totals[2:7], sums.totals[7:12], sums.totals[12:]
+    return sums._replace(
+        records=sums.records[::-1],
+        first_heights=sums.first_heights[::-1],
+        last_heights=sums.last_heights[::-1],
+        totals=(*common, *second, *first, *further),
+    )
 
 
 def _bucket_sql(height: str, cut_offs: Sequence[int]) -> str:

@@ -32,9 +32,10 @@ class OwnSchedule:
 
     def read(self) -> Schedule:
         """Return the rates that count. The first call migrates an account of release 1.2.0."""
-        if not self.journal.rate_steps:
+        if not (counted := self.journal.rate_steps):
             self._migrate()
-        schedule, counted = self._schedule, self.journal.rate_steps
+            counted = self.journal.rate_steps
+        schedule = self._schedule
         if len(schedule.steps) != counted:
             steps = self.store.read().steps
             if len(steps) < counted:

@@ -6,7 +6,7 @@ Source: docs/settle/payments.md, "Who owes whom".
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 
 from ledger.state.disputes import is_over
@@ -15,24 +15,32 @@ from ledgerd.bookkeeping.facts import AccountFacts, BilledPeriod, DayCharges, Op
 from ledgerd.rating.money import round_total, to_call_units
 from ledgerd.rating.periods import format_period, overlaps, parse_period_days
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.accounts.books import Basis, BilledStatement
+from ledgerd.settlement.accounts.books import BilledStatement
 from ledgerd.settlement.accounts.entries import Entry, other_side
 from ledgerd.settlement.accounts.lines import charged_total, make_payments
-from ledgerd.settlement.accounts.posting import draft_statement
-from ledgerd.settlement.accounts.views import Payment
+from ledgerd.settlement.accounts.views import AccountPeriod, Payment
 from ledgerd.settlement.disputes.disputes import summarize_dispute
 from ledgerd.settlement.messages.balance import statement_payments, statement_places
 from ledgerd.settlement.statements.account_state import NO_CURRENCY, AccountState
 from ledgerd.settlement.statements.account_views import list_periods
 
 
-def account_facts(account: AccountState, term_days: int | None, days: list[DayCharges] | None = None) -> AccountFacts:
-    """Return the amounts of an account. days: its ``day_charges``, if its sums are no longer by day."""
+def account_facts(
+    account: AccountState,
+    term_days: int | None,
+    days: list[DayCharges] | None = None,
+    periods: Sequence[AccountPeriod] = (),
+) -> AccountFacts:
+    """Return the amounts of an account.
+
+    days: its ``day_charges``, if its sums are no longer by day. periods: its ``list_periods``, if they are at hand.
+    """
+    open_amounts = *_open_periods(account, periods or list_periods(account)), *_claims(account)
     unreadable = [format_period(each.days) for each in account.closed.in_force if not each.is_readable]
     return AccountFacts(
         partner=account.partner,
         billed=billed_periods(account),
-        open=[item for item in (*_open_periods(account), *_claims(account)) if item.currency != NO_CURRENCY],
+        open=[item for item in open_amounts if item.currency != NO_CURRENCY],
         days=day_charges(account) if days is None else days,
         term_days=term_days,
         currencies=sorted({*account.billing_on(now_ms() // DAY_MS).currencies} - {NO_CURRENCY}),
@@ -86,12 +94,10 @@ def _net(account: AccountState, entries: Sequence[Entry]) -> Counter[str]:
     return _owed_to_us(account, make_payments(entries, account.members, account.places_of))
 
 
-def _open_periods(account: AccountState) -> Iterator[OpenAmount]:
-    # While calls are being read again, closed periods would seem to have lost them.
-    entries = draft_statement(account.books, None, Basis(account.own)).entries if account.is_synced else []
-    adjustments = _net(account, entries)
+def _open_periods(account: AccountState, periods: Iterable[AccountPeriod]) -> Iterator[OpenAmount]:
+    adjustments = _net(account, account.adjustments)
     unstated, pending = adjustments.copy(), account.history.latest_pending()
-    for period in sorted(list_periods(account), key=lambda each: each.first_day):
+    for period in sorted(periods, key=lambda each: each.first_day):
         if period.state == "agreed" or period.state == "superseded":  # noqa: PLR1714 - narrows the type
             continue
         days, amounts, is_outdated = parse_period_days(period.period), _owed_to_us(account, period.payments), False

@@ -11,7 +11,7 @@ from threading import Lock
 from typing import NamedTuple
 
 from ledger.errors import LedgerError
-from ledger.util.time_units import MINUTE_MS, QUARTER_HOUR_MS
+from ledger.util.time_units import DAY_MS, MINUTE_MS, QUARTER_HOUR_MS
 from ledgerd.bookkeeping.facts import AccountFacts
 from ledgerd.bookkeeping.positions import CHART_DAYS
 from ledgerd.runtime.clock import now_ms
@@ -40,6 +40,8 @@ class AccountReader:
         """change_count: returns a number that grows whenever calls, agreements or messages have changed."""
         self._settlement, self._tables, self._change_count = settlement, tables, change_count
         self._readings: dict[str, _Reading] = {}
+        self._states: dict[str, tuple[object, AccountState]] = {}
+        """The accounts in the books as they were last opened, each after what it depends on besides calls."""
         self._sums = DaySums()
         self._periods = defaultdict[str, PeriodSums](PeriodSums)
         self._lock = Lock()
@@ -108,10 +110,12 @@ class AccountReader:
         day_versions: Mapping[str, Mapping[int, int]],
     ) -> list[AccountState]:
         """Return the accounts that can be read, with their sums."""
-        accounts, breakdowns = [], []
+        accounts, breakdowns, revisions = [], [], self._settlement.revisions()
+        keys = self._settlement.key_store.read_reference_keys() if revisions else []
         for partner in partners:
+            version = (revisions[partner], keys, now_ms() // DAY_MS) if revisions.get(partner) else None
             try:
-                account = AccountState(self._settlement, tables, partner, final_height)
+                account = self._state_of(partner, version, tables, final_height)
                 breakdowns.append(account.breakdown)
                 accounts.append(account)
             except LedgerError as error:
@@ -121,12 +125,24 @@ class AccountReader:
             account.sums = sums[account.partner]
         return accounts
 
+    def _state_of(self, partner: str, version: object, tables: DatabaseReader, final_height: int) -> AccountState:
+        """version: None if the account's steps are on a chain, or cannot be read."""
+        known, state = self._states.pop(partner, (None, None))
+        if state is not None and known == version:
+            state = state.with_calls(tables, final_height)
+        else:
+            state = AccountState(self._settlement, tables, partner, final_height)
+        if version is not None:
+            self._states[partner] = version, state
+        return state
+
     def _summarise(self, account: AccountState, version: object, *, is_described: bool) -> _Reading:
         days = day_charges(account, account.breakdown.today - CHART_DAYS if account.mail.is_own_records else 0)
         try:
             account.sums = self._periods[account.partner].merge(account, account.sums)
             described = describe_account(self._settlement, account) if is_described else None
-            facts = account_facts(account, described.payment_days if described else None, days)
+            term_days, periods = (described.payment_days, described.periods) if described else (None, [])
+            facts = account_facts(account, term_days, days, periods)
         except LedgerError as error:
             return _unreadable(account.partner, error)
         return _Reading(version if account.is_synced else None, facts, described)

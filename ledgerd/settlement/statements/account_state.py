@@ -5,8 +5,9 @@ Source: docs/settle/balances.md, "How calls are billed".
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from copy import copy
 from dataclasses import replace
 from functools import cached_property
 from typing import Final
@@ -110,7 +111,7 @@ class AccountState:
 
     def __init__(self, settlement: SettlementClient, tables: DatabaseReader, partner: str, final_height: int) -> None:
         own = settlement.member_id
-        self._settlement, self.tables, self.partner = settlement, tables, partner
+        self._settlement, self.partner = settlement, partner
         self.members, self.own = pair_of(own, partner), member_index(own, partner)
         self._events = read_events(tables, partner)
         # The state is read before the messages, so that none is missing that it names.
@@ -119,9 +120,22 @@ class AccountState:
         self._links = [link for link in settlement.key_store.read_reference_keys() if link.member_id == partner]
         self.terms, _ = read_partner_terms(own, partner, self._links, entry, self.mail, self._events)
         self.history = StatementHistory(self.members, self.mail, periods, self._events)
-        self.notes, self.calendar = find_notes(self.mail), read_calendar(tables, partner)
+        self.notes = find_notes(self.mail)
+        self._use_calls(tables, final_height)
+
+    def with_calls(self, tables: DatabaseReader, final_height: int) -> AccountState:
+        """Return the account with the calls of a later snapshot. Its steps and keys must not have changed since."""
+        account = copy(self)
+        for name in vars(self):
+            if isinstance(getattr(AccountState, name, None), cached_property):
+                delattr(account, name)
+        account._use_calls(tables, final_height)  # noqa: SLF001 - the same class
+        return account
+
+    def _use_calls(self, tables: DatabaseReader, final_height: int) -> None:
+        self.tables, self.calendar = tables, read_calendar(tables, self.partner)
         self.is_synced = tables.wait_until_synced(final_height, 0) and not find_unapplied(tables, self.terms)
-        journal, height = settlement.journal_of(partner), tables.read_position().height
+        journal, height = self._settlement.journal_of(self.partner), tables.read_position().height
         self.height = height if journal is None else journal.account_height(height)
         self.open_items: dict[Days, list[OpenItem]] = {}
 
@@ -165,6 +179,12 @@ class AccountState:
             rate_changes=[RateChange(change.height, change.first_day, change.key in notices) for change in changes],
             final_before_day=self.final_before_day,
         )
+
+    @cached_property
+    def adjustments(self) -> Sequence[Entry]:
+        """Return the lines that the next statement would have besides its own period."""
+        # While calls are being read again, closed periods would seem to have lost them.
+        return draft_statement(self.books, None, Basis(self.own)).entries if self.is_synced else []
 
     @property
     def final_before_day(self) -> int:

@@ -62,8 +62,6 @@ def describe_account(settlement: SettlementClient, account: AccountState) -> Acc
     """Return an account as users see it. Raises LedgerError."""
     partner = account.partner
     today = account.calendar.day_of(now_ms())
-    # While calls are being read again, closed periods would seem to have lost them.
-    adjustments = draft_statement(account.books, None, Basis(account.own)).entries if account.is_synced else []
     first_day = min((terms.first_day for terms in account.terms), default=today)
     days = first_day - 1, today + 1
     gaps = [*find_doubts(account), *make_gaps(account.sums, days), *read_left_out(account.tables, days)]
@@ -75,7 +73,7 @@ def describe_account(settlement: SettlementClient, account: AccountState) -> Acc
         cycle=account.billing_on(today).cycle,
         time_zone=account.calendar.zone_on(today),
         periods=sorted(list_periods(account), key=lambda one: (one.last_day, one.first_day), reverse=True),
-        adjustments=make_lines(adjustments, account.members, account.places_of),
+        adjustments=make_lines(account.adjustments, account.members, account.places_of),
         gaps=gaps if account.is_synced else [UNREAD_GAP, *gaps],
         notes=[summarize_note(settlement.member_id, partner, case) for case in account.notes],
         corrections=list_corrections(partner, account.mail),
