@@ -473,10 +473,10 @@ class CallDatabase(LocalReader):
             for partner, day in days:
                 closed[partner].discard(day)
             query = "SELECT DISTINCT partner FROM book.dropped_day WHERE day || ' ' || partner IN (SELECT unnest(?))"
-            for partner in self.db.execute(query, [names]).fetchall():
+            for (partner,) in self.db.execute(query, [names]).fetchall():
                 # Until its terms are applied again, the account counts as unread.
-                self.db.execute("DELETE FROM book.applied WHERE partner = ?", partner)
-                self.db.execute("DELETE FROM book.dropped_day WHERE partner = ?", partner)
+                self.db.execute("DELETE FROM book.applied WHERE partner = ?", [partner])
+                self.db.execute("DELETE FROM book.dropped_day WHERE partner = ?", [partner])
                 self.needs_dropped_calls = True
 
     def delete_prefixes_without_key(self, first_days: Mapping[str, int]) -> None:

@@ -337,7 +337,7 @@ def _sum_days(tables: DatabaseReader, breakdowns: Sequence[Breakdown], days: Day
     cut_offs = sorted({0, *(height for breakdown in breakdowns for height in breakdown.cut_offs)})
     buckets = ", ".join(_bucket_sql(f"block_{side}", cut_offs) for side in sides)
     rows = tables.fetch_rows(
-        f"""WITH {f"{_NAMED_SQL}," if named else ""} calls AS (
+        f"""WITH {_NAMED_SQL}, calls AS (
                 SELECT *, {records[0]} AS our_record, {records[1]} AS their_record,
                     coalesce(height_ours, 0) AS block_ours, coalesce(height_theirs, 0) AS block_theirs
                 FROM book.call_row WHERE start_ms >= {days[0] * DAY_MS} AND start_ms < {(days[1] + 1) * DAY_MS}
@@ -356,8 +356,7 @@ def _sum_days(tables: DatabaseReader, breakdowns: Sequence[Breakdown], days: Day
             CAST(coalesce(sum(greatest(seconds_ours, seconds_theirs)) FILTER ({is_gap}), 0) AS BIGINT), {TOLERATED_SQL}
         FROM calls
         GROUP BY partner, utc_day, day, is_incoming, money, kind, corrected, our_record, their_record, {buckets}""",
-        # With a parameter, DuckDB plans the query twice, which takes longer than adding up a small day.
-        {"named": " ".join(named)} if named else (),
+        {"named": " ".join(named)},
     )
     ours_first = (
         (row[0], row[1], CallSums._make((*row[2:7], row[7:9], row[9:11], row[11:13], row[13:]))) for row in rows

@@ -9,6 +9,7 @@ Source: docs/operate/carrier-chain.md, "What is stored".
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from itertools import pairwise
 from pathlib import Path
 
@@ -29,6 +30,7 @@ class OwnSchedule:
         self.store = ScheduleStore(journal.path / SCHEDULE_FILE)
         self._schedule = Schedule(self.store.path)
         self._stored: tuple[object, int] = None, 0
+        self._last_read: tuple[object, Sequence[Upload]] = None, ()
 
     def read(self) -> Schedule:
         """Return the rates that count. The first call migrates an account of release 1.2.0."""
@@ -37,7 +39,7 @@ class OwnSchedule:
             counted = self.journal.rate_steps
         schedule = self._schedule
         if len(schedule.steps) != counted:
-            steps = self.store.read().steps
+            steps = self._read_stored()
             if len(steps) < counted:
                 raise damaged(self.store.path)
             self._schedule = schedule = Schedule(self.store.path, steps[:counted])
@@ -56,10 +58,17 @@ class OwnSchedule:
         """Return the number of stored steps. The file is opened only if it may have changed."""
         version, (known, count) = _version_of(self.store.path), self._stored
         if version is None or version != known:
-            count = len(self.store.read().steps)
+            count = len(self._read_stored())
             self.journal.check_rates()
             self._stored = version, count
         return count
+
+    def _read_stored(self) -> Sequence[Upload]:
+        version, (known, steps) = _version_of(self.store.path), self._last_read
+        if version is None or version != known:
+            steps = self.store.read().steps
+            self._last_read = version, steps
+        return steps
 
     def publish(self) -> None:
         """Make all stored steps count. After a crash, or in a backup, the schedule may be ahead of the journal."""

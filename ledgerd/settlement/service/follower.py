@@ -73,6 +73,7 @@ POLL_INTERVAL_S: Final = 1.0
 """Interval of requests to the node for new blocks, if no events arrive."""
 IDLE_MS: Final = 60_000
 """After this long without records, the database releases its cache."""
+START_S_PER_PARTNER: Final = 0.05
 OPEN_S: Final = 10.0
 PAUSE_S: Final = 0.1
 HEALTH_BYTES: Final = 1_000
@@ -139,7 +140,8 @@ class SettlementFollower:
             is_own_records=self._settlement.is_own_records,
         )
         self._revisions: dict[str, int] = {}
-        self._agents, self._is_paced = len(settings.agents), settings.is_paced
+        self._agents = len(settings.agents)
+        self._closing_from_s = None if settings.is_paced else 0.0
         self._restored = RestoredCalls(
             settings.folder, self.tables, AgentQueries(settings.agents).look_up_numbers, settings.settlement.member_id
         )
@@ -301,13 +303,18 @@ class SettlementFollower:
             self._read_height = final_height
         if self._links:
             self.progress.caught_up_ms = now_ms()
-        # A service shows its accounts first, and then adds up the days that ended while it was stopped.
-        if self._links and (self.caught_up.is_set() or not self._is_paced):
+        if self._links and self._may_close_days():
             self._closer.take_step({link.member_id for link in self._links})
             self._dropper.take_step()
         if now_ms() >= self._release_ms:
             self._release_ms = now_ms() + IDLE_MS
             self.tables.release_memory()
+
+    def _may_close_days(self) -> bool:
+        """Return False while a service that has just started reads its accounts, which summing would slow down."""
+        if self._closing_from_s is None:
+            self._closing_from_s = time.monotonic() + START_S_PER_PARTNER * len(self.billing_zones())
+        return time.monotonic() >= self._closing_from_s
 
     def _read_new_blocks(self, client: Client, position: ReadPosition) -> None:
         """Read the blocks after a finished step. Empty ones, such as heartbeats, cost a single statement."""
