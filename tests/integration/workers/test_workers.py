@@ -97,9 +97,10 @@ def test_held_calls_and_a_private_chain_equal_the_model(tmp_path, monkeypatch, b
     with Workers(alpha, broker, "private") as workers, two:
         workers.add("one")
         workers.add("two")
-        workers.produce(traffic.arrivals(calls[:200]))
         for partner in without_ledgerd:
             add_partner(alpha.request, shape, partner)
+        # One side of these calls arrives before its trunks and agreement exist.
+        workers.produce(traffic.arrivals(calls[:200]))
         two.agree_on(first_terms(shape, joined))
         declare_trunks(alpha.request, joined)
         two.beta.set_trunks([{"field": "address", "value": CARRIER_ADDRESS}])

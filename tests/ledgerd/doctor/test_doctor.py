@@ -167,6 +167,7 @@ def test_four_healthy_nodes_produce_only_ok_findings() -> None:
     assert [each for each in findings if each.level is not Level.OK or each.todo] == []
     assert {each.check for each in findings} == set(CHECKS) - {
         "standby",
+        "worker",
         "mail",
         "agent",
         "allowance",
