@@ -129,7 +129,7 @@ class PartitionProgress(msgspec.Struct, frozen=True):
     @property
     def unread(self) -> int:
         """The number of messages that the service lacks."""
-        return max(self.end_offset - self.stored_offset, 0)
+        return self.end_offset - self.stored_offset
 
 
 class TopicProgress(msgspec.Struct, frozen=True):

@@ -36,6 +36,8 @@ POLL_INTERVAL_MS_MAX: Final = 300_000
 """If this agent fetches no messages for this time, other agents get its partitions."""
 SESSION_TIMEOUT_MS: Final = 15_000
 """If the brokers receive nothing from this agent for this time, other agents get its partitions."""
+METADATA_AGE_MS_MAX: Final = 30_000
+"""New partitions are assigned within this time."""
 BATCH_BYTES: Final = 256 * 1024
 """Size of the messages that are published together, before compression."""
 
@@ -97,6 +99,7 @@ def make_consumer(address: TopicAddress, client_file: Path | None, group: str | 
         max_poll_interval_ms=POLL_INTERVAL_MS_MAX,
         session_timeout_ms=SESSION_TIMEOUT_MS,
         request_timeout_ms=REQUEST_TIMEOUT_MS,
+        metadata_max_age_ms=METADATA_AGE_MS_MAX,
         partition_assignment_strategy=(_sticky_assignor(),),
         **client.arguments(),
     )

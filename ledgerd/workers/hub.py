@@ -183,7 +183,7 @@ class WorkerHub:
             self._heartbeats[worker] = steady_ms(), heartbeat.error
         plan, settings = self._router.plans.current(self._router.table), b""
         if plan.version != heartbeat.plan_version:
-            topics = [(topic.settings, int(topic.adapter.kind)) for topic in self._topics.values()]
+            topics = [(topic.settings, topic.adapter) for topic in self._topics.values()]
             settings = await asyncio.to_thread(serialize_settings, WorkerSettings(topics, plan))
         return News(worker, self._session, now_ms(), self._router.numbers.evidence.usual_formats(), settings)
 

@@ -9,6 +9,7 @@ import msgspec
 
 from ledgerd.agent.intake.kafka_topic import TopicSettings
 from ledgerd.agent.routing.preparation import WorkPlan
+from ledgerd.cdr.platforms.base import Adapter
 
 PATH: Final = "/worker/1"
 VERSION_HEADER: Final = "Ledgerd-Version"
@@ -24,8 +25,7 @@ Offsets = dict[Annotated[int, msgspec.Meta(ge=0)], Annotated[int, msgspec.Meta(g
 class WorkerSettings(NamedTuple):
     """What a worker reads, and how it prepares the calls."""
 
-    topics: Sequence[tuple[TopicSettings, int]]
-    """Each with the kind of its documents."""
+    topics: Sequence[tuple[TopicSettings, Adapter]]
     plan: WorkPlan
 
 

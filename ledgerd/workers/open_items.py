@@ -21,7 +21,11 @@ def find_missing_messages(progress: TopicProgress) -> Iterator[OpenItem]:
     elif behind:
         text = f"{format_count(unread, 'unread message')} in {format_count(len(behind), 'partition')} of {topic}"
         is_being_read = all(each.reader for each in behind)
-        remedy = "Retry in a few minutes" if is_being_read else "Find out why these partitions have no reader"
+        remedy = (
+            "Retry in a few minutes"
+            if is_being_read
+            else "Check that the workers, or the service itself, are reading it"
+        )
         yield _item("unread_messages", unread, text, remedy, "" if is_being_read else "ledgerctl doctor")
     if progress.expired:
         text = f"{format_count(progress.expired, 'message')} that expired unread in {topic}"

@@ -129,7 +129,7 @@ class SharedTopic:
             stored = self.offsets.stored.get(number, messages.start)
             was_recreated = stored > messages.stop and stored == sample.stored.get(number)
             offset = messages.start if was_recreated else stored
-            partitions.append(PartitionProgress(number, offset, messages.stop, readers.get(number, "")))
+            partitions.append(PartitionProgress(number, offset, max(offset, messages.stop), readers.get(number, "")))
         return partitions
 
     def _progress(self, sample: _Sample) -> TopicProgress:

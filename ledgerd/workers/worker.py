@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NoReturn
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import LedgerError, PeerError
 from ledgerd.agent.building.settings_copies import deserialize_settings
 from ledgerd.agent.intake.kafka_topic import KafkaTopicReader, TopicSettings
 from ledgerd.agent.intake.watches import Watches
@@ -71,13 +71,10 @@ class Worker:
         finally:
             await watches.stop()
 
-    def _open_topic(self, topic: TopicSettings, kind: int) -> KafkaTopicReader:
-        if (adapter := self._settings.plan.adapters.get(kind)) is None:
-            raise ConfigError("workers do not support this source", where=f"watch.{topic.name}", actual=topic.source)
-
+    def _open_topic(self, topic: TopicSettings, adapter: Adapter) -> KafkaTopicReader:
         async def send(_: Adapter, found: Sequence[FoundDocument], /, **_options: bool) -> list[LedgerError | None]:
             async with self._preparing:
-                cdrs = await asyncio.to_thread(self._prepare, kind, found)
+                cdrs = await asyncio.to_thread(self._prepare, int(adapter.kind), found)
             await self._session.ask(CdrBatch(topic.name, cdrs), int)
             return [each.fault for each in found]
 
@@ -108,15 +105,16 @@ class Worker:
 
 async def work(home: Path) -> NoReturn:
     """Work for the service until cancelled, reconnecting whenever it fails."""
-    logged = ""
+    logged = own_fault = ""
     while True:
         try:
             session = Session(read_service_link(home))
-            news = await session.ask(Heartbeat(), News)
+            news = await session.ask(Heartbeat(error=own_fault), News)
             get_log("worker").info("connected to the service", worker=news.worker, service=session.link.endpoint)
             logged = ""
             await Worker(session, news).run()
         except LedgerError as error:
+            own_fault = "" if isinstance(error, PeerError) else error.sentence()
             if error.sentence() != logged:
                 logged = error.sentence()
                 get_log("worker").error("worker is not connected to its service", error=logged)

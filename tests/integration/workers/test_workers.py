@@ -6,6 +6,7 @@ import os
 import shlex
 import subprocess
 import sys
+import time
 from contextlib import ExitStack
 from datetime import timedelta
 from functools import partial
@@ -193,6 +194,42 @@ def test_no_message_is_missed_silently_after_a_restore_an_outage_or_expiry(tmp_p
         assert alpha.request("POST", path, {"number": number})["records"]
         alpha.command("erase", number, "--reason", "request")
         assert alpha.request("POST", path, {"number": number})["records"] == []
+
+
+MAPPING = """delimiter = ";"
+timezone = "UTC"
+[call]
+call_id = "Id"
+caller = "From"
+callee = "To"
+answer = { column = "Start", time = "%Y-%m-%d %H:%M:%S" }
+talk = { column = "Seconds", unit = "s" }
+"""
+
+
+@shares_broker
+def test_a_worker_reads_mapped_rows_and_calls_in_parts(tmp_path, monkeypatch, broker):
+    speed_up(monkeypatch)
+    alpha, start_s = ServiceWithStandby(tmp_path), int(time.time()) - 3_600
+    (mapping := tmp_path / "pbx.toml").write_text(MAPPING)
+    rows = [f"row-{n};{LAST_DAY} 12:00:0{n};30;+442071838750;+33142685300".encode() for n in range(6)]
+    call = {"from_tag": "a", "to_tag": "b", "sip_code": "200", "from": "sip:+442071838750@a", "to": "sip:+4930901820@b"}
+    with Workers(alpha, broker, "parts", source="kamailio-acc") as workers:
+        asyncio.run(broker.make_topic("rows"))
+        with alpha.carrier.agent_config.open("a") as file:
+            file.write(f'[watch.rows]\ntopic = "kafka://{broker.address}/rows"\nsource = "pbx"\n')
+            file.write(f'columns = "Id;Start;Seconds;From;To"\n[sources.mapped.pbx]\nfile = "{mapping}"\n')
+        asyncio.run(broker.put("rows", rows[:1]))
+        alpha.start()
+        workers.callback(alpha.stop)
+        until_equal(alpha.outcomes, {"unassigned": (1, 30)})
+        workers.add("one")
+        until(lambda: alpha.request("GET", "/v1/chains")["workers"][0]["partitions"] == 3)
+        asyncio.run(broker.put("rows", rows[1:]))
+        for method, time_s in (("BYE", start_s + 100), ("INVITE", start_s)):
+            workers.produce(call | {"callid": f"call-{n}", "method": method, "time": time_s} for n in range(4))
+        until_equal(alpha.outcomes, {"unassigned": (6 + 4, 6 * 30 + 4 * 100)})
+        assert alpha.request("GET", "/v1/chains")["prepared_calls"] == 5
 
 
 @pytest.mark.timeout(900)

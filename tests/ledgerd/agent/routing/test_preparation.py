@@ -20,6 +20,8 @@ from ledgerd.agent.routing.table import ALWAYS, Destination, RoutingTable
 from ledgerd.agent.spool.frames import Frame, detach_slip
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.platforms.base import DocumentKind, FoundDocument
+from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
+from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.runtime.clock import now_ms
 from tests.ledgerd.agent.agent_kit import GENESIS
@@ -140,3 +142,10 @@ async def test_a_backlog_starts_processes_which_stop_when_they_are_idle(tmp_path
         monkeypatch.setattr(local_workers, "IDLE_MS", 0)
         await helped.settle()
         assert not helped.router._workers.are_running
+
+
+def test_every_platform_and_preset_can_be_copied_to_a_worker():
+    adapters = Adapters({"mapped": {f"my-{name}": {"preset": name, "timezone": "UTC"} for name in preset_names()}})
+    for adapter in adapters.by_name.values():
+        copy = deserialize_settings(serialize_settings(adapter))
+        assert (copy.name, copy.kind, copy.table is None) == (adapter.name, adapter.kind, adapter.table is None)
