@@ -66,6 +66,7 @@ LONGEST = (
     "sip-lab",
     "carriers",
     "runbook",
+    "workers",
     "tests/simulation/",
     "tests/p2p/",
 )

@@ -32,8 +32,7 @@ from tests.integration.service.test_reference_carrier import TODAY, check_accoun
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, speed_up, until, until_equal
 from tests.integration.standby.kit import ServiceWithStandby, ledgerctl_output
 
-pytestmark = pytest.mark.skipif(bool(why_no_broker()), reason=why_no_broker())
-shares_broker = pytest.mark.xdist_group("workers")
+pytestmark = [pytest.mark.skipif(bool(why_no_broker()), reason=why_no_broker()), pytest.mark.xdist_group("workers")]
 LAST_DAY = TODAY - timedelta(3)
 
 
@@ -88,7 +87,6 @@ class Workers(ExitStack):
         await admin.close()
 
 
-@shares_broker
 def test_held_calls_and_a_private_chain_equal_the_model(tmp_path, monkeypatch, broker):
     speed_up(monkeypatch)
     shape = Shape(today=TODAY, partners=5, with_ledgerd=1, days=4, prefixes=400, us_rows=60)
@@ -139,7 +137,6 @@ def check_access(alpha, workers, monkeypatch):
     until_equal(lambda: [each["partitions"] for each in alpha.request("GET", "/v1/chains")["workers"]], [2])
 
 
-@shares_broker
 def test_no_message_is_missed_silently_after_a_restore_an_outage_or_expiry(tmp_path, monkeypatch, broker):
     speed_up(monkeypatch)
     shape = Shape(today=TODAY, partners=2, days=4, prefixes=400, us_rows=60)
@@ -207,7 +204,6 @@ talk = { column = "Seconds", unit = "s" }
 """
 
 
-@shares_broker
 def test_a_worker_reads_mapped_rows_and_calls_in_parts(tmp_path, monkeypatch, broker):
     speed_up(monkeypatch)
     alpha, start_s = ServiceWithStandby(tmp_path), int(time.time()) - 3_600
