@@ -79,6 +79,7 @@ KEYS = {
         *("wholesale_partners_idle_percent", "wholesale_partners_start_s", "wholesale_partners_page_ms"),
         *("wholesale_file_s", "wholesale_file_ratio"),
         *("workers_central_share", "workers_overhead_ratio", "carrier_two_core_speedup"),
+        *("workers_central_us", "workers_worker_us", "workers_broker_us", "carrier_one_core_per_s"),
         "partners_call_us",
         "start_page_ms",
         "start_page_current_ms",
@@ -277,7 +278,7 @@ def test_every_key_is_measured_by_a_part_and_explained() -> None:
         key
         for source in sources
         for key in re.findall(
-            r'"(\w+_(?:per_s|p99|ms|us_per_record|agent_us|node_us|call_us|percent|slots|mb|2_jobs|million_s|month_s|join_s|start_s|seen_s|bytes_per_record)(?:_\d+)?|link_bytes|link_us|wholesale_\w+|rates_\w+|traffic_(?:view|call)_\w+|fraud_\w+|carrier_\w+|energy_\w+records|forged_passed|held_up|everyday_\w+)"',
+            r'"(\w+_(?:per_s|p99|ms|us_per_record|agent_us|node_us|call_us|percent|slots|mb|2_jobs|million_s|month_s|join_s|start_s|seen_s|bytes_per_record)(?:_\d+)?|link_bytes|link_us|wholesale_\w+|workers_\w+|rates_\w+|traffic_(?:view|call)_\w+|fraud_\w+|carrier_\w+|energy_\w+records|forged_passed|held_up|everyday_\w+)"',
             source,
         )
     }

@@ -219,6 +219,7 @@ def test_doctor_passes_a_healthy_network_and_reports_a_stopped_node(tmp_path: Pa
                 "files",
                 "routing",
                 "standby",
+                "worker",
                 "topic",
             }
             for url in (*urls, agent.url):

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -63,11 +64,13 @@ class Workers(ExitStack):
         blocks = [block for block in blocks_of("docs/operate/workers.md") if block.section == "Add a worker"]
         invite, join, serve, show = (shlex.split(line) for block in blocks for line in block.commands.splitlines())
         values = {"worker-1": name, "10.0.0.5:9090": self.service.carrier.settings.listen}
-        values["CODE"] = self.service.command(*(values.get(word, word) for word in invite[1:])).split()[-1]
+        # The service runs in this process, so its log lines may be among a command's output.
+        invitation = self.service.command(*(values.get(word, word) for word in invite[1:]))
+        values["CODE"] = re.search(r"worker join (\S+)", invitation)[1]
         ledgerctl_output(*(values.get(word, word) for word in join[1:]), "--home", self.home(name))
         assert serve == ["ledgerd", "serve"]
         self.start(name)
-        until(lambda: json.loads(self.service.command(*show[1:], "--json"))[-1]["partitions"])
+        until(lambda: re.search(rf"\b{name} +up +[1-9]", self.service.command(*show[1:])))
 
     def start(self, name):
         with self.home(name).with_suffix(".log").open("ab") as log:
