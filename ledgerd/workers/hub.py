@@ -92,8 +92,9 @@ class WorkerHub:
 
     async def check_topics(self) -> TopicCheck:
         """Return whether all messages that the topics have now are routed, waiting briefly. Raises StoreError."""
-        if self._held_checks:
-            return self._held_checks[-1]
+        return self._held_checks[-1] if self._held_checks else await self._check_now()
+
+    async def _check_now(self) -> TopicCheck:
         if not self._topics:
             return TopicCheck([])
         topics = await asyncio.gather(*(topic.check_progress() for topic in self._topics.values()))
@@ -106,11 +107,11 @@ class WorkerHub:
     @asynccontextmanager
     async def checking_once(self) -> AsyncIterator[TopicCheck]:
         """Let one check serve all the statements of a closing, each of which would otherwise wait for new messages."""
-        self._held_checks.append(check := await self.check_topics())
+        self._held_checks.append(check := await self._check_now())
         try:
             yield check
         finally:
-            self._held_checks.remove(check)
+            self._held_checks = [each for each in self._held_checks if each is not check]
 
     def workers(self) -> list[WorkerStatus]:
         """Return the state of each worker; none if their file is damaged, which the topics report."""
