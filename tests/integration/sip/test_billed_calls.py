@@ -140,10 +140,12 @@ async def test_transfer_cdrs_contain_refer_to_and_referred_by(tmp_path: Path) ->
     async with proxy_with(tmp_path) as proxy:
         first = await begin(proxy)
         own = proxy.far.dialogs[first.call_id]
-        own.cseq += 1
-        refer = proxy.far.request("REFER", own, new_branch())
-        refer.headers += [("Refer-To", f"<sip:{SATELLITE}@lab.test>"), ("Referred-By", f"<sip:{ANSWERS}@lab.test>")]
+        # The second request has no transaction yet, like a retransmission that arrives together with the first.
         for _ in range(2):
+            own.cseq += 1
+            refer = proxy.far.request("REFER", own, new_branch())
+            refer.headers += [("Refer-To", f"<sip:{SATELLITE}@lab.test>"), ("Referred-By", f"<sip:{ANSWERS}@lab.test>")]
+            proxy.far.send(refer)
             proxy.far.send(refer)
         await asyncio.sleep(0.2)
         second = dialog_to("+12025550486")
