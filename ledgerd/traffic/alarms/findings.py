@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -45,7 +46,7 @@ class Money(msgspec.Struct, frozen=True):
         return format_total(self.units, iso_places(self.currency)) if self.currency else ""
 
     def __str__(self) -> str:
-        return f"{self.amount} {self.currency}" if self.currency else "an unknown amount"
+        return f"{Decimal(self.amount):,} {self.currency}" if self.currency else "an unknown amount"
 
 
 class Finding(msgspec.Struct, frozen=True, kw_only=True):

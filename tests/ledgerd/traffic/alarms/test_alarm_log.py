@@ -36,3 +36,9 @@ def test_alarm_ends_only_after_a_check_without_its_cause():
     again = update_alarms(ended, cause, [], 2 * DAY_MS)
     assert [(alarm.has_ended, alarm.needs_action) for alarm in again] == [(True, True), (False, True)]
     assert update_alarms(ended, [], [], 36 * DAY_MS) == []
+
+
+def test_thousands_are_separated_in_text_but_not_in_the_amount_field():
+    stakes = Money(35_803_000, "EUR"), Money(35_803_000, "JPY"), Money()
+    assert [str(stake) for stake in stakes] == ["3,580.30 EUR", "3,580 JPY", "an unknown amount"]
+    assert [stake.amount for stake in stakes] == ["3580.30", "3580", ""]
