@@ -36,6 +36,7 @@ from ledgerd.agent.delivery.outbox import Signer
 from ledgerd.agent.delivery.record_window import CHECK_INTERVAL_S, WaitingCallScanner
 from ledgerd.agent.delivery.rules_monitor import RulesMonitor
 from ledgerd.agent.delivery.submit_key_check import SubmitKeyCheck
+from ledgerd.agent.spool.frames import PREPARED
 from ledgerd.agent.spool.spool import DISK_FULL_HINT, RESERVE_BYTES
 from ledgerd.agent.spool_processor import IntakePriority, SpoolProcessor
 from ledgerd.agent.spool_service import SpoolService, VaultLocation
@@ -252,7 +253,10 @@ class Agent(SpoolService):
             raise StoreError("the agent is stopping", where=str(self.directory))
         await self._writer.append(documents, readings)
         self.intake.counters.spooled += len(documents)
-        for kind, group in groupby(documents, itemgetter(0)):
+        # Workers build no record of a possible emergency call.
+        pairs = zip(documents, readings or [b""] * len(documents), strict=True)
+        unbuilt = [document for document, reading in pairs if not reading.startswith(PREPARED)]
+        for kind, group in groupby(unbuilt, itemgetter(0)):
             self._urgent.add_possible(kind, [document for _, document in group])
 
     @property

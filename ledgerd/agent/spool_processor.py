@@ -50,6 +50,7 @@ from ledgerd.cdr.call_routes import decode_slip
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.cdr.platforms.parsed_calls import Source
 from ledgerd.cdr.sensitive_calls import is_reduced
+from ledgerd.runtime.batch_turns import batch_turn
 from ledgerd.runtime.clock import LedgerClock
 from ledgerd.runtime.spool_files import SpoolPosition
 from ledgerd.vault.record_rows import EncodedEntry
@@ -245,11 +246,12 @@ class SpoolProcessor:
         self.oldest_ms = taken_ms
         for reading in readings:
             candidates += self._collect_new(reading.batch, reading.made.result(), results)
-        self._select_new_records(candidates, results)
-        outgoing = self._signer.pack(results.items, now_ms=results.now_ms)
-        if results.dead:
-            self._add_dead_letters(results.dead)
-        self._commit(results, outgoing, end)
+        with batch_turn(len(candidates)):
+            self._select_new_records(candidates, results)
+            outgoing = self._signer.pack(results.items, now_ms=results.now_ms)
+            if results.dead:
+                self._add_dead_letters(results.dead)
+            self._commit(results, outgoing, end)
         return True
 
     def _commit(self, results: _BatchResults, outgoing: Sequence[SignedTransaction], end: SpoolPosition) -> None:

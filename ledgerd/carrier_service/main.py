@@ -40,7 +40,7 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.disk_usage import warn_world_readable
 from ledgerd.runtime.file_limit import raise_file_limit
 from ledgerd.runtime.logs import get_log
-from ledgerd.runtime.python_process import run_main
+from ledgerd.runtime.python_process import CARRIER_GC_OBJECTS, run_main
 from ledgerd.runtime.ticks import poll_until
 from ledgerd.standby.follower import follow
 from ledgerd.standby.link import WAITING_ADVICE
@@ -68,7 +68,7 @@ def run_service(home: Path) -> int:
             signal.signal(number, lambda *_: sys.exit(0))
         signal.signal(signal.SIGHUP, signal.SIG_DFL if sys.stderr.isatty() else signal.SIG_IGN)
         follow(home)
-    return run_main(_serve(Carrier.open(home)))
+    return run_main(_serve(Carrier.open(home)), CARRIER_GC_OBJECTS)
 
 
 async def _serve(carrier: Carrier) -> int:

@@ -11,13 +11,15 @@ from typing import Any, Final
 
 GC_OBJECTS: Final = 50_000
 """The garbage collector runs after so many new objects: more than one batch creates."""
+CARRIER_GC_OBJECTS: Final = 300_000
+"""The same for a carrier's service, whose router, agents and settlement each hold a batch."""
 M_ARENA_MAX: Final = -8
 """A parameter of mallopt(3)."""
 SWITCH_S: Final = 0.0005
 """How long one thread may run Python code while others wait."""
 
 
-def run_main(work: Coroutine[Any, Any, int]) -> int:
+def run_main(work: Coroutine[Any, Any, int], gc_objects: int = GC_OBJECTS) -> int:
     """Run the main coroutine of this process with fast settings; return its result.
 
     The event loop is asyncio's own. uvloop is faster, but when a connection attempt fails or is cancelled, its socket's
@@ -29,7 +31,7 @@ def run_main(work: Coroutine[Any, Any, int]) -> int:
     # A batch creates many objects, but no reference cycles. By default, the garbage collector would take a tenth of the
     # CPU time while a backlog is processed.
     gc.freeze()
-    gc.set_threshold(GC_OBJECTS)
+    gc.set_threshold(gc_objects)
     return asyncio.run(work)
 
 

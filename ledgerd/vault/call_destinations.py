@@ -70,7 +70,7 @@ class DestinationQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True, 
     """By record key, the direction in which calls were settled so far. Those without a stored route keep it."""
 
 
-class CallDestination(msgspec.Struct, frozen=True):
+class CallDestination(msgspec.Struct, frozen=True, gc=False):
     """The destination of one call, without the full number."""
 
     prefix: str
@@ -225,10 +225,16 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
         if route is None:
             found.append(replace(called, is_unassigned=True, trunk_direction="" if linking.do_trunks_decide else None))
         else:
-            routed = replace(called, source=route.source, trunk=route.trunk, trunk_direction=route.trunk_direction)
-            found.append(
-                replace(routed, product=route.product, post_dial_ms=route.post_dial_ms, is_failover=route.is_failover)
+            routed = replace(
+                called,
+                source=route.source,
+                trunk=route.trunk,
+                trunk_direction=route.trunk_direction,
+                product=route.product,
+                post_dial_ms=route.post_dial_ms,
+                is_failover=route.is_failover,
             )
+            found.append(routed)
     if decided:
         vault.store_routes(decided)
     return CallDestinations(found)

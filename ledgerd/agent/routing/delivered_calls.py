@@ -1,7 +1,6 @@
 """Remembers where each call was delivered, in under 50 bytes, so that a repeated CDR can be recognised.
 
-A row has the call's times and a few bytes of keyed hashes, which are too short to identify a number. Its key begins
-with the call's setup time, so new rows share pages and old ones are deleted as a range.
+A row's key begins with the call's setup time, so new rows share pages and old ones are deleted as a range.
 
 Source: docs/operate/service.md, "Repeated CDRs".
 """
@@ -9,7 +8,6 @@ Source: docs/operate/service.md, "Repeated CDRs".
 from __future__ import annotations
 
 import sqlite3
-import struct
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from functools import lru_cache
@@ -19,28 +17,20 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import astuple, replace
 
-from ledger.batch_crypto import hmac_each
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.routing.fingerprints import (
+    IDENTITY_BITS,
+    IDENTITY_MASK,
+    TRUNKS_MASK,
+    Fingerprint,
+    first_key_at,
+)
 from ledgerd.agent.routing.table import Delivery
-from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.agent.routing.withdrawn_calls import WithdrawnCall
-from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.cdr.trunks.number_formats import dial_string
 from ledgerd.vault.vault import Vault
 
 KEEP_MS: Final = 400 * DAY_MS
 """Longer than the record window of the carrier's chain."""
-SETUP_TOLERANCE_MS: Final = 2_000
-DURATION_TOLERANCE_MS: Final = 500
-"""By how much two proxies may disagree about a call."""
-UNANSWERED: Final = -1
-IDENTITY_BITS: Final = 16
-"""Enough among the CDRs with one Call-ID. The higher bits of that column have the parties of an answered call."""
-
-_SLOT_BITS: Final = 16
-_HASH_BITS: Final = 31
-_TRUNKS_MASK: Final = (1 << 23) - 1
-_IDENTITY_MASK: Final = (1 << IDENTITY_BITS) - 1
 _INSERT_ROWS: Final = 100
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS delivered_call (
@@ -54,47 +44,6 @@ _SCHEMA: Final = (
         setup_ms INTEGER, seconds INTEGER, partner TEXT, PRIMARY KEY (setup_ms, seconds, partner)
     ) WITHOUT ROWID""",
 )
-
-
-class Fingerprint(msgspec.Struct, frozen=True, gc=False):
-    """What is remembered of a CDR."""
-
-    key: int
-    """The setup time in slots of about a minute, followed by a hash of the Call-ID."""
-    offset_ms: int
-    """The setup time within its slot."""
-    talk_ms: int
-    """UNANSWERED if the call was not answered."""
-    identity: int
-    """A hash of what decides the record key."""
-    outcome: int
-    """A 16-bit hash of the numbers and the final response."""
-    content: int
-    """A hash of the CDR."""
-    trunks: int
-    """A hash of its addresses and trunk fields."""
-
-    @property
-    def setup_ms(self) -> int:
-        """The setup time."""
-        return (self.key >> _HASH_BITS << _SLOT_BITS) + self.offset_ms
-
-    def keys_of_copies(self) -> tuple[int, ...]:
-        """Return the keys that a copy of the call may have."""
-        if self.offset_ms < SETUP_TOLERANCE_MS:
-            return self.key, self.key - (1 << _HASH_BITS)
-        if self.offset_ms >= (1 << _SLOT_BITS) - SETUP_TOLERANCE_MS:
-            return self.key, self.key + (1 << _HASH_BITS)
-        return (self.key,)
-
-    def resembles(self, other: Fingerprint) -> bool:
-        """Return whether two CDRs with one Call-ID have the same numbers and outcome, and nearly the same times."""
-        if self.outcome != other.outcome or abs(self.setup_ms - other.setup_ms) > SETUP_TOLERANCE_MS:
-            return False
-        if UNANSWERED in (self.talk_ms, other.talk_ms):
-            # Attempts can follow each other within milliseconds.
-            return (self.talk_ms, self.identity) == (other.talk_ms, other.identity)
-        return abs(self.talk_ms - other.talk_ms) <= DURATION_TOLERANCE_MS
 
 
 Remembered = tuple[Fingerprint, Delivery | None]
@@ -118,42 +67,10 @@ class DeliveredCalls:
     """The delivered calls in the router's vault. Methods block, and raise StoreError."""
 
     def __init__(self, vault: Vault) -> None:
-        self._vault, self._key = vault, vault.content_hash(b"delivered calls")
+        self._vault, self.fingerprint_key = vault, vault.content_hash(b"delivered calls")
         with vault.transaction() as db:
             for statement in _SCHEMA:
                 db.execute(statement)
-
-    def fingerprints(self, calls: Sequence[SourceCall], trunks: Sequence[Sequence[Trunk]]) -> list[Fingerprint]:
-        """Return the fingerprint of each call, given the result of ``trunks_of_call`` for each."""
-        call_ids = self._hashes([call.call_id for call in calls], "I")
-        identities = self._hashes(
-            [f"{call.call_id} {call.from_tag} {call.invite_cseq} {call.leg}" for call in calls], "i"
-        )
-        outcomes = self._hashes([_outcome_of(call) for call in calls], "h")
-        contents = self._hashes([call.raw.replace(" ", "") for call in calls], "i")
-        ends = self._hashes(
-            [call.call_id.join(["", *[trunk.value for trunk in own]]) for call, own in zip(calls, trunks, strict=True)],
-            "i",
-        )
-        return [
-            Fingerprint(
-                key=(call.setup_ms >> _SLOT_BITS << _HASH_BITS) + (call_id >> 1),
-                offset_ms=call.setup_ms % (1 << _SLOT_BITS),
-                talk_ms=max(call.end_ms - call.answer_ms, 0) if call.answer_ms else UNANSWERED,
-                identity=identity & _IDENTITY_MASK,
-                outcome=outcome,
-                content=content,
-                trunks=end & _TRUNKS_MASK,
-            )
-            for call, call_id, identity, outcome, content, end in zip(
-                calls, call_ids, identities, outcomes, contents, ends, strict=True
-            )
-        ]
-
-    def _hashes(self, texts: list[str], integer_format: str) -> tuple[int, ...]:
-        encoded = [text.encode("utf-8", "surrogatepass") for text in texts]
-        hashes = hmac_each(self._key, b"", encoded, struct.calcsize(f"<{integer_format}"))
-        return struct.unpack(f"<{len(texts)}{integer_format}", b"".join(hashes))
 
     def find(
         self, fingerprints: Iterable[Fingerprint], more_keys: Iterable[int] = ()
@@ -165,7 +82,7 @@ class DeliveredCalls:
             LEFT JOIN delivery ON number IN (first, second)"""
         remembered = defaultdict[int, list[Remembered]](list)
         with self._vault.read_connection() as db:
-            for *values, encoded in db.execute(query, (_IDENTITY_MASK, _TRUNKS_MASK, str(keys))):
+            for *values, encoded in db.execute(query, (IDENTITY_MASK, TRUNKS_MASK, str(keys))):
                 remembered[values[0]].append((Fingerprint(*values), encoded and decode_delivery(encoded)))
         return remembered
 
@@ -210,19 +127,6 @@ class DeliveredCalls:
         with self._vault.transaction() as db:
             db.execute("DELETE FROM delivered_call WHERE key < ?", (first_key_at(before_ms),))
             db.execute("DELETE FROM withdrawn_side WHERE setup_ms < ?", (before_ms,))
-
-
-def first_key_at(time_ms: int) -> int:
-    """Return the lowest key of the slot that contains a time."""
-    return time_ms >> _SLOT_BITS << _HASH_BITS
-
-
-def _outcome_of(call: SourceCall) -> str:
-    if not call.answer_ms:
-        return f"{call.call_id} {call.sip_code}"
-    # Without a called number, nothing shows that another dialogue is the same call.
-    callee = dial_string(call.callee) or call.callee or f"{call.from_tag} {call.invite_cseq}"
-    return f"{call.call_id} {call.sip_code} {dial_string(call.caller)} {callee} {dial_string(call.request_uri)}"
 
 
 @lru_cache(maxsize=4_096)

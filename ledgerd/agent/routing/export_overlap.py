@@ -14,7 +14,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from ledger.batch_crypto import hmac_each
-from ledgerd.agent.routing.delivered_calls import IDENTITY_BITS, KEEP_MS, SETUP_TOLERANCE_MS, Fingerprint, first_key_at
+from ledgerd.agent.routing.delivered_calls import KEEP_MS
+from ledgerd.agent.routing.fingerprints import (
+    IDENTITY_BITS,
+    SETUP_TOLERANCE_MS,
+    Fingerprint,
+    first_key_at,
+)
 from ledgerd.cdr.numbers import DIGITS_MIN
 from ledgerd.cdr.platforms.mapping.adapter import EXPORT
 from ledgerd.cdr.platforms.parsed_calls import SourceCall

@@ -20,6 +20,9 @@ from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.agent import call_counts
 from ledgerd.agent.call_counts import CallCount, CountChanges, select_call_counts
 from ledgerd.agent.routing import open_sides
+from ledgerd.agent.routing.fingerprints import (
+    Fingerprint,
+)
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSide, OpenSideGroup, save_open_sides, select_open_sides
 from ledgerd.agent.routing.table import HOLD_MS, Delivery
 from ledgerd.agent.spool.frames import attach_slip
@@ -82,6 +85,16 @@ Documents = list[tuple[int, bytes]]
 _decode: Final = msgspec.msgpack.Decoder(Documents).decode
 
 
+class PreparedSide(msgspec.Struct, array_like=True, gc=False):
+    """A worker's result for one delivery of a call."""
+
+    chain: str
+    account: str
+    slip: bytes
+    record: bytes = b""
+    """As for ``Frame.with_reading``; empty if the chain's agent has to build it."""
+
+
 @dataclass(slots=True)
 class RoutedCall:
     """A call on its way through the router."""
@@ -110,8 +123,10 @@ class RoutedCall:
     """Its deliveries in this step."""
     reading: bytes = b""
     """The parsed form of its only document, as in ``Frame``, so that a chain's agent need not parse it again."""
-    prepared: dict[tuple[str, str], bytes] = field(default_factory=dict)
-    """By chain and account, the record that a worker has built, which then takes the place of ``reading``."""
+    fingerprint: Fingerprint | None = None
+    """Set if a worker has computed it."""
+    prepared: Sequence[PreparedSide] = ()
+    """From a worker, for each of its deliveries; empty unless the router has decided on the same ones."""
     called: dict[str, str] = field(default_factory=dict)
     """With ``caller``, its numbers for the routing slips, by partner."""
     caller: str = ""
@@ -126,15 +141,24 @@ class RoutedCall:
     def describe(self, call: SourceCall, called: dict[str, str], caller: str) -> None:
         """Set what its routing slips say of the call."""
         self.called, self.caller, self.is_attempt = called, caller, call.is_attempt
-        self.post_dial_ms = post_dial_ms(call.raw)
+        self.post_dial_ms = None if self.prepared else post_dial_ms(call.raw)
         self.setup_ms, self.seconds = call.setup_ms or call.end_ms, talk_seconds(call)
 
     def reading_for(self, delivery: Delivery) -> bytes:
         """Return what saves a chain's agent the most work."""
-        return self.prepared.get((delivery.chain, delivery.account), self.reading)
+        side = self._prepared_for(delivery)
+        return side.record if side and side.record else self.reading
+
+    def _prepared_for(self, delivery: Delivery) -> PreparedSide | None:
+        for side in self.prepared:
+            if side.account == delivery.account and side.chain == delivery.chain:
+                return side
+        return None
 
     def documents_for(self, delivery: Delivery) -> Documents:
         """Return its documents as a chain's spool stores them, each with a routing slip."""
+        if side := self._prepared_for(delivery):
+            return [attach_slip(*self.documents[0], side.slip)]
         partners = [route.partner for route in delivery.routes if route.partner in delivery.partners and self.seconds]
         called = tuple([self.called.get(route.partner, "") for route in delivery.routes])
         routes = delivery.routes

@@ -19,10 +19,16 @@ from ledgerd.agent.building.build_results import BuiltRecord, PreparedRecord
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import BuilderCopy
 from ledgerd.agent.routing.examination import Examination, ReadCall, examine, judge_calls
-from ledgerd.agent.routing.held_calls import RoutedCall
+from ledgerd.agent.routing.fingerprints import (
+    Fingerprint,
+    make_fingerprints,
+)
+from ledgerd.agent.routing.held_calls import PreparedSide, RoutedCall
 from ledgerd.agent.routing.quotes import without_rates
-from ledgerd.agent.routing.table import Delivery, RoutingTable
+from ledgerd.agent.routing.table import Route, RoutingTable
 from ledgerd.agent.spool.frames import PREPARED, Frame, detach_slip
+from ledgerd.cdr.call_routes import talk_seconds
+from ledgerd.cdr.emergency import documents_with, emergency_search_texts
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, decode_call, encode_call
 from ledgerd.cdr.sensitive_calls import parse_stored
@@ -42,6 +48,7 @@ class WorkPlan(NamedTuple):
     adapters: Mapping[int, Adapter]
     times: JoinTimeouts
     region: str
+    fingerprint_key: bytes
     builders: Mapping[str, BuilderCopy]
     """By chain."""
 
@@ -60,8 +67,15 @@ class PreparedCall(msgspec.Struct, array_like=True, gc=False):
     trunks_version: bytes
     reading: bytes
     examination: Examination
-    records: dict[tuple[str, str], bytes]
-    """As ``RoutedCall.prepared``."""
+    fingerprint: Fingerprint
+    deliveries: bytes
+    """Those that the worker expects, encoded."""
+    sides: list[PreparedSide]
+    """For each of them; none if a number is in doubt, because prices then decide."""
+
+    def expects(self, route: Route) -> bool:
+        """Return whether ``sides`` were prepared for the deliveries of a route."""
+        return self.deliveries == _encode(route.deliveries)
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -77,12 +91,11 @@ def decode_prepared_call(data: bytes, trunks_version: bytes) -> PreparedCall | N
     return prepared if prepared.trunks_version == trunks_version else None
 
 
-class _Side(NamedTuple):
-    """A record that a call will probably need."""
-
-    call: PreparedCall
-    account: str
+class _ExaminedCall(NamedTuple):
     frame: Frame
+    reading: bytes
+    read: ReadCall
+    examination: Examination
 
 
 class Preparer:
@@ -94,22 +107,33 @@ class Preparer:
 
     def prepare(self, task: PreparationTask) -> list[bytes]:
         """Return the result for each document, for ``Frame.with_reading``; empty for those left to the router."""
-        plan, calls, sides = self.plan, list[PreparedCall | None](), defaultdict[str, list[_Side]](list)
-        for frame in task.frames:
-            call = self._whole_call(frame)
-            if call is None or not (reading := frame.reading or encode_call(call, frame.document)):
-                calls.append(None)
-                continue
-            read, examination = examine(
-                call, plan.table, task.now_ms, region=plan.region, usual_format=task.usual_formats.get
-            )
-            calls.append(prepared := PreparedCall(plan.trunks_version, reading, examination, {}))
-            for delivery, slip in self._expected_slips(read, task.now_ms):
-                routed = Frame(0, task.now_ms, frame.kind, frame.document, reading, slip)
-                sides[delivery.chain].append(_Side(prepared, delivery.account, routed))
-        for chain in sides.keys() & self._builders.keys():
-            self._build(chain, sides[chain], task.now_ms - CLOCK_MARGIN_MS)
-        return list(map(_encode_call, calls))
+        examined = {index: call for index, frame in enumerate(task.frames) if (call := self._examine(frame, task))}
+        reads = [call.read for call in examined.values()]
+        fingerprints = make_fingerprints(
+            self.plan.fingerprint_key, [read.call for read in reads], [read.trunks for read in reads]
+        )
+        calls, by_chain = dict[int, PreparedCall](), defaultdict[str, list[tuple[PreparedSide, Frame]]](list)
+        for (index, (frame, reading, read, examination)), fingerprint in zip(
+            examined.items(), fingerprints, strict=True
+        ):
+            sides, deliveries = list(self._expected_sides(read, task.now_ms)), _encode(read.route.deliveries)
+            calls[index] = PreparedCall(self.plan.trunks_version, reading, examination, fingerprint, deliveries, sides)
+            for side in sides:
+                by_chain[side.chain].append(
+                    (side, Frame(0, task.now_ms, frame.kind, frame.document, reading, side.slip))
+                )
+        for chain in by_chain.keys() & self._builders.keys():
+            self._build(chain, by_chain[chain], task.now_ms - CLOCK_MARGIN_MS)
+        return [_encode_call(calls.get(index)) for index in range(len(task.frames))]
+
+    def _examine(self, frame: Frame, task: PreparationTask) -> _ExaminedCall | None:
+        call = self._whole_call(frame)
+        if call is None or not (reading := frame.reading or encode_call(call, frame.document)):
+            return None
+        read, examination = examine(
+            call, self.plan.table, task.now_ms, region=self.plan.region, usual_format=task.usual_formats.get
+        )
+        return _ExaminedCall(frame, reading, read, examination)
 
     def _whole_call(self, frame: Frame) -> SourceCall | None:
         """Return the call in a document, unless the router has to reject it or join it with others."""
@@ -122,21 +146,26 @@ class Preparer:
             return None
         return call if isinstance(call, SourceCall) and not self.plan.times.call_wait_ms(call) else None
 
-    def _expected_slips(self, read: ReadCall, now_ms: int) -> Iterator[tuple[Delivery, bytes]]:
-        """Yield what the router will decide, unless the call is a repeat or its numbers are in doubt."""
+    def _expected_sides(self, read: ReadCall, now_ms: int) -> Iterator[PreparedSide]:
+        """Yield what the router will decide, unless the call is a repeat. The records are not built yet."""
+        if talk_seconds(read.call) and any(called.is_in_doubt for _, _, called in read.sides()):
+            return
         (verdict,) = judge_calls([read], without_rates, self.plan.table, now_ms)
         routed = RoutedCall([(0, b"")], now_ms, read.call.end_ms)
         routed.describe(read.call, verdict.called, read.caller)
         for delivery in read.route.deliveries:
             _, _, slip = detach_slip(*routed.documents_for(delivery)[0])
-            yield delivery, slip
+            yield PreparedSide(delivery.chain, delivery.account, slip)
 
-    def _build(self, chain: str, sides: Sequence[_Side], now_ms: int) -> None:
-        builder = self._builders[chain]
-        for side, record in zip(sides, builder.build_all([side.frame for side in sides], now_ms), strict=True):
-            if isinstance(record, BuiltRecord) and not record.refusal:
-                prepared = PreparedRecord(builder.version, side.frame.slip, now_ms, record)
-                side.call.records[chain, side.account] = PREPARED + _encode(prepared)
+    def _build(self, chain: str, sides: Sequence[tuple[PreparedSide, Frame]], now_ms: int) -> None:
+        builder, frames = self._builders[chain], [frame for _, frame in sides]
+        # An agent looks for emergency calls only among the documents that come without a record.
+        texts = emergency_search_texts(builder.settings.profile.region)
+        urgent = set(documents_with(texts, {frame.document for frame in frames}))
+        for (side, frame), record in zip(sides, builder.build_all(frames, now_ms), strict=True):
+            is_urgent = frame.document in urgent or documents_with(texts, [side.slip])
+            if isinstance(record, BuiltRecord) and not record.refusal and not is_urgent:
+                side.record = PREPARED + _encode(PreparedRecord(builder.version, side.slip, now_ms, record))
 
 
 def _encode_call(call: PreparedCall | None) -> bytes:

@@ -17,9 +17,13 @@ from msgspec.structs import replace
 
 from ledger.errors import LedgerError
 from ledgerd.agent.routing.chain_vaults import ChainVaults, RecordedSide
-from ledgerd.agent.routing.delivered_calls import DeliveredCalls, Fingerprint, Remembered
+from ledgerd.agent.routing.delivered_calls import DeliveredCalls, Remembered
 from ledgerd.agent.routing.examination import ReadCall
 from ledgerd.agent.routing.export_overlap import AnsweredCall, AnsweredCalls, Candidate, find_candidates
+from ledgerd.agent.routing.fingerprints import (
+    Fingerprint,
+    make_fingerprints,
+)
 from ledgerd.agent.routing.held_calls import RoutedCall
 from ledgerd.agent.routing.interrupted_steps import InterruptedSteps
 from ledgerd.agent.routing.table import Delivery, Route, RoutingTable
@@ -51,6 +55,7 @@ class RepeatFinder:
     def __init__(self, earlier: EarlierCalls, table: RoutingTable, running: Collection[str], now_ms: int) -> None:
         """running: the chains that can take calls."""
         self._earlier, self._table, self._running, self._now_ms = earlier, table, running, now_ms
+        self._key = earlier.delivered.fingerprint_key
         self.unreadable: dict[str, str] = {}
         self._calls: Sequence[tuple[RoutedCall, ReadCall]] = ()
         self._fingerprints: list[Fingerprint] = []
@@ -68,9 +73,11 @@ class RepeatFinder:
         if not calls:
             return
         vaults, self._calls = self._earlier.vaults, calls
-        self._fingerprints = self._earlier.delivered.fingerprints(
-            [read.call for _, read in calls], [read.trunks for _, read in calls]
+        unprepared = [read for routed, read in calls if routed.fingerprint is None]
+        made = iter(
+            make_fingerprints(self._key, [read.call for read in unprepared], [read.trunks for read in unprepared])
         )
+        self._fingerprints = [routed.fingerprint or next(made) for routed, _ in calls]
         self._earlier.interrupted.refresh()
         self._remembered = self._earlier.delivered.find(self._fingerprints, self._look_up_overlap())
         wanted = defaultdict[str, list[int]](list)
@@ -132,7 +139,7 @@ class RepeatFinder:
         has_side = self._sides_of(side.routes, read.call) <= self._sides_of(read.route.routes, read.call)
 
         def is_copy(recorded: SourceCall) -> bool:
-            (cdr,) = self._earlier.delivered.fingerprints([recorded], [trunks_of_call(recorded)])
+            (cdr,) = make_fingerprints(self._key, [recorded], [trunks_of_call(recorded)])
             return cdr.resembles(self._fingerprints[index]) and (has_side or self._has_same_trunks(index, cdr))
 
         return self._earlier.recover(side.other_cdr, is_copy) is not None

@@ -47,6 +47,7 @@ from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
 from ledgerd.cdr.trunks.call_numbers import NumberReader
+from ledgerd.runtime.batch_turns import batch_turn
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.commit_pace import CommitPace
 from ledgerd.runtime.spool_files import SpoolPosition
@@ -129,7 +130,9 @@ class Router(SpoolService):
         )
         self.moves = OpenMoves(self.vault)
         self.numbers = NumberReader(settings.sensitive.region, self.held.read_evidence())
-        self.plans = WorkPlans(settings.adapters.by_kind, settings.times, settings.sensitive.region)
+        self.plans = WorkPlans(
+            settings.adapters.by_kind, settings.times, settings.sensitive.region, self.earlier.delivered.fingerprint_key
+        )
         self.examined_by_workers = 0
         self._workers = LocalWorkers(self._spool, self.plans, self.numbers.evidence)
         self._position = self._spool.cursor
@@ -293,10 +296,11 @@ class Router(SpoolService):
         """Fill ``result``; return the position after its documents, and the next value of ``_examine_after``."""
         batch = self._workers.read(self._position, result.table, result.now_ms)
         self._oldest_ms = batch.frames[0].time_ms if batch.frames else None
-        self.sorter.sort_new(batch, result, self.plans.trunks_version(result.table))
-        self._begin_examination(result.table)
-        examined = self._sort_held(result)
-        result.finish(self._settings.price_calls)
+        with batch_turn(len(batch.frames)):
+            self.sorter.sort_new(batch, result, self.plans.trunks_version(result.table))
+            self._begin_examination(result.table)
+            examined = self._sort_held(result)
+            result.finish(self._settings.price_calls)
         for chain, reason in result.repeats.unreadable.items():
             # A chain that starts has the held calls examined anyway.
             if self.earlier.vaults.is_retired(chain):

@@ -17,10 +17,10 @@ from ledger.errors import LedgerError
 from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls, document_role
 from ledgerd.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
 from ledgerd.agent.dead_letters.queue import DeadLetter
-from ledgerd.agent.routing.examination import Examination, ReadCall, Verdict, examine, judge_calls
+from ledgerd.agent.routing.examination import ReadCall, Verdict, examine, judge_calls
 from ledgerd.agent.routing.held_calls import DAMAGED, Documents, RoutedCall
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT
-from ledgerd.agent.routing.preparation import decode_prepared_call
+from ledgerd.agent.routing.preparation import PreparedCall, decode_prepared_call
 from ledgerd.agent.routing.quotes import PriceCalls
 from ledgerd.agent.routing.repeats import RepeatFinder
 from ledgerd.agent.routing.table import Delivery, RoutingTable
@@ -34,6 +34,8 @@ from ledgerd.cdr.trunks.call_numbers import NumberReader
 
 CALLS_DUE: Final = 1_000
 """The most calls whose parts are joined in one step."""
+_AS_PREPARED: Final = Verdict({}, [])
+"""For a call without an open side, whose numbers are already in a worker's routing slips."""
 
 
 @dataclass(slots=True)
@@ -69,11 +71,13 @@ class SortedCalls:
         """Whether documents that wait for others of their call are added, changed or removed."""
         return bool(self.parts or self.finished or self.removed or self.postponed)
 
-    def add_new(self, routed: RoutedCall, call: SourceCall, examination: Examination | None = None) -> None:
-        """Find the route of a new call. ``finish`` acts on it. examination: from a worker with the same trunks."""
+    def add_new(self, routed: RoutedCall, call: SourceCall, prepared: PreparedCall | None = None) -> None:
+        """Find the route of a new call. ``finish`` acts on it. prepared: from a worker with the same trunks."""
         evidence = self.numbers.evidence
-        if examination is not None and examination.agrees_with(evidence):
+        if prepared is not None and (examination := prepared.examination).agrees_with(evidence):
             read = examination.to_read_call(call, self.table, self.now_ms)
+            routed.fingerprint = prepared.fingerprint
+            routed.prepared = prepared.sides if prepared.expects(read.route) else ()
             self.examined_by_workers += 1
         else:
             read, examination = examine(
@@ -96,12 +100,19 @@ class SortedCalls:
     def finish(self, price_calls: PriceCalls) -> None:
         """Decide which of the added calls to deliver, and which to hold."""
         self.repeats.look_up(self._read)
-        verdicts = judge_calls([read for _, read in self._read], price_calls, self.table, self.now_ms)
-        for index, ((routed, read), verdict) in enumerate(zip(self._read, verdicts, strict=True)):
+        undecided = {
+            index: read
+            for index, (routed, read) in enumerate(self._read)
+            if not routed.prepared or read.route.unknown_side
+        }
+        verdicts = dict(
+            zip(undecided, judge_calls([*undecided.values()], price_calls, self.table, self.now_ms), strict=True)
+        )
+        for index, (routed, read) in enumerate(self._read):
             if (route := self.repeats.route_of(index)) is None:
-                deliveries = self._act_on(routed, read, verdict)
+                deliveries = self._act_on(routed, read, verdicts.get(index, _AS_PREPARED))
             else:
-                repeat = read._replace(route=route)
+                repeat, routed.prepared = read._replace(route=route), ()
                 deliveries = self._act_on(routed, repeat, *judge_calls([repeat], price_calls, self.table, self.now_ms))
             self.repeats.note(index, deliveries)
 
@@ -163,10 +174,8 @@ class CallSorter:
             kind, document = frame.kind, frame.document
             if frame.prepared and (prepared := decode_prepared_call(frame.prepared, trunks_version)):
                 call = decode_call(prepared.reading, document)
-                routed = RoutedCall(
-                    [(kind, document)], frame.time_ms, call.end_ms, reading=prepared.reading, prepared=prepared.records
-                )
-                result.add_new(routed, call, prepared.examination)
+                routed = RoutedCall([(kind, document)], frame.time_ms, call.end_ms, reading=prepared.reading)
+                result.add_new(routed, call, prepared)
                 continue
             source = decode_call(frame.reading, document) if frame.reading else self.parse(kind, document)
             if isinstance(source, str):

@@ -24,9 +24,12 @@ class WorkPlans:
         builders: returns the present builder of each running chain.
     """
 
-    def __init__(self, adapters: Mapping[int, Adapter], times: JoinTimeouts, region: str) -> None:
+    def __init__(
+        self, adapters: Mapping[int, Adapter], times: JoinTimeouts, region: str, fingerprint_key: bytes
+    ) -> None:
         self.builders: Callable[[], Mapping[str, BuilderCopy]] = dict
         self._adapters, self._times, self._region = adapters, times, region
+        self._fingerprint_key = fingerprint_key
         # Stands for the settings above, which change only with the router.
         self._salt = secrets.token_bytes(VERSION_BYTES)
         self._latest: WorkPlan | None = None
@@ -46,6 +49,7 @@ class WorkPlans:
                 adapters=portable_adapters(self._adapters),
                 times=self._times,
                 region=self._region,
+                fingerprint_key=self._fingerprint_key,
                 builders=builders,
             )
         return plan

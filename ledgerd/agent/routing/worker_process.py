@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
+from typing import Final
 
 import msgspec
 
 from ledgerd.agent.building.process_pool import serve_tasks
 from ledgerd.agent.building.settings_copies import deserialize_settings
 from ledgerd.agent.routing.preparation import PreparationTask, Preparer
+
+NICENESS: Final = 5
+"""The service has more work for each call than its workers, so it goes first when they compete for a core."""
 
 
 def start_preparing(plan: memoryview) -> Callable[[memoryview], bytes]:
@@ -18,4 +23,5 @@ def start_preparing(plan: memoryview) -> Callable[[memoryview], bytes]:
 
 
 if __name__ == "__main__":
+    os.nice(NICENESS)
     serve_tasks(start_preparing)

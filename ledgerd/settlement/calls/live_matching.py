@@ -25,6 +25,7 @@ from ledgerd.rating.schedule.met_conditions import PriceError
 from ledgerd.rating.schedule.pricer import Pricer
 from ledgerd.rating.schedule.rates import Tariff
 from ledgerd.rating.schedule.store import Schedule
+from ledgerd.runtime.batch_turns import batch_turn
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.calls.call_database import CallDatabase
 from ledgerd.settlement.calls.call_prices import CallPricer
@@ -53,7 +54,7 @@ ASSUMED_MARK: Final = "(direction assumed)"
 _NO_TERMS: Final = PartnerTerms("", 0)
 
 
-class HashedCalledNumber(NamedTuple):
+class HashedCalledNumber(msgspec.Struct, frozen=True, gc=False):
     """The first digits and the hashes of a called number, as an agent returned them for one of our calls."""
 
     prefix: str
@@ -262,7 +263,8 @@ class LiveMatcher:
 
     def _match(self, records: Sequence[RecordToMatch], last_id: int, height: int, time_ms: int) -> StepResults:
         """Pair new records with each other, and with the open records of the same calls."""
-        legs = self._make_legs(records, last_id, height, time_ms)
+        with batch_turn(len(records)):
+            legs = self._make_legs(records, last_id, height, time_ms)
         repeats = self._tables.duplicates.find(records, last_id + len(legs), time_ms, is_reread=self._is_rereading)
         duplicates = _mark_repeats(legs, repeats)
         settled = [_make_duplicate(legs[index]) for index in sorted(duplicates) if legs[index].standing is None]
@@ -351,7 +353,7 @@ class LiveMatcher:
                 _amend(leg, self._amendments[leg.partner].get((leg.is_ours, leg.place)), record.recorded_ms)
             if not leg.is_ours:
                 leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), OUTGOING)
-        scheduled = defaultdict[Tariff, list[tuple[CallLeg, HashedCalledNumber]]](list)
+        scheduled = defaultdict[tuple[str, str, str], list[tuple[CallLeg, HashedCalledNumber]]](list)
         for index, called in self._find_numbers(records).items():
             leg = legs[index]
             leg.direction, is_assumed = called.direction(records[index].leg)
@@ -368,14 +370,14 @@ class LiveMatcher:
             leg.facts = _facts_of(records[index], leg, called)
             leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), leg.direction)
             if leg.partner in self._schedules:
-                scheduled[Tariff(leg.partner, leg.direction, called.product)].append((leg, called))
+                scheduled[leg.partner, leg.direction, called.product].append((leg, called))
             else:
                 pricers = (pricer for key, pricer in self._pricers.items() if key[0] == leg.partner)
                 leg.prefix = _digits_to_keep(called, pricers)
                 leg.units, leg.destination = self._price(leg, leg, leg.origin)
                 if pricer := self._pricers.get((leg.partner, leg.agreement, leg.direction, called.product)):
                     _name_destination(leg, pricer, called.prefix)
-        for tariff, calls in scheduled.items():
+        for tariff, calls in zip(map(Tariff._make, scheduled), scheduled.values(), strict=True):
             try:
                 self._price_by_schedule(tariff, calls)
             except StoreError as error:
@@ -459,9 +461,9 @@ class LiveMatcher:
         found = self._look_up_numbers(terms, [records[at]._replace(start_ms=start_ms) for at, start_ms in wanted])
         for (at, start_ms), more in zip(wanted, found, strict=True):
             if start_ms == records[at].start_ms:
-                numbers[at] = numbers[at]._replace(first_minute=more.first_minute, minutes=more.minutes)
+                numbers[at] = msgspec.structs.replace(numbers[at], first_minute=more.first_minute, minutes=more.minutes)
             else:
-                numbers[at] = numbers[at]._replace(minutes=[*numbers[at].minutes, *more.minutes])
+                numbers[at] = msgspec.structs.replace(numbers[at], minutes=[*numbers[at].minutes, *more.minutes])
         return numbers
 
     def _price(self, leg: CallLeg, ours: CallLeg, origin: int | None) -> tuple[int | None, str | None]:
@@ -563,7 +565,8 @@ def _name_destination(leg: CallLeg, pricer: Pricer, digits: str) -> None:
 def _with_known_number(called: HashedCalledNumber, record: RecordToMatch, before: KnownNumber) -> HashedCalledNumber:
     """Return the number of a call that is read again. It keeps what the agents no longer know, as after an erasure."""
     if called.is_unassigned or called == UNKNOWN_NUMBER:
-        called = called._replace(
+        called = msgspec.structs.replace(
+            called,
             is_from_partner=before.direction == INCOMING,
             is_to_partner=before.direction == OUTGOING,
             trunk=before.trunk,
@@ -574,8 +577,8 @@ def _with_known_number(called: HashedCalledNumber, record: RecordToMatch, before
         return called
     token = record.number_key
     minute, minutes = record.start_ms // MINUTE_MS, [] if token is None else [token]
-    called = called._replace(prefix=before.prefix, shown_digits=None, transit_key=before.transit_key)
-    return called._replace(number=token, first_minute=minute, minutes=minutes)
+    called = msgspec.structs.replace(called, prefix=before.prefix, shown_digits=None, transit_key=before.transit_key)
+    return msgspec.structs.replace(called, number=token, first_minute=minute, minutes=minutes)
 
 
 def _mark_repeats(legs: Sequence[CallLeg], repeats: Repeats) -> set[int]:

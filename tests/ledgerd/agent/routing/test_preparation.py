@@ -40,11 +40,12 @@ class Carrier(Installation):
     def __init__(self, folder):
         super().__init__(folder, sensitive=parse_sensitive({"numbers": [HELPLINE]}, "GB"))
         self.records, self.from_workers, self.secret = [], 0, bytes(32)
+        self.own_chain, self.ready = "own", PARTNERS
         self.tables = {name: {"address": ADDRESSES[name]} for name in (*PARTNERS, "alpha")}
 
     def apply(self):
-        destinations = dict.fromkeys(PARTNERS, Destination("own", ALWAYS))
-        table = RoutingTable("alpha", dict(self.tables), destinations, own_chain="own")
+        destinations = dict.fromkeys(self.ready, Destination("own", ALWAYS))
+        table = RoutingTable("alpha", dict(self.tables), destinations, own_chain=self.own_chain)
         profile = CarrierProfile(self.secret, region="GB", linking=table.references)
         settings = BuilderSettings(self.router.adapters.by_kind, profile, "alpha", JoinTimeouts())
         copy = BuilderCopy(self.secret[:8], settings, genesis_rules(GENESIS))
@@ -95,7 +96,7 @@ def make_documents(rng, count):
 @pytest.mark.parametrize("seed", range(3))
 async def test_outdated_and_damaged_results_change_nothing(tmp_path, seed):
     rng, sent = random.Random(seed), []
-    events = ["trunks", "secret", "damage", "", "", "refresh", "refresh", "refresh"]
+    events = ["trunks", "secret", "damage", "chain", "", "refresh", "refresh", "refresh"]
     async with Carrier(tmp_path / "alone") as alone, Carrier(tmp_path / "helped") as helped:
         prepare = helped.new_worker()
         for event in ["", "", "", *rng.sample(events, len(events))]:
@@ -104,6 +105,8 @@ async def test_outdated_and_damaged_results_change_nothing(tmp_path, seed):
                     carrier.tables["beta"], carrier.tables["gamma"] = carrier.tables["gamma"], carrier.tables["beta"]
                 elif event == "secret":
                     carrier.secret = b"\1" * 32
+                elif event == "chain":
+                    carrier.own_chain = ""
                 carrier.apply()
             prepare = helped.new_worker() if event == "refresh" else prepare
             sent += (documents := make_documents(rng, 40) + rng.sample(sent, min(len(sent), 5)))
@@ -123,6 +126,32 @@ async def test_a_record_that_was_checked_at_another_time_is_built_again(tmp_path
         documents = [json.dumps(cdr("one", "beta", "gamma", end_ms=now_ms() - 600_000)).encode()]
         await alpha.receive(documents, alpha.new_worker()(documents, now_ms() + off_ms))
         assert (len(alpha.records), alpha.from_workers) == (2, 2 * is_used)
+
+
+async def test_an_emergency_call_is_left_to_the_agent_which_builds_it_first(tmp_path):
+    async with Carrier(tmp_path) as alpha:
+        calls = [
+            cdr(to, "beta", "gamma", end_ms=now_ms() - 600_000, to=f"sip:{to}@example.net")
+            for to in ("999", NUMBERS[0])
+        ]
+        for call, from_workers in zip(calls, (0, 2), strict=True):
+            documents = [json.dumps(call).encode()]
+            await alpha.receive(documents, alpha.new_worker()(documents, now_ms()))
+            assert alpha.from_workers == from_workers
+        assert len(alpha.records) == 4
+
+
+async def test_a_slip_is_not_used_for_another_delivery_than_the_worker_expected(tmp_path):
+    """The supplier's record is the call's first while the customer's account is not ready."""
+    documents = [json.dumps(cdr("one", "beta", "gamma", end_ms=now_ms() - 600_000)).encode()]
+    async with Carrier(tmp_path / "alone") as alone, Carrier(tmp_path / "helped") as helped:
+        results = helped.new_worker()(documents, now_ms())
+        for carrier, prepared in ((alone, ()), (helped, results)):
+            carrier.ready = ["gamma"]
+            carrier.apply()
+            await carrier.receive(documents, prepared)
+        assert (helped.router.examined_by_workers, len(helped.records)) == (1, 1)
+        assert helped.records == alone.records
 
 
 @pytest.mark.slow

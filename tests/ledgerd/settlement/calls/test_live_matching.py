@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import duckdb
+import msgspec
 import pytest
 from structlog.testing import capture_logs
 
@@ -325,7 +326,7 @@ def test_the_direction_of_a_call_decides_whose_price_it_has(leg: Leg, source: st
     class Agent(Carrier):
         def ask(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> list[HashedCalledNumber]:
             ends = {"is_from_partner": source == "partner", "is_to_partner": source == "own"}
-            return [one._replace(**ends) for one in super().ask(terms, records)]
+            return [msgspec.structs.replace(one, **ends) for one in super().ask(terms, records)]
 
     carrier = Agent("alfa", "bravo", [], leg)
     ours, theirs = ([PriceRow("44", 0, None, rate, 0, 1, 1, "UK")] for rate in (1_000_000, 2_000_000))
@@ -365,7 +366,9 @@ def step(carrier: Carrier, records: list[RecordToMatch], height: int) -> list[di
 )
 def test_who_pays_for_a_call_changes_only_if_a_trunk_shows_it(leg, first, again, direction) -> None:
     carrier, answer = Carrier("alfa", "bravo", [], leg), first
-    matcher = LiveMatcher(carrier.tables, lambda *asked: [one._replace(**answer) for one in carrier.ask(*asked)])
+    matcher = LiveMatcher(
+        carrier.tables, lambda *asked: [msgspec.structs.replace(one, **answer) for one in carrier.ask(*asked)]
+    )
     matcher.set_terms([carrier.terms])
     records = [carrier.seen(0, call(0, 60), is_ours=is_ours, leg=leg) for is_ours in (True, False)]
     matcher.add_records(records, 1, ANSWERED_MS + 70_000)
