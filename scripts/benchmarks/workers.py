@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from importlib.util import find_spec
+from statistics import harmonic_mean
 from typing import Final
 
 from harness.reference_carrier.partners import make_partners
@@ -21,13 +22,16 @@ from benchmarks.scale import scaled
 from benchmarks.wholesale_service import CALLS, SHAPE, WARM_UP_CALLS, WholesaleService, installed
 
 WORKERS: Final = scaled(3, 1)
+TURNS: Final = (1, 2, 2, 1)[: scaled(4, 2)]
+"""The cores for each burst. In this order, the growing stores slow both sides alike."""
 POLL_S: Final = scaled(1.0, 0.2)
 
 
 def run() -> list[Figure]:
     """Post bursts to the service on one core and on two, and then send them through Kafka without and with workers."""
     with installed(SHAPE, make_partners(SHAPE)) as service:
-        one_core, two_cores = _calls_per_s(service, cores=1), _calls_per_s(service, cores=2)
+        bursts = [(cores, _calls_per_s(service, cores)) for cores in TURNS]
+        one_core, two_cores = (harmonic_mean([rate for used, rate in bursts if used == cores]) for cores in (1, 2))
         return [
             Figure("carrier_one_core_per_s", "the reference carrier's transit calls on one core", one_core, "/s"),
             Figure("carrier_two_core_speedup", "on two cores, over one", two_cores / one_core, "", target=1.6),
