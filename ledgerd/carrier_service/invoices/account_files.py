@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.carrier_service.uploads.job_process import Progress, ShowProgress
 from ledgerd.cdr.call_routes import decode_routes
 from ledgerd.file_checks.calls.products import PRODUCT_COLUMN, product_prefix
@@ -33,6 +33,8 @@ SURPLUS_CALLS_MAX: Final = 30_000
 MARGIN_DAYS: Final = 2
 """Calls this close to a period are included, because the file's time zone is not known yet."""
 USUAL_DAYS: Final = 31 + 2 * MARGIN_DAYS
+_OUR_CALLS: Final = f"""FROM book.call_row WHERE partner = $partner AND direction = '{OUTGOING}'
+    AND outcome <> 'duplicate' AND record_ours IS NOT NULL"""
 
 ReadRecordKeys = Callable[[str, Sequence[int]], Sequence[bytes]]
 """Returns the keys of the records at some indexes of a transaction; empty ones if it is archived."""
@@ -44,6 +46,24 @@ class CallTimes(NamedTuple):
     daily_ends_ms: Sequence[int]
     """The first and the last call of each day, in order."""
     mean_interval_ms: int
+
+
+class CallTotals(NamedTuple):
+    """The number and seconds of our answered calls to a supplier, by quarter of an hour."""
+
+    by_slot: dict[int, tuple[int, int]]
+
+    @classmethod
+    def read(cls, tables: DatabaseReader, partner: str) -> CallTotals:
+        """Count the calls that an account has."""
+        query = f"""SELECT start_ms - start_ms % {QUARTER_HOUR_MS}, count(*), sum(seconds_ours)
+            {_OUR_CALLS} AND (seconds_ours > 0 OR price_ours > 0) GROUP BY 1"""
+        rows = tables.fetch_rows(query, {"partner": partner})
+        return cls({slot_ms: (calls, seconds) for slot_ms, calls, seconds in rows})
+
+    def differs_from(self, other: CallTotals, span_ms: tuple[int, int]) -> bool:
+        """Return whether calls were added, changed or removed within a span of whole days."""
+        return any(span_ms[0] <= slot_ms < span_ms[1] for slot_ms, _ in self.by_slot.items() ^ other.by_slot.items())
 
 
 class AccountCalls:
@@ -58,8 +78,7 @@ class AccountCalls:
     def __init__(self, tables: DatabaseReader, partner: str, period: str) -> None:
         """Raises ConfigError if there are no calls."""
         self._tables, self._values = tables, {"partner": partner}
-        self._calls = f"""FROM book.call_row WHERE partner = $partner AND direction = '{OUTGOING}'
-            AND outcome <> 'duplicate' AND record_ours IS NOT NULL"""
+        self._calls = _OUR_CALLS
         if period:
             ends = [parse_period_days(end) for end in period.split("..", 1)]
             low, high = ends[0][0] - MARGIN_DAYS, ends[-1][1] + 1 + MARGIN_DAYS

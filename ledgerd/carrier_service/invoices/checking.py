@@ -24,6 +24,7 @@ from ledgerd.carrier_service.invoices import worker
 from ledgerd.carrier_service.invoices.account_files import (
     AccountCalls,
     CallTimes,
+    CallTotals,
     uploads_in_force,
     write_rates,
 )
@@ -62,6 +63,7 @@ from ledgerd.vault.vault import Vault
 SYNC_WAIT_S: Final = 20.0
 _RETRY: Final = "Retry in a few seconds"
 _NO_LETTER: Final = "There is no dispute letter until the open questions are resolved."
+_CALLS_CHANGED: Final = "Your calls in this period changed during the check. Check the file again."
 _USUAL_CONTROLS: Final = ("invoice_timezone", "theirs_timezone")
 
 
@@ -109,6 +111,7 @@ class _Prepared(NamedTuple):
     products: Sequence[str]
     account_zone: str
     times: CallTimes
+    totals: CallTotals
 
 
 async def check_file(
@@ -148,6 +151,10 @@ async def check_file(
                 choices=prepared.job.choices,
                 answers=request.answers,
             )
+            # Last, so that a call which the check lacked is either in the reconciliation or in these totals.
+            totals = await asyncio.to_thread(CallTotals.read, follower.tables, request.partner)
+            if totals.differs_from(prepared.totals, result.span_ms):
+                findings.questions.append(Question(_CALLS_CHANGED, []))
         if findings.questions and findings.has_package:
             findings.tone, findings.has_package, findings.package_note = "provisional", False, _NO_LETTER
         if unknown := prepared.unknown_numbers:
@@ -258,8 +265,10 @@ def _prepare(
         moved = read_moved_keys(runner.accounts.of(partner).journal if runner.accounts else None, calls.span_ms)
         with vaults_of(runner, agent.vault, partner) as vaults:
             unknown = calls.write(folder / worker.CALLS_FILE, vaults, keys_of, show)
-        times = calls.read_times()
-    return _Prepared(job, unknown, agreements=agreements, products=calls.products, account_zone=zone, times=times)
+        times, totals = calls.read_times(), CallTotals.read(tables, partner)
+    return _Prepared(
+        job, unknown, agreements=agreements, products=calls.products, account_zone=zone, times=times, totals=totals
+    )
 
 
 async def _run(job: worker.Job, folder: Path, show: ShowProgress) -> worker.JobResult:
