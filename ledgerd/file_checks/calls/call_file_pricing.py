@@ -260,7 +260,11 @@ class PricedFiles:
     def restrict_to_period(self, start_ms: int, end_ms: int) -> None:
         """Leave out the calls that were answered, or else began, before ``start_ms`` or from ``end_ms`` on."""
         self._has_period = True
-        self._exclude_outside(f"NOT BETWEEN {start_ms} AND {end_ms - 1}")
+        self._exclude_outside(is_outside := f"NOT BETWEEN {start_ms} AND {end_ms - 1}")
+        if "ours" in self.sides:
+            # Our calls without a number, such as sensitive ones, cast doubt only on their own period.
+            self.db.execute(f"""UPDATE ours_excluded SET kind = '{OUTSIDE_PERIOD}', why = NULL
+                WHERE numberless_call_ms {is_outside}""")
         for name in self.sides:
             self.db.execute(f"DELETE FROM {name}_price WHERE row IN (SELECT row FROM {name}_excluded)")
 

@@ -101,8 +101,8 @@ def exclude_calls(db: DuckDBPyConnection, side: str, kind: str, rows: str, *, is
                 SELECT {other} AS row FROM pair WHERE {side} IN (FROM leaving_{side});
             DELETE FROM pair WHERE {side} IN (FROM leaving_{side})""")
     for name in (side, other) if is_matched else (side,):
-        db.execute(f"""INSERT INTO {name}_excluded SELECT row, '{kind}', NULL, (talk_ms + 999) // 1000 FROM {name}
-            WHERE row IN (FROM leaving_{name})""")
+        db.execute(f"""INSERT INTO {name}_excluded (row, kind, seconds)
+            SELECT row, '{kind}', (talk_ms + 999) // 1000 FROM {name} WHERE row IN (FROM leaving_{name})""")
         for table in (name, *([f"alone_{name}"] if is_matched else [])):
             db.execute(f"DELETE FROM {table} WHERE row IN (FROM leaving_{name})")
 

@@ -45,6 +45,7 @@ if TYPE_CHECKING:
 TALK_MS_MAX: Final = 31 * DAY_MS
 """A longer duration counts as unreadable."""
 TOTAL_ROWS_MAX: Final = 2
+WITHOUT_NUMBER: Final = "without a called number"
 NOT_A_CALL: Final = "with neither a time nor a called number"
 """Such rows are totals, titles or repeated headers."""
 _CHANNEL_SUFFIX: Final = "-[0-9a-f]{8}(;[12])?$"
@@ -227,7 +228,7 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
     """Move rows that are unreadable, not selected or internal to ``ours_excluded``. Raises InputError."""
     name, has_no_number = file.name, f"coalesce(number, 0) < {10**EXTENSION_DIGITS_MAX}"
     why = f"""CASE WHEN is_time_invalid AND ({has_no_number}) THEN '{NOT_A_CALL}'
-        WHEN is_time_invalid THEN 'without a valid time' WHEN number IS NULL THEN 'without a called number'
+        WHEN is_time_invalid THEN 'without a valid time' WHEN number IS NULL THEN '{WITHOUT_NUMBER}'
         WHEN is_talk_invalid THEN 'with an invalid duration' END"""
     # Two files that have nothing but extensions can still be compared.
     has_external = db.execute(f"SELECT max(number) >= {10**EXTENSION_DIGITS_MAX} FROM {name}").fetchone() == (True,)
@@ -247,7 +248,8 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
             FROM (SELECT rowid AS row, * REPLACE (abs(number) AS number), {why} AS why FROM {name}_text)
             WHERE kind IS NOT NULL
         )
-        SELECT row, kind, why, CASE WHEN why = '{NOT_A_CALL}' THEN 0 ELSE (talk_ms + 999) // 1000 END AS seconds
+        SELECT row, kind, why, CASE WHEN why = '{NOT_A_CALL}' THEN 0 ELSE (talk_ms + 999) // 1000 END AS seconds,
+            CASE WHEN why = '{WITHOUT_NUMBER}' THEN coalesce(answer_ms, start_ms) END AS numberless_call_ms
         FROM {name} JOIN excluded USING (row);
         DELETE FROM {name} WHERE row IN (SELECT row FROM {name}_excluded)
     """)

@@ -9,6 +9,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from ledgerd.carrier_service.invoices import checking
 from tests.integration.service.billing_model import Call
 from tests.integration.service.lone_carrier_kit import lone_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
@@ -194,3 +195,33 @@ def test_a_guessed_increment_disputes_no_invoice(alpha):
     assert f"again with {DAYS[2]} as its first day" in only_question(answered(alpha, text, per_minute))["text"]
     alpha.request("POST", "/v1/partners/beta/rates", rates)
     assert figures(check(alpha, text))[1:] == ["clear", str(DAYS[2]), str(DAYS[3]), "9.45", "9.45"]
+
+
+@pytest.mark.parametrize(("day", "states"), [(3, ["provisional", "clear"]), (4, ["disputed", "disputed"])])
+def test_a_call_that_arrives_during_a_check_causes_no_false_claim(alpha, monkeypatch, day, states):
+    prepare = checking._prepare
+
+    def prepare_before_a_call(*arguments, **options):
+        monkeypatch.setattr(checking, "_prepare", prepare)
+        prepared = prepare(*arguments, **options)
+        alpha.send([alpha.cdr(Call("late", "alpha", start_s(day, 5), 50, number(50)), BETA)])
+        until_equal(lambda: column(alpha, "running"), ["0.00", "30.50"])
+        return prepared
+
+    monkeypatch.setattr(checking, "_prepare", prepare_before_a_call)
+    assert [check(alpha, call_file())["check"]["state"] for _ in states] == states
+
+
+def test_sensitive_calls_affect_only_the_check_of_their_period(alpha):
+    def send_sensitive(day, total):
+        calls = [Call(f"s{day}{hour}", "alpha", start_s(day, hour), 60, number(hour)) for hour in (6, 7)]
+        alpha.send([alpha.cdr(call, BETA, sensitive="1") for call in calls])
+        until_equal(lambda: alpha.outcomes()["unpriced"], (1 + total, 33 + 60 * total))
+
+    send_sensitive(4, total=2)
+    for text in (invoice(PERIOD), call_file()):
+        findings = check(alpha, text)["outcome"]["findings"]
+        assert (findings["questions"], findings["has_package"]) == ([], True)
+    send_sensitive(2, total=4)
+    for text in (invoice(PERIOD), call_file()):
+        assert check(alpha, text)["check"]["state"] == "provisional"
