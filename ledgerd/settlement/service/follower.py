@@ -490,7 +490,7 @@ class SettlementFollower:
     def _add_records(
         self, records: Sequence[RecordToMatch], height: int, time_ms: int, events: Sequence[ChainEvent] = ()
     ) -> None:
-        differences = self._matching.add_records(records, height, time_ms, events)
+        differences = list(filter(_is_billable, self._matching.add_records(records, height, time_ms, events)))
         self._events_read += len(events)
         self.is_incomplete |= bool(self._matching.unreadable)
         if records:
@@ -512,6 +512,11 @@ def _open_tables(settings: SettleSettings, chain_id: bytes, member_id: str) -> C
             if time.monotonic() > deadline_s:
                 raise
             time.sleep(PAUSE_S)
+
+
+def _is_billable(difference: dict[str, Any]) -> bool:
+    """Return whether either carrier has a duration or a charge for a call."""
+    return any(difference[name] for name in ("seconds_ours", "seconds_theirs", "price_ours", "price_theirs"))
 
 
 def _log_fields_of(difference: dict[str, Any]) -> dict[str, str]:

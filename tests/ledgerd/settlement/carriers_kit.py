@@ -169,6 +169,7 @@ class Cdr(NamedTuple):
     is_incoming: bool
     called: str = "+442071838750"
     caller: str = ""
+    is_answered: bool = True
 
 
 class Carrier:
@@ -234,7 +235,7 @@ class Carrier:
     def _make_record(self, cdr: Cdr, is_linked: bool) -> CallRecord:
         record = make_record(
             setup_ms=cdr.start_ms,
-            answer_ms=cdr.start_ms,
+            answer_ms=cdr.start_ms if cdr.is_answered else 0,
             end_ms=cdr.start_ms + 1000 * cdr.seconds,
             leg=Leg.TERMINATING if cdr.is_incoming else Leg.ORIGINATING,
             call_commitment=sha256(f"{len(self.chain.blocks)} {cdr}".encode()).digest()[:16],
