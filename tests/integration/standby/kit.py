@@ -4,6 +4,7 @@ import shutil
 
 from typer.testing import CliRunner
 
+from ledgerd.carrier.directory import Carrier
 from ledgerd.cli import ledgerctl
 from ledgerd.standby.follower import try_update
 from tests.integration.service.whole_way_kit import RefusedError, Service, until, until_equal
@@ -44,9 +45,13 @@ class ServiceWithStandby(Service):
     def promote(self, *options):
         """Promote the standby, and continue with its directory in place of the primary's."""
         until(lambda: self.on_standby("standby", "promote", *options))
+        self.continue_on_standby()
+
+    def continue_on_standby(self):
         self.stop()
         shutil.rmtree(self.carrier.path)
         self.standby.rename(self.carrier.path)
+        self.carrier = Carrier.open(self.carrier.path)
         self.start()
 
     def restore_backup(self):

@@ -8,6 +8,7 @@ import shlex
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from datetime import timedelta
 from functools import partial
@@ -25,12 +26,20 @@ from msgspec.structs import replace
 
 from ledger.errors import PeerError
 from ledgerd.carrier.directory import ChainKeys
+from ledgerd.setup.free_ports import free_ports
 from ledgerd.workers.connection import ask_service
 from ledgerd.workers.enrolment import read_service_link
 from ledgerd.workers.messages import Heartbeat, News, OffsetReport, StoredOffsets
 from tests.integration.documented_commands import blocks_of
 from tests.integration.service.test_reference_carrier import TODAY, check_accounts, send
-from tests.integration.service.whole_way_kit import RefusedError, TwoServices, speed_up, until, until_equal
+from tests.integration.service.whole_way_kit import (
+    RefusedError,
+    TwoServices,
+    cents_from_alpha,
+    speed_up,
+    until,
+    until_equal,
+)
 from tests.integration.standby.kit import ServiceWithStandby, ledgerctl_output
 
 pytestmark = [pytest.mark.skipif(bool(why_no_broker()), reason=why_no_broker()), pytest.mark.xdist_group("workers")]
@@ -194,6 +203,66 @@ def test_no_message_is_missed_silently_after_a_restore_an_outage_or_expiry(tmp_p
         assert alpha.request("POST", path, {"number": number})["records"]
         alpha.command("erase", number, "--reason", "request")
         assert alpha.request("POST", path, {"number": number})["records"] == []
+
+
+def test_the_standby_takes_over_with_the_workers(tmp_path, monkeypatch, broker):
+    speed_up(monkeypatch)
+    shape = Shape(today=TODAY, partners=2, days=4, prefixes=400, us_rows=60)
+    partners, alpha = make_partners(shape), ServiceWithStandby(tmp_path)
+    traffic = Traffic(shape, partners)
+    calls = traffic.history(500)
+
+    def produce(first, end):
+        for start in range(first, end, 10):
+            workers.produce(traffic.arrivals(calls[start : start + 10]))
+            time.sleep(0.1)
+
+    def read_workers():
+        return [(each["state"], each["cdrs"] > 0) for each in alpha.request("GET", "/v1/chains")["workers"]]
+
+    with Workers(alpha, broker, "standby") as workers, ThreadPoolExecutor() as threads:
+        alpha.start()
+        workers.callback(alpha.stop)
+        for partner in partners:
+            add_partner(alpha.request, shape, partner)
+        workers.add("one")
+        produce(0, 50)
+        alpha.update_standby()
+
+        # A planned take-over during traffic. The address moves to the standby, and the worker is left alone.
+        producing = threads.submit(produce, 50, 250)
+        alpha.promote()
+        producing.result()
+        produce(250, 300)
+        check_accounts(alpha, partners, Model(calls[:300]))
+        until_equal(read_workers, [("up", True)])
+
+        # The primary is lost with calls that the group has committed, and the standby has another address.
+        alpha.update_standby()
+        produce(300, 400)
+        check_accounts(alpha, partners, Model(calls[:400]))
+        alpha.stop()
+        produce(400, 450)
+        alpha.on_standby("standby", "promote", "--primary-is-off")
+        settings, address = alpha.standby / "carrier.toml", f"127.0.0.1:{free_ports(1)[0]}"
+        settings.write_text(settings.read_text().replace(alpha.carrier.settings.listen, address))
+        alpha.continue_on_standby()
+        items = alpha.request("GET", f"/v1/reconciliation?partner={partners[0].name}")["items"]
+        assert "unread_messages" in [item["kind"] for item in items]
+        assert read_workers() == [("down", False)]
+        alpha.command("worker", "remove", "one")
+        code = re.search(r"worker join (\S+)", alpha.command("worker", "invite", "one", "--address", address))[1]
+        ledgerctl_output("worker", "join", code, "--home", workers.home("one"))
+        until_equal(lambda: alpha.request("GET", "/v1/chains")["workers"][0]["partitions"], 2)
+        produce(450, 500)
+        check_accounts(alpha, partners, model := Model(calls))
+        until_equal(read_workers, [("up", True)])
+
+        alpha.request("POST", "/v1/books/confirmation", {})
+        alpha.partner, alpha.chain = partners[0].name, f"{partners[0].name}-own"
+        until(lambda: alpha.sign(f"{shape.first_day}..{LAST_DAY}", "send"))
+        payments = alpha.review(f"{shape.first_day}..{LAST_DAY}")["payments"]
+        assert cents_from_alpha(payments) == -100 * model.balance(partners[0], shape.first_day, LAST_DAY)
 
 
 MAPPING = """delimiter = ";"
