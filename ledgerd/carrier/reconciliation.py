@@ -38,6 +38,7 @@ ItemKind = Literal[
     "no_supplier",
     "number_format",
     "moving",
+    "incomplete",
     "silent_days",
     "unread_messages",
     "expired_messages",

@@ -14,20 +14,21 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from ledger.util.time_units import DAY_MS, MINUTE_MS, QUARTER_HOUR_MS
+from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.agent import call_counts
 from ledgerd.agent.call_counts import CallCount
 from ledgerd.agent.routing.held_calls import HeldGroup
 from ledgerd.agent.routing.open_moves import MoveGroup
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSideGroup
 from ledgerd.agent.routing.quotes import Quote
+from ledgerd.agent.routing.recent_deliveries import RECENT_MS
 from ledgerd.agent.routing.table import HOLD_MS, RoutingTable
 from ledgerd.carrier.reconciliation import OUTCOMES, ItemKind, Outcome, ReconciledDay, Size
 from ledgerd.carrier_service.dead_calls import DeadCall
 from ledgerd.rating.periods import Days, format_day
 from ledgerd.settlement.statements.own_calls import OwnCalls
 
-PASSING_MS: Final = MINUTE_MS
+PASSING_MS: Final = RECENT_MS
 """Calls that have been on their way for less than this are taken to have just ended."""
 _ROUTER_OUTCOMES: Final[dict[str, Outcome]] = {
     call_counts.OWN: "own_customers",

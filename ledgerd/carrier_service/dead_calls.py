@@ -16,7 +16,7 @@ from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.carrier.reconciliation import Size
 from ledgerd.cdr.call_routes import decode_slip, talk_seconds
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
-from ledgerd.cdr.platforms.parsed_calls import PartRole, SourceCall
+from ledgerd.cdr.platforms.parsed_calls import PartRole, Source, SourceCall
 from ledgerd.cdr.sensitive_calls import parse_stored
 
 _NOT_CALLS: Final = frozenset({
@@ -75,6 +75,11 @@ def calls_in(letter: QueueEvent, adapters: Mapping[int, Adapter], table: Routing
         # This includes errors of the adapter, which may be the reason for the dead letter.
         yield DeadCall("", letter.time_ms, Size(1), has_time=False)
         return
+    yield from calls_of(source, table, letter.time_ms)
+
+
+def calls_of(source: Source, table: RoutingTable, default_ms: int) -> Iterator[DeadCall]:
+    """Yield an answered call, or a part of one, once for each of its partners. default_ms: if it has no setup time."""
     call = source if isinstance(source, SourceCall) else source.call
     # Only the end of a call does not say whether it was answered.
     is_end = not isinstance(source, SourceCall) and source.role is PartRole.END
@@ -83,4 +88,4 @@ def calls_in(letter: QueueEvent, adapters: Mapping[int, Adapter], table: Routing
     ends = set(table.references.partners_of(call)[:2]) - {""}
     for partner in sorted(ends - {table.carrier}) or [table.carrier if ends and call is source else ""]:
         size = Size(1, talk_seconds(call) if call is source else 0)
-        yield DeadCall(partner, call.setup_ms or letter.time_ms, size, has_time=bool(call.setup_ms))
+        yield DeadCall(partner, call.setup_ms or default_ms, size, has_time=bool(call.setup_ms))

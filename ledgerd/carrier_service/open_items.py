@@ -76,6 +76,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "Apply the current trunks to {period} again, for the partner that had these calls",
         "ledger-settle correction reroute PARTNER {period} --reason TEXT",
     ),
+    "incomplete": (
+        "{size}{with_partner} whose start or end has not arrived",
+        "Wait for calls in progress to end, and resend any lost CDRs",
+        "",
+    ),
     "silent_days": (
         "an estimated {size} from {days} (UTC), when none arrived for any partner",
         "Import the calls of these days",

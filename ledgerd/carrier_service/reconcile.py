@@ -20,17 +20,19 @@ from ledgerd.agent.routing.local_workers import READ_DOCUMENTS
 from ledgerd.agent.routing.open_moves import MoveGroup
 from ledgerd.agent.routing.router import COLLECT_MAX_S, Router
 from ledgerd.agent.routing.table import HOLD_MS
-from ledgerd.carrier.reconciliation import Reconciliation, Size, UnmatchedTrunk
+from ledgerd.agent.routing.unjoined_calls import earliest_ms
+from ledgerd.carrier.reconciliation import ItemKind, Reconciliation, Size, UnmatchedTrunk
 from ledgerd.carrier.trunks_file import format_trunk
 from ledgerd.carrier_service.call_flow import PASSING_MS, CallFlow, ChainCalls, Missing, balance_calls, find_moving
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.dead_calls import DeadCall
+from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
 from ledgerd.carrier_service.intake.silent_days import find_silent_days
 from ledgerd.carrier_service.open_items import make_open_items
 from ledgerd.carrier_service.partner_rates import list_tariffs
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
 from ledgerd.workers.open_items import find_missing_messages
@@ -63,9 +65,12 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     days = (time_ms - HOLD_MS if scope.from_ms is None else from_ms) // DAY_MS, (until_ms - 1) // DAY_MS
     if days[1] - days[0] > DAYS_MAX:
         raise FieldError("the span is too long", where="until_ms", expected=f"at most {DAYS_MAX} days after from_ms")
-    # Only what concerns one account, such as a statement, is worth a request to the brokers.
+    # Only what concerns one account, such as a statement, is worth waiting for the brokers and the router.
     workers = service.intake.workers
     read = await workers.check_topics() if scope.partner else workers.recent_check()
+    # The stages are read in the order in which calls pass them, so that none is missed between two.
+    is_period = bool(scope.partner) and scope.from_ms is not None
+    unjoined = await service.read_router(partial(_find_unjoined, from_ms, until_ms)) if is_period else []
     moves = await _count_moves(service, scope.partner, days[0] * DAY_MS, until_ms)
     before = set(await service.read_router(lambda router: read_call_counts(router.vault, *days)))
     runners = [runner for name, runner in service.chains.items() if name not in service.closed]
@@ -78,9 +83,11 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     rows, missing = balance_calls(flow._replace(record_window_ms=window_ms))
     if (router := service.router).backlog >= READ_DOCUMENTS + router.unjoined_document_count or not read.is_routed:
         missing.append(Missing("waiting", "", 0, time_ms, Size(router.backlog or 1)))
+    if router.recent.has_call_before(until_ms, time_ms):
+        missing = [calls._replace(is_passing=False) for calls in missing]
     missing = [calls for calls in missing if _is_within(calls, scope.partner, from_ms, until_ms)]
-    doubts = list(find_moving(moves, missing, time_ms))
-    if scope.partner and scope.from_ms is not None:
+    doubts = [*find_moving(moves, missing, time_ms), *unjoined]
+    if is_period:
         # Only for a period of an account: on the start page, a day that really had no calls would stay a task.
         settled_days = {calls.day for chain in chains for calls in chain.settled}
         doubts += await service.read_router(partial(_find_silent_days, days, settled_days))
@@ -122,6 +129,16 @@ async def _count_moves(service: CarrierService, partner: str, from_ms: int, unti
         async with asyncio.timeout(SYNC_WAIT_S):
             await service.moves_checked.wait()
     return await service.read_router(count)
+
+
+def _find_unjoined(from_ms: int, until_ms: int, router: Router) -> list[Missing]:
+    """Return the calls that wait for further documents. A complete one is sure to arrive. Blocks."""
+    missing = []
+    for source in router.unjoined.find(from_ms, until_ms):
+        kind: ItemKind = "waiting" if isinstance(source, SourceCall) else "incomplete"
+        calls = calls_of(source, router.table, earliest_ms(source))
+        missing += [Missing(kind, call.partner, call.time_ms, call.time_ms + 1, call.size) for call in calls]
+    return missing
 
 
 def _find_silent_days(days: Days, settled_days: set[int], router: Router) -> list[Missing]:

@@ -55,7 +55,7 @@ class TopicCheck(NamedTuple):
 
     topics: list[TopicProgress]
     is_routed: bool = True
-    """False if the router has yet to count some of the messages that were read."""
+    """False if the router has yet to count some of the CDRs that had arrived, from any source."""
 
 
 class WorkerHub:
@@ -91,12 +91,10 @@ class WorkerHub:
         return TopicCheck([topic.recent_progress() for topic in self._topics.values()])
 
     async def check_topics(self) -> TopicCheck:
-        """Return whether all messages that the topics have now are routed, waiting briefly. Raises StoreError."""
+        """Return whether all CDRs now in the topics and the spool are routed, waiting briefly. Raises StoreError."""
         return self._held_checks[-1] if self._held_checks else await self._check_now()
 
     async def _check_now(self) -> TopicCheck:
-        if not self._topics:
-            return TopicCheck([])
         topics = await asyncio.gather(*(topic.check_progress() for topic in self._topics.values()))
         with suppress(TimeoutError):
             async with asyncio.timeout(CATCH_UP_S):

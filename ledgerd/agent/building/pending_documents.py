@@ -128,15 +128,27 @@ class PendingDocuments:
                 FROM waiting INDEXED BY waiting_pending_call WHERE call = ? AND body IS NOT NULL
                 ORDER BY due_ms > ?, role, CASE role WHEN ? THEN -number ELSE number END LIMIT ?"""
             found = [db.execute(query, (call, now_ms, DocumentRole.QUALITY, PARTS_MAX)).fetchall() for call in calls]
+        return [self._decrypt(rows) for rows in found]
+
+    def calls_by_number(self) -> dict[int, bytes]:
+        """Return the call of each waiting document that is not a quality report."""
+        query = "SELECT number, call FROM waiting INDEXED BY waiting_pending_call WHERE body IS NOT NULL AND role <> ?"
+        with self._vault.read_connection() as db:
+            return dict(db.execute(query, (DocumentRole.QUALITY,)))
+
+    def read(self, numbers: Sequence[int]) -> list[PendingDocument]:
+        """Return those of some documents that still wait."""
+        query = """SELECT number, call, role, kind, taken_ms, document, body FROM waiting
+            WHERE number IN (SELECT value FROM json_each(?)) AND body IS NOT NULL"""
+        with self._vault.read_connection() as db:
+            rows = db.execute(query, (str(list(numbers)),)).fetchall()
+        return self._decrypt(rows)
+
+    def _decrypt(self, rows: Sequence[tuple[int, bytes, int, int, int, bytes, bytes]]) -> list[PendingDocument]:
         return [
-            [
-                PendingDocument(number, call, DocumentRole(role), kind, taken_ms, document, slip)
-                for number, call, role, stored_kind, taken_ms, name, body in rows
-                for kind, document, slip in [
-                    detach_slip(stored_kind, self._vault.decrypt_with_member_secret(body, name))
-                ]
-            ]
-            for rows in found
+            PendingDocument(number, call, DocumentRole(role), kind, taken_ms, document, slip)
+            for number, call, role, stored_kind, taken_ms, name, body in rows
+            for kind, document, slip in [detach_slip(stored_kind, self._vault.decrypt_with_member_secret(body, name))]
         ]
 
     def add(

@@ -32,12 +32,14 @@ from ledgerd.agent.routing.interrupted_steps import InterruptedSteps
 from ledgerd.agent.routing.local_workers import READ_DOCUMENTS, LocalWorkers
 from ledgerd.agent.routing.open_moves import OpenMoves
 from ledgerd.agent.routing.quotes import PriceCalls, without_rates
+from ledgerd.agent.routing.recent_deliveries import RecentDeliveries
 from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
 from ledgerd.agent.routing.repeats import EarlierCalls, RepeatFinder
 from ledgerd.agent.routing.seen_trunks import SeenTrunk, SeenTrunks
 from ledgerd.agent.routing.sorter import CallSorter, SortedCalls
 from ledgerd.agent.routing.table import HOLD_MS, RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED, Trunk, table_of, trunks_in
+from ledgerd.agent.routing.unjoined_calls import UnjoinedCalls
 from ledgerd.agent.routing.work_plans import WorkPlans
 from ledgerd.agent.spool.frames import HEADER_BYTES
 from ledgerd.agent.spool.spool import GROUP_BYTES_MAX, RESERVE_BYTES
@@ -96,6 +98,8 @@ class Router(SpoolService):
         held: the calls that are held, and the counts of all.
         earlier: the calls that were passed on.
         moves: the calls that are between two accounts.
+        unjoined: the calls that wait for further documents.
+        recent: the calls that may still be on their way to an account.
         sorter: reads documents as calls.
         numbers: reads the numbers of calls, and learns the formats of their trunks.
         plans: what workers need to prepare calls.
@@ -129,6 +133,7 @@ class Router(SpoolService):
             recover=CdrRecovery(settings.adapters, self.sorter).recover,
         )
         self.moves = OpenMoves(self.vault)
+        self.unjoined, self.recent = UnjoinedCalls(self._waiting, self.sorter), RecentDeliveries()
         self.numbers = NumberReader(settings.sensitive.region, self.held.read_evidence())
         self.plans = WorkPlans(
             settings.adapters.by_kind, settings.times, settings.sensitive.region, self.earlier.delivered.fingerprint_key
@@ -354,6 +359,7 @@ class Router(SpoolService):
         else:
             for call, delivery in deliveries:
                 call.mark_sent(delivery)
+            self.recent.add((call for call, _ in deliveries), self._settings.now_ms())
 
     def _commit(self, result: SortedCalls, end: SpoolPosition, examined: int | None) -> None:
         parts, change = self._waiting, 0
