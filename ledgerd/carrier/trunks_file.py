@@ -81,8 +81,7 @@ def _read_document(carrier: Carrier) -> dict[str, Any]:
     return document
 
 
-def _write_section(carrier: Carrier, section: str, tables: Mapping[str, Any]) -> None:
-    before = _read_document(carrier)
+def _write_section(carrier: Carrier, before: dict[str, Any], section: str, tables: Mapping[str, Any]) -> None:
     document = {name: content for name, content in (before | {section: tables}).items() if content}
     try:
         text = toml_text(carrier.trunks.read_bytes(), str(carrier.trunks)) if carrier.trunks.exists() else ""
@@ -102,8 +101,12 @@ def _write_section(carrier: Carrier, section: str, tables: Mapping[str, Any]) ->
 
 def read_declared_trunks(carrier: Carrier) -> dict[str, TrunkDeclaration]:
     """Return the declared trunks by name. Raises ConfigError."""
+    return _declared_in(carrier, _read_document(carrier))
+
+
+def _declared_in(carrier: Carrier, document: Mapping[str, Any]) -> dict[str, TrunkDeclaration]:
     where = f"{carrier.trunks}: {TRUNKS}"
-    tables = parse_tables(_read_document(carrier).get(TRUNKS, {}), where=where)
+    tables = parse_tables(document.get(TRUNKS, {}), where=where)
     return {name: _parse_declaration(name, dict(table), f"{where}.{name}") for name, table in tables.items()}
 
 
@@ -122,9 +125,13 @@ def _parse_declaration(name: str, table: dict[str, Any], where: str) -> TrunkDec
 
 def check_declaration(carrier: Carrier, name: str, trunk: TrunkDeclaration) -> None:
     """Raise ConfigError if a trunk is invalid, or has the same conditions as one of another name."""
+    _check_declaration(carrier, _read_document(carrier), name, trunk)
+
+
+def _check_declaration(carrier: Carrier, document: Mapping[str, Any], name: str, trunk: TrunkDeclaration) -> None:
     rules = rules_of_declaration(name, trunk)
-    declared = {other: each for other, each in read_declared_trunks(carrier).items() if other != name}
-    tables = {partner: table_of(trunks) for partner, trunks in read_trunks(carrier).items()}
+    declared = {other: each for other, each in _declared_in(carrier, document).items() if other != name}
+    tables = {partner: table_of(trunks) for partner, trunks in _assigned_in(carrier, document).items()}
     _check_no_tie(rules, parse_partners(tables, declared))
 
 
@@ -138,24 +145,30 @@ def _check_no_tie(rules: Iterable[TrunkRule], partners: Sequence[Partner]) -> No
 def declare_trunk(carrier: Carrier, name: str, trunk: TrunkDeclaration, *, may_replace: bool = False) -> None:
     """Store a trunk. Raises ConfigError, StoreError."""
     with locked(carrier.path):
-        check_declaration(carrier, name, trunk)
-        tables = dict(_read_document(carrier).get(TRUNKS, {}))
+        document = _read_document(carrier)
+        _check_declaration(carrier, document, name, trunk)
+        tables = dict(document.get(TRUNKS, {}))
         if name in tables and not may_replace:
             hint = Text("Choose another name", Text(", or use ", Command("--replace")))
             raise ConfigError("a trunk with this name already exists", where=Setting("name", option="NAME"), hint=hint)
-        _write_section(carrier, TRUNKS, tables | {name: msgspec.to_builtins(trunk)})
+        _write_section(carrier, document, TRUNKS, tables | {name: msgspec.to_builtins(trunk)})
 
 
 def delete_trunks(carrier: Carrier, names: Collection[str]) -> None:
     """Delete declared trunks. Raises ConfigError, StoreError."""
     with locked(carrier.path):
-        tables = _read_document(carrier).get(TRUNKS, {})
-        _write_section(carrier, TRUNKS, {name: table for name, table in tables.items() if name not in names})
+        document = _read_document(carrier)
+        tables = document.get(TRUNKS, {})
+        _write_section(carrier, document, TRUNKS, {name: table for name, table in tables.items() if name not in names})
 
 
 def read_trunks(carrier: Carrier) -> dict[str, list[Trunk]]:
     """Return the assigned trunks of each partner. Raises ConfigError."""
-    tables = parse_tables(_read_document(carrier).get(PARTNERS, {}), where=f"{carrier.trunks}: {PARTNERS}")
+    return _assigned_in(carrier, _read_document(carrier))
+
+
+def _assigned_in(carrier: Carrier, document: Mapping[str, Any]) -> dict[str, list[Trunk]]:
+    tables = parse_tables(document.get(PARTNERS, {}), where=f"{carrier.trunks}: {PARTNERS}")
     try:
         parse_partners(tables)
     except ConfigError as error:
@@ -167,16 +180,17 @@ def read_trunks(carrier: Carrier) -> dict[str, list[Trunk]]:
 def write_trunks(carrier: Carrier, partner: str, trunks: Iterable[Trunk], *, keep: bool = False) -> None:
     """Replace a partner's trunks, or with ``keep`` add to them. Raises ConfigError, StoreError."""
     with locked(carrier.path):
-        present = read_trunks(carrier)
+        document = _read_document(carrier)
+        present = _assigned_in(carrier, document)
         table = table_of([*(present.get(partner, []) if keep else []), *trunks])
-        partners = dict(read_toml(carrier.trunks)[PARTNERS]) if present else {}
+        partners = dict(document[PARTNERS]) if present else {}
         if table:
-            _check_no_tie(rules_of_assignments(partner, table), parse_partners({}, read_declared_trunks(carrier)))
+            _check_no_tie(rules_of_assignments(partner, table), parse_partners({}, _declared_in(carrier, document)))
             _check_not_assigned(partner, table, present)
             partners[partner] = table
         else:
             partners.pop(partner, None)
-        _write_section(carrier, PARTNERS, partners)
+        _write_section(carrier, document, PARTNERS, partners)
 
 
 def _check_not_assigned(partner: str, table: Mapping[str, Any], present: Mapping[str, list[Trunk]]) -> None:
