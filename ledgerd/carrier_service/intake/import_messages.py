@@ -6,7 +6,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from ledgerd.carrier_service.intake.imported_rows import RowDigest
+from ledgerd.carrier_service.rereading.imported_rows import RowDigest
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.controls import Control

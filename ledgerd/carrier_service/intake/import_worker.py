@@ -24,7 +24,7 @@ from ledgerd.carrier_service.intake.import_messages import (
     ReadDocument,
     SampleCall,
 )
-from ledgerd.carrier_service.intake.imported_rows import RowDigest
+from ledgerd.carrier_service.rereading.imported_rows import RowDigest
 from ledgerd.carrier_service.uploads.job_process import Progress, serve_job
 from ledgerd.cdr.call_routes import talk_seconds
 from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
@@ -32,7 +32,6 @@ from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.platforms.leg_direction import INCOMING
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, encode_call
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
-from ledgerd.file_checks.exports.export_file import cells_of
 from ledgerd.file_checks.web.column_lists import unread_column_lists
 from ledgerd.file_checks.web.messages import Question
 from ledgerd.file_checks.web.wording import page_error
@@ -98,10 +97,7 @@ def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Ite
 def _digest_of(source: Source | str, report: ImportReport) -> RowDigest | None:
     if not isinstance(source, SourceCall) or not report.controls:
         return None
-    # An export's own IDs number its equal rows.
-    call_id = "" if source.call_id == source.from_tag else source.call_id
-    reading = source.setup_ms, source.answer_ms, source.end_ms, source.caller, source.callee, call_id
-    return RowDigest.of(source.raw if report.platform else cells_of(source.raw), reading)
+    return RowDigest.of(source, is_export=not report.platform)
 
 
 def _in_large_batches(batches: Batches) -> Batches:

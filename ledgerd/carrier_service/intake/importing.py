@@ -24,8 +24,8 @@ from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.trunks_file import declare_trunk
 from ledgerd.carrier_service.intake.import_messages import Batch, ImportJob, ImportReport, ImportRequest, NewTrunks
-from ledgerd.carrier_service.intake.imported_rows import ImportedRows
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier_service.rereading.imported_rows import ImportedRows
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.carrier_service.uploads.job_process import run_in_process
 from ledgerd.carrier_service.uploads.routes import UPLOAD_ID, UPLOAD_PATH, UPLOADS, upload_of

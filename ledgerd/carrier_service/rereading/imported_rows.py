@@ -16,6 +16,8 @@ import msgspec
 from ledger.batch_crypto import hmac_each
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.delivered_calls import KEEP_MS
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.file_checks.exports.export_file import cells_of
 from ledgerd.vault.vault import Vault
 
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS imported_row (
@@ -30,8 +32,12 @@ class RowDigest(NamedTuple):
     reading: bytes
 
     @classmethod
-    def of(cls, cells: object, reading: object) -> RowDigest:
-        """Hash two JSON values."""
+    def of(cls, call: SourceCall, *, is_export: bool) -> RowDigest:
+        """Hash the row of a call."""
+        # An export's own IDs number its equal rows.
+        call_id = "" if call.call_id == call.from_tag else call.call_id
+        reading = call.setup_ms, call.answer_ms, call.end_ms, call.caller, call.callee, call_id
+        cells = cells_of(call.raw) if is_export else call.raw
         return cls(*(sha256(msgspec.json.encode(value)).digest() for value in (cells, [cells, reading])))
 
 

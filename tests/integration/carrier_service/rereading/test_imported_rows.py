@@ -1,7 +1,9 @@
 """An export is billed once, however it is read, and its trunks are proposed from its own columns."""
 
 import pytest
+from typer.testing import CliRunner
 
+from ledgerd.cli.agent.agent import app
 from tests.integration.service.history_kit import day, export, newcomer
 from tests.integration.service.whole_way_kit import until, until_equal
 
@@ -46,3 +48,47 @@ def test_each_side_is_proposed_with_its_own_tech_prefix(alpha):
         ("incoming", "192.0.2.1", "7701"),
         ("outgoing", "192.0.2.2", "99"),
     }
+
+
+def smdr(seconds_by_age, trunk):
+    """Return calls as Avaya IP Office writes them, which a preset reads."""
+    return "".join(
+        f"{day(age):%Y/%m/%d} 12:00:00,00:{seconds // 60:02}:{seconds % 60:02},3,201,O,+442079460123,+442079460123,,0,"
+        f"100010{age},0,E201,Desk,T9001,{trunk},0,0\n"
+        for age, seconds in seconds_by_age.items()
+    )
+
+
+def connect(alpha, place, zone):
+    words = ["connect", str(place), "--timezone", zone, "--yes", "--home", str(alpha.carrier.path)]
+    result = CliRunner().invoke(app, words)
+    assert result.exit_code == 0, (result.output, result.exception)
+
+
+def wait_for_seconds(alpha, at_least):
+    """Return the duration of all received calls, once it has reached a value."""
+    return until(lambda: alpha.outcomes().get("unassigned", (0, 0))[1], lambda seconds: seconds >= at_least)
+
+
+@pytest.mark.parametrize("write", [export, smdr])
+def test_rows_that_are_connected_in_another_time_zone_count_once(alpha, tmp_path, write):
+    (file := tmp_path / "calls.csv").write_text(write({9: 100}, trunk="out"))
+    connect(alpha, file, "UTC")
+    assert wait_for_seconds(alpha, 100) == 100
+    (alpha.inbox / "calls.csv").write_text(write({9: 100, 8: 200}, trunk="out"))
+    connect(alpha, alpha.inbox, "Asia/Tokyo")
+    assert wait_for_seconds(alpha, 300) == 300
+
+
+def test_the_import_page_and_a_connected_export_know_each_others_rows(alpha, tmp_path):
+    def import_file(seconds_by_age):
+        upload = alpha.upload(export(seconds_by_age, trunk="out"))
+        return alpha.run_job(upload, "import", choices={"timezone": "UTC"})["reread"]
+
+    alpha.declare("out", "beta")
+    assert import_file({9: 100}) == 0
+    (file := tmp_path / "calls.csv").write_text(export({9: 100, 8: 200}, trunk="out"))
+    connect(alpha, file, "Asia/Tokyo")
+    assert until(lambda: alpha.owed_to("beta"), lambda owed: owed >= 3) == 3
+    assert import_file({8: 200, 7: 400}) == 1
+    until_equal(lambda: alpha.owed_to("beta"), 7)
