@@ -324,7 +324,9 @@ def test_calls_outside_the_account_stop_a_signature_until_they_are_accepted(two)
     two.alpha.set_trunks([{"field": "address", "value": value} for value in ("192.0.2.1", "203.0.113.0/24")])
 
     period = f"{DAYS[0]}..{DAYS[1]}"
-    review = until(lambda: two.alpha.review(period), lambda review: "dead letters" in str(review["obstacles"]))
+    # If the stop came before the last CDR was routed, that CDR is held until the agreement has been read again.
+    resent = "(1.7 minutes) with beta that could not be recorded"
+    review = until(lambda: two.alpha.review(period), lambda review: resent in str(review["obstacles"]))
     texts = {each["text"].removeprefix("this statement may lack ") for each in review["obstacles"]}
     assert texts >= {
         "1 call (10.0 minutes) on unassigned trunks, worth about 6.00 EUR",
