@@ -180,7 +180,10 @@ class SettlementFollower:
 
     def wait_until_synced(self, height: int, timeout_s: float) -> bool:
         """Return whether the records up to a block are read; without an agreement, there are none to read."""
-        return (self.caught_up.is_set() and not self._links) or self.tables.wait_until_synced(height, timeout_s)
+        if self.caught_up.is_set() and not self._links:
+            return True
+        # After a restart, the database can be up to date before the terms are read, without which no call is counted.
+        return self.tables.wait_until_synced(height, timeout_s) and (self._terms_reads > 0 or self.caught_up.is_set())
 
     def billing_zones(self) -> dict[str, str]:
         """Return the time zone of the latest agreement with each partner."""
