@@ -97,7 +97,7 @@ RESUME_POLL_S: Final = 0.1
 """How often the agent checks whether it may continue to build records, after it had to pause."""
 IDLE_S: Final = 1.0
 """The longest pause without new CDRs. After it, the documents that wait for others of their call are checked."""
-PACING_MS_MAX: Final = 3_000
+PACING_MS_MAX: Final = 10_000
 """The longest time for which a busy agent delays the router."""
 RETAIN_S: Final = 3_600.0
 """How often the retention policy is applied."""

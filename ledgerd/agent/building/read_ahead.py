@@ -49,6 +49,8 @@ class ReadAhead:
         self._maker = maker
         self._pool = pool
         self._readings: deque[PreparedBatch] = deque()
+        self._is_mostly_prepared = False
+        """Of the latest batch. The builder's own value also changes with each emergency call."""
 
     def has_full_batch(self, start: SpoolPosition) -> bool:
         """Return whether there is at least one full batch from ``start`` on."""
@@ -86,7 +88,7 @@ class ReadAhead:
         return found
 
     def _take_built_here(self, start: SpoolPosition, now_ms: int) -> list[PreparedBatch]:
-        count = COMMIT_BATCHES if self._maker.is_mostly_prepared else 1
+        count = COMMIT_BATCHES if self._is_mostly_prepared else 1
         self._queue_batches(count, start, now_ms, 0)
         found = list(islice(self._readings, count))
         for reading in found:
@@ -118,6 +120,7 @@ class ReadAhead:
     def _build_here(self, batch: Batch, now_ms: int) -> Future[list[BuildResult]]:
         made: Future[list[BuildResult]] = Future()
         made.set_result(self._maker.build_all(batch.frames, now_ms))
+        self._is_mostly_prepared = self._maker.is_mostly_prepared
         return made
 
     def _ready_workers(self, start: SpoolPosition) -> int:
@@ -127,7 +130,7 @@ class ReadAhead:
         """
         behind = self._spool.end.sequence - start.sequence
         # The agent builds less than half a batch itself, which is faster than asking a worker.
-        if self._pool is None or behind < BATCH_DOCUMENTS // 2 or self._maker.is_mostly_prepared:
+        if self._pool is None or behind < BATCH_DOCUMENTS // 2 or self._is_mostly_prepared:
             return 0
         if behind >= WORKERS_FROM * (ORDINARY_BACKLOG_FACTOR if self._maker.is_mostly_ordinary else 1):
             self._pool.start()
