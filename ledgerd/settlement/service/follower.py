@@ -183,7 +183,8 @@ class SettlementFollower:
         if self.caught_up.is_set() and not self._links:
             return True
         # After a restart, the database can be up to date before the terms are read, without which no call is counted.
-        return self.tables.wait_until_synced(height, timeout_s) and (self._terms_reads > 0 or self.caught_up.is_set())
+        is_synced = self.tables.wait_until_synced(height, timeout_s)
+        return is_synced and (self._terms_reads > 0 or self.caught_up.wait(timeout_s))
 
     def billing_zones(self) -> dict[str, str]:
         """Return the time zone of the latest agreement with each partner."""
