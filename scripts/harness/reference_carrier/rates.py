@@ -54,7 +54,8 @@ class Tariff:
 
     def week_of(self, day: date) -> int:
         """Return which week's rates apply on a day. Rates that two carriers have signed stay as they are."""
-        return 0 if self.partner.runs_ledgerd else (day - self.shape.first_day).days // 7
+        # East of UTC, it may already be tomorrow, for which there is no deck yet.
+        return 0 if self.partner.runs_ledgerd else (min(day, self.shape.today) - self.shape.first_day).days // 7
 
     def has_code(self, prefix: str, week: int) -> bool:
         """Return whether a prefix has a rate. Each full A-Z deck leaves out other long prefixes."""
