@@ -145,6 +145,18 @@ def wait_for_calls(parties, days, count):
         party.wait_for_calls(party.partner, days, count, count)
 
 
+def wait_for_iso_decimals(party, days):
+    """Statements have two decimals until both services have announced their support, some seconds after the upgrade."""
+
+    def has_them():
+        period = "..".join(map(format_day, days))
+        draft = json.loads(party.run("ledger-settle", "statement", "review", party.partner, period, "--json"))
+        (payment,) = draft["payments"]
+        return payment["currency"] != "KWD" or len(payment["amount"].partition(".")[2]) == 3
+
+    party.service.until(has_them)
+
+
 def settle(sender, receiver, *days):
     return cents_from_alpha(agree_on_balance(sender, receiver, days)["payments"])
 
@@ -183,6 +195,7 @@ def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties):
         party.run("ledgerctl", "trunks", "assign", party.partner, SPARE_TRUNK)
     wait_for_calls(parties, (AGREED, BUSY), sum(map(len, calls.values())))
     beta.run("ledger-settle", "dispute", "accept", claim)
+    wait_for_iso_decimals(beta, (DISPUTED, BUSY))
     (payment,) = agree_on_balance(beta, alpha, (DISPUTED, BUSY))["payments"]
     units_per_cent = 10 if payment["currency"] == "KWD" else 1
     assert cents_from_alpha([payment]) == units_per_cent * owed_by_alpha(calls[DISPUTED] + calls[HELD] + calls[BUSY])

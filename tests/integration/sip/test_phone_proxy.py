@@ -49,6 +49,8 @@ pytestmark = [
 ORIGIN, SECRET = "https://phone.alpha.example", "0123456789abcdef"
 ANNA, BEN = "+442079460101", "+442079460102"
 STRANGER = "127.0.0.3"
+JUST_EXPIRED_S = -2
+"""A password is valid throughout its last second, and Kamailio's time(2) begins each second up to a tick late."""
 
 
 def credentials(number: str, life_s: int = 60, secret: str = SECRET) -> tuple[str, str]:
@@ -159,13 +161,13 @@ async def test_only_users_with_a_number_can_register_and_call(tmp_path: Path) ->
             await session.ws_connect(url, protocols=["sip"], origin="https://elsewhere.example")
         browser = Browser(await session.ws_connect(url, protocols=["sip"], origin=ORIGIN))
         assert await browser.register(ANNA, *credentials(ANNA)) == 200
-        assert await browser.register(ANNA, *credentials(ANNA, life_s=-1)) == 401
+        assert await browser.register(ANNA, *credentials(ANNA, life_s=JUST_EXPIRED_S)) == 401
         assert await browser.register(ANNA, *credentials(ANNA, secret="another-secret-1")) == 401
         assert await browser.register(ANNA, *credentials(BEN)) == 403
         assert await browser.call(ANNA, ANSWERS, *credentials(ANNA)) == 200
         assert await browser.call(BEN, ANSWERS, *credentials(ANNA)) == 403
         assert await browser.call(ANNA, ANSWERS, *credentials(ANNA), name=f'"{BEN}" ') == 403
-        assert await browser.call(ANNA, ANSWERS, *credentials(ANNA, life_s=-1)) == 407
+        assert await browser.call(ANNA, ANSWERS, *credentials(ANNA, life_s=JUST_EXPIRED_S)) == 407
         await eventually(lambda: proxy.sink.cdrs)
         (cdr,) = proxy.sink.cdrs
         assert (cdr["from"], cdr["leg"], cdr["sip_code"]) == (f"sip:{ANNA}@lab.test", "originating", "200")
