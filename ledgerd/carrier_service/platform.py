@@ -19,7 +19,7 @@ from ledgerd.backup.files_to_copy import BackupParts
 from ledgerd.backup.live_backup import serve_backups
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.rereading.watched_rows import WatchedRows
+from ledgerd.carrier_service.rereading.row_filter import RereadRowFilter
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.config.options import Address, AgentConfig, parse_address
@@ -67,14 +67,13 @@ async def running_intake(
         vaults={chain.name: vault_of(chain) for chain in carrier.stored_chains()},
     )
     router = Router(settings, table)
+    router.intake.row_filter = RereadRowFilter(router)
     async with AsyncExitStack() as stack:
         stack.push_async_callback(router.stop)
         stack.enter_context(serve_backups(BackupParts("agent", carrier.spool, None, router.vault, carrier.spool)))
         workers = WorkerHub(carrier.path, router, config.kafka_config)
         stack.push_async_callback(workers.close)
-        watches = Watches(
-            sources.open(router, f"ledgerd.{carrier.name}", workers.share_topic, WatchedRows(router).keep)
-        )
+        watches = Watches(sources.open(router, f"ledgerd.{carrier.name}", workers.share_topic))
         stack.push_async_callback(watches.stop)
         api = AgentHttpApi(router, tokens, watches.watches)
         server = HttpServer(api)

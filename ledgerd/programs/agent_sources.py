@@ -124,33 +124,18 @@ class ConfiguredSources:
             import_aiokafka()
             consumer_group(kafka_config, "")
 
-    def open(
-        self,
-        agent: SpoolService,
-        group: str,
-        share_topic: ShareTopic | None = None,
-        keep_rows: StoreDocuments | None = None,
-    ) -> list[Watch]:
+    def open(self, agent: SpoolService, group: str, share_topic: ShareTopic | None = None) -> list[Watch]:
         """Open and return the sources, which then pass their CDRs to ``agent``.
 
         group: the default consumer group. Agents in one group share the messages of a topic.
-        share_topic: opens a topic that workers may read. keep_rows: stores the CDRs of files, in place of ``agent``.
+        share_topic: opens a topic that workers may read.
         """
-        return [
-            self._open_source(one, agent, group, share_topic=share_topic, keep_rows=keep_rows) for one in self._settings
-        ]
+        return [self._open_source(one, agent, group, share_topic) for one in self._settings]
 
     def _open_source(
-        self,
-        source: SourceSettings,
-        agent: SpoolService,
-        default_group: str,
-        *,
-        share_topic: ShareTopic | None,
-        keep_rows: StoreDocuments | None,
+        self, source: SourceSettings, agent: SpoolService, default_group: str, share_topic: ShareTopic | None
     ) -> Watch:
-        is_file, positions = isinstance(source, FolderSettings | FollowedFileSettings), agent.directory / "watch"
-        keep: StoreDocuments = keep_rows if is_file and keep_rows else agent.intake.keep
+        keep, positions = agent.intake.keep, agent.directory / "watch"
         if isinstance(source, DatabaseSettings):
             chosen = {name: adapter for name, adapter in self._by_name.items() if name == source.source}
             return DatabaseWatch(source, {**self._built_in, **chosen}, keep, directory=positions)

@@ -10,6 +10,7 @@ import io
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
+from itertools import compress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -22,7 +23,7 @@ from ledgerd.agent.intake.sensitive_documents import remove_sensitive_parties
 from ledgerd.agent.spool.spool import DISK_FULL_HINT
 from ledgerd.agent.spool.writer import SpoolWriter
 from ledgerd.cdr.invalid_record_limit import check_line_count, check_skipped_rows, has_too_many_invalid
-from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocument
+from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, DocumentKind, FoundDocument
 from ledgerd.cdr.platforms.kamailio.tolerant import MISSPELLING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, encode_call
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
@@ -48,6 +49,8 @@ DEAD_BODY_BYTES_MAX: Final = 4 * 1024 * 1024
 
 AddNewDeadLetters = Callable[[int, list[tuple[bytes, str]]], Awaitable[None]]
 """Stores documents of one kind as dead letters, each with the reason; they are on disk on return. Raises StoreError."""
+RowFilter = Callable[[Adapter, Sequence[FoundDocument]], Awaitable[list[bool]]]
+"""Returns whether to store each validated row of a mapped source. Raises StoreError."""
 
 
 def validate_document(adapter: Adapter, one: FoundDocument) -> FoundDocument:
@@ -172,6 +175,7 @@ class Intake:
     Attributes:
         counters: counts of received documents since the start.
         figures: shows the sources whose times and durations disagree.
+        row_filter: leaves out duplicates that only their rows reveal. These have no fault, like any other duplicate.
     """
 
     def __init__(
@@ -187,6 +191,7 @@ class Intake:
         """where: the spool's path, for errors. on_stored: called with the kind and the documents that were stored."""
         self.counters = IntakeCounters()
         self.figures = FigureMonitor()
+        self.row_filter: RowFilter | None = None
         self._writer = writer
         self._add_dead_letters = add_dead_letters
         self._has_room = has_room
@@ -326,16 +331,20 @@ class Intake:
         return result
 
     async def keep(
-        self, adapter: Adapter, found: Sequence[FoundDocument], *, are_good: bool = False
+        self, adapter: Adapter, found: Sequence[FoundDocument], *, are_good: bool = False, are_filtered: bool = False
     ) -> list[LedgerError | None]:
         """Store documents from a post, file or topic durably; return the fault of each, None for a valid one.
 
-        are_good: the documents were already validated. If this raises StoreError, none of them was stored.
+        are_good: the documents were already validated. are_filtered: ``row_filter`` need not see them.
+        If this raises StoreError, none of them was stored.
         """
         kind = int(adapter.kind)
         validated = found if are_good else await _validate_all(adapter, found)
+        are_kept = [True] * len(found)
+        if self.row_filter is not None and kind == DocumentKind.MAPPED and not are_filtered:
+            are_kept = await self.row_filter(adapter, validated)
         validated = [remove_sensitive_parties(self.sensitive, adapter, one) for one in validated]
-        good = [one for one in validated if one.fault is None]
+        good = [one for one in compress(validated, are_kept) if one.fault is None]
         bad = [(one.document, describe_fault(one.fault, one.line)) for one in validated if one.fault is not None]
         try:
             # The space for valid and invalid documents is checked before any are written, so that no post is stored in

@@ -120,7 +120,7 @@ async def _store(service: CarrierService, batch: Batch) -> None:
     # After a crash between these two steps, the same settings still import the rows.
     await service.read_router(lambda router: ImportedRows(router.vault).save(list(filter(None, batch.rows)), now_ms()))
     async with service.paused_router() as router:
-        await router.intake.keep(router.adapters.by_kind[batch.kind], documents)
+        await router.intake.keep(router.adapters.by_kind[batch.kind], documents, are_filtered=True)
         router.hurry()
 
 

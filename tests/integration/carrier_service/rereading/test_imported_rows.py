@@ -1,6 +1,7 @@
 """An export is billed once, however it is read, and its trunks are proposed from its own columns."""
 
 import pytest
+from harness.warm_start import run_program
 from typer.testing import CliRunner
 
 from ledgerd.cli.agent.agent import app
@@ -78,6 +79,25 @@ def test_rows_that_are_connected_in_another_time_zone_count_once(alpha, tmp_path
     (alpha.inbox / "calls.csv").write_text(write({9: 100, 8: 200}, trunk="out"))
     connect(alpha, alpha.inbox, "Asia/Tokyo")
     assert wait_for_seconds(alpha, 300) == 300
+    assert alpha.outcomes()["duplicates"] == (1, 100)
+
+
+def test_rows_that_are_fed_in_another_time_zone_count_once(alpha):
+    def feed(seconds_by_age, zone):
+        alpha.stop()
+        alpha.carrier.agent_config.write_text(
+            f'[sources.mapped.pbx]\npreset = "avaya-ip-office"\ntimezone = "{zone}"\n'
+        )
+        alpha.start()
+        words, rows = ("feed", "pbx", "--home", alpha.carrier.path), smdr(seconds_by_age, trunk="out")
+        done = run_program("ledgerd.cli.agent.agent", *words, stdin=rows)
+        assert done.returncode == 0, done.stderr
+
+    feed({9: 100}, "UTC")
+    assert wait_for_seconds(alpha, 100) == 100
+    feed({9: 100, 8: 200}, "Asia/Tokyo")
+    assert wait_for_seconds(alpha, 300) == 300
+    assert alpha.outcomes()["duplicates"] == (1, 100)
 
 
 def test_the_import_page_and_a_connected_export_know_each_others_rows(alpha, tmp_path):

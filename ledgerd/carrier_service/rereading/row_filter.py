@@ -1,0 +1,68 @@
+"""Skips the rows of exports and mapped sources that were read before as other calls, e.g. in another time zone.
+
+Source: docs/connect/import.md, "Import a file again".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.agent.call_counts import DUPLICATE, RECEIVED, CountChanges
+from ledgerd.agent.routing.router import Router
+from ledgerd.carrier_service.rereading.imported_rows import ImportedRows, RowDigest
+from ledgerd.cdr.call_routes import talk_seconds
+from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.logs import get_log
+
+
+class RereadRowFilter:
+    """The intake's ``RowFilter``. It shares its memory with the Import page."""
+
+    def __init__(self, router: Router) -> None:
+        self._router, self._checking, self._pruned_day = router, asyncio.Lock(), 0
+
+    async def __call__(self, adapter: Adapter, rows: Sequence[FoundDocument]) -> list[bool]:
+        """Return whether to store each row. The reconciliation counts the others as duplicates."""
+        async with self._checking:
+            are_kept = await asyncio.to_thread(self._check, adapter, rows)
+        if skipped := are_kept.count(False):
+            get_log("agent").warning("rows skipped: already read with other settings", count=skipped)
+        return are_kept
+
+    def _check(self, adapter: Adapter, rows: Sequence[FoundDocument]) -> list[bool]:
+        is_export, time_ms = adapter.name == export_adapter().name, now_ms()
+        calls = {index: call for index, row in enumerate(rows) if (call := self._billed_call(adapter, row))}
+        digests = {index: RowDigest.of(call, is_export=is_export) for index, call in calls.items()}
+        if not digests:
+            return [True] * len(rows)
+        stored = ImportedRows(self._router.vault)
+        reread = stored.find_reread(list(digests.values()))
+        # After a crash before the rows are in the spool, the same settings still store them.
+        stored.save([digest for digest in digests.values() if digest not in reread], time_ms)
+        if reread:
+            self._count_duplicates([call for index, call in calls.items() if digests[index] in reread], time_ms)
+        if self._pruned_day != time_ms // DAY_MS:
+            stored.prune(time_ms)
+            self._pruned_day = time_ms // DAY_MS
+        return [digests.get(index) not in reread for index in range(len(rows))]
+
+    def _billed_call(self, adapter: Adapter, row: FoundDocument) -> SourceCall | None:
+        """Return None for a row that bills nothing, or whose parties must leave no trace."""
+        call = None if row.fault else row.source or self._router.sorter.parse(adapter.kind, row.document)
+        if not isinstance(call, SourceCall) or not call.answer_ms:
+            return None
+        sensitive = self._router.intake.sensitive
+        return None if sensitive.may_occur_in(row.document) and sensitive.is_sensitive(call) else call
+
+    def _count_duplicates(self, calls: Sequence[SourceCall], time_ms: int) -> None:
+        counts = CountChanges()
+        for call in calls:
+            for outcome in (RECEIVED, DUPLICATE):
+                counts.add(outcome, call.setup_ms, talk_seconds(call))
+        with self._router.vault.transaction() as db:
+            counts.save(db, time_ms)
