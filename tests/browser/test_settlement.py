@@ -241,7 +241,7 @@ async def test_slow_signing_is_awaited(page: Page, settled: Settled, faults: lis
     opened = msgspec.json.encode(OPENED).decode()
     answers = {
         "/disputes": (200, f'{{"disputes":[{opened}],"reasons":{{"duration":"calls that are longer"}}}}'),
-        "/session": (200, '{"name":"analyst","roles":["settle"],"member_id":"alfa"}'),
+        "/session": (200, '{"name":"analyst","roles":["settle"],"member_id":"alfa","steps":["dispute"]}'),
         "/accounts": (200, '{"accounts":[],"problems":[]}'),
         f"/disputes/{OPENED.id}/calls": (200, '{"calls":[],"total":0,"doubtful":0}'),
         "/claim?partner=bravo&period=2026-10&reason=duration": (

@@ -20,6 +20,9 @@ class Alone:
 
     is_own_records = False
 
+    def allows(self, step):
+        return step in ChainAccountLog.steps
+
     def find_damage(self, _partner):
         return None
 

@@ -79,7 +79,11 @@ async def get_session(request: web.Request) -> Session:
     bearer = request.app[CONTEXT].tokens.require(request, READING_ROLE)
     member = msgspec.json.decode(reply.document, type=ServiceMember)
     return Session(
-        bearer.name, sorted(bearer.roles), member.member_id, request.get(VIEWED_PARTNER) or member.own_records
+        bearer.name,
+        sorted(bearer.roles),
+        member.member_id,
+        request.get(VIEWED_PARTNER) or member.own_records,
+        member.steps,
     )
 
 

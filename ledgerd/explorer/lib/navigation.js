@@ -3,35 +3,26 @@
 import { serviceUrl } from "./api.js";
 import { h } from "./dom.js";
 
-/** The settlement pages by tab, as [title, path]. A tab opens its first page. */
-const SETTLEMENT_TABS = {
-  "To do": [["To do", "settlement"]],
-  Statements: [["Statements", "settlement/statements"], ["Supplier invoices", "settlement/invoices"]],
-  Calls: [["Calls", "settlement?period=latest"], ...(serviceUrl() ? [] : [["Transit", "settlement/transit"]])],
-  Disputes: [["Disputes", "settlement/disputes"], ["Corrections", "settlement/corrections"]],
-  Agreements: [["Agreements", "settlement/agreements"], ["Rates", "settlement/rates"], ["Trunks", "settlement/trunks"]],
-};
-
-/** The same for a partner without ledgerd, who cannot respond to disputes or receive rate notices. */
-const OWN_RECORDS_TABS = {
-  "To do": SETTLEMENT_TABS["To do"],
-  Statements: SETTLEMENT_TABS.Statements,
-  Calls: SETTLEMENT_TABS.Calls,
-  Corrections: [["Corrections", "settlement/corrections"]],
-  Agreements: SETTLEMENT_TABS.Agreements.filter(([title]) => title !== "Rates"),
-};
+/** The settlement pages by tab, as [title, path, the step that the page is for]. A tab has its first page's title, and opens it. */
+const SETTLEMENT_TABS = [
+  [["To do", "settlement"]],
+  [["Statements", "settlement/statements"], ["Supplier invoices", "settlement/invoices"]],
+  [["Calls", "settlement?period=latest"], ...(serviceUrl() ? [] : [["Transit", "settlement/transit"]])],
+  [["Disputes", "settlement/disputes", "dispute"], ["Corrections", "settlement/corrections"]],
+  [["Agreements", "settlement/agreements"], ["Rates", "settlement/rates", "propose"], ["Trunks", "settlement/trunks"]],
+];
 
 /** Until a settlement page has asked the service, the chain's name tells. */
-let ownRecords = /\/chains\/[^/]+-own(-\d+)?\/$/.test(location.pathname);
+let steps = /\/chains\/[^/]+-own(-\d+)?\/$/.test(location.pathname) ? [] : ["approve", "dispute", "offer", "propose"];
 
-/** Return whether this chain's account is based on our records alone. */
-export const isOwnRecords = () => ownRecords;
+/** Return whether this chain's accounts allow a step that needs the partner's response. */
+export const allows = (step) => steps.includes(step);
 
-export function setOwnRecords(value) {
-  ownRecords = value;
+export function setSteps(allowed) {
+  steps = allowed;
 }
 
-const pagesByTab = () => Object.entries(ownRecords ? OWN_RECORDS_TABS : SETTLEMENT_TABS);
+const pagesByTab = () => SETTLEMENT_TABS.map((pages) => pages.filter(([, , step]) => !step || allows(step))).map((pages) => [pages[0][0], pages]);
 
 /** Return the title and the pages of the tab that has the page titled `section`. */
 export const findTab = (section) => pagesByTab().find(([, pages]) => pages.some(([title]) => title === section)) ?? ["", []];

@@ -3,7 +3,7 @@
 import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { isOwnRecords } from "../lib/navigation.js";
+import { allows } from "../lib/navigation.js";
 import { reloadPage } from "../lib/sign_in.js";
 import { readOnlyNote, readUpload, runForm, select, signingForm, submitStep, textInput, UPLOAD_BYTES_MAX } from "./forms.js";
 import { settlementPage } from "./frame.js";
@@ -16,7 +16,7 @@ const NUMBER_TERMS = ["talk_tolerance", "clock_tolerance", "answer_days", "valid
 
 export const showAgreements = settlementPage("Agreements", async (page, { session }, signal) => {
   const { partners, has_mailbox: hasMailbox, has_key: hasKey } = await requestSettlement("/agreements", { signal });
-  const offers = isOwnRecords() ? [] : partners.flatMap((partner) => partner.offers);
+  const offers = allows("offer") ? partners.flatMap((partner) => partner.offers) : [];
   const reachable = partners.filter((partner) => partner.has_mailbox);
   const preview = h("div");
   setContent(page, pageHeading("Agreements"),

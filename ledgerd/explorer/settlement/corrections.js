@@ -4,7 +4,7 @@ import { viewUrl } from "../lib/api.js";
 import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
 import { ask, factList, h, link, notify, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { isOwnRecords } from "../lib/navigation.js";
+import { allows } from "../lib/navigation.js";
 import { reloadPage } from "../lib/sign_in.js";
 import { money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { periodOf } from "./disputes.js";
@@ -30,22 +30,22 @@ export const showCorrections = settlementPage("Corrections", async (page, { quer
   const { accounts, problems } = await requestSettlement("/accounts", { signal });
   const notes = accounts.flatMap((account) => account.notes);
   const corrections = accounts.flatMap((account) => account.corrections).toSorted((a, b) => b.height - a.height);
-  // Notes and shifts need the partner's response.
-  const title = isOwnRecords() ? "Corrections" : "Corrections and notes";
-  const forms = isOwnRecords() ? [correctionsForm, rerouteForm] : [correctionsForm, noteForm, shiftForm, rerouteForm];
+  const title = allows("propose") ? "Corrections and notes" : "Corrections";
+  const forms = [correctionsForm, ...(allows("propose") ? [noteForm, shiftForm] : []), rerouteForm];
   setContent(page, pageHeading(title), problemBanners(problems),
     section("Corrections", null, listing("Corrections", [["Change"], ["Partner"], ["Made by"], ["Call dates"], ["Records", "n"], ["Reason", "long"]],
       corrections.map((row) => [[link(`settlement/correction/${row.id}`, row.shift?.text ?? KINDS[row.kind]), shiftTag(row)],
          row.partner, signer(row.made_by, row.actor), periodName(periodOf(row)), row.shift ? "all" : f.count(row.records.length), row.reason]),
       "No records have been corrected.")),
-    isOwnRecords() ? null : section("Credit and debit notes", null, listing("Credit and debit notes", [["Amount"], ["Period"], ["Proposed by"], ["Reason", "long"], ["State"]],
+    allows("propose") ? section("Credit and debit notes", null, listing("Credit and debit notes", [["Amount"], ["Period"], ["Proposed by"], ["Reason", "long"], ["State"]],
       notes.map((note) => [link(`settlement/note/${note.id}`, asSentence(paymentText(note.payment, session.member_id))), periodName(note.period), note.proposed_by, note.words || emptyCell(), noteTag(note)]),
-      "No credit or debit notes.")),
+      "No credit or debit notes.")) : null,
     !session.maySign ? readOnlyNote() : accounts.length ? h("div", { class: "grid two" }, forms.map((form) => form(accounts, query))) : null);
   return title;
 });
 
 const openCorrection = ([correction]) => { location.hash = `#/settlement/correction/${correction.id}`; };
+const submitVerb = () => (allows("dispute") ? "Send" : "Save");
 const kindField = () => field("Change", select("kind", [["correct", "Correct the duration"], ["withdraw", "Withdraw"]]));
 
 function correctionsForm(accounts, query) {
@@ -56,7 +56,7 @@ function correctionsForm(accounts, query) {
     h("p", { class: "note" }, `The file must have one row per call and a "record" or "call_id" column. To correct ` +
       `durations, add a "seconds" column. You can also correct a single call on that call's page.`),
     h("div", { class: "answer-fields" }, commentField("Reason for the correction", { name: "reason", required: true })),
-    h("p", { class: "filter-end" }, h("button", { class: "primary" }, isOwnRecords() ? "Save the corrections" : "Send the corrections")));
+    h("p", { class: "filter-end" }, h("button", { class: "primary" }, `${submitVerb()} the corrections`)));
 }
 
 function shiftForm(accounts, query) {
@@ -72,7 +72,7 @@ function shiftForm(accounts, query) {
 }
 
 const rerouteQuestion = ({ partner, period }, preview) =>
-  `Apply your current trunks to the calls with ${partner} in ${periodName(period)}? This ${changesText(preview)}. ${strandedText(preview)} ${isOwnRecords() ? OTHER_PARTNERS : ""}`;
+  `Apply your current trunks to the calls with ${partner} in ${periodName(period)}? This ${changesText(preview)}. ${strandedText(preview)} ${allows("dispute") ? "" : OTHER_PARTNERS}`;
 
 function rerouteForm(accounts, query) {
   const send = async (values, form) => {
@@ -105,8 +105,8 @@ export function callCorrectionForm(call) {
   }, openCorrection);
   return signingForm("Correct your record", send, h("div", { class: "fields-grid" }, kind, field("Duration, seconds", seconds)),
     h("div", { class: "answer-fields" }, commentField("Reason for the correction", { name: "reason", required: true })),
-    h("p", { class: "filter-end" }, h("button", null, isOwnRecords() ? "Save the correction" : "Send the correction"),
-      muted("The original record stays on the ledger.", isOwnRecords() ? null : ` ${call.partner} will see the correction and can dispute it.`)));
+    h("p", { class: "filter-end" }, h("button", null, `${submitVerb()} the correction`),
+      muted("The original record stays on the ledger.", allows("dispute") ? ` ${call.partner} will see the correction and can dispute it.` : null)));
 }
 
 function noteForm(accounts, query) {

@@ -3,7 +3,7 @@
 import { ApiError, serviceUrl } from "../lib/api.js";
 import { pageHeading } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
-import { findTab, pageLinks, setOwnRecords, settlementTabs, showPartnerTabs } from "../lib/navigation.js";
+import { findTab, pageLinks, setSteps, settlementTabs, showPartnerTabs } from "../lib/navigation.js";
 import { isAboutToken, showSignIn, signOut } from "../lib/sign_in.js";
 import { errorText, requestSettlement } from "./settlement_api.js";
 
@@ -17,7 +17,7 @@ export function settlementPage(section, show) {
     try {
       const session = await requestSettlement("/session", { signal });
       signal.throwIfAborted();
-      setOwnRecords(Boolean(session.own_records));
+      setSteps(session.steps);
       const [tab, pages] = findTab(section);
       showPartnerTabs(tab);
       const page = h("div", { class: "settlement" });

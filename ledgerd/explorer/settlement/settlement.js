@@ -5,7 +5,6 @@ import { shareBar } from "../lib/charts.js";
 import { choiceLinks, downloadButton, downloadButtons, muted, pageHeading, tile } from "../lib/components.js";
 import { h, setContent, table, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { isOwnRecords } from "../lib/navigation.js";
 import {
   errorText, headlineMoney, isZero, knownMoney, monthName, money, periodName, reasonText, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts,
 } from "./settlement_api.js";
@@ -31,11 +30,11 @@ export const showSettlement = settlementPage("Calls", async (main, { query, sess
   const [doubts, sums, details] = [h("div"), h("div"), h("div")];
   const trouble = h("div", { role: "status" });
   const workbook = downloadButton("Excel", `settlement-${period}.xlsx`, () => requestFile(`/workbook${queryString({ period, partner })}`));
-  const files = isOwnRecords() ? h("p", { class: "downloads" }, "Download ", workbook) : downloadButtons(`differences-${period}`, () => downloadRows(chosen, signal), workbook);
-  setContent(main, pageHeading(`Calls with ${partner || "partners"}`), periodChoice(found, chosen, files), trouble, doubts, sums, details);
+  const parts = session.own_records ? OWN_RECORDS : COMPARISON;
+  setContent(main, pageHeading(`Calls with ${partner || "partners"}`), periodChoice(found, chosen, parts.tools(chosen, workbook, signal)), trouble, doubts, sums, details);
   const draw = () => {
-    update(sums, totals(found, chosen));
-    update(details, detailPanels(found, chosen));
+    update(sums, parts.totals(found, chosen));
+    update(details, parts.details(found, chosen));
   };
   draw();
   // Disputes take longer to read, so the calls are shown first. Once it has read them, the service marks disputed calls.
@@ -61,7 +60,7 @@ export const showSettlement = settlementPage("Calls", async (main, { query, sess
   return "Calls with partners";
 });
 
-function periodChoice({ owed }, { period, partner }, files) {
+function periodChoice({ owed }, { period, partner }, tools) {
   const day = today();
   const months = [...new Set([day.slice(0, 7), ...owed.map((row) => row.month)])].sort().reverse().slice(0, 3);
   const named = [[day, "Today"], [f.utcDay(Date.now() - DAY_MS), "Yesterday"], ...months.map((month) => [month, monthName(month)])];
@@ -72,26 +71,40 @@ function periodChoice({ owed }, { period, partner }, files) {
   return h("div", { class: "tools" },
     choiceLinks("Period, UTC", all.map(([value, text]) => [text, viewUrl("settlement", { period: value, partner }), value === period])),
     h("label", { class: "day" }, h("span", null, "Other day"), field),
-    partner ? [h("a", { href: `#/${statementPath(partner, period)}` }, "Statement"), isOwnRecords() ? null : h("a", { href: viewUrl("settlement", { period }) }, "All partners")] : null, files);
+    partner ? h("a", { href: `#/${statementPath(partner, period)}` }, "Statement") : null, tools);
 }
 
-/** Return what only applies if the partner has records to compare with. */
-const ifCompared = (...parts) => (isOwnRecords() ? [] : parts);
+const chargesPanel = (found, query) => (found.lines.length ? statementPanel(found, query.period) : null);
+const duePanel = (found, query) => (found.owed.length ? amountsDue(found, query.partner) : null);
 
-const totals = (found, query) => [ifCompared(tiles(found, query.period)), leftOutNote(found), ifCompared(reasonsView(found, query)), found.owed.length ? amountsDue(found, query.partner) : null];
-
-function detailPanels(found, query) {
-  const { period } = query;
-  return [
-    found.lines.length ? statementPanel(found, period) : null,
-    isOwnRecords() && !Object.keys(found.outcomes).length ? h("p", { class: "empty-note" }, "No calls in this period.") : null,
-    isOwnRecords() && !found.differences.length ? null : differencesPanel(found, query),
+/** The parts of the page if both carriers have records. */
+const COMPARISON = {
+  tools: (query, workbook, signal) => [
+    query.partner ? h("a", { href: viewUrl("settlement", { period: query.period }) }, "All partners") : null,
+    downloadButtons(`differences-${query.period}`, () => downloadRows(query, signal), workbook),
+  ],
+  totals: (found, query) => [tiles(found, query.period), leftOutNote(found), reasonsView(found, query), duePanel(found, query)],
+  details: (found, query) => [
+    chargesPanel(found, query),
+    differencesPanel("Calls that differ", found, query),
     qualityPanel(found.quality, query),
-    !isOwnRecords() && found.trunks.length + found.destinations.length ? h("div", { class: "grid two" },
-      largestDifferences("Trunks", "Your trunk", found.trunks, query, "Your CDRs contain no trunk information."), largestDifferences("Destinations", "Destination", found.destinations, query, "No " +
-        "destination information is available.")) : null,
-  ];
-}
+    found.trunks.length + found.destinations.length ? h("div", { class: "grid two" },
+      largestDifferences("Trunks", "Your trunk", found.trunks, query, "Your CDRs contain no trunk information."),
+      largestDifferences("Destinations", "Destination", found.destinations, query, "No destination information is available.")) : null,
+  ],
+};
+
+/** The same for our records alone, whose only differences are duplicates. */
+const OWN_RECORDS = {
+  tools: (_query, workbook) => h("p", { class: "downloads" }, "Download ", workbook),
+  totals: (found, query) => [leftOutNote(found), duePanel(found, query)],
+  details: (found, query) => [
+    chargesPanel(found, query),
+    Object.keys(found.outcomes).length ? null : h("p", { class: "empty-note" }, "No calls in this period."),
+    found.differences.length ? differencesPanel("Duplicates", found, query) : null,
+    qualityPanel(found.quality, query),
+  ],
+};
 
 const LEFT_OUT = {
   streaming: (count) => `${count} for streaming sessions, which have no partner`,

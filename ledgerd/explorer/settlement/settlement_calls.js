@@ -4,7 +4,7 @@ import { queryString, viewUrl } from "../lib/api.js";
 import { Amount, choiceLinks, emptyCell, muted } from "../lib/components.js";
 import { h, link, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { isOwnRecords } from "../lib/navigation.js";
+import { allows } from "../lib/navigation.js";
 import { describeDifference, gainOf, periodName, reasonText, requestSettlement, signedMoney } from "./settlement_api.js";
 
 const ORDERS = [["", "Latest"], ["largest", "Largest"]];
@@ -17,22 +17,19 @@ const COLUMNS = [["Start, UTC", "", "start"], ["Partner", "", "partner"], ["Reas
 /** Return the link to a call's page, by either of its records. */
 const recordPosition = (call) => call?.record_ours ?? call?.record_theirs ?? "";
 
-/** Without the partner's records, only duplicates are listed. */
-const listTitle = () => (isOwnRecords() ? "Duplicates" : "Calls that differ");
-
 const seconds = (value) => (value === null ? emptyCell() : `${f.count(value)}\u00a0s`);
 
 /** Return the panel with the calls that differ. `query`: period, partner, filters and order. */
-export function differencesPanel(found, query) {
+export function differencesPanel(heading, found, query) {
   const { period, partner, order } = query;
   const filters = [query.trunk, query.destination, query.reason && reasonText(query.reason), query.direction].filter(Boolean);
-  return h("section", { class: "panel differences", "aria-label": listTitle() },
-    h("div", { class: "panel-head" }, h("h2", null, listTitle(), filters.length ? `: ${filters.join(", ")}` : ""),
+  return h("section", { class: "panel differences", "aria-label": heading },
+    h("div", { class: "panel-head" }, h("h2", null, heading, filters.length ? `: ${filters.join(", ")}` : ""),
       filters.length ? h("a", { href: viewUrl("settlement", { period, partner, order }) }, "All calls") : null,
-      found.differences.length && !isOwnRecords() ? h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute") : null,
+      found.differences.length && allows("dispute") ? h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute") : null,
       muted(periodName(period), f.utcDay(Date.now()).startsWith(period) ? `, as of ${f.utcTime(found.time_ms)} UTC` : "")),
     found.differences.length ? choiceLinks("Sort order", ORDERS.map(([name, text]) => [text, viewUrl("settlement", { ...query, order: name }), name === order])) : null,
-    differencesTable(found, query));
+    differencesTable(heading, found, query));
 }
 
 /** Stages of disputes that have a result. */
@@ -42,12 +39,12 @@ const STAGES_WITH_RESULT = new Set(["accepted", "dropped", "decided"]);
 export const disputeTag = ({ dispute }) => (dispute
   ? [" ", h("a", { class: `tag ${STAGES_WITH_RESULT.has(dispute.stage) ? "good" : "warn-tag"}`, href: `#/settlement/dispute/${dispute.id}` }, STAGES_WITH_RESULT.has(dispute.stage) ? "settled" : "in dispute")] : null);
 
-function differencesTable({ differences: rows, differences_before: before, differences_total: total, outcomes }, query) {
+function differencesTable(heading, { differences: rows, differences_before: before, differences_total: total, outcomes }, query) {
   if (!rows.length) return h("p", { class: "empty-note" }, Object.keys(outcomes).length ? "No calls differ." : "No calls in this period.");
   const at = /^[\d-]{10}$/.test(query.period) ? f.utcTime : f.utcSecond;
   const only = (name, value, text = value) => h("a", { class: "quiet", href: viewUrl("settlement", { ...query, [name]: value }) }, text);
   return [
-    table(listTitle(), COLUMNS.map(([title, kind, name]) => [title, kind, sortLink(name, query)]),
+    table(heading, COLUMNS.map(([title, kind, name]) => [title, kind, sortLink(name, query)]),
       rows.map((row) => [
         link(`settlement/call/${recordPosition(row)}`, at(Date.parse(row.start))), row.partner, [row.outcome === "matched" ? reasonText(query.reason) : only("reason", row.why ?? row.outcome, describeDifference(row)), disputeTag(row)],
         row.direction ? only("direction", row.direction) : emptyCell(), row.destination || row.prefix ? only("destination", row.destination || row.prefix) : emptyCell(),

@@ -5,7 +5,7 @@ Source: docs/develop/architecture.md.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from typing import Protocol
 
@@ -31,6 +31,11 @@ class Step(Enum):
     APPROVE = auto()
     """Agree to the other carrier's statement. Without this step, one signature closes a period."""
     DISPUTE = auto()
+
+
+def step_names(steps: Iterable[Step]) -> list[str]:
+    """Return steps as the API names them."""
+    return sorted(step.name.lower() for step in steps)
 
 
 class AccountLog(Protocol):

@@ -6,6 +6,7 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Annotated
 
+import msgspec
 from msgspec import Struct
 
 from ledgerd.schemas.types import (
@@ -24,6 +25,7 @@ from ledgerd.settlement.calls.overview import MonthBalance, PartnerDifference, T
 from ledgerd.settlement.calls.transit_margin import TransitRoute
 from ledgerd.settlement.disputes.claim_check import ComparedCall
 from ledgerd.settlement.disputes.disputes import Dispute
+from ledgerd.settlement.messages.account_log import Step, step_names
 from ledgerd.settlement.service.stated_balances import FoundStatement
 
 
@@ -123,6 +125,7 @@ class ServiceMember(Struct):
 
     member_id: MemberName
     own_records: str = ""
+    steps: list[str] = msgspec.field(default_factory=lambda: step_names(Step))
 
 
 class Session(Struct):
@@ -133,6 +136,8 @@ class Session(Struct):
     member_id: MemberName
     own_records: str = ""
     """The partner whose account on this chain is based on your records alone; empty if there is none."""
+    steps: list[str] = msgspec.field(default_factory=list)
+    """Which of ``approve``, ``dispute``, ``offer`` and ``propose`` the accounts on this chain allow."""
 
 
 class AccountProblem(Struct):

@@ -60,6 +60,7 @@ from ledgerd.settlement.disputes.claim_check import PREVIEW_CALLS, ClaimPreview,
 from ledgerd.settlement.disputes.disputes import REASONS, Dispute, reason_name, summarize_dispute
 from ledgerd.settlement.disputes.evidence import encode_evidence, make_evidence
 from ledgerd.settlement.history.dispute_history import disputed_records, find_dispute, read_disputes
+from ledgerd.settlement.messages.account_log import Step, step_names
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service import page_responses as responses
 from ledgerd.settlement.service.account_reader import AccountReader
@@ -192,7 +193,9 @@ class PageService:
             **self._agreements.signers,
         }
         self._readers: dict[str, Callable[[WebPageRequest], object]] = {
-            "session": lambda _: responses.ServiceMember(settlement.member_id, read_own_partner(folder)),
+            "session": lambda _: responses.ServiceMember(
+                settlement.member_id, read_own_partner(folder), step_names(filter(settlement.allows, Step))
+            ),
             "accounts": lambda request: self._read_accounts(request.partner),
             "review": self._review,
             "statements": lambda request: responses.FoundStatements(find_digests(settlement, request.subject)),

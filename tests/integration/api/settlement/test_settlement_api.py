@@ -72,6 +72,7 @@ async def test_an_analyst_sees_a_day_and_each_of_its_calls(tmp_path: Path, folde
 async def test_the_session_names_the_token_and_the_member(tmp_path: Path, folder: Path) -> None:
     async with serving(tmp_path, tokens=TOKENS, settlement=page_requester(folder)) as api:
         session = {"name": "analyst", "roles": ["settle", "settle-read"], "member_id": "alfa", "own_records": ""}
+        session["steps"] = ["approve", "dispute", "offer", "propose"]
         assert await ask(api, "/v1/settlement/session") == (200, session)
         for path in ("accounts", "unpriced", "transit", "statements?digest=abcd"):
             assert (await ask(api, f"/v1/settlement/{path}"))[0] == 200
