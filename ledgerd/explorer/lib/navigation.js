@@ -22,7 +22,8 @@ export function setSteps(allowed) {
   steps = allowed;
 }
 
-const pagesByTab = () => SETTLEMENT_TABS.map((pages) => pages.filter(([, , step]) => !step || allows(step))).map((pages) => [pages[0][0], pages]);
+const pagesByTab = () => SETTLEMENT_TABS.map((pages) => pages.filter(([, , step]) => !step || allows(step)))
+  .map((pages) => /** @type {const} */ ([pages[0][0], pages]));
 
 /** Return the title and the pages of the tab that has the page titled `section`. */
 export const findTab = (section) => pagesByTab().find(([, pages]) => pages.some(([title]) => title === section)) ?? ["", []];

@@ -74,8 +74,12 @@ function periodChoice({ owed }, { period, partner }, tools) {
     partner ? h("a", { href: `#/${statementPath(partner, period)}` }, "Statement") : null, tools);
 }
 
-const chargesPanel = (found, query) => (found.lines.length ? statementPanel(found, query.period) : null);
-const duePanel = (found, query) => (found.owed.length ? amountsDue(found, query.partner) : null);
+/** The two values of `ifCompared`, which takes the columns and words about the partner's records. */
+const include = (...parts) => parts;
+const omit = () => [];
+
+const chargesPanel = (found, query, ifCompared) => (found.lines.length ? statementPanel(found, query.period, ifCompared) : null);
+const duePanel = (found, query, ifCompared) => (found.owed.length ? amountsDue(found, query.partner, ifCompared) : null);
 
 /** The parts of the page if both carriers have records. */
 const COMPARISON = {
@@ -83,9 +87,9 @@ const COMPARISON = {
     query.partner ? h("a", { href: viewUrl("settlement", { period: query.period }) }, "All partners") : null,
     downloadButtons(`differences-${query.period}`, () => downloadRows(query, signal), workbook),
   ],
-  totals: (found, query) => [tiles(found, query.period), leftOutNote(found), reasonsView(found, query), duePanel(found, query)],
+  totals: (found, query) => [tiles(found, query.period), leftOutNote(found), reasonsView(found, query), duePanel(found, query, include)],
   details: (found, query) => [
-    chargesPanel(found, query),
+    chargesPanel(found, query, include),
     differencesPanel("Calls that differ", found, query),
     qualityPanel(found.quality, query),
     found.trunks.length + found.destinations.length ? h("div", { class: "grid two" },
@@ -97,9 +101,9 @@ const COMPARISON = {
 /** The same for our records alone, whose only differences are duplicates. */
 const OWN_RECORDS = {
   tools: (_query, workbook) => h("p", { class: "downloads" }, "Download ", workbook),
-  totals: (found, query) => [leftOutNote(found), duePanel(found, query)],
+  totals: (found, query) => [leftOutNote(found), duePanel(found, query, omit)],
   details: (found, query) => [
-    chargesPanel(found, query),
+    chargesPanel(found, query, omit),
     Object.keys(found.outcomes).length ? null : h("p", { class: "empty-note" }, "No calls in this period."),
     found.differences.length ? differencesPanel("Duplicates", found, query) : null,
     qualityPanel(found.quality, query),
@@ -165,7 +169,7 @@ function whoPaysText(partner, { owed_to_us: amount, currency }) {
   return amount.startsWith("-") ? ["you pay ", h("strong", null, money(amount.slice(1), currency))] : [`${partner} pays `, h("strong", null, money(amount, currency))];
 }
 
-function amountsDue({ owed: rows }, partner) {
+function amountsDue({ owed: rows }, partner, ifCompared) {
   return h("section", { class: "panel owed", "aria-label": "Charges by month" }, h("h2", null, "Charges by month"),
     table("Charges by month and partner",
       [["Month"], ["Partner"], ["Per your records", "long"], ...ifCompared(["Per the partner's records", "long"]), ["You charge", "n"], ["They charge", "n"], ["Calls", "n"], ...ifCompared(["Differ", "n"])],
@@ -181,7 +185,7 @@ function amountsDue({ owed: rows }, partner) {
 }
 
 /** Return what a partner and we charge each other for the period, by destination, with the sums. */
-function statementPanel({ lines, balances }, period) {
+function statementPanel({ lines, balances }, period, ifCompared) {
   const both = (line, show) => {
     const [ours, theirs] = [show(line.ours), show(line.theirs)];
     return ours === theirs ? ours : [ours, h("span", { class: "theirs" }, ` / ${theirs}`)];
