@@ -18,7 +18,7 @@ from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.call_sides import CallSides
-from ledgerd.cdr.trunks.matching import MatchedTrunk
+from ledgerd.cdr.trunks.matching import MatchedTrunk, MatchedTrunks
 from ledgerd.cdr.trunks.number_formats import dial_string
 
 FROM_PARTNER: Final = "partner"
@@ -116,9 +116,14 @@ def route_over(trunk: MatchedTrunk, linking: PartnerReferences) -> CallRoute:
     )
 
 
-def decide_routes(linking: PartnerReferences, sides: CallSides, partners: Sequence[str]) -> tuple[CallRoute, ...]:
-    """Return the route with each partner of a call. partners: the one at its other end, or those at both ends."""
-    matched, routes = linking.match(sides), []
+def decide_routes(
+    linking: PartnerReferences, sides: CallSides, partners: Sequence[str], matched: MatchedTrunks | None = None
+) -> tuple[CallRoute, ...]:
+    """Return the route with each partner of a call.
+
+    partners: the one at its other end, or those at both ends. matched: its trunks, if they are already known.
+    """
+    matched, routes = matched or linking.match(sides), []
     for partner, side in zip(partners, (INCOMING, OUTGOING), strict=False):
         if (trunk := matched.of_partner(partner, side)) is not None:
             routes.append(route_over(trunk, linking))

@@ -237,14 +237,15 @@ class RoutingTable:
 
         trunks: from ``trunks_of_call``. sent: the partners that already have it. earlier: the routes of a held call.
         """
+        matched = self.references.match(CallSides.of_call(call))
         if sent or earlier:
-            return self._decide(call, trunks, now_ms, sent, earlier)
-        return self.route_new(call, trunks, self.references.match(CallSides.of_call(call)), now_ms)
+            return self._decide(call, trunks, matched, now_ms, sent=sent, earlier=earlier)
+        return self.route_new(call, trunks, matched, now_ms)
 
     def route_new(self, call: SourceCall, trunks: Sequence[Trunk], matched: MatchedTrunks, now_ms: int) -> Route:
         """Return what to do with a call that has no earlier route, and whose trunks are already matched."""
         if call.is_sensitive:
-            return self._decide(call, trunks, now_ms, (), ())
+            return self._decide(call, trunks, matched, now_ms)
         # Most calls come over a few trunks, and are decided alike as long as the same agreements cover them.
         age_ms = now_ms - call.end_ms
         times = bisect_right(self._cover_limits, call.setup_ms), age_ms >= AGREEMENT_WAIT_MS, age_ms >= HISTORY_MS
@@ -252,23 +253,24 @@ class RoutingTable:
         if (route := self._routes.get(kind)) is None:
             if len(self._routes) >= _CACHED_TRUNKS_MAX:
                 self._routes.clear()
-            route = self._routes[kind] = self._decide(call, trunks, now_ms, (), ())
+            route = self._routes[kind] = self._decide(call, trunks, matched, now_ms)
         return route
 
     def _decide(
         self,
         call: SourceCall,
         trunks: Sequence[Trunk],
+        matched: MatchedTrunks,
         now_ms: int,
-        sent: Collection[str],
-        earlier: Sequence[CallRoute],
+        *,
+        sent: Collection[str] = (),
+        earlier: Sequence[CallRoute] = (),
     ) -> Route:
         sides, leg = CallSides.of_call(call), self.leg if call.leg is None else call.leg
-        matched = self.references.match(sides)
         untied = dict.fromkeys(trunk.rule.partner for trunk in matched.trunks if not trunk.rivals)
         ends = list(filter(None, self.references.partners_of(call)[:2]) if call.partner else untied)
         ends *= 2 if matched.is_loop and not call.partner else 1
-        decided = decide_routes(self._directions, sides, ends)
+        decided = decide_routes(self._directions, sides, ends, matched)
         if earlier:
             decided = _with_earlier_routes(decided, earlier, sent, leg)
         routes = tuple(route for route in decided if route.partner != self.carrier)

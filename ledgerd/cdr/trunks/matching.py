@@ -175,7 +175,7 @@ class TrunkMatcher:
         kept = [each for each in candidates if each.rule.is_declared or not each.rule.fields]
         by_field: dict[tuple[str, ...], list[MatchedTrunk]] = {}
         for each in candidates:
-            if each not in kept:
+            if each.rule.fields and not each.rule.is_declared:
                 by_field.setdefault(each.rule.fields[0].path, []).append(each)
         for matches in by_field.values():
             chosen = self._choose(sorted(matches, key=lambda each: each.side != INCOMING))
@@ -185,8 +185,8 @@ class TrunkMatcher:
         return kept
 
     def _choose(self, candidates: Sequence[MatchedTrunk]) -> MatchedTrunk | None:
-        if not candidates:
-            return None
+        if len(candidates) < 2:
+            return candidates[0] if candidates else None
         best, *rivals = most_specific([each.rule for each in candidates], self._carrier)
         chosen = next(each for each in candidates if each.rule is best)
         agreeing = [each for each in candidates if (each.rule.partner, each.side) == (best.partner, chosen.side)]
@@ -240,4 +240,4 @@ def _describe(rule: TrunkRule, side: str) -> MatchedTrunk:
 
 
 def _at_side(trunk: MatchedTrunk, side: str) -> MatchedTrunk:
-    return trunk._replace(side=side, is_certain=True, shown_side=side)
+    return MatchedTrunk(trunk.rule, side, is_certain=True, shown_side=side, rivals=trunk.rivals)

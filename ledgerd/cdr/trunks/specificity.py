@@ -16,7 +16,9 @@ _CALLED_NUMBER_FIELDS: Final = frozenset({"field to", "field ruri", "field diall
 
 def most_specific(rules: Sequence[TrunkRule], carrier: str) -> list[TrunkRule]:
     """Return the trunk that wins, or several if they tie. carrier: the name of the carrier's own trunks."""
-    unbeaten = [rule for rule in rules if not any(_outranks(other, rule, carrier) for other in rules)]
+    unbeaten = [
+        rule for rule in rules if not any(_outranks(other, rule, carrier) for other in rules if other is not rule)
+    ]
     by_effect: dict[tuple[str, ...], TrunkRule] = {}
     for rule in unbeaten or rules:
         by_effect.setdefault((rule.partner, rule.product, rule.tech_prefix, rule.number_format), rule)
