@@ -35,8 +35,8 @@ PERIOD_MS: Final = 30 * DAY_MS
 """Default period in which everything is read once."""
 STEP_S: Final = 0.005
 """Time of one step, during which other threads may have to wait."""
-PAUSE_RATIO_MAX: Final = 100
-"""Seconds of pause for each second of reading, if there is enough time: uses a hundredth of a core."""
+PAUSE_RATIO_MAX: Final = 200
+"""Seconds of pause for each second of reading, if there is enough time: uses 0.5 % of a core."""
 PAUSE_RATIO_MIN: Final = 10
 """Seconds of pause for each second of reading if the round would otherwise exceed its period."""
 PAUSE_S: Final = 10.0
@@ -80,7 +80,7 @@ class ScrubProgress(Wire, frozen=True):
 def pause_after(took_s: float, size: int, *, left_bytes: int, left_s: float, scrubbers: int = 1) -> float:
     """Return the seconds to pause after reading ``size`` bytes in ``took_s``, to finish the round in time.
 
-    scrubbers: how many share this process's hundredth of a core.
+    scrubbers: how many this process has; together they use no more than one would.
     """
     due_s = left_s * size / max(left_bytes, size, 1) - took_s
     return max(PAUSE_RATIO_MIN * took_s, min(PAUSE_RATIO_MAX * scrubbers * took_s, due_s))

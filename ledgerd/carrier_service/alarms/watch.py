@@ -56,6 +56,9 @@ class AlarmWatch:
         self.alarms = self._saved = self._load()
         self.failures: dict[str, str] = {}
         self._saving, self._caught_up_ms = asyncio.Lock(), steady_ms()
+        self._rates = ExchangeRates()
+        self._changed_ms = now_ms()
+        """When the calls or the exchange rates last changed."""
         self._credit_books: object = None
         """The books at the last complete check of credit; None if calls have changed since."""
 
@@ -72,7 +75,7 @@ class AlarmWatch:
                     await updated.wait()
             if updated.is_set():
                 updated.clear()
-                self.detectors.is_idle, self._credit_books = False, None
+                self.detectors.is_idle, self._credit_books, self._changed_ms = False, None, now_ms()
             for check in (self._check_calls, self._check_credit):
                 # Saving first keeps a crash from repeating an alarm. If the disk is full, it is still sent.
                 for step in (check, self._save, send):
@@ -101,8 +104,13 @@ class AlarmWatch:
             return traffic.read_blocking(lambda table: table.fetch_rows(query, values))
 
         def check() -> tuple[list[Finding], frozenset[str]]:
-            calls = Calls(fetch_rows, cache(self._read_rates().factor), now_ms())
-            findings, kinds = self.detectors.check(calls, is_complete=not (traffic.missing_chains or traffic.is_behind))
+            if (rates := self._read_rates()).rates != self._rates.rates:
+                self._rates, self._changed_ms = rates, now_ms()
+            calls = Calls(fetch_rows, cache(rates.factor), now_ms())
+            if traffic.missing_chains or traffic.is_behind:
+                findings, kinds = self.detectors.check(calls, is_complete=False)
+            else:
+                findings, kinds = self.detectors.check_unchanged(calls, self._changed_ms)
             return findings + [_describe_call_alarm(calls, *entry) for entry in announced], kinds
 
         self._update(*await asyncio.to_thread(check))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
@@ -19,6 +20,10 @@ LATE_SHARE: Final = 0.0001
 CALLS_PER_PAUSE_MS: Final = 50
 """Limits the cost of learning while history keeps changing: with 30 million calls, it pauses for ten minutes."""
 ROUTES_PAUSE_MS_MAX: Final = MINUTE_MS
+SKEW_MS: Final = 30_000
+"""By a switch's clock, new calls may end in the future, where the first check does not see them."""
+RECHECK_MS: Final = 5 * MINUTE_MS
+"""How often unchanged calls are checked again, so that alarms end as their calls grow old."""
 MONEY_KINDS: Final = frozenset({UNUSUAL_SPENDING, *TITLES})
 ROUTE_KINDS: Final = frozenset({BELOW_COST, ASR_DROP, MOS_DROP, SILENT_TRUNK})
 
@@ -51,7 +56,7 @@ class Detectors:
         self.is_idle = False
         self._home, self._silence = home, SilenceDetector()
         self._baselines: _Baselines | None = None
-        self._routes_checked_ms = 0
+        self._routes_checked_ms = self._all_checked_ms = 0
 
     def check(self, calls: Calls, *, is_complete: bool = True) -> tuple[list[Finding], frozenset[str]]:
         """Return the findings, the largest first, and the kinds that were checked.
@@ -73,7 +78,15 @@ class Detectors:
             if is_complete:
                 findings += (*usual.quality.find(calls), *self._silence.find(calls, usual.trunks))
                 kinds |= ROUTE_KINDS
-        return sorted(findings, key=lambda finding: -finding.stake.units / calls.euro(finding.stake.currency)), kinds
+                self._all_checked_ms = calls.now_ms
+        return _largest_first(calls, findings), kinds
+
+    def check_unchanged(self, calls: Calls, since_ms: int) -> tuple[list[Finding], frozenset[str]]:
+        """Like ``check``, for a complete table that is unchanged since an instant. Mostly, only silence can be new."""
+        is_checked = since_ms + SKEW_MS <= self._all_checked_ms <= calls.now_ms < self._all_checked_ms + RECHECK_MS
+        if not is_checked or self._baselines is None:
+            return self.check(calls)
+        return _largest_first(calls, self._silence.find(calls, self._baselines.trunks)), frozenset({SILENT_TRUNK})
 
     def _learn(self, calls: Calls) -> _Baselines:
         """Return the baselines, which are read again twice a day and after an import."""
@@ -97,3 +110,7 @@ class Detectors:
             trunks=TrunkHistory(calls, period),
             fraud=fraud or FraudFeed(calls, period, self._home),
         )
+
+
+def _largest_first(calls: Calls, findings: Iterable[Finding]) -> list[Finding]:
+    return sorted(findings, key=lambda finding: -finding.stake.units / calls.euro(finding.stake.currency))

@@ -144,7 +144,7 @@ def test_pause_depends_on_the_remaining_bytes_and_time() -> None:
     assert late == PAUSE_RATIO_MIN * 0.005
 
 
-async def test_the_scrubbers_of_a_process_share_a_hundredth_of_a_core(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_scrubbers_of_a_process_share_one_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     shares = []
 
     def note_share(_took_s, size, **options):

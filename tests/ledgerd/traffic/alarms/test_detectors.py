@@ -115,3 +115,29 @@ def test_moving_a_trunks_answered_calls_is_no_drop_in_asr(side):
             WHERE seconds > 0 OR start_ms >= {at(2, 4)}""")
         findings, _ = Detectors("44").check(Calls(table.fetch_rows, exchange_factor, at(2, 6)))
         assert "asr-drop" not in {finding.kind for finding in findings}
+
+
+@pytest.mark.slow
+def test_unchanged_calls_are_checked_for_money_only_every_few_minutes():
+    with table_of(steady(at(0, 1), prefix="2526", seconds=900)) as table:
+        detectors, full_checks_s = Detectors("44"), []
+        for after_s in range(0, 700, 35):
+            calls = Calls(table.fetch_rows, exchange_factor, at(0, 2) + 1_000 * after_s)
+            findings, checked = detectors.check_unchanged(calls, at(0, 2))
+            assert "silent-trunk" in checked
+            assert findings == [each for each in Detectors("44").check(calls)[0] if each.kind in checked]
+            if findings:
+                full_checks_s.append(after_s)
+        assert full_checks_s == [0, 35, 350, 665]
+        assert detectors.check_unchanged(calls, calls.now_ms)[0]
+
+
+@pytest.mark.slow
+def test_end_of_all_cdrs_is_found_as_early_in_unchanged_calls():
+    with table_of(steady(at(6, 0))) as table:
+        thorough, sparing = Detectors("44"), Detectors("44")
+        for now_ms in (at(5, 22), at(5, 23), *range(at(6, 0.25), at(6, 0.5), MINUTE_MS)):
+            calls = Calls(table.fetch_rows, exchange_factor, now_ms)
+            findings, _ = sparing.check_unchanged(calls, min(now_ms, at(6, 0)))
+            assert findings == thorough.check(calls)[0]
+        assert [finding.title for finding in findings] == ["No CDRs are arriving"]
