@@ -36,6 +36,7 @@ def run() -> list[Figure]:
                 service.wait_until_priced()
             folder, tariff = service.carrier.path.parent, calls[0].supplier
             amount = _write_calls(folder / "theirs.csv", [call for call in service.calls if call.talk_ms])
+            service.wait_until_quiet()
             before_s = service.cpu_s()
             result = _check(service, tariff.partner.name, folder / "theirs.csv")
             check_s = service.cpu_s() - before_s

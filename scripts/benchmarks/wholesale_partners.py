@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from dataclasses import replace
 from functools import partial
-from statistics import median
+from statistics import mean, median
 from typing import Final
 
 from harness.reference_carrier.partners import make_partners
@@ -25,11 +25,10 @@ IDLE_S: Final = sized_s(120, 0.2)
 
 
 def run() -> list[Figure]:
-    """Post the same number of calls to a carrier with few partners, and to one with many."""
-    with installed(FEW, make_partners(FEW)) as service, service.running():
-        few_us = service.measure_call_us([service.recent_calls(CALLS)])
+    """Post the same number of calls to a carrier with few partners, and to one with many, in turns."""
     with installed(MANY, make_partners(MANY)) as service, service.running():
-        many_us = service.measure_call_us([service.recent_calls(CALLS)])
+        with installed(FEW, make_partners(FEW)) as small, small.running():
+            few_us, many_us = _call_us_in_turns(small, service)
         megabytes, threads = rss_bytes(service.pid) / 1e6, service.threads()
         page_ms = median(_start_page_ms(service) for _ in range(VIEWS))
         time.sleep(REST_S)
@@ -46,6 +45,14 @@ def run() -> list[Figure]:
         bounded("wholesale_partners_start_s", "CPU time to start", service.start_s, "s", target=5.4),
         bounded("wholesale_partners_page_ms", "the start page, with the newest calls", page_ms, "ms", target=500),
     ]
+
+
+def _call_us_in_turns(first: WholesaleService, second: WholesaleService) -> tuple[float, float]:
+    """Return the CPU time for a call in each, from two bursts whose order cancels a drift in the machine's speed."""
+    calls = {service: service.recent_calls(CALLS) for service in (first, second)}
+    earlier = [service.measure_call_us([calls[service][: CALLS // 2]]) for service in (first, second)]
+    later = [service.measure_call_us([calls[service][CALLS // 2 :]]) for service in (second, first)]
+    return mean([earlier[0], later[1]]), mean([earlier[1], later[0]])
 
 
 def _start_page_ms(service: WholesaleService) -> float:

@@ -42,6 +42,8 @@ SHAPE: Final = Shape(
 )
 DAYS_WITH_ONE_DECK: Final = scaled(4, 1)
 POLL_S: Final = scaled(3.0, 0.2)
+QUIET_S: Final = scaled(20.0, 0.2)
+QUIET_SHARE: Final = 0.1
 
 
 class WholesaleService:
@@ -137,6 +139,16 @@ class WholesaleService:
         until(self._is_recorded, poll_s)
         sides = 2 * sum(call.talk_ms > 0 for call in self.calls)
         until(lambda: self._priced_sides() == sides, poll_s)
+
+    def wait_until_quiet(self) -> None:
+        """Wait for the work that follows pricing, such as summing past days, so that the next figure is without it."""
+
+        def is_quiet() -> bool:
+            before_s = self.cpu_s()
+            time.sleep(QUIET_S)
+            return self.cpu_s() - before_s < QUIET_SHARE * QUIET_S
+
+        until(is_quiet)
 
     def _priced_sides(self) -> int:
         days = self.api.get("/v1/reconciliation")["days"]
