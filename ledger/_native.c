@@ -311,6 +311,49 @@ end:
     return result;
 }
 
+/* Write the data of what ``seal`` wrote; return 0 unless it is authentic. */
+static int unseal(EVP_CIPHER_CTX *context, const unsigned char *key, Span sealed, Span bound, unsigned char *at) {
+    int size = (int)sealed.size - NONCE - TAG, done, end;
+    return size >= 0 && EVP_DecryptInit_ex(context, NULL, NULL, key, sealed.data) == 1 &&
+           EVP_DecryptUpdate(context, NULL, &done, bound.data, (int)bound.size) == 1 &&
+           EVP_DecryptUpdate(context, at, &done, sealed.data + NONCE, size) == 1 && done == size &&
+           EVP_CIPHER_CTX_ctrl(context, EVP_CTRL_GCM_SET_TAG, TAG, (void *)(sealed.data + NONCE + size)) == 1 &&
+           EVP_DecryptFinal_ex(context, at + size, &end) == 1;
+}
+
+/* Meant for short values, so it keeps the interpreter lock. */
+static PyObject *unseal_each(PyObject *module, PyObject *arguments) {
+    PyObject *keys, *values, *bounds;
+    if (!PyArg_ParseTuple(arguments, "O!O!O!", &PyList_Type, &keys, &PyList_Type, &values, &PyList_Type, &bounds))
+        return NULL;
+    Py_ssize_t count = PyList_GET_SIZE(keys);
+    if (PyList_GET_SIZE(values) != count || PyList_GET_SIZE(bounds) != count)
+        return PyErr_Format(PyExc_ValueError, "keys, values and bounds must have the same length");
+    EVP_CIPHER_CTX *context = EVP_CIPHER_CTX_new();
+    PyObject *result = context && EVP_DecryptInit_ex(context, EVP_aes_256_gcm(), NULL, NULL, NULL) == 1
+                           ? PyList_New(count)
+                           : PyErr_Format(PyExc_RuntimeError, "OpenSSL cannot decrypt with AES-256-GCM");
+    for (Py_ssize_t i = 0; result && i < count; i++) {
+        Span key, sealed, bound;
+        PyObject *data = NULL;
+        if (span_of(PyList_GET_ITEM(keys, i), &key) == 0 && span_of(PyList_GET_ITEM(values, i), &sealed) == 0 &&
+            span_of(PyList_GET_ITEM(bounds, i), &bound) == 0) {
+            if (key.size != KEY || sealed.size > INT_MAX / 2 || bound.size > INT_MAX / 2)
+                PyErr_Format(PyExc_ValueError, "a key has %d bytes, a value at most a gigabyte", KEY);
+            else
+                data = new_bytes(Py_MAX(sealed.size - NONCE - TAG, 0));
+        }
+        if (!data) {
+            Py_CLEAR(result);
+            break;
+        }
+        if (!unseal(context, key.data, sealed, bound, begin_of(data))) Py_SETREF(data, Py_NewRef(Py_None));
+        PyList_SET_ITEM(result, i, data);
+    }
+    EVP_CIPHER_CTX_free(context);
+    return result;
+}
+
 /* -- record keys -------------------------------------------------------------------------------------------------- */
 
 static int compare_keys(const void *one, const void *other) { return memcmp(one, other, RECORD_KEY); }
@@ -388,6 +431,7 @@ static PyMethodDef methods[] = {
     {"hmac_each", hmac_each, METH_VARARGS, NULL},
     {"private_parts", private_parts, METH_VARARGS, NULL},
     {"seal_each", seal_each, METH_VARARGS, NULL},
+    {"unseal_each", unseal_each, METH_VARARGS, NULL},
     {"sorted_row", sorted_row, METH_O, NULL},
     {"mark_cells", mark_cells, METH_VARARGS, NULL},
     {"call_leaves", call_leaves, METH_VARARGS, NULL},

@@ -11,6 +11,7 @@ from collections.abc import Set as AbstractSet
 from hashlib import sha256
 from typing import Final, TypeVar
 
+from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from ledger.crypto import hmac_function
@@ -55,6 +56,18 @@ def encrypt_in_python(keys: list[bytes], nonces: bytes, values: list[bytes], bou
     return [nonce + AESGCM(key).encrypt(nonce, value, bound) for key, nonce, value, bound in each]
 
 
+def decrypt_in_python(keys: list[bytes], values: list[bytes], bounds: list[bytes], /) -> list[bytes | None]:
+    """Return the data of each result of ``encrypt_in_python``; None for one that is not authentic."""
+
+    def decrypt(cipher: AESGCM, value: bytes, bound: bytes) -> bytes | None:
+        try:
+            return cipher.decrypt(value[:NONCE_BYTES], value[NONCE_BYTES:], bound)
+        except (InvalidTag, ValueError):
+            return None
+
+    return [decrypt(AESGCM(key), value, bound) for key, value, bound in zip(keys, values, bounds, strict=True)]
+
+
 def sorted_row_in_python(keys: AbstractSet[bytes]) -> bytes:
     """Return record keys of 16 bytes, joined in ascending order."""
     return b"".join(sorted(keys))
@@ -72,6 +85,7 @@ def native_or(name: str, in_python: F) -> F:
     return getattr(_native, name, in_python) if IS_NATIVE else in_python
 
 
+unseal_each = native_or("unseal_each", decrypt_in_python)
 sorted_row: Callable[[AbstractSet[bytes]], bytes] = native_or("sorted_row", sorted_row_in_python)
 mark_cells: Callable[[bytearray, bytes, Iterable[bytes]], None] = native_or("mark_cells", mark_cells_in_python)
 if IS_NATIVE:

@@ -10,6 +10,7 @@ Source: docs/operate/privacy.md, "The vault".
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -17,6 +18,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from ledger import merkle
+from ledger.batch_crypto import unseal_each
 from ledger.codec import encode
 from ledger.commitment import PRIVATE_FIELDS, PrivateField, PrivatePart, field_leaf
 from ledger.errors import EncodingError, FieldError, LedgerError
@@ -174,12 +176,17 @@ def decrypt_fields(bodies: EncryptedBodies, record_key: bytes, keys: PartyKeys, 
     return DecryptedFields(groups, content)
 
 
-def decrypt_party(side: bytes, body: bytes, sealed_for: bytes, key: bytes) -> bytes:
-    """Return the ``caller`` or the ``callee`` of a record. Raises UnreadableBody like ``decrypt_fields``."""
-    try:
-        return decode_party(AESGCM(key).decrypt(body[:NONCE_BYTES], body[NONCE_BYTES:], side + sealed_for))
-    except (InvalidTag, ValueError, EncodingError):
-        raise _unreadable_error(sealed_for) from None
+def decrypt_parties(side: bytes, bodies: list[bytes], sealed_for: Sequence[bytes], keys: list[bytes]) -> list[bytes]:
+    """Return the ``caller`` or the ``callee`` of each record. Raises UnreadableBody like ``decrypt_fields``."""
+    parties, bounds = [], [side + record_key for record_key in sealed_for]
+    for data, record_key in zip(unseal_each(keys, bodies, bounds), sealed_for, strict=True):
+        if data is None:
+            raise _unreadable_error(record_key)
+        try:
+            parties.append(decode_party(data))
+        except (ValueError, EncodingError):
+            raise _unreadable_error(record_key) from None
+    return parties
 
 
 def decrypt_fields_under_both_keys(bodies: EncryptedBodies, record_key: bytes, keys: PartyKeys) -> tuple[bytes, bytes]:

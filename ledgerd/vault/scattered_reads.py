@@ -1,7 +1,7 @@
 """Reads many small blocks of a file in one call.
 
 The C version releases the interpreter lock once for all blocks. Python does so for each block, and then has to wait for
-the lock again while other threads are busy.
+the lock again while other threads are busy. The C version also reads nearby blocks with one system call.
 """
 
 from __future__ import annotations

@@ -22,15 +22,24 @@ _COPY_TO_NEXT: Final = f"""UPDATE record SET sealed_for = old.record_key,
     {", ".join(f"{body} = iif({body} = x'', old.{body}, {body})" for body in _BODIES)}
     WHERE number = old.number + 1 AND x'' IN ({", ".join(_BODIES)})"""  # noqa: S608 - names only
 
-SEALED_FOR_SQL: Final = """iif(x'' IN (r.caller_body, r.callee_body, r.rest_body),
-    coalesce((SELECT record_key FROM record WHERE number = r.number - 1), x''), coalesce(r.sealed_for, r.record_key))"""
-"""The record key with which the bodies of the record ``r`` were encrypted."""
+JOIN_PREVIOUS_SQL: Final = "LEFT JOIN record AS previous ON previous.number = r.number - 1"
+"""Required with ``is_joined``. For many records, it is faster than a subquery for each column."""
 
 
-def body_sql(column: str) -> str:
+def sealed_for_sql(*, is_joined: bool = False) -> str:
+    """Return the SQL for the record key with which the bodies of the record ``r`` were encrypted."""
+    shared, own = _previous_sql("record_key", is_joined=is_joined), "coalesce(r.sealed_for, r.record_key)"
+    return f"iif(x'' IN (r.caller_body, r.callee_body, r.rest_body), {shared}, {own})"
+
+
+def body_sql(column: str, *, is_joined: bool = False) -> str:
     """Return the SQL for a body of the record ``r``. It is empty, and so unreadable, if a shared body is missing."""
-    shared = f"coalesce((SELECT {column} FROM record WHERE number = r.number - 1), x'')"  # noqa: S608 - names only
-    return f"iif(r.{column} = x'', {shared}, r.{column})"
+    return f"iif(r.{column} = x'', {_previous_sql(column, is_joined=is_joined)}, r.{column})"
+
+
+def _previous_sql(column: str, *, is_joined: bool) -> str:
+    value = f"previous.{column}" if is_joined else f"(SELECT {column} FROM record WHERE number = r.number - 1)"  # noqa: S608 - names only
+    return f"coalesce({value}, x'')"
 
 
 def create_triggers(db: sqlite3.Connection) -> None:

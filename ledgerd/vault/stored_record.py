@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from itertools import compress
 from typing import Final, NamedTuple
 
 from ledgerd.vault.encoding.route_lists import ROUTES_SQL
@@ -19,19 +20,22 @@ from ledgerd.vault.private_parts import (
     UnreadableBody,
     decrypt_fields,
     decrypt_fields_under_both_keys,
-    decrypt_party,
+    decrypt_parties,
 )
 from ledgerd.vault.record_rows import EncodedEntry
-from ledgerd.vault.shared_bodies import SEALED_FOR_SQL, body_sql
+from ledgerd.vault.shared_bodies import JOIN_PREVIOUS_SQL, body_sql, sealed_for_sql
 from ledgerd.vault.vault_files import VaultFiles
 
 COLUMNS_SQL: Final = (
     "r.number, r.record_key, r.period, r.caller, r.callee, r.has_own_keys, "
-    f"{body_sql('caller_body')}, {body_sql('callee_body')}, {body_sql('rest_body')}, r.content, {SEALED_FOR_SQL}"
+    f"{body_sql('caller_body')}, {body_sql('callee_body')}, {body_sql('rest_body')}, r.content, {sealed_for_sql()}"
 )
 """The columns of a StoredRecord, from the table ``record``, which must be called ``r``."""
-PARTY_COLUMNS_SQL: Final = f"""r.number, r.record_key, {ROUTES_SQL}, r.period, r.has_own_keys, {SEALED_FOR_SQL},
-    r.caller, {body_sql("caller_body")}, r.callee, {body_sql("callee_body")}"""
+PARTY_ROWS_SQL: Final = f"""
+    SELECT r.number, r.record_key, {ROUTES_SQL}, r.period, r.has_own_keys, {sealed_for_sql(is_joined=True)},
+        r.caller, {body_sql("caller_body", is_joined=True)}, r.callee, {body_sql("callee_body", is_joined=True)}
+    FROM json_each(?) CROSS JOIN record AS r ON r.number = value {JOIN_PREVIOUS_SQL}"""  # noqa: S608 - names only
+"""Takes a JSON array of record numbers."""
 TX_ID_SQL: Final = "iif(typeof(r.tx_id) = 'integer', (SELECT id FROM tx WHERE number = r.tx_id), r.tx_id)"
 """The id of the transaction of the record ``r``. Before format 9, records had the id itself."""
 RECENT_RECORDS_MAX: Final = 50_000
@@ -70,12 +74,13 @@ def decrypt_record(files: VaultFiles, record: StoredRecord) -> DecryptedFields:
 
 
 PartyRow = tuple[int, bytes, str, str, int, bytes, bytes, bytes | None, bytes, bytes | None]
-"""The result of PARTY_COLUMNS_SQL. A plain tuple, because a check of an invoice reads millions."""
+"""The result of PARTY_ROWS_SQL. A plain tuple, because a check of an invoice reads millions."""
 
 
 def decrypt_side(files: VaultFiles, rows: Sequence[PartyRow], side: str) -> dict[bytes, bytes]:
     """Return the ``caller`` or ``callee`` of the records that still have one. Raises as ``decrypt_record`` does."""
-    months, label, parties = defaultdict[str, list[tuple[bytes, bytes, bytes, bytes]]](list), side.encode(), {}
+    months = defaultdict[str, list[tuple[bytes, bytes, bytes, bytes]]](list)
+    label, parties = side.encode(), dict[bytes, bytes]()
     for _, record_key, _, period, has_own_keys, sealed_for, caller, caller_body, callee, callee_body in rows:
         name, body = (caller, caller_body) if side == "caller" else (callee, callee_body)
         if has_own_keys:
@@ -85,9 +90,10 @@ def decrypt_side(files: VaultFiles, rows: Sequence[PartyRow], side: str) -> dict
     for period, records in months.items():
         with files.key_file_to_read(period) as file:
             keys = file.keys_of([name for name, _, _, _ in records])
-        for key, (_, record_key, body, sealed_for) in zip(keys, records, strict=True):
-            if key is not None:
-                parties[record_key] = decrypt_party(label, body, sealed_for, key)
+        if readable := list(compress(records, keys)):
+            _, record_keys, bodies, bounds = zip(*readable, strict=True)
+            decrypted = decrypt_parties(label, list(bodies), bounds, list(filter(None, keys)))
+            parties.update(zip(record_keys, decrypted, strict=True))
     return parties
 
 

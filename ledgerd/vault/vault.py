@@ -50,7 +50,7 @@ from ledgerd.vault.record_rows import (
 from ledgerd.vault.shared_bodies import find_sharing, make_sharing_row
 from ledgerd.vault.stored_record import (
     COLUMNS_SQL,
-    PARTY_COLUMNS_SQL,
+    PARTY_ROWS_SQL,
     TX_ID_SQL,
     PartyRow,
     RecentCallees,
@@ -282,9 +282,8 @@ class Vault:
         """Return the rows that have one of these pairs of number and record key."""
         if not records:
             return []
-        query = f"SELECT {PARTY_COLUMNS_SQL} FROM record AS r WHERE number IN (SELECT value FROM json_each(?))"  # noqa: S608 - names only
-        wanted, numbers = set(records), str([number for number, _ in records])
-        return [row for row in self._db.execute(query, (numbers,)).fetchall() if row[:2] in wanted]
+        wanted, numbers = set(records), str(sorted({number for number, _ in records}))
+        return [row for row in self._db.execute(PARTY_ROWS_SQL, (numbers,)).fetchall() if row[:2] in wanted]
 
     def _decrypt_side(self, rows: Sequence[PartyRow], side: str) -> dict[bytes, bytes]:
         try:

@@ -47,6 +47,19 @@ def test_encrypted_data_decrypts_with_its_own_key(values: list[bytes], bound: by
     assert sealed == batch_crypto.encrypt_in_python(keys, nonces, values, bounds)
     opened = [AESGCM(key).decrypt(one[:12], one[12:], own) for key, one, own in zip(keys, sealed, bounds, strict=True)]
     assert opened == values
+    assert batch_crypto.unseal_each(keys, sealed, bounds) == values
+    assert batch_crypto.decrypt_in_python(keys, sealed, bounds) == values
+
+
+@pytest.mark.parametrize("unseal", [batch_crypto.unseal_each, batch_crypto.decrypt_in_python])
+@pytest.mark.parametrize("value", [b"", b"+4930123456"])
+def test_only_authentic_values_are_decrypted(unseal, value):
+    sealed = bytes(12) + AESGCM(KEY).encrypt(bytes(12), value, b"bound")
+    wrong = [(KEY[::-1], sealed, b"bound"), (KEY, sealed, b""), (KEY, sealed + b"0", b"bound")]
+    for at, byte in enumerate(sealed):
+        wrong += [(KEY, sealed[:at], b"bound"), (KEY, sealed[:at] + bytes([byte ^ 1]) + sealed[at + 1 :], b"bound")]
+    for key, changed, bound in wrong:
+        assert unseal([KEY, key, KEY], [sealed, changed, sealed], [b"bound", bound, b"bound"]) == [value, None, value]
 
 
 @given(
@@ -117,6 +130,10 @@ def test_c_module_refuses_inconsistent_arguments() -> None:
         _native.seal_each([KEY], bytes(11), [b"x"], [b""])
     with pytest.raises(ValueError, match="a key has 32 bytes"):
         _native.seal_each([b"short"], bytes(12), [b"x"], [b""])
+    with pytest.raises(ValueError, match="a key has 32 bytes"):
+        _native.unseal_each([KEY, b"short"], [bytes(28)] * 2, [b""] * 2)
+    with pytest.raises(ValueError, match="the same length"):
+        _native.unseal_each([KEY], [], [b""])
     with pytest.raises(ValueError, match="a salt"):
         _native.private_parts([b"a", b"b", b"c"], b"", [[b"", b"", b""]], bytes(SALTS_BYTES))
     with pytest.raises(ValueError, match="3 values"):

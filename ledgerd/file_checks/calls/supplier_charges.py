@@ -77,6 +77,7 @@ class SupplierCharges:
         self.has_charges, self.currency = bool(self._candidates), ""
         self.columns = {"charge": "CAST(NULL AS BIGINT)", "billed_ms": "CAST(NULL AS BIGINT)"}
         self._places, self._scale = 0, 1
+        self._total: ChargeTotals | None = None
         if self._candidates:
             self._use_charges(self._candidates[0])
         used = file.talk_sources[0].column
@@ -130,7 +131,8 @@ class SupplierCharges:
 
     def total(self) -> ChargeTotals:
         """Return the totals of all their calls."""
-        return self._sums("''", "")[0]
+        self._total = self._total or self._sums("''", "")[0]
+        return self._total
 
     def by_destination(self) -> list[ChargeTotals]:
         """Return the totals of each destination with wrong charges, the largest difference first."""

@@ -222,9 +222,9 @@ def _group_by_destination(files: PricedFiles) -> None:
         WHERE answer_ms IS NOT NULL{charged if side == "theirs" else ""}"""
         for side in files.sides
     )
-    files.db.execute(
-        f"CREATE TEMP TABLE line_call AS SELECT dense_rank() OVER (ORDER BY name) - 1 AS line, * FROM ({calls})"
-    )
+    files.db.execute(f"""CREATE TEMP TABLE line_call AS WITH calls AS MATERIALIZED ({calls}),
+        lines AS (SELECT row_number() OVER (ORDER BY name) - 1 AS line, name FROM calls GROUP BY name)
+        SELECT line, calls.* FROM calls JOIN lines USING (name)""")
 
 
 def _destination_lines(files: PricedFiles) -> list[Line]:

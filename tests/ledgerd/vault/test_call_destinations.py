@@ -24,7 +24,7 @@ from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.vault.call_destinations import find_destinations, find_parties, parse_query
 from ledgerd.vault.key_files import month_of
-from ledgerd.vault.private_parts import decrypt_party
+from ledgerd.vault.private_parts import decrypt_parties
 from ledgerd.vault.vault import Vault
 from tests.ledgerd.agent.agent_kit import GENESIS, NOW_MS, SECRET, cdr
 from tests.ledgerd.cdr.kit import linking
@@ -159,12 +159,12 @@ def test_callees_in_memory_equal_those_in_the_database(tmp_path, monkeypatch, ch
         case "rerouted":
             vault.store_routes({keys[0]: '[["cora"]]'})
     expected = vault.routes_of(keys), {key: to.encode() for key, to in zip(keys, numbers, strict=True) if to}
-    decrypt = Mock(wraps=decrypt_party)
-    monkeypatch.setattr("ledgerd.vault.stored_record.decrypt_party", decrypt)
+    decrypt = Mock(wraps=decrypt_parties)
+    monkeypatch.setattr("ledgerd.vault.stored_record.decrypt_parties", decrypt)
     assert vault.routes_and_callees(keys) == expected
     if change == "none":
-        assert decrypt.call_count == max(3 - room, 0)
+        assert sum(len(call.args[1]) for call in decrypt.call_args_list) == max(3 - room, 0)
     decrypt.reset_mock()
     assert vault.routes_and_callees(keys) == expected
-    assert decrypt.call_count == len(expected[1])
+    assert sum(len(call.args[1]) for call in decrypt.call_args_list) == len(expected[1])
     vault.close()

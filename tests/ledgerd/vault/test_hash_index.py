@@ -196,3 +196,13 @@ def test_incomplete_blocks_are_read_as_empty(tmp_path: Path, read) -> None:
         assert read(file.fileno(), 3, []) == []
     with pytest.raises(OSError, match="Bad file descriptor"):
         read(-1, 3, [0])
+
+
+@pytest.mark.parametrize("size", [1, 83, 4_096, 16_384, 32_768, 40_000])
+def test_dense_and_scattered_blocks_are_read_in_the_order_given(tmp_path, size):
+    random = Random(size)
+    (tmp_path / "file").write_bytes(random.randbytes(200_001))
+    with (tmp_path / "file").open("rb") as file:
+        for count in (1, 2, 30, 500):
+            numbers = random.choices(range(250_000 // size), k=count)
+            assert read_each(file.fileno(), size, numbers) == read_each_in_python(file.fileno(), size, numbers)
