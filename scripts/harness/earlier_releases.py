@@ -20,6 +20,7 @@ RELEASES: Final = {
     "1.0.0": "ff634c10",
     "1.1.0": "c325b518",
     "1.2.0": "51e9c22a",
+    "1.3.0": "80ba2d86",
 }
 """The commits of the earlier releases."""
 
