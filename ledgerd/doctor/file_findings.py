@@ -17,9 +17,7 @@ from ledgerd.backup.books_gap import REMEDY, read_books_gap
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.carrier.books_log import open_books_log
 from ledgerd.carrier.directory import Carrier, Chain
-from ledgerd.carrier.own_chains import (
-    keeps_own_accounts,
-)
+from ledgerd.carrier.own_chains import keeps_own_accounts
 from ledgerd.carrier.trunks_file import read_declared_trunks, read_trunks
 from ledgerd.config.options import load_agent_config
 from ledgerd.doctor.findings import Finding, bad, warn

@@ -20,9 +20,7 @@ from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.agent import call_counts
 from ledgerd.agent.call_counts import CallCount, CountChanges, select_call_counts
 from ledgerd.agent.routing import open_sides
-from ledgerd.agent.routing.fingerprints import (
-    Fingerprint,
-)
+from ledgerd.agent.routing.fingerprints import Fingerprint
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSide, OpenSideGroup, save_open_sides, select_open_sides
 from ledgerd.agent.routing.table import HOLD_MS, Delivery
 from ledgerd.agent.spool.frames import attach_slip

@@ -15,9 +15,7 @@ from typing import Final
 import msgspec
 
 from ledgerd.agent.routing.delivered_calls import KEEP_MS, decode_delivery, encode_delivery
-from ledgerd.agent.routing.fingerprints import (
-    Fingerprint,
-)
+from ledgerd.agent.routing.fingerprints import Fingerprint
 from ledgerd.agent.routing.table import Delivery
 from ledgerd.vault.vault import Vault
 

@@ -14,9 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from consensus.rows import read_audit_start
-from ledger.block import (
-    add_totals,
-)
+from ledger.block import add_totals
 from ledger.errors import ConfigError, LedgerError, ProgramTooOld, StoreDamaged, StoreError, WorkInterrupted
 from ledger.genesis import Genesis, chain_id_of
 from ledger.state.rule_set_cache import RuleInputs, RuleSetCache, compile_rules

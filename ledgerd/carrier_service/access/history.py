@@ -14,9 +14,7 @@ from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.records import CreditLimit, Entry, FeeEnd, MonthlyFee, PaymentTerm, Reversal
 from ledgerd.carrier.activity import Activity, read_activity
 from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.own_chains import (
-    account_names,
-)
+from ledgerd.carrier.own_chains import account_names
 from ledgerd.carrier_service.own_rates import OwnRates
 from ledgerd.rating.currencies import format_money
 

@@ -10,9 +10,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from ledger.errors import ConfigError
-from ledgerd.agent.dead_letters.erasure import (
-    ErasureResult,
-)
+from ledgerd.agent.dead_letters.erasure import ErasureResult
 from ledgerd.agent.erasure.stored_cdrs import MIRRORED_CALLS_HINT, StoredCdrs, UnfinishedCalls
 from ledgerd.cli.agent.vault_options import AgentOptions
 from ledgerd.cli.common.output import print_json, print_line

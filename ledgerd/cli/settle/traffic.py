@@ -12,9 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledgerd.carrier.own_chains import (
-    keeps_own_accounts,
-)
+from ledgerd.carrier.own_chains import keeps_own_accounts
 from ledgerd.cli.common.day_names import resolve_days, stored_billing_today
 from ledgerd.cli.settle.agreement import Partner
 from ledgerd.cli.settle.run import Folder
