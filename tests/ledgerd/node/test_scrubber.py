@@ -158,7 +158,7 @@ async def test_the_scrubbers_of_a_process_share_one_budget(monkeypatch: pytest.M
     for task in running:
         task.cancel()
     await asyncio.wait(running)
-    assert sum(shares[:20]) == pytest.approx(0.01)
+    assert sum(shares[:20]) == pytest.approx(0.005)
     await Disk({}).scrubber().run_round()
     assert shares[-1] == pytest.approx(0.01)
 
