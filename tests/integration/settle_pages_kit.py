@@ -18,8 +18,6 @@ class Alone:
     member_id = "alfa"
     check_member = ChainAccountLog.check_member
 
-    is_own_records = False
-
     def allows(self, step):
         return step in ChainAccountLog.steps
 

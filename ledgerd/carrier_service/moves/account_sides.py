@@ -125,8 +125,7 @@ class AccountSides:
         """Give records their durations, or withdraw them and note the durations that they had."""
         by_account = defaultdict[tuple[str, str], list[ChangedRecord]](list)
         for side, duration_ms in durations_ms:
-            has_value = kind is CorrectionKind.CORRECT or self._client(side.chain).is_own_records
-            record = ChangedRecord(side.place, side.setup_ms, duration_ms if has_value else 0)
+            record = ChangedRecord(side.place, side.setup_ms, duration_ms)
             by_account[side.chain, side.partner].append(record)
         for (chain, partner), records in by_account.items():
             client = self._client(chain)

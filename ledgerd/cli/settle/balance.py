@@ -71,7 +71,7 @@ def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
     rows = [
         {
             "period": one.period,
-            "state": "closed" if found.is_own_records and one.state == "agreed" else one.state,
+            "state": _state_name(settlement, one.state),
             "balance": describe_payments(one.payments).rstrip("."),
         }
         for one in found.periods[:PERIODS_SHOWN]
@@ -85,6 +85,12 @@ def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
     for gap in found.gaps:
         typer.echo(f"{gap.text}.")
     _warn_if_stalled(settlement)
+
+
+def _state_name(settlement: SettlementClient, state: str) -> str:
+    from ledgerd.settlement.messages.account_log import Step
+
+    return "closed" if state == "agreed" and not settlement.allows(Step.APPROVE) else state
 
 
 def _warn_if_stalled(settlement: SettlementClient) -> None:
@@ -117,7 +123,7 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
     if at.as_json:
         print_json(msgspec.to_builtins(found))
         return
-    state = "closed" if found.is_own_records and found.state == "agreed" else found.state
+    state = _state_name(settlement, found.state)
     typer.echo(f"Statement for {found.period} ({found.time_zone}) from {found.made_by}: {state}, {found.digest[:16]}")
     if found.is_own_records:
         typer.echo("It is based on your records alone.")
@@ -156,6 +162,7 @@ def send(
     """
     from ledgerd.settlement.accounts.views import DOUBT_KINDS, Approval
     from ledgerd.settlement.calls.account_calls import read_left_out
+    from ledgerd.settlement.messages.account_log import Step
     from ledgerd.settlement.messages.balance import describe_balance, statement_gaps, statement_lines
     from ledgerd.settlement.statements.account_views import review_statement
     from ledgerd.settlement.statements.statements import send_statement
@@ -169,16 +176,18 @@ def send(
         found = review_statement(settlement, tables, partner, days, ours=True)
         doubts = [gap for gap in found.gaps if gap.kind in {*DOUBT_KINDS, "unknown"}]
         gaps = [*doubts, *statement_gaps(sent.details), *read_left_out(tables, days)]
-    done = "Closed with" if found.is_own_records else "Sent to"
+    if settlement.allows(Step.APPROVE):
+        done = "Sent to"
+        next_step = f"{partner} can agree to it with:\n  ledger-settle statement agree {settlement.member_id} {period}"
+    else:
+        done = "Closed with"
+        next_step = f"Write the statement with:\n  ledgerctl partner statement {partner} {period} FILE"
     typer.echo(f"{done} {partner}: {describe_balance(sent.statement, sent.details)}")
     _print_lines(statement_lines(sent.statement, sent.details))
     for gap in gaps:
         typer.echo(f"{gap.text}.")
     _print_differences(found)
-    if found.is_own_records:
-        typer.echo(f"Write the statement with:\n  ledgerctl partner statement {partner} {period} FILE")
-    else:
-        typer.echo(f"{partner} can agree to it with:\n  ledger-settle statement agree {settlement.member_id} {period}")
+    typer.echo(next_step)
 
 
 def agree(
@@ -274,7 +283,7 @@ def show(
         document = balance_document(mail.statements[digest].statement, mail.details.get(digest))
         print_json(document | msgspec.to_builtins({"signatures": found.signatures, "warnings": found.obstacles}))
     else:
-        done = "Closed" if found.is_own_records else "Agreed"
+        done = _state_name(settlement, "agreed").capitalize()
         typer.echo(f"{done} with {partner}: {describe_payments(found.payments)}")
         _print_review(found)
 

@@ -3,6 +3,7 @@
 import { muted } from "../lib/components.js";
 import { h, link, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { allows } from "../lib/navigation.js";
 import { headlineMoney, isZero, money } from "./settlement_api.js";
 
 /** Return a panel with a heading, and optionally a link or note beside it. */
@@ -65,7 +66,10 @@ const PERIOD_STATES = {
   agreed: ["agreed", "good"], superseded: ["superseded", ""],
 };
 
-export const periodTag = (state) => tag(...PERIOD_STATES[state]);
+/** The same if one signature closes a period. */
+const CLOSING_STATES = { ...PERIOD_STATES, due: ["ready to close", "warn-tag"], agreed: ["closed", "good"] };
+
+export const periodTag = (state) => tag(...(allows("approve") ? PERIOD_STATES : CLOSING_STATES)[state]);
 
 /** Return the name of the person who signed, and of the carrier. */
 export const signer = (member, actor) => (actor ? [h("strong", null, actor), ` for ${member}`] : h("strong", null, member));

@@ -4,11 +4,12 @@ import { queryString, readStored, serviceUrl, store, viewUrl } from "../lib/api.
 import { downloadButton, emptyCell, field, fullId, pageHeading } from "../lib/components.js";
 import { h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { allows } from "../lib/navigation.js";
 import { headlineAmount, isZero, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts } from "./settlement_api.js";
 import { disputesTable } from "./disputes.js";
 import { readOnlyNote, signingForm, submitForm } from "./forms.js";
 import { settlementPage } from "./frame.js";
-import { amountText, capitalised, doubtBanners, isDoubt, minutes, paymentsText, periodTag, section, signatureList, statementPath, tag } from "./parts.js";
+import { amountText, capitalised, doubtBanners, isDoubt, minutes, paymentsText, periodTag, section, signatureList, statementPath } from "./parts.js";
 import { operatorCommand, remedyLink } from "./reconciliation.js";
 import { gapList } from "./statements.js";
 
@@ -57,7 +58,7 @@ function reviewView(review, disputes, session, onSigned) {
   if (overlap) return [heading, h("p", { class: "banner warn" }, explanation(overlap))];
   return [
     heading,
-    h("p", { class: "lead" }, review.is_own_records && state === "agreed" ? tag("closed", "good") : periodTag(state), ` ${origin}. Calls from ${f.dayName(review.first_day)} to ${f.dayName(review.last_day)}, ${review.time_zone}.`),
+    h("p", { class: "lead" }, periodTag(state), ` ${origin}. Calls from ${f.dayName(review.first_day)} to ${f.dayName(review.last_day)}, ${review.time_zone}.`),
     isSignable ? null : review.obstacles.map((obstacle) => h("p", { class: "banner warn" }, explanation(obstacle))),
     doubtBanners(review.gaps), amountsPanel(review, own),
     state === "agreed" && serviceUrl() ? h("p", { class: "lead" }, h("a", { href: serviceUrl() + viewUrl("payments", { partner }) }, "Due date and payments")) : null,
@@ -175,7 +176,7 @@ function remedy({ kind, command }) {
 function approvalForm(review, own, onSigned) {
   const { partner, period, digest, obstacles } = review;
   const isOurs = review.state === "draft";
-  const [title, verb, effect] = review.is_own_records ? ["Close this period", "Close", "Closing cannot be undone."]
+  const [title, verb, effect] = !allows("approve") ? ["Close this period", "Close", "Closing cannot be undone."]
     : isOurs ? ["Send this statement", "Send", `Once ${partner} approves this statement, the period is closed.`]
       : ["Approve this statement", "Approve", "Approval closes the period and cannot be undone."];
   const currency = review.payments.length === 1 ? review.payments[0].currency : "";

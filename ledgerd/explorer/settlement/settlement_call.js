@@ -7,6 +7,7 @@ import { muted, pageHeading, panel } from "../lib/components.js";
 import { factList, h, link, setContent } from "../lib/dom.js";
 import { loadChoices } from "../calls/filters.js";
 import * as f from "../lib/format.js";
+import { allows } from "../lib/navigation.js";
 import { disputeTag } from "./settlement_calls.js";
 import { describeDifference, errorText, isOver, money, requestSettlement } from "./settlement_api.js";
 import { callCorrectionForm } from "./corrections.js";
@@ -38,7 +39,7 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
       ["Receipts", [places.map((place, side) => place && [side && places[0] ? " · " : null,
         h("a", { href: `v1/records/${place}/receipt`, download: `receipt-${side ? call.partner : "ours"}.json` }, side ? `${call.partner}'s` : "yours")]),
       muted(" Anyone can verify a record with its receipt.")]],
-      ["Dispute", isAlone ? null : disputeLink(call)],
+      ["Dispute", allows("dispute") ? disputeLink(call) : null],
       ["Same day", h("a", { href: viewUrl("settlement", { period: call.start.slice(0, 10), partner: call.partner }) }, `Calls with ${call.partner} on ${f.dayName(call.start.slice(0, 10))}`)],
     )), places[0] && session.maySign ? callCorrectionForm(call) : null);
   return `Call with ${call.partner}`;

@@ -4,11 +4,12 @@ import { queryString, serviceUrl, viewUrl } from "../lib/api.js";
 import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { allows } from "../lib/navigation.js";
 import { periodName, requestSettlement } from "./settlement_api.js";
 import { periodOf } from "./disputes.js";
 import { showProblem, statusArea, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
-import { CYCLES, amountText, asSentence, capitalised, doubtBanners, isDoubt, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath, tag } from "./parts.js";
+import { CYCLES, amountText, asSentence, capitalised, doubtBanners, isDoubt, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath } from "./parts.js";
 
 const DAY_MS = 86_400_000;
 
@@ -20,11 +21,11 @@ export const showStatements = settlementPage("Statements", async (page, { query,
   return "Statements";
 });
 
-function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, gaps, is_own_records: isAlone }, { member_id: own, maySign }) {
+function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, gaps }, { member_id: own, maySign }) {
   return section(`Account with ${partner}`, muted(`Billing cycle: ${CYCLES[cycle]}, ${zone}`),
     doubtBanners(gaps),
     listing(`Periods with ${partner}`, [["Period"], ["Last day"], ["State"], ["Amount", "long"], ["Digest"]], periods.map((row) => [
-      link(statementPath(partner, row.period), periodName(row.period)), row.last_day, isAlone && row.state === "agreed" ? tag("closed", "good") : periodTag(row.state),
+      link(statementPath(partner, row.period), periodName(row.period)), row.last_day, periodTag(row.state),
       [asSentence(paymentsText(row.payments, own)), row.digest ? null : muted(" based on your records, before adjustments")],
       row.digest ? h("code", null, row.digest.slice(0, 12)) : emptyCell()]), "No calls yet."),
     serviceUrl() ? h("p", { class: "note" }, h("a", { href: serviceUrl() + viewUrl("payments", { partner }) }, "Due dates and payments")) : null,
@@ -59,7 +60,7 @@ export const showUnpriced = settlementPage("Statements", async (page, { query, s
   const advice = session.own_records ? ["To bill calls that have no rate, ", h("a", { href: `../../#/rates?partner=${session.own_records}` }, "upload a rate deck"), " that applies from their day."]
     : ["A rate notice applies only to future calls. To bill these calls, agree on a ", link("settlement/corrections", "credit or debit note"), ", or on a new agreement with an earlier start date."];
   setContent(page, pageHeading("Calls without a price", query.partner ? ` with ${query.partner}` : ""),
-    section("By month and prefix", session.own_records ? null : link("settlement/rates", "Rates"),
+    section("By month and prefix", allows("propose") ? link("settlement/rates", "Rates") : null,
       listing("Calls without a price", [["Month"], ["Partner"], ["Direction"], ["Prefix"], ["Cause", "long"], ["Calls", "n"], ["Minutes", "n"], ["Example"]],
         groups.map((group) => [periodName(group.month), group.partner, group.direction || emptyCell(), group.prefix ? `+${group.prefix}` : emptyCell(), cause(group),
           f.count(group.calls), minutes(group.seconds), link(`settlement/call/${group.record}`, "Call")]), "All calls have a price."),

@@ -24,7 +24,7 @@ def is_iso_agreed(mail: Correspondence) -> bool:
 def must_announce_iso(own: str, mail: Correspondence) -> bool:
     """Return whether the decimals matter in an account, and we have not announced our support yet."""
     currencies = (currency for offer in mail.offers for currency in mail.currencies_of(offer.offered.terms))
-    return not mail.is_own_records and has_unusual_places(currencies) and own not in _supporters(mail)
+    return not is_iso_agreed(mail) and has_unusual_places(currencies) and own not in _supporters(mail)
 
 
 def announce_iso(settlement: SettlementClient, partner: str) -> None:

@@ -234,6 +234,9 @@ def send_changed_records(
 ) -> list[CorrectionView]:
     """Send a correction, in as many messages as it needs, and return them. Raises LedgerError."""
     words, messages = normalize_reason(reason), []
+    if kind is CorrectionKind.WITHDRAW and not settlement.is_own_records:
+        # Only the books keep the duration of a withdrawn call; the protocol between carriers requires 0.
+        records = [record._replace(value=0) for record in records]
     # A correction names the days of its records on the chain, from which shifted calls may have moved.
     margin = SHIFT_DAYS if find_applied_shifts(settlement.member_id, settlement.correspondence(partner)) else 0
     for part in _split(records, CORRECTION_DAYS_MAX - 2 * margin):

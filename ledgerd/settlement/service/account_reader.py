@@ -137,7 +137,7 @@ class AccountReader:
         return state
 
     def _summarise(self, account: AccountState, version: object, *, is_described: bool) -> _Reading:
-        days = day_charges(account, account.breakdown.today - CHART_DAYS if account.mail.is_own_records else 0)
+        days = day_charges(account, account.breakdown.today - CHART_DAYS)
         try:
             account.sums = self._periods[account.partner].merge(account, account.sums)
             described = describe_account(self._settlement, account) if is_described else None

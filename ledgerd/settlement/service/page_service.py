@@ -259,11 +259,9 @@ class PageService:
     def _partners(self, partner: str) -> list[str]:
         """Return the given partner, or all members with which there has been an agreement."""
         names = [partner] if partner else sorted(self._settlement.partners())
-        return [
-            name
-            for name in names
-            if self._settlement.is_own_records or self._settlement.agreement_with(name) is not None
-        ]
+        if not self._settlement.allows(Step.OFFER):
+            return names
+        return [name for name in names if self._settlement.agreement_with(name) is not None]
 
     def _read_accounts(self, partner: str) -> responses.Accounts:
         accounts, problems, names = [], [], self._partners(partner)

@@ -108,7 +108,6 @@ def find_rerouting(
     )
     found, terms = Rerouting(partner), PartnerTerms(partner, 0)
     as_routed, by_trunks = AgentQueries(agents), AgentQueries(agents, recognise=True)
-    is_on_chain = settlement.journal_of(partner) is None
     while batch := list(islice(records, CALLS_MAX)):
         for is_named, group in groupby(batch, lambda record: bool(record.partner)):
             alike = list(group)
@@ -129,8 +128,7 @@ def find_rerouting(
                     found.repriced += change is None
                     change = change or (CorrectionKind.REDIRECT, DIRECTIONS.index(now.direction(record.leg)[0]))
                 if change is not None:
-                    kind, value = change
-                    found.add(record, kind, 0 if kind is CorrectionKind.WITHDRAW and is_on_chain else value)
+                    found.add(record, *change)
                 elif now.is_erased and is_named and record.talk_ms:
                     found.erased += 1
         check_size(sum(map(len, found.changes.values())) or 1)

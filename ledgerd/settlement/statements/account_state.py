@@ -45,6 +45,7 @@ from ledgerd.settlement.calls.rereading import find_unapplied
 from ledgerd.settlement.history.dispute_history import DisputeCase, make_ruling, member_index, read_disputes
 from ledgerd.settlement.history.note_history import find_notes
 from ledgerd.settlement.history.statement_history import SentStatement, StatementHistory
+from ledgerd.settlement.messages.account_log import Step
 from ledgerd.settlement.messages.account_messages import BillingTerms, CarryOver, default_billing
 from ledgerd.settlement.messages.open_items import read_open_items
 from ledgerd.settlement.messages.settlement_client import SettlementClient
@@ -191,8 +192,10 @@ class AccountState:
         """Return the first day for which both carriers still have all keys; 0 if none were deleted."""
         deleted = max(reference_keys_deleted_before(self.mail, member) for member in self.members)
         first_key_day = min((link.day for link in self._links), default=now_ms() // DAY_MS)
-        offers = [offer for _, offer in accepted_offers(self._events, self.partner)]
-        offers += [each.offered.offer for each in self.mail.offers if self.mail.is_own_records]
+        if self._settlement.allows(Step.OFFER):
+            offers = [offer for _, offer in accepted_offers(self._events, self.partner)]
+        else:
+            offers = [each.offered.offer for each in self.mail.offers]
         first_day = min((offer.first_day for offer in offers), default=0)
         before_day = max(deleted, first_key_day if first_key_day > first_day else 0)
         # Keys are for days in UTC, and a billing day may begin on the day before.
