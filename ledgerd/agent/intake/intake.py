@@ -23,7 +23,7 @@ from ledgerd.agent.intake.sensitive_documents import remove_sensitive_parties
 from ledgerd.agent.spool.spool import DISK_FULL_HINT
 from ledgerd.agent.spool.writer import SpoolWriter
 from ledgerd.cdr.invalid_record_limit import check_line_count, check_skipped_rows, has_too_many_invalid
-from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, DocumentKind, FoundDocument
+from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, OPTION_DEPENDENT_KINDS, Adapter, FoundDocument
 from ledgerd.cdr.platforms.kamailio.tolerant import MISSPELLING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, encode_call
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
@@ -50,7 +50,7 @@ DEAD_BODY_BYTES_MAX: Final = 4 * 1024 * 1024
 AddNewDeadLetters = Callable[[int, list[tuple[bytes, str]]], Awaitable[None]]
 """Stores documents of one kind as dead letters, each with the reason; they are on disk on return. Raises StoreError."""
 RowFilter = Callable[[Adapter, Sequence[FoundDocument]], Awaitable[list[bool]]]
-"""Returns whether to store each validated row of a mapped source. Raises StoreError."""
+"""Returns whether to store each validated row of one of ``OPTION_DEPENDENT_KINDS``. Raises StoreError."""
 
 
 def validate_document(adapter: Adapter, one: FoundDocument) -> FoundDocument:
@@ -219,7 +219,7 @@ class Intake:
             return
         post = self._split_usual_post(adapter, body) if is_unmarked else None
         found = []
-        if post is not None and len(post.documents) <= TURN_RECORDS:
+        if post is not None and len(post.documents) <= TURN_RECORDS and self._filter_for(adapter) is None:
             found = [validate_document(adapter, FoundDocument(document)) for document in post.documents]
         if post is None or not found or any(one.fault for one in found):
             task = asyncio.create_task(self._store_post(adapter, body, post, answer))
@@ -231,6 +231,9 @@ class Intake:
         self._write_post(
             int(adapter.kind), [one.document for one in found], _encode_parsed_documents(found), result, answer
         )
+
+    def _filter_for(self, adapter: Adapter) -> RowFilter | None:
+        return self.row_filter if adapter.kind in OPTION_DEPENDENT_KINDS else None
 
     def _write_post(
         self,
@@ -341,8 +344,8 @@ class Intake:
         kind = int(adapter.kind)
         validated = found if are_good else await _validate_all(adapter, found)
         are_kept = [True] * len(found)
-        if self.row_filter is not None and kind == DocumentKind.MAPPED and not are_filtered:
-            are_kept = await self.row_filter(adapter, validated)
+        if not are_filtered and (row_filter := self._filter_for(adapter)) is not None:
+            are_kept = await row_filter(adapter, validated)
         validated = [remove_sensitive_parties(self.sensitive, adapter, one) for one in validated]
         good = [one for one in compress(validated, are_kept) if one.fault is None]
         bad = [(one.document, describe_fault(one.fault, one.line)) for one in validated if one.fault is not None]

@@ -28,7 +28,7 @@ from ledgerd.carrier_service.rereading.imported_rows import RowDigest
 from ledgerd.carrier_service.uploads.job_process import Progress, serve_job
 from ledgerd.cdr.call_routes import talk_seconds
 from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
-from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.base import OPTION_DEPENDENT_KINDS, Adapter, FoundDocument
 from ledgerd.cdr.platforms.leg_direction import INCOMING
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, encode_call
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
@@ -72,7 +72,7 @@ def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Ite
             source = _parse(file.adapter, document)
             if not _count(source, job, table, report):
                 continue
-            batch.rows.append(_digest_of(source, report))
+            batch.rows.append(_digest_of(source, file.adapter))
             if not is_storing:
                 continue
             fault = source if isinstance(source, str) else ""
@@ -94,10 +94,10 @@ def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Ite
     report.is_imported = is_storing
 
 
-def _digest_of(source: Source | str, report: ImportReport) -> RowDigest | None:
-    if not isinstance(source, SourceCall) or not report.controls:
+def _digest_of(source: Source | str, adapter: Adapter) -> RowDigest | None:
+    if not isinstance(source, SourceCall) or adapter.kind not in OPTION_DEPENDENT_KINDS:
         return None
-    return RowDigest.of(source, is_export=not report.platform)
+    return RowDigest.of(source, adapter)
 
 
 def _in_large_batches(batches: Batches) -> Batches:

@@ -16,6 +16,8 @@ import msgspec
 from ledger.batch_crypto import hmac_each
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.delivered_calls import KEEP_MS
+from ledgerd.cdr.platforms.base import Adapter, DocumentKind
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.file_checks.exports.export_file import cells_of
 from ledgerd.vault.vault import Vault
@@ -32,13 +34,20 @@ class RowDigest(NamedTuple):
     reading: bytes
 
     @classmethod
-    def of(cls, call: SourceCall, *, is_export: bool) -> RowDigest:
+    def of(cls, call: SourceCall, adapter: Adapter) -> RowDigest:
         """Hash the row of a call."""
         # An export's own IDs number its equal rows.
         call_id = "" if call.call_id == call.from_tag else call.call_id
         reading = call.setup_ms, call.answer_ms, call.end_ms, call.caller, call.callee, call_id
-        cells = cells_of(call.raw) if is_export else call.raw
+        cells = _written_row(call, adapter)
         return cls(*(sha256(msgspec.json.encode(value)).digest() for value in (cells, [cells, reading])))
+
+
+def _written_row(call: SourceCall, adapter: Adapter) -> str | list[str]:
+    if adapter.kind is DocumentKind.ASTERISK_CSV:
+        # As for an export, because the Import page may read the same file as one. The column names are an option.
+        return [cell.strip() for cell in msgspec.json.decode(call.raw).values() if cell]
+    return cells_of(call.raw) if adapter.name == export_adapter().name else call.raw
 
 
 class ImportedRows:

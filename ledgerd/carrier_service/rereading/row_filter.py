@@ -1,4 +1,4 @@
-"""Skips the rows of exports and mapped sources that were read before as other calls, e.g. in another time zone.
+"""Skips the rows that were read before as other calls, e.g. in another time zone.
 
 Source: docs/connect/import.md, "Import a file again".
 """
@@ -14,7 +14,6 @@ from ledgerd.agent.routing.router import Router
 from ledgerd.carrier_service.rereading.imported_rows import ImportedRows, RowDigest
 from ledgerd.cdr.call_routes import talk_seconds
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.cdr.platforms.mapping.adapter import export_adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
@@ -35,9 +34,9 @@ class RereadRowFilter:
         return are_kept
 
     def _check(self, adapter: Adapter, rows: Sequence[FoundDocument]) -> list[bool]:
-        is_export, time_ms = adapter.name == export_adapter().name, now_ms()
+        time_ms = now_ms()
         calls = {index: call for index, row in enumerate(rows) if (call := self._billed_call(adapter, row))}
-        digests = {index: RowDigest.of(call, is_export=is_export) for index, call in calls.items()}
+        digests = {index: RowDigest.of(call, adapter) for index, call in calls.items()}
         if not digests:
             return [True] * len(rows)
         stored = ImportedRows(self._router.vault)

@@ -89,6 +89,13 @@ class DocumentKind(IntEnum):
     """A call from mirrored SIP traffic, as a JSON object that the agent made."""
 
 
+OPTION_DEPENDENT_KINDS: Final = frozenset({
+    DocumentKind.ASTERISK_CSV, DocumentKind.ASTERISK_JSON, DocumentKind.CUCM_CDR, DocumentKind.MAPPED,
+    DocumentKind.RADIUS,
+})  # fmt: skip
+"""The kinds whose options can give a document other times, numbers or another Call-ID, and so make it another call."""
+
+
 class FoundDocument(NamedTuple):
     """A document found in a file or request body, with its position."""
 
