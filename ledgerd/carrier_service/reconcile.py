@@ -27,6 +27,7 @@ from ledgerd.carrier_service.call_flow import PASSING_MS, CallFlow, ChainCalls, 
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
 from ledgerd.carrier_service.intake.silent_days import find_silent_days
+from ledgerd.carrier_service.moves.completion import find_unexpected
 from ledgerd.carrier_service.open_items import make_open_items
 from ledgerd.carrier_service.partner_rates import list_tariffs
 from ledgerd.carrier_service.service import CarrierService
@@ -91,6 +92,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
         # Only for a period of an account: on the start page, a day that really had no calls would stay a task.
         settled_days = {calls.day for chain in chains for calls in chain.settled}
         doubts += await service.read_router(partial(_find_silent_days, days, settled_days))
+        doubts += await _find_uncorrected(service, scope.partner, from_ms, until_ms)
     missing += [calls for calls in doubts if _is_within(calls, scope.partner, from_ms, until_ms)]
     if scope.partner and any(calls.other_partner for calls in missing):
         missing = await asyncio.to_thread(_without_impossible_sides, service, scope.partner, missing)
@@ -129,6 +131,17 @@ async def _count_moves(service: CarrierService, partner: str, from_ms: int, unti
         async with asyncio.timeout(SYNC_WAIT_S):
             await service.moves_checked.wait()
     return await service.read_router(count)
+
+
+async def _find_uncorrected(service: CarrierService, partner: str, from_ms: int, until_ms: int) -> list[Missing]:
+    """Return the calls that have reached an account before their corrected durations, and have those sent now."""
+    moves = await service.read_router(lambda router: router.moves.read_corrected(from_ms, until_ms))
+    if unexpected := await asyncio.to_thread(find_unexpected, dict(service.chains), moves, partner):
+        service.moves_due.set()
+    return [
+        Missing("waiting", partner, move.call.setup_ms, move.call.setup_ms + 1, Size(1, move.billed_seconds))
+        for move in unexpected
+    ]
 
 
 def _find_unjoined(from_ms: int, until_ms: int, router: Router) -> list[Missing]:

@@ -54,6 +54,11 @@ class OpenMove(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         return self.call.setup_ms, self.side
 
     @property
+    def billed_seconds(self) -> int:
+        """The corrected duration, rounded up."""
+        return -(-self.billed_ms // 1000)
+
+    @property
     def is_watched(self) -> bool:
         """Whether an account has to change, now or when the CDR is sent again."""
         return bool(self.leaves or self.new_partner) or self.billed_ms != self.call.talk_ms
@@ -86,7 +91,7 @@ class OpenMoves:
         rows = [
             (
                 *move.key,
-                -(-move.billed_ms // 1000),
+                move.billed_seconds,
                 move.began_ms,
                 move.leaves[1] if move.leaves else "",
                 move.new_partner,
@@ -112,6 +117,13 @@ class OpenMoves:
             ORDER BY setup_ms, side LIMIT ?"""
         with self._vault.read_connection() as db:
             return [_decode(encoded) for (encoded,) in db.execute(query, (*after, READ_MOVES))]
+
+    def read_corrected(self, from_ms: int, until_ms: int) -> list[OpenMove]:
+        """Return the moves of calls with a corrected duration that were set up within a span of time."""
+        query = "SELECT encoded FROM open_move WHERE setup_ms >= ? AND setup_ms < ? AND is_watched"
+        with self._vault.read_connection() as db:
+            moves = (_decode(encoded) for (encoded,) in db.execute(query, (from_ms, until_ms)))
+            return [move for move in moves if move.billed_ms != move.call.talk_ms]
 
     def count(self, from_ms: int, until_ms: int) -> list[MoveGroup]:
         """Return the moves of the calls that were set up within a span of time."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -27,6 +27,7 @@ from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.settlement.messages.account_messages import CorrectionKind
 from ledgerd.settlement.service.former_vaults import vaults_of
+from ledgerd.vault.vault import Vault
 
 PAUSE_MIN_S: Final = 0.2
 PAUSE_MAX_S: Final = 60.0
@@ -112,10 +113,7 @@ def _advance_alike(
 ) -> None:
     """Take the next step of the moves between two partners. runner: None if their chain is closed."""
     first, durations_ms = moves[0], list[tuple[AccountSide, int]]()
-    with ExitStack() as stack:
-        vaults = []
-        if runner is not None and (agent := runner.agent) is not None:
-            vaults = stack.enter_context(vaults_of(runner, agent.vault, first.partner))
+    with _open_vaults(runner, first.partner) as vaults:
         for move in moves:
             has_left = move.leaves is None or sides.amendment(*move.leaves).talk_ms == 0
             target = _find_target(sides, move, read_call_id(vaults, move.call.record_key))
@@ -127,6 +125,28 @@ def _advance_alike(
             elif move.leaves and has_left:
                 progress.changed.append(replace(move, leaves=None))
     sides.correct(CorrectionKind.CORRECT, durations_ms, reason=first.reason, actor=first.actor)
+
+
+def find_unexpected(runners: Mapping[str, ChainRunner], moves: Sequence[OpenMove], partner: str) -> list[OpenMove]:
+    """Return the moves that do not name a partner whose account has their call, still without its corrected duration.
+
+    That happens if a held call follows its trunk, or a CDR is sent again. Blocks; raises LedgerError.
+    """
+    sides, unexpected = AccountSides(runners, {move.call.setup_ms for move in moves}), []
+    for move in moves:
+        if move.new_partner == partner or all(side.partner != partner for side in sides.with_times_of(move.call)):
+            continue
+        with _open_vaults(runners.get(move.chain), move.partner) as vaults:
+            target = _find_target(sides, move, read_call_id(vaults, move.call.record_key))
+        if target is not None and target.partner == partner and _needs_duration(move, sides.corrected_ms(target)):
+            unexpected.append(move)
+    return unexpected
+
+
+def _open_vaults(runner: ChainRunner | None, partner: str) -> AbstractContextManager[list[Vault]]:
+    if runner is None or (agent := runner.agent) is None:
+        return nullcontext([])
+    return vaults_of(runner, agent.vault, partner)
 
 
 def _needs_duration(move: OpenMove, corrected_ms: int | None) -> bool:

@@ -71,9 +71,8 @@ async def _search_accounts(service: CarrierService, release: Release) -> Account
     """Return the records of the calls in all accounts. If any has moved before, it may still be on its way."""
     setups_ms, clock = {call.setup_ms for call in release.calls}, asyncio.get_running_loop().time
     has_moved = any(call.standing != "leaves" for call in release.calls)
-    is_under_way = has_moved and any(
-        move.new_partner for move in (await service.read_router(lambda router: router.moves.find(setups_ms))).values()
-    )
+    # Even if a move names no new partner, its call may have followed its trunk since.
+    is_under_way = has_moved and bool(await service.read_router(lambda router: router.moves.find(setups_ms)))
     deadline_s = clock() + (SEARCH_S if has_moved else 0)
     while True:
         has_arrived = not is_under_way or await _have_deliveries_arrived(service, setups_ms)

@@ -1,15 +1,17 @@
 """Each side of a call is billed once, with its corrected duration, or its period cannot be closed."""
 
+import asyncio
 import base64
+import threading
 from functools import partial
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from ledger.errors import LedgerError
 from tests.integration.service.billing_model import Call
 from tests.integration.service.history_kit import DECK, NOON, day, export, newcomer
-from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError, until, until_equal
+from tests.integration.service.whole_way_kit import OWN_ADDRESS, WAIT_S, RefusedError, until, until_equal
 
 AGE, TRUNK, CUSTOMER, LONDON = 70, "192.0.2.1", "192.0.2.9", "442079460123"
 SUPPLIERS = ("beta", "gamma", "delta")
@@ -18,6 +20,7 @@ IN_UTC = {"timezone": "UTC"}
 
 @pytest.fixture
 def alpha(tmp_path, monkeypatch):
+    monkeypatch.setattr("ledgerd.carrier_service.moves.release.SEARCH_S", WAIT_S)
     with newcomer(tmp_path, monkeypatch) as service:
         for name in SUPPLIERS:
             service.add_supplier(name)
@@ -55,8 +58,8 @@ def correct(alpha, partner, call_id, seconds):
     until(lambda: post(alpha, partner, "corrections", kind="correct", reason="Late BYE", file=file))
 
 
-def apply_trunks(alpha, partner):
-    return post(alpha, partner, "corrections/reroute", reason="Wrong trunk")
+def apply_trunks(alpha, partner, **more):
+    return post(alpha, partner, "corrections/reroute", reason="Wrong trunk", **more)
 
 
 def expect(alpha, **cents):
@@ -83,7 +86,8 @@ def test_one_action_moves_both_accounts_with_the_corrected_durations(alpha, sour
         ("delta", "gamma"),
     ]:
         give_trunk(alpha, owner)
-        apply_trunks(alpha, applied_to)
+        # A held call that no account has follows its trunk, and may arrive before this request.
+        apply_trunks(alpha, applied_to, may_be_empty=(source, owner) == (CUSTOMER, "delta"))
         expect(alpha, **({} if owner == "alpha" else {owner: 130}))
     correct(alpha, "delta", "twin", 0)
     give_trunk(alpha, "beta")
@@ -176,3 +180,47 @@ def test_an_export_and_a_platform_bill_their_common_calls_once(alpha):
     alpha.send([cdr(alpha, "after", 400, age=72, after_s=4.5, source=CUSTOMER), cdr(alpha, "longer", 803, age=73)])
     expect(alpha, beta=2_503, first=-400)
     until_equal(lambda: obstacles(alpha, "beta", f"{day(73)}..{day(70)}"), [])
+
+
+def withdraw_held_call(alpha):
+    """Leave a call that was corrected to 30 s in no account. It is held, so it follows its trunk without a command."""
+    alpha.send([cdr(alpha, "one", 100, source=CUSTOMER)])
+    correct(alpha, "beta", "one", 30)
+    give_trunk(alpha, "alpha")
+    apply_trunks(alpha, "beta")
+    expect(alpha)
+    until_equal(lambda: obstacles(alpha, "beta"), [])
+
+
+def test_a_call_that_follows_its_trunk_stops_the_closing_until_it_has_its_corrected_duration(alpha, monkeypatch):
+    withdraw_held_call(alpha)
+    with monkeypatch.context() as patch:
+        patch.setattr("ledgerd.carrier_service.moves.account_sides.AccountSides.correct", Mock())
+        give_trunk(alpha, "delta")
+        expect(alpha, delta=100)
+        assert "waiting" in [obstacle["kind"] for obstacle in obstacles(alpha, "delta")]
+        assert obstacles(alpha, "beta") == []
+    until(lambda: post(alpha, "delta", "balances", step="send"))
+    expect(alpha, delta=30)
+
+
+def test_a_call_on_its_way_to_another_account_is_not_restored(alpha, monkeypatch):
+    async def stall(agent):
+        if agent.backlog:
+            is_delivered.set()
+            await asyncio.to_thread(may_record.wait)
+
+    is_delivered, may_record = threading.Event(), threading.Event()
+    withdraw_held_call(alpha)
+    with monkeypatch.context() as patch:
+        patch.setattr("ledgerd.carrier_service.moves.release.SEARCH_S", 0)
+        patch.setattr("ledgerd.agent.agent.Agent._pause_for_intake", stall)
+        try:
+            give_trunk(alpha, "delta")
+            until(is_delivered.is_set)
+            give_trunk(alpha, "beta")
+            assert [calls["reason"] for calls in apply_trunks(alpha, "beta")["stranded"]] == ["untraced"]
+        finally:
+            may_record.set()
+    assert apply_trunks(alpha, "beta")["restored"] == 1
+    expect(alpha, beta=30)
