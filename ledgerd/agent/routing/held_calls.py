@@ -21,7 +21,14 @@ from ledgerd.agent import call_counts
 from ledgerd.agent.call_counts import CallCount, CountChanges, select_call_counts
 from ledgerd.agent.routing import open_sides
 from ledgerd.agent.routing.fingerprints import Fingerprint
-from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSide, OpenSideGroup, save_open_sides, select_open_sides
+from ledgerd.agent.routing.open_sides import (
+    NUMBER_FORMAT,
+    OpenSide,
+    OpenSideGroup,
+    has_unknown_side,
+    save_open_sides,
+    select_open_sides,
+)
 from ledgerd.agent.routing.table import HOLD_MS, Delivery
 from ledgerd.agent.spool.frames import attach_slip
 from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_routes, encode_routes, encode_slip, talk_seconds
@@ -448,6 +455,11 @@ class HeldCalls:
                 changes.update({call.state: -1, outcome: 1})
                 by_day.add(outcome, call.setup_ms, call.seconds, calls=call.held_count)
         with self._vault.transaction() as db:
+            for call in calls:
+                if has_unknown_side(db, call.number):
+                    # Only the known side was counted, and the other must not vanish from the reconciliation.
+                    by_day.add(call_counts.TRANSIT, call.setup_ms, call.seconds)
+                    by_day.add(outcome, call.setup_ms, call.seconds)
             db.executemany("DELETE FROM held_call WHERE number = ?", [(call.number,) for call in calls])
             db.executemany(_COUNT, list(changes.items()))
             by_day.save(db, now_ms())

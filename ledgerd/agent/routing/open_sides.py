@@ -63,6 +63,12 @@ def save_open_sides(
     db.executemany("INSERT OR IGNORE INTO open_side VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
 
 
+def has_unknown_side(db: sqlite3.Connection, call: int) -> bool:
+    """Return whether a held call has a partner at one side, and an unassigned trunk at the other."""
+    query = "SELECT 1 FROM open_side WHERE call = ? AND problem != ?"
+    return db.execute(query, (call, NUMBER_FORMAT)).fetchone() is not None
+
+
 def select_open_sides(db: sqlite3.Connection, from_ms: int, until_ms: int) -> list[OpenSideGroup]:
     """Return the open sides of the calls that were set up within a span of time."""
     query = """SELECT setup_ms / :slot * :slot AS slot, problem, partner, currency, count(*), sum(seconds), sum(units)

@@ -224,3 +224,14 @@ def test_a_call_on_its_way_to_another_account_is_not_restored(alpha, monkeypatch
             may_record.set()
     assert apply_trunks(alpha, "beta")["restored"] == 1
     expect(alpha, beta=30)
+
+
+def test_a_side_whose_trunk_is_never_assigned_is_shown_as_expired(alpha, monkeypatch):
+    alpha.send([cdr(alpha, "one", 100, age=3, source=CUSTOMER)])
+    until_equal(alpha.open_calls, {"no_customer": 1})
+    alpha.stop()
+    monkeypatch.setattr("ledgerd.agent.routing.router.HOLD_MS", 0)
+    monkeypatch.setattr("ledgerd.agent.routing.router.UPKEEP_S", 0.5)
+    alpha.start()
+    until_equal(alpha.open_calls, {})
+    assert alpha.outcomes() == {"in_account": (1, 100), "expired": (1, 100)}
