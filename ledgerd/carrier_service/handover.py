@@ -15,7 +15,7 @@ from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.reconcile import count_chain
+from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.rating.periods import format_day
 from ledgerd.runtime.clock import now_ms

@@ -13,12 +13,12 @@ from typing import Annotated, Final
 
 import msgspec
 
-from ledger.errors import FieldError, LedgerError
+from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.call_counts import CallCount, read_call_counts, read_received_by_day
 from ledgerd.agent.routing.local_workers import READ_DOCUMENTS
 from ledgerd.agent.routing.open_moves import MoveGroup
-from ledgerd.agent.routing.router import COLLECT_MAX_S, Router
+from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import HOLD_MS
 from ledgerd.agent.routing.unjoined_calls import earliest_ms
 from ledgerd.carrier.reconciliation import ItemKind, Reconciliation, Size, UnmatchedTrunk
@@ -26,6 +26,7 @@ from ledgerd.carrier.trunks_file import format_trunk
 from ledgerd.carrier_service.call_flow import PASSING_MS, CallFlow, ChainCalls, Missing, balance_calls, find_moving
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
+from ledgerd.carrier_service.intake.chain_counts import SYNC_WAIT_S, count_chain
 from ledgerd.carrier_service.intake.silent_days import find_silent_days
 from ledgerd.carrier_service.moves.completion import find_unexpected
 from ledgerd.carrier_service.open_items import make_open_items
@@ -38,10 +39,6 @@ from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
 from ledgerd.workers.open_items import find_missing_messages
 
-SYNC_WAIT_S: Final = 2.0
-"""How long to wait for a chain's settlement to read the latest final block."""
-DELIVERY_MS: Final = round(2_000 * COLLECT_MAX_S)
-"""How long a delivered call may take until its agent knows its age."""
 DAYS_MAX: Final = 62
 _UNKNOWN_SIDES: Final = {"no_customer": INCOMING, "no_supplier": OUTGOING}
 _Time = Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
@@ -207,29 +204,3 @@ def _count_former_chains(runner: ChainRunner, counted: ChainCalls, days: Days) -
     for move in runner.moves.values():
         counts = [count for count in map(CallCount._make, move.counts) if days[0] <= count.day <= days[1]]
         yield ChainCalls(move.chain, counts, (), counted.pending_since_ms)
-
-
-async def count_chain(runner: ChainRunner, days: Days) -> ChainCalls:
-    """Return what a chain has counted. While it cannot tell, all its calls are on their way."""
-    running, follower, name = runner.running, runner.settlement.follower, runner.chain.name
-    if running is None or (agent := running.agent) is None:
-        return ChainCalls(name, (), (), pending_since_ms=0)
-    pending_since_ms = now_ms() - agent.oldest_age_ms - DELIVERY_MS if agent.backlog else None
-    # A document that waits for the end of its call has no age.
-    is_known, height = not agent.unjoined_document_count, running.node.engine.final.height
-
-    def count() -> ChainCalls:
-        counts = read_call_counts(agent.vault, *days)
-        if follower is None:
-            return ChainCalls(name, counts, (), pending_since_ms=0)
-        is_synced = follower.wait_until_synced(height, SYNC_WAIT_S)
-        return ChainCalls(
-            name, counts, follower.count_own_calls(days), pending_since_ms if is_known and is_synced else 0
-        )
-
-    try:
-        return await asyncio.to_thread(count)
-    except LedgerError:
-        if runner.running is running and runner.settlement.follower is follower:
-            raise
-        return ChainCalls(name, (), (), pending_since_ms=0)

@@ -21,9 +21,9 @@ from ledgerd.agent.routing.open_moves import OpenMove
 from ledgerd.agent.routing.withdrawn_calls import Fate, Release, WithdrawnCall
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.destinations import destinations_of
+from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.moves.account_sides import AccountSide, AccountSides, read_call_id
 from ledgerd.carrier_service.moves.passing_on import NewPartners, Passage
-from ledgerd.carrier_service.reconcile import count_chain
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.messages.account_messages import CorrectionKind

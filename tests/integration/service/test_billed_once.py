@@ -198,7 +198,7 @@ def test_a_call_that_follows_its_trunk_stops_the_closing_until_it_has_its_correc
         patch.setattr("ledgerd.carrier_service.moves.account_sides.AccountSides.correct", Mock())
         give_trunk(alpha, "delta")
         expect(alpha, delta=100)
-        assert "waiting" in [obstacle["kind"] for obstacle in obstacles(alpha, "delta")]
+        assert "waiting" in [obstacle["code"] for obstacle in obstacles(alpha, "delta")]
         assert obstacles(alpha, "beta") == []
     until(lambda: post(alpha, "delta", "balances", step="send"))
     expect(alpha, delta=30)

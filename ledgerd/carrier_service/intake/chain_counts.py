@@ -1,0 +1,48 @@
+"""Counts the calls that have reached a chain's accounts, and finds since when others may be on their way.
+
+Source: docs/operate/service.md, "Reconciliation".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from ledger.errors import LedgerError
+from ledgerd.agent.call_counts import read_call_counts
+from ledgerd.agent.routing.router import COLLECT_MAX_S
+from ledgerd.carrier_service.call_flow import ChainCalls
+from ledgerd.carrier_service.chain_runner import ChainRunner
+from ledgerd.rating.periods import Days
+from ledgerd.runtime.clock import now_ms
+
+SYNC_WAIT_S: Final = 2.0
+"""How long to wait for a chain's settlement to read the latest final block."""
+DELIVERY_MS: Final = round(2_000 * COLLECT_MAX_S)
+"""How long a delivered call may take until its agent knows its age."""
+
+
+async def count_chain(runner: ChainRunner, days: Days) -> ChainCalls:
+    """Return what a chain has counted. While it cannot tell, all its calls are on their way."""
+    running, follower, name = runner.running, runner.settlement.follower, runner.chain.name
+    if running is None or (agent := running.agent) is None:
+        return ChainCalls(name, (), (), pending_since_ms=0)
+    pending_since_ms = now_ms() - agent.oldest_age_ms - DELIVERY_MS if agent.backlog else None
+    # A document that waits for the end of its call has no age.
+    is_known, height = not agent.unjoined_document_count, running.node.engine.final.height
+
+    def count() -> ChainCalls:
+        counts = read_call_counts(agent.vault, *days)
+        if follower is None:
+            return ChainCalls(name, counts, (), pending_since_ms=0)
+        is_synced = follower.wait_until_synced(height, SYNC_WAIT_S)
+        return ChainCalls(
+            name, counts, follower.count_own_calls(days), pending_since_ms if is_known and is_synced else 0
+        )
+
+    try:
+        return await asyncio.to_thread(count)
+    except LedgerError:
+        if runner.running is running and runner.settlement.follower is follower:
+            raise
+        return ChainCalls(name, (), (), pending_since_ms=0)
