@@ -160,7 +160,7 @@ async def test_the_scrubbers_of_a_process_share_one_budget(monkeypatch: pytest.M
     await asyncio.wait(running)
     assert sum(shares[:20]) == pytest.approx(0.005)
     await Disk({}).scrubber().run_round()
-    assert shares[-1] == pytest.approx(0.01)
+    assert shares[-1] == pytest.approx(0.005)
 
 
 async def test_scrubbing_pauses_on_a_busy_node_while_the_round_is_on_schedule(monkeypatch: pytest.MonkeyPatch) -> None:
