@@ -253,7 +253,7 @@ class SettlementFollower:
     def is_idle(self) -> bool:
         """Return whether ``catch_up`` has nothing to do unless there is a new block."""
         is_waiting = self._is_overdue(now_ms()) or self.is_incomplete or self._is_stale or self._read_height is None
-        has_work = self._closer.is_due or self._restored.is_watching
+        has_work = self._closer.is_due or self._dropper.is_due or self._restored.is_watching
         if is_waiting or has_work or self.tables.awaited.is_set() or self.tables.damage is not None:
             return False
         with suppress(LedgerError):
@@ -309,7 +309,9 @@ class SettlementFollower:
             self.progress.caught_up_ms = now_ms()
         if self._links and self._may_close_days():
             self._closer.take_step({link.member_id for link in self._links})
-            self._dropper.take_step()
+            # Only summed days can be dropped, and each account is visited just once an hour.
+            if not self._closer.has_more:
+                self._dropper.take_step()
         if now_ms() >= self._release_ms:
             self._release_ms = now_ms() + IDLE_MS
             self.tables.release_memory()

@@ -36,7 +36,9 @@ class DayCloser:
 
     def __init__(self, settlement: SettlementClient, tables: CallDatabase) -> None:
         self._settlement, self._tables = settlement, tables
-        self._due_ms, self._has_more = 0, False
+        self._due_ms = 0
+        self.has_more = False
+        """Whether the last step ended before all due days were closed."""
         self._days: Iterator[int] = iter(())
         self._checked = set[str]()
         """The partners whose closed days are fine enough for all statements and disputes."""
@@ -48,18 +50,18 @@ class DayCloser:
     @property
     def is_due(self) -> bool:
         """Whether ``take_step`` may have something to do."""
-        return self._has_more or now_ms() >= self._due_ms
+        return self.has_more or now_ms() >= self._due_ms
 
     def take_step(self, partners: Collection[str]) -> None:
         """Close some days, if any are due."""
         if now_ms() >= self._due_ms:
             self._due_ms, self._days = now_ms() + INTERVAL_MS, self._close_all(sorted(partners))
-        calls, self._has_more = 0, True
+        calls, self.has_more = 0, True
         for count in self._days:
             calls += count + QUERY_CALLS
             if calls >= STEP_CALLS:
                 return
-        self._has_more = False
+        self.has_more = False
 
     def _close_all(self, partners: list[str]) -> Iterator[int]:
         """Close the days that are due, and yield the number of calls of each."""

@@ -49,14 +49,21 @@ class DayDropper:
     def _first_kept(self) -> int:
         return now_ms() // DAY_MS - self._keep_days if self._keep_days else 0
 
+    @property
+    def is_due(self) -> bool:
+        """Whether ``take_step`` may have something to do."""
+        return bool(self._partners) or (self._keep_days > 0 and now_ms() >= self._due_ms)
+
     def take_step(self) -> None:
         """Drop the days of the next account, if any are due. Raises LedgerError."""
-        if self._keep_days and not self._partners and now_ms() >= self._due_ms:
+        if self.is_due and not self._partners:
             self._due_ms, self._partners = now_ms() + INTERVAL_MS, sorted(self._settlement.partners())
         if self._partners:
             partner = self._partners.pop()
-            for day in list(self._find_billed_days(partner)):
-                counts = [calls for calls in self._count((day, day)) if calls.partner == partner]
+            days = sorted(self._find_billed_days(partner))
+            counted = [calls for calls in self._count((days[0], days[-1])) if calls.partner == partner] if days else []
+            for day in days:
+                counts = [calls for calls in counted if calls.day == day]
                 if all(_SETTLED_OUTCOMES.issuperset(calls.outcomes) for calls in counts):
                     self._drop(partner, day, counts)
 

@@ -321,16 +321,17 @@ def test_a_corrected_call_keeps_its_billed_rate_after_an_erasure_and_a_rebuild(a
     assert billed(beta.close(2, 2)) == {300: 600, 4: 8}
 
 
+def is_dropped(alpha, day=0):
+    body = {"kind": "withdraw", "reason": "test", "changes": [{"record": "0" * 32}]}
+    with pytest.raises(RefusedError) as refusal:
+        alpha.request("POST", f"{kit.PATH}/corrections", {"partner": "beta", "period": str(DAYS[day]), **body})
+    return "were dropped" in str(refusal.value)
+
+
 def test_dropped_days_keep_their_amounts_and_return_when_they_change(alpha, monkeypatch):
     for name in "calls.call_sums.QUIET_MS", "statements.day_closing.INTERVAL_MS", "statements.day_dropping.INTERVAL_MS":
         monkeypatch.setattr(f"ledgerd.settlement.{name}", 0)
     beta = OwnAccount(alpha, "beta")
-
-    def is_dropped():
-        body = {"kind": "withdraw", "reason": "test", "changes": [{"record": "0" * 32}]}
-        with pytest.raises(RefusedError) as refusal:
-            alpha.request("POST", f"{kit.PATH}/corrections", {"partner": "beta", "period": str(DAYS[0]), **body})
-        return "were dropped" in str(refusal.value)
 
     alpha.start()
     alpha.request("POST", "/v1/partners", {"partner": "beta", "trunks": [BETA], "prices": kit.upload(deck(1))})
@@ -338,7 +339,7 @@ def test_dropped_days_keep_their_amounts_and_return_when_they_change(alpha, monk
     until_equal(beta.total, -1110)
     first = unzip(beta.close(0, 0).read_bytes())
     restart(alpha, keep_days=1)
-    until(is_dropped)
+    until(lambda: is_dropped(alpha))
     restart(alpha)
     until_equal(beta.total, -1110)
     until_equal(alpha.outcomes, {"in_account": (3, 1110)})
@@ -346,12 +347,26 @@ def test_dropped_days_keep_their_amounts_and_return_when_they_change(alpha, monk
     alpha.send([cdr(alpha, 0, 1), cdr(alpha, 0, 1000)])
     until_equal(beta.total, -1111)
     assert billed(beta.close(1, 1)) == {100: 100, 1: 1}
-    until(is_dropped)
+    until(lambda: is_dropped(alpha))
     change_rates(alpha, deck(2))
     until_equal(beta.total, -2222)
     beta.close(2, 2)
-    until(is_dropped)
+    until(lambda: is_dropped(alpha))
     restart(alpha, keep_days=0)
     until_equal(beta.total, -2222)
     correct(alpha, 0, 1000, 500)
     until_equal(beta.total, -1222)
+
+
+def test_days_are_dropped_at_the_start_although_summing_them_takes_several_steps(alpha, monkeypatch):
+    beta = OwnAccount(alpha, "beta")
+    alpha.start()
+    alpha.request("POST", "/v1/partners", {"partner": "beta", "trunks": [BETA], "prices": kit.upload(deck(1))})
+    alpha.send([cdr(alpha, 0, 1000), cdr(alpha, 1, 100)])
+    until_equal(beta.total, -1100)
+    beta.close(0, 1)
+    for name in "calls.call_sums.QUIET_MS", "statements.day_closing.STEP_CALLS":
+        monkeypatch.setattr(f"ledgerd.settlement.{name}", 0)
+    restart(alpha, keep_days=1)
+    until(lambda: is_dropped(alpha, 1))
+    until_equal(beta.total, -1100)
