@@ -148,14 +148,20 @@ class _Partner:
     def _set_currencies(self, change: PartnerChange, actor: str) -> None:
         journal, schedule, chain = self._account.journal, self._account.schedule, self._runner.chain
         with journal.changing():
-            terms = self._read_terms()
-            given = zip(_CURRENCY_FIELDS, (change.currency, change.their_currency), terms.currencies, strict=True)
+            terms, asked = self._read_terms(), (change.currency, change.their_currency)
+            given = zip(_CURRENCY_FIELDS, asked, terms.currencies, strict=True)
             currencies = [present if new is None else _parse_currency(new, field) for field, new, present in given]
             if currencies == terms.currencies:
                 return
             if journal.has_closed_period:
                 raise ConfigError("the currency cannot be changed, because a period has been closed")
             schedule.publish()
+            priced = {each.tariff.direction for each in schedule.read().uploads if each.undone_ms is None}
+            named = {direction for direction, new in zip(DIRECTIONS, asked, strict=True) if new is not None}
+            had_one_currency = len(set(terms.currencies)) == 1
+            if had_one_currency and len(priced) == 1 and named == priced:
+                # The direction without rates got its currency from the other, so it is corrected too.
+                currencies = [currencies[DIRECTIONS.index(priced.pop())]] * 2
             for direction, currency in zip(DIRECTIONS, currencies, strict=True):
                 schedule.store.set_currency(direction, currency)
             keys, restated = (

@@ -76,14 +76,16 @@ class _ChainCloser:
     def __init__(self, chain: Chain, pages: PageService, request: ClosingRequest, actor: str) -> None:
         self._chain, self._pages, self._request, self._actor = chain, pages, request, actor
 
-    def add_to(self, report: ClosingReport) -> None:
-        """Close each account's periods, the earliest first. Raises LedgerError."""
+    def add_to(self, report: ClosingReport, removed: set[str]) -> None:
+        """Close the periods of each partner that was not removed, the earliest first. Raises LedgerError."""
         overview, last_day = self._pages.read_chain_overview(), self._request.last_day.isoformat()
         report.problems.extend(
             MoneyProblem(self._chain.name_for(each.partner), f"{each.partner}: {each.text}")
             for each in overview.problems
         )
-        for account in (each for each in overview.accounts if self._request.partner in {"", each.partner}):
+        for account in overview.accounts:
+            if account.partner in removed or self._request.partner not in {"", account.partner}:
+                continue
             if UNREAD_GAP in account.gaps:
                 report.problems.append(
                     MoneyProblem(self._chain.name_for(account.partner), "the latest calls have not been read yet")
@@ -169,8 +171,9 @@ async def _close_all(service: CarrierService, asked: ClosingRequest, actor: str)
         if runner.running is None or (pages := runner.settlement.pages) is None:
             report.problems.append(MoneyProblem(name, "the chain is stopped or still starting"))
             continue
+        removed = runner.listings.keys() - runner.partners
         try:
-            await asyncio.to_thread(_ChainCloser(runner.chain, pages, asked, actor).add_to, report)
+            await asyncio.to_thread(_ChainCloser(runner.chain, pages, asked, actor).add_to, report, removed)
         except LedgerError as error:
             report.problems.append(MoneyProblem(name, error.what))
         blocked_partners = {period.partner for period in report.periods if period.obstacles}

@@ -31,7 +31,8 @@ const nameForm = ({ partner, title }, save) => signingForm("Rename", (values, fo
 function currencyForm(settings, save) {
   const isFixed = settings.has_closed_period;
   const input = (name) => textInput(name, { value: settings[name], maxlength: 3, required: true, disabled: isFixed });
-  return signingForm("Currencies", (values, form) => save(form, values, "The currencies were saved. The calls are being rerated."),
+  const changed = (values) => Object.fromEntries(Object.entries(values).filter(([name, value]) => value !== settings[name]));
+  return signingForm("Currencies", (values, form) => save(form, changed(values), "The currencies were saved. The calls are being rerated."),
     h("div", { class: "fields-grid wide" }, field("You charge in", input("currency")), field("The partner charges in", input("their_currency"))),
     action("Change the currencies", isFixed ? "The currencies are fixed, because a period has been closed."
       : "Applies to all rates and calls. Amounts are not converted, and payments keep their currency.", isFixed));

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from ledger.codec import encode
+from ledger.errors import ConfigError
 from ledger.state.statements import StatementDigest
 from ledger.state_entries import AgreementEntry, PeriodStatementDigests
 from ledgerd.runtime.clock import now_ms
@@ -89,6 +90,8 @@ class BooksAccountLog:
         messages = [encode(each) for each in contents]
         with journal.changing():
             if any(each.stated for each in contents):
+                if journal.listing.standing == "removed":
+                    raise ConfigError("this partner has been removed", actual=partner, hint="Add it again")
                 journal.check_for_closing()
             height = journal.next_height(self._read_final_height())
             journal.append(JournalEntry(now_ms(), height, messages))

@@ -43,12 +43,19 @@ def test_a_currency_changes_only_until_the_first_closing(alpha):
     ]
 
     draft = until(lambda: alpha.draft("gamma"), lambda draft: not draft["obstacles"])
+    assert [each["currency"] for each in draft["payments"]] == ["USD"]
     step = {"partner": "gamma", "period": str(NOON.date()), "step": "send", "digest": draft["digest"]}
     alpha.request("POST", "/chains/gamma-own/v1/settlement/balances", step)
     with pytest.raises(RefusedError, match="a period has been closed"):
         alpha.request("POST", path, {"their_currency": "EUR"})
     with pytest.raises(RefusedError, match="has closed periods"):
         alpha.request("POST", "/v1/partners/gamma/removal", {})
+
+
+@pytest.mark.parametrize("change", [{"currency": "USD"}, {"currency": "EUR", "their_currency": "USD"}])
+def test_the_two_directions_can_get_different_currencies(alpha, change):
+    settings = alpha.request("POST", "/v1/partners/gamma/settings", change)
+    assert {name: settings[name] for name in ("currency", "their_currency")} == {"their_currency": "EUR"} | change
 
 
 def test_a_partner_is_removed_once_its_calls_have_moved_and_can_be_added_again(alpha, tmp_path):
@@ -65,6 +72,13 @@ def test_a_partner_is_removed_once_its_calls_have_moved_and_can_be_added_again(a
     assert list(views(alpha)) == ["beta", "delta"]
     until_equal(lambda: [each["partner"] for each in alpha.request("GET", "/v1/money")["partners"]], ["beta", "delta"])
     until_equal(alpha.tasks, {})
+    closing = alpha.request(
+        "POST", "/v1/books/closing", {"last_day": str(NOON.date() + timedelta(31)), "is_preview": True}
+    )
+    assert {each["partner"] for each in closing["periods"]} == {"beta", "delta"}
+    step = {"partner": "gamma", "period": str(NOON.date()), "step": "send"}
+    with pytest.raises(RefusedError, match="has been removed"):
+        alpha.request("POST", "/chains/alpha-own/v1/settlement/balances", step)
 
     alpha.command(
         "partner",
