@@ -17,7 +17,7 @@ from ledgerd.file_checks.web.call_table import has_charges
 from ledgerd.file_checks.web.checked_files import CheckedFiles, Line, Usage
 from ledgerd.file_checks.web.controls import capitalise
 from ledgerd.file_checks.web.messages import Answer, Chart, Figure, Findings, PageLine, PageTable, Question
-from ledgerd.file_checks.web.wording import as_sentence, page_text
+from ledgerd.file_checks.web.wording import as_sentence, page_text, page_verdict
 from ledgerd.rating.money import CALL_PLACES, TOTAL_PLACES
 from ledgerd.runtime.count_format import format_count
 from ledgerd.tables.guesses import Guess
@@ -78,7 +78,7 @@ def describe_findings(checked: CheckedFiles) -> Findings:
     differs = any(line.differs for line in checked.lines)
     return Findings(
         title=report.title,
-        verdict=report.verdict.removeprefix(mark_provisional("", provisional)),
+        verdict=page_verdict(report.verdict.removeprefix(mark_provisional("", provisional))),
         tone="provisional" if provisional else "bad" if differs else "good",
         figures=_figures(checked),
         questions=[_question(assumption, checked.choices) for assumption in provisional],

@@ -27,6 +27,11 @@ def page_text(message: str | Text) -> str:
     return as_sentence("".join(part if isinstance(part, str) else _describe(part) for part in parts))
 
 
+def page_verdict(verdict: str) -> str:
+    """Return a verdict with thousands separators in its amounts and percentages, like the rest of the page."""
+    return re.sub(r"\b[0-9]{4,}(?=\.[0-9])", lambda whole: f"{int(whole[0]):,}", verdict)
+
+
 def page_error(error: LedgerError) -> str:
     """Return an error as sentences for the page."""
     where = _label(error.setting) if error.setting else error.where

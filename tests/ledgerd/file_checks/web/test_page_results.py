@@ -168,3 +168,20 @@ def test_refused_check_lists_the_available_columns(worker):
     assert "--" not in outcome.refusal
     assert outcome.files["ours"].names == ["start", "called", "billsec"]
     assert "Amount (EUR)" in outcome.files["invoice"].names
+
+
+@pytest.mark.parametrize(
+    ("files", "amounts"),
+    [
+        (FILES, "3,600.00 EUR, 2,400.00 more"),
+        (INVOICE | {"invoice": ["bill.csv"]}, "3,600.00 EUR for calls, 2,400.00 EUR"),
+    ],
+)
+@pytest.mark.slow
+def test_amounts_in_the_verdict_have_thousands_separators(worker, files, amounts):
+    for name, seconds in ("ours.csv", 1200), ("theirs.csv", 3600):
+        calls = [[f"2026-11-{day:02} 12:15:07Z", f"+4420794601{day:02}", seconds] for day in range(1, 31)]
+        write(name, [["start", "called", "billsec"], *calls])
+    write("rates.csv", [["Prefix", "Destination", "Rate (EUR)", "Increment"], ["4420", "London", "2.00", "1/1"]])
+    write("bill.csv", [["Destination", "Calls", "Minutes", "Amount (EUR)"], ["London", 30, 1800, "3600.00"]])
+    assert amounts in worker.answer(RunCheck(files, Choices())).findings.verdict
