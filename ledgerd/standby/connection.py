@@ -46,7 +46,10 @@ _REFUSALS: Final[dict[int, tuple[type[PeerError], str, str]]] = {
     HTTPStatus.FORBIDDEN: (
         PeerError,
         "the primary is running, but does not accept this standby",
-        "The code has expired or was already used, or the standby was removed",
+        (
+            "The code has expired or was already used, the standby was removed, or the primary was restored. "
+            'After a restore, see docs/operate/availability.md, "Recover the books from the standby"'
+        ),
     ),
 }
 
