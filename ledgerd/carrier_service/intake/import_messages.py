@@ -84,6 +84,8 @@ class ImportReport(msgspec.Struct, kw_only=True, tag=True):
     """The answered calls of the same days that the service had received before."""
     reread: int = 0
     """The calls that an earlier import read differently. They are skipped without `includes_reread`."""
+    repeated: int = 0
+    """In a preview, the rows of a table that an earlier import read as the same calls."""
 
 
 class NewTrunks(msgspec.Struct, frozen=True, tag=True):

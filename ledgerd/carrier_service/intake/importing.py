@@ -70,7 +70,7 @@ async def post_import(request: web.Request) -> UploadState:
 
 
 async def _import_file(service: CarrierService, file: UploadedFile, job: ImportJob) -> ImportReport:
-    report, stored, reread = ImportReport(choices=job.choices), 0, 0
+    report, stored, reread, repeated = ImportReport(choices=job.choices), 0, 0, 0
     with tempfile.TemporaryDirectory(prefix="ledgerd-import-") as folder:
         await asyncio.to_thread(file.copy_to, Path(folder, job.file))
         async with aclosing(run_in_process(_WORKER, Path(folder), job, file.show)) as messages:
@@ -78,6 +78,8 @@ async def _import_file(service: CarrierService, file: UploadedFile, job: ImportJ
                 if isinstance(message := _decode(encoded), Batch):
                     batch, count = await _check_reread(service, message, job.request)
                     reread += count
+                    if job.request.is_preview:
+                        repeated += await _count_repeated(service, message)
                     if batch.documents:
                         await _store(service, batch)
                         stored += len(batch.documents)
@@ -87,7 +89,7 @@ async def _import_file(service: CarrierService, file: UploadedFile, job: ImportJ
                     service.reload_trunks()
                 else:
                     report = message
-    report.reread = reread
+    report.reread, report.repeated = reread, repeated
     if stored:
         await service.read_router(lambda router: ImportedRows(router.vault).prune(now_ms()))
         text = f"Imported {format_count(stored, 'CDR')} from a file"
@@ -99,6 +101,11 @@ async def _import_file(service: CarrierService, file: UploadedFile, job: ImportJ
         counts = await service.read_router(lambda router: read_call_counts(router.vault, *days))
         report.already_received = sum(count.calls for count in counts if count.outcome == RECEIVED)
     return report
+
+
+async def _count_repeated(service: CarrierService, batch: Batch) -> int:
+    rows = list(filter(None, batch.rows))
+    return await service.read_router(lambda router: ImportedRows(router.vault).count_repeated(rows))
 
 
 async def _check_reread(service: CarrierService, batch: Batch, request: ImportRequest) -> tuple[Batch, int]:

@@ -71,6 +71,13 @@ class ImportedRows:
             if cells in readings and reading not in readings[cells]
         }
 
+    def count_repeated(self, rows: Sequence[RowDigest]) -> int:
+        """Return how many of the rows were imported before as the same call."""
+        query = """SELECT count(*) FROM json_each(?) CROSS JOIN imported_row
+            ON cells = json_extract(value, '$[0]') AND reading = json_extract(value, '$[1]')"""
+        with self._vault.read_connection() as db:
+            return int(db.execute(query, (msgspec.json.encode(self._keys(rows)).decode(),)).fetchone()[0])
+
     def save(self, rows: Sequence[RowDigest], now_ms: int) -> None:
         """Remember rows."""
         query = "INSERT OR IGNORE INTO imported_row SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]'), ?"

@@ -75,8 +75,8 @@ const rereadText = ({ reread }, request) => (reread
   ? `An earlier import read ${f.plural(reread, "call")} of this file differently, e.g. in another time zone. ` +
     (request.includes_reread ? "Such calls are billed twice, unless you have discarded or withdrawn the earlier ones." : "Such calls are skipped, and stay as they were first read.") : "");
 
-const overlapText = ({ platform, calls, reread, already_received: count }) => (count && !platform && reread < calls
-  ? `The service already has ${f.plural(count, "answered call")} from these days. If this file contains any of them, and they came from another source or ` +
+const overlapText = ({ platform, calls, reread, repeated, already_received: received }) => (received && !platform && reread + repeated < calls
+  ? "The service already has answered calls from these days. If this file contains any of them, and they came from another source or " +
     "a differing export, they may be billed twice. To leave them out, set “Only calls before”." : "");
 
 function figures(report, { own, partners }) {
@@ -88,6 +88,7 @@ function figures(report, { own, partners }) {
     ["Calls", `${f.count(report.calls)}, of which ${f.count(report.answered)} answered, ${minutes(report.seconds)} minutes`],
     ["Period", report.calls ? `${utcMinute(report.first_ms)} to ${utcMinute(report.last_ms)}` : null],
     ["Partners", lines(report.by_partner, (name, count) => `${f.plural(count, "call")} ${owner(name)}`)],
+    ["Imported before", report.repeated ? `${f.plural(report.repeated, "call")}, which will not be billed twice` : null],
     ["Partial records", report.parts ? `${f.count(report.parts)}, which are joined into calls` : null],
     ["Too old", report.too_old ? `${f.plural(report.too_old, "call")} from more than a year ago, skipped` : null],
     ["Too recent", report.too_new ? `${f.plural(report.too_new, "call")}, skipped` : null],

@@ -142,3 +142,20 @@ async def test_rejected_cdrs_are_retried_and_discarded_by_cause(alpha, page, fau
         await expect(tasks).to_have_count(remaining)
     assert groups() == []
     await page.goto("about:blank")
+
+
+async def test_only_new_rows_of_known_days_warn_of_double_billing(alpha, page, faults):
+    alpha.declare("out", "beta")
+    alpha.run_job(alpha.upload(export({9: 100, 8: 200}, trunk="out")), "import", choices={"timezone": "UTC"})
+    until_equal(lambda: alpha.owed_to("beta"), 3)
+    await sign_in(alpha, page, faults)
+    await page.get_by_role("link", name="Import", exact=True).click()
+    for seconds, repeated, warnings in (200, "2 calls", 0), (300, "1 call", 1):
+        file = as_file(export({9: 100, 8: seconds}, trunk="out")) | {"name": f"{seconds}.csv"}
+        await page.get_by_label("Call files", exact=True).set_input_files(file)
+        form = page.get_by_role("form", name=file["name"])
+        await form.get_by_label("Time zone").select_option("UTC")
+        await form.get_by_role("button", name="Update the preview").click()
+        await expect(form).to_contain_text(f"{repeated}, which will not be billed twice")
+        await expect(form.get_by_text("may be billed twice")).to_have_count(warnings)
+    await page.goto("about:blank")
