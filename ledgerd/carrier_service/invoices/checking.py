@@ -49,6 +49,7 @@ from ledgerd.http.errors import NotFound, ServiceDown
 from ledgerd.rating.decks.deck_guesses import RATE_UNIT
 from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.money import format_total
+from ledgerd.rating.periods import format_day
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_secret
@@ -132,10 +133,10 @@ async def check_file(
                 _prepare, runner, request, choices, path, show=file.show, loop=asyncio.get_running_loop()
             )
         except ConfigError as error:
-            return CheckResult(None, _with_controls(Outcome(refusal=page_error(error)), choices))
+            return await _refuse(runner, request.partner, Outcome(refusal=page_error(error)), choices)
         result = await _run(prepared.job, folder, file.show)
         if (findings := result.outcome.findings) is None:
-            return CheckResult(None, _with_controls(result.outcome, choices))
+            return await _refuse(runner, request.partner, result.outcome, choices)
         await asyncio.to_thread(save_choices, profile, choices.checked(), prepared.account_zone)
         findings.questions += await asyncio.to_thread(_ask_about_decks, runner, profile, prepared, result)
         if (follower := runner.settlement.follower) is None:
@@ -170,6 +171,17 @@ async def check_file(
     check, store = _summarise(request, result, digest, actor), StoredChecks(runner.chain.settlement)
     await asyncio.to_thread(store.add, check, parts, read_secret(runner.chain.member_secret))
     return CheckResult(check, _with_controls(result.outcome, choices))
+
+
+async def _refuse(runner: ChainRunner, partner: str, outcome: Outcome, choices: Choices) -> CheckResult:
+    """Return a refusal. It names any dropped days, because the check takes them for days without calls."""
+    if (follower := runner.settlement.follower) is not None:
+        query = "SELECT max(day) FROM book.dropped_day WHERE partner = ?"
+        ((day,),) = await asyncio.to_thread(follower.tables.fetch_rows, query, [partner])
+        if day is not None:
+            note = f"Billed calls until {format_day(day)} were dropped. Ask your operator if you need them."
+            outcome = msgspec.structs.replace(outcome, refusal=f"{outcome.refusal} {note}")
+    return CheckResult(None, _with_controls(outcome, choices))
 
 
 def _copy_file(file: SupplierFile, path: Path) -> str:

@@ -370,3 +370,7 @@ def test_days_are_dropped_at_the_start_although_summing_them_takes_several_steps
     restart(alpha, keep_days=1)
     until(lambda: is_dropped(alpha, 1))
     until_equal(beta.total, -1100)
+    check = alpha.request(
+        "POST", "/v1/chains/beta-own/invoice-checks", {"partner": "beta", "file": kit.upload(deck(1))}
+    )
+    assert f"Billed calls until {DAYS[1]} were dropped" in check["outcome"]["refusal"]
