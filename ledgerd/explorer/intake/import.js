@@ -96,7 +96,7 @@ function figures(report, { own, partners }) {
 }
 
 const importedView = (report, request, carrier) => [
-  h("p", { class: "banner", role: "status" }, "The file was imported. Its new calls are being added to ", h("a", { href: "#/" }, "the accounts"), ".",
+  h("p", { class: "banner", role: "status" }, "The file was imported. Its new calls are being added to ", h("a", { href: "#/" }, "the accounts"), ". Calls from before an account's first rates wait until you add rates for those days.",
     report.by_partner[""] ? [" Next, ", h("a", { href: "#/trunks" }, "assign their trunks"), "."] : null),
   warning(rereadText(report, request)), figures(report, carrier)];
 
