@@ -1,7 +1,7 @@
 /* Hashes, encryption and order of many values in one call: ledger.batch_crypto has the same in Python, and says what each is.
  *
  * OpenSSL does the work. What is here saves the objects and calls that Python makes around each hash, which cost more
- * than the hash. While it works, other threads run. */
+ * than the hash. During large batches, other threads run. */
 
 #define PY_SSIZE_T_CLEAN
 #define OPENSSL_SUPPRESS_DEPRECATED /* SHA256_* need no allocation; the newer functions take longer than a short hash. */
@@ -18,6 +18,7 @@
 #define TAG 16
 #define FIELDS_MAX 16
 #define RECORD_KEY 16
+#define LOCKED_BYTES_MAX 32768 /* hashing less is faster than passing the interpreter lock to another thread and back */
 
 typedef struct {
     const unsigned char *data;
@@ -66,12 +67,14 @@ static PyObject *digests(PyObject *list, const SHA256_CTX *inner, const SHA256_C
     unsigned char *found = PyMem_Malloc(count ? count * HASH : 1);
     PyObject *result = found ? PyList_New(count) : PyErr_NoMemory();
     if (result) {
-        Py_BEGIN_ALLOW_THREADS
+        Py_ssize_t work = 0;
+        for (Py_ssize_t i = 0; i < count; i++) work += spans[i].size + BLOCK;
+        PyThreadState *thread = work > LOCKED_BYTES_MAX ? PyEval_SaveThread() : NULL;
         for (Py_ssize_t i = 0; i < count; i++) {
             finish(inner, spans[i].data, spans[i].size, found + i * HASH);
             if (outer) finish(outer, found + i * HASH, HASH, found + i * HASH);
         }
-        Py_END_ALLOW_THREADS
+        if (thread) PyEval_RestoreThread(thread);
         for (Py_ssize_t i = 0; i < count; i++) {
             PyObject *one = PyBytes_FromStringAndSize((char *)found + i * HASH, size);
             if (!one) {

@@ -39,6 +39,11 @@ def test_keyed_hashes_are_those_of_the_standard_library(prefix: bytes, values: l
     assert batch_crypto.hmac_in_python(KEY, prefix, values, size) == expected
 
 
+def test_large_batches_are_hashed_alike():
+    values = [b"%d" % number for number in range(2_000)]
+    assert batch_crypto.hmac_each(KEY, b"", values, 32) == [hmac.digest(KEY, value, "sha256") for value in values]
+
+
 @given(values=VALUES, bound=st.binary(max_size=60))
 def test_encrypted_data_decrypts_with_its_own_key(values: list[bytes], bound: bytes) -> None:
     keys = [sha256(b"%d" % number).digest() for number in range(len(values))]

@@ -93,8 +93,9 @@ class DeliveredCalls:
         encoded = {key: encode_delivery(delivery) for key, delivery in by_id.items()}
         distinct = msgspec.json.encode(set(encoded.values())).decode()
         db.execute("INSERT OR IGNORE INTO delivery (encoded) SELECT value FROM json_each(?)", (distinct,))
-        query = "SELECT encoded, number FROM delivery WHERE encoded IN (SELECT value FROM json_each(?))"
-        numbers = dict(db.execute(query, (distinct,)))
+        # The result is one value, because a thread has to wait for the interpreter after each row that it fetches.
+        query = "SELECT json_group_object(encoded, number) FROM json_each(?) CROSS JOIN delivery ON encoded = value"
+        numbers = msgspec.json.decode(db.execute(query, (distinct,)).fetchone()[0])
         rows = []
         for cdr, deliveries, parties in calls:
             own = [numbers[encoded[id(delivery)]] for delivery in deliveries] or [0]

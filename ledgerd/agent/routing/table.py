@@ -172,6 +172,8 @@ class RoutingTable:
     _directions: ChainReferences = field(init=False, compare=False)
     _owners: dict[Trunk, str] = field(init=False, compare=False, default_factory=dict)
     _routes: dict[Hashable, Route] = field(init=False, compare=False, default_factory=dict)
+    _deliveries: dict[Delivery, Delivery] = field(init=False, compare=False, default_factory=dict)
+    """Routes share equal deliveries, so that later steps do their work once for each trunk, not for each pair."""
     _cover_limits: list[int] = field(init=False, compare=False, default_factory=list)
 
     def __post_init__(self) -> None:
@@ -249,10 +251,13 @@ class RoutingTable:
         # Most calls come over a few trunks, and are decided alike as long as the same agreements cover them.
         age_ms = now_ms - call.end_ms
         times = bisect_right(self._cover_limits, call.setup_ms), age_ms >= AGREEMENT_WAIT_MS, age_ms >= HISTORY_MS
-        kind = matched, times, call.partner, call.leg, *trunks
+        # Once both ends have their partners, it does not matter which of a trunk's addresses the CDR names.
+        named = () if matched.is_transit and not call.partner else trunks
+        kind = matched, times, call.partner, call.leg, *named
         if (route := self._routes.get(kind)) is None:
             if len(self._routes) >= _CACHED_TRUNKS_MAX:
                 self._routes.clear()
+                self._deliveries.clear()
             route = self._routes[kind] = self._decide(call, trunks, matched, now_ms)
         return route
 
@@ -293,7 +298,7 @@ class RoutingTable:
                 delivery = self._delivery(chain, own_routes, new, () if account else sent, call.setup_ms)
                 if account:
                     delivery, has_own_record = delivery._replace(account=account, is_further_side=has_own_record), True
-                deliveries.append(delivery)
+                deliveries.append(self._deliveries.setdefault(delivery, delivery))
         unassigned = set() if call.is_sensitive or len(ends) == 2 else self._unassigned_sides(call, matched, trunks)
         directions = tuple(route.direction(leg) for route in routes)
         unknown = unassigned - {"", *directions} if len(decided) == len(routes) == 1 else ()

@@ -45,10 +45,12 @@ class MatchedTrunks:
     Attributes:
         trunks: of a transit call, first the one that it came from.
         is_ambiguous: a further partner matches, but it is unknown at which side.
+        is_transit: the two sides belong to different partners, without a tie.
     """
 
     def __init__(self, trunks: Sequence[MatchedTrunk] = (), *, is_ambiguous: bool = False) -> None:
         self.trunks, self.is_ambiguous = tuple(trunks), is_ambiguous
+        self.is_transit = len({trunk.rule.partner for trunk in self.trunks if not trunk.rivals}) == 2
         self._by_side = {trunk.side or OUTGOING: trunk for trunk in reversed(self.trunks)}
 
     @property
@@ -84,6 +86,7 @@ class TrunkMatcher:
         self._at_any_address = [index for index in anywhere if rules[index].is_declared]
         self._by_address: dict[str, list[int]] = {}
         self._decided: dict[MatchKey, MatchedTrunks] = {}
+        self._winners: dict[tuple[int, ...], list[TrunkRule]] = {}
 
     def __reduce__(self) -> tuple[type[TrunkMatcher], tuple[object, ...]]:
         """Pickle it without the caches, which another thread may be changing."""
@@ -187,7 +190,11 @@ class TrunkMatcher:
     def _choose(self, candidates: Sequence[MatchedTrunk]) -> MatchedTrunk | None:
         if len(candidates) < 2:
             return candidates[0] if candidates else None
-        best, *rivals = most_specific([each.rule for each in candidates], self._carrier)
+        rules = [each.rule for each in candidates]
+        # By identity, because the hash of a network is slow to compute.
+        if (key := tuple(map(id, rules))) not in self._winners:
+            self._winners[key] = most_specific(rules, self._carrier)
+        best, *rivals = self._winners[key]
         chosen = next(each for each in candidates if each.rule is best)
         agreeing = [each for each in candidates if (each.rule.partner, each.side) == (best.partner, chosen.side)]
         return chosen._replace(

@@ -112,12 +112,15 @@ class Series(NamedTuple):
     def read(self, prefixes: Collection[str], uploads: Collection[int]) -> dict[str, list[CodeVersion]]:
         """Return what some uploads, and perhaps others, state about some prefixes."""
         # The result is one value, because a thread has to wait for the interpreter after each row that it fetches.
-        query = """SELECT json_group_array(json_array(prefix, first_upload, last_upload, stated, checksum)) FROM (
-            SELECT prefix, first_upload, :last AS last_upload, stated, checksum
-                FROM json_each(:prefixes) CROSS JOIN current_code ON series = :series AND prefix = value
-            UNION ALL SELECT prefix, first_upload, last_upload, stated, checksum
-                FROM json_each(:prefixes) CROSS JOIN earlier_code ON series = :series AND prefix = value
-                WHERE last_upload >= :first) WHERE first_upload <= :last"""
+        # Every prefix has a current row, and earlier ones matter only if that is newer than the first upload.
+        query = """WITH latest AS (SELECT prefix, first_upload, :last AS last_upload, stated, checksum
+                FROM json_each(:prefixes) CROSS JOIN current_code ON series = :series AND prefix = value)
+            SELECT json_group_array(json_array(prefix, first_upload, last_upload, stated, checksum)) FROM (
+                SELECT * FROM latest UNION ALL
+                SELECT prefix, earlier.first_upload, earlier.last_upload, earlier.stated, earlier.checksum
+                FROM latest CROSS JOIN earlier_code AS earlier USING (prefix)
+                WHERE latest.first_upload > :first AND series = :series AND earlier.last_upload >= :first
+            ) WHERE first_upload <= :last"""
         wanted = msgspec.json.encode(sorted(set(prefixes))).decode()
         values = {"prefixes": wanted, "series": self.number, "first": min(uploads), "last": max(uploads)}
         with open_database(self.path) as db:
