@@ -27,7 +27,8 @@ def test_statement_is_sent_once_and_a_received_one_is_listed(tmp_path):
             report, height = ClosingReport([], []), len(pair.chain.blocks)
             pages = PageService(pair.alpha.tables, pair.alpha.client, tmp_path)
             chain = Chain(Carrier(Path(), CarrierSettings(name="alpha")), "beta")
-            _ChainCloser(chain, pages, ClosingRequest(date(2027, 1, 2), is_preview=is_preview), "ann").add_to(report)
+            request = ClosingRequest(date(2027, 1, 2), is_preview=is_preview)
+            _ChainCloser(chain, pages, request, "ann").add_to(report, removed=set())
             assert report.periods[0].obstacles == ["the partner's statement awaits your approval"]
             return [period.state for period in report.periods], len(pair.chain.blocks) > height
 
