@@ -133,18 +133,22 @@ class SettlementFollower:
         self._billed = BilledPrices(self._settlement, self.tables)
         self._moves: dict[str, Move] = {}
         """By partner, for the accounts that began on another chain."""
-        self._matching = LiveMatcher(
+        self._restored = RestoredCalls(
+            settings.folder,
             self.tables,
             AgentQueries(settings.agents, local=settings.local_agent).look_up_numbers,
+            self._settlement.member_id,
+            is_shared=settings.local_agent is not None and not self._settlement.is_own_records,
+        )
+        self._matching = LiveMatcher(
+            self.tables,
+            self._restored.look_up_numbers,
             find_billed=self._billed.find,
             is_own_records=self._settlement.is_own_records,
         )
         self._revisions: dict[str, int] = {}
         self._agents = len(settings.agents)
         self._closing_from_s = None if settings.is_paced else 0.0
-        self._restored = RestoredCalls(
-            settings.folder, self.tables, AgentQueries(settings.agents).look_up_numbers, settings.settlement.member_id
-        )
         self._genesis: Genesis | None = None
         self._links: list[ReferenceSecret] = []
         self._agreed = AgreedTerms([], [], {}, None)
@@ -253,7 +257,7 @@ class SettlementFollower:
     def is_idle(self) -> bool:
         """Return whether ``catch_up`` has nothing to do unless there is a new block."""
         is_waiting = self._is_overdue(now_ms()) or self.is_incomplete or self._is_stale or self._read_height is None
-        has_work = self._closer.is_due or self._dropper.is_due or self._restored.is_watching
+        has_work = self._closer.is_due or self._dropper.is_due or self._restored.is_due
         if is_waiting or has_work or self.tables.awaited.is_set() or self.tables.damage is not None:
             return False
         with suppress(LedgerError):

@@ -166,6 +166,9 @@ class History:
             self.deliver(each, calls)
         self.check()
         one.restore()
+        # The account is read first, so the records on the chain are priced only when their numbers are back.
+        if self.model.agreements:
+            until(one.account)
         self.deliver(one, calls)
 
     # -- statements ----------------------------------------------------------------------------------------------------
