@@ -98,8 +98,21 @@ class SourceStreamingSession(msgspec.Struct, array_like=True, gc=False):
     """The stream was received over a mobile network; None: as in the carrier's profile."""
 
 
+class OutgoingSide(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_only=True):
+    """What a CDR states separately about the side on which its call went on. What is empty is as in ``SourceCall``."""
+
+    caller: str = ""
+    callee: str = ""
+    """The URI or number that was sent, with its tech prefix."""
+    call_id: str = ""
+    sip_code: int = 0
+    q850_cause: int = 0
+    post_dial_ms: int | None = None
+    qualities: tuple[SourceQuality, ...] = ()
+
+
 class SourceCall(msgspec.Struct, array_like=True, gc=False, kw_only=True):
-    """One call as a SIP platform recorded it."""
+    """One call as a SIP platform recorded it. Spools store its fields by position, so new ones are appended."""
 
     call_id: str
     from_tag: str = ""
@@ -170,6 +183,16 @@ class SourceCall(msgspec.Struct, array_like=True, gc=False, kw_only=True):
     is_attempt: bool = False
     """A failed outgoing attempt that was not the outcome of its call, as before a failover. It counts against the
     supplier that was tried, and has no incoming side: the customer's call has a SourceCall of its own."""
+    lrn: str = ""
+    """The location routing number of the called number, as the platform gave it; empty if it gave none."""
+    post_dial_ms: int | None = None
+    """The time from the INVITE to the first ringing or final response."""
+    outgoing: OutgoingSide | None = None
+    """Set if the CDR describes both sides of the call separately. The fields above then describe the incoming side."""
+    part_number: int = 0
+    """The position of a partial record among those of its call, counted from 1; 0 if the CDR states none."""
+    has_more_parts: bool = False
+    """The CDR is a partial record, and the call went on after it."""
 
 
 VARIANT: Final = "\0variant "
