@@ -38,6 +38,7 @@ _HEADERS: Final = re.compile("header", re.IGNORECASE)
 """Matches the names of objects in which platforms copy a request's headers."""
 _PREFIX: Final = re.compile(r"\+[1-9][0-9]{1,13}", re.ASCII)
 _REDUCED: Final = b'{"sensitive_call":'
+_FIELDS_OF_1_2: Final = SourceCall.__struct_fields__.index("is_attempt")
 
 
 S = TypeVar("S", bound=Source)
@@ -135,6 +136,9 @@ class SensitiveCallDetector:
             partner=partner,
             raw="",
             is_sensitive=True,
+            lrn="",
+            post_dial_ms=None,
+            outgoing=None,
         )
 
 
@@ -143,10 +147,10 @@ NO_LIST: Final = SensitiveCallDetector()
 
 
 def _encode_reduced(reduced: _ReducedDocument) -> bytes:
-    """Encode a document as release 1.2.0 did, without an unset ``is_attempt``: its hash identifies a resent CDR."""
+    """Encode a document as earlier releases did, without unset newer fields: its hash identifies a resent CDR."""
     document = msgspec.to_builtins(reduced)
     holder, name = (document["part"], "call") if reduced.part else (document, "sensitive_call")
-    if holder[name] is not None and holder[name][-1] is False:
+    while holder[name] is not None and len(holder[name]) > _FIELDS_OF_1_2 and not holder[name][-1]:
         holder[name] = holder[name][:-1]
     return msgspec.json.encode(document)
 
