@@ -6,12 +6,14 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
+from harness.earlier_releases import LATEST_RELEASE
 from hypothesis import settings
 
 PROCESS_TESTS = ("tests/integration/", "tests/browser/")
 """The directories whose tests may open sockets and start services."""
 OTHER_THAN_UNIT_TESTS = (*PROCESS_TESTS, "tests/fuzzing/", "tests/simulation/")
 SIMULATIONS = "tests/simulation/test_schedules.py"
+UPGRADE = "tests/integration/cluster/test_upgrade_and_rollback.py::test_upgrade_and_rollback_under_load_lose_no_record"
 JOURNEYS = (
     # The README's cluster, audited with ledger-verify.
     "tests/integration/cluster/test_development_network.py::test_a_record_is_final_on_each_of_three_nodes",
@@ -28,7 +30,7 @@ JOURNEYS = (
     # The manual's settlement commands: an invoice check, an agreement, a dispute and a balance.
     "tests/integration/settlement/test_settlement_docs.py::test_the_page_leads_from_two_files_to_a_signed_balance",
     # An upgrade from the latest release, and back.
-    "tests/integration/cluster/test_upgrade_and_rollback.py::test_upgrade_and_rollback_under_load_lose_no_record[1.1.0]",
+    f"{UPGRADE}[{LATEST_RELEASE}]",
     # A dispute that an arbiter decides.
     "tests/integration/settlement/test_disputes.py::test_an_arbiter_decides_and_learns_nothing_else",
 )
