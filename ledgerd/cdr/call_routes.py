@@ -98,6 +98,8 @@ class RoutingSlip(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Whether the call has another record on that chain, which has its energy."""
     is_repeat: bool = False
     """The call was delivered before. If it has a record, this is a duplicate even if the CDRs differ."""
+    generation: int = 0
+    """Distinguishes the record from those of other calls with this Call-ID, such as the first pass of a call."""
 
     def parties(self, route: int) -> tuple[str, str]:
         """Return the caller and the callee on one of its routes; each is empty if it is to be taken from the CDR."""

@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 
 from ledgerd.cdr.builder import CarrierProfile
+from ledgerd.cdr.identity.export_ids import without_export_id
 from ledgerd.cdr.numbers import is_national_number
 from ledgerd.vault.record_rows import EncodedEntry
 
@@ -80,4 +81,4 @@ def content_hash_input(platform: str, raw: str) -> str:
 
     The vault stores a keyed hash of this text as ``content``.
     """
-    return f"{platform}/{raw}"
+    return f"{platform}/{without_export_id(raw)}"

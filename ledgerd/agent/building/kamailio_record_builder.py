@@ -158,9 +158,9 @@ class _Drafter:
 def _routes_unless_transit(
     linking: PartnerReferences, private: list[bytes], slip: RoutingSlip | None
 ) -> tuple[CallRoute, ...] | None:
-    """Return the route of a call, if it has a partner; None if it may have two."""
+    """Return the route of a call, if it has a partner; None if it may have two, or needs a generation."""
     if slip is not None:
-        return slip.routes if len(slip.routes) < 2 else None
+        return slip.routes if len(slip.routes) < 2 and not slip.generation else None
     sides = CallSides(private[5].decode(), private[6].decode())
     first, onward, is_ambiguous = linking.find_partners(sides)
     if onward or is_ambiguous:

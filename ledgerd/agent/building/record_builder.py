@@ -264,11 +264,12 @@ class RecordBuilder:
         profiles = [self._profile_of(call) for call, _ in legs]
         linking, transit_places, stored = self._profile.linking, list[int](), [""] * len(calls)
         parties = [("", "")] * len(calls)
+        generations = [0] * len(calls)
         if linking is not None and self._chain.rules.version >= LINKS_SINCE_VERSION:
             for place, ((call, bare), (_, _, encoded)) in enumerate(zip(legs[:], calls, strict=True)):
                 slip = decode_slip(encoded) if encoded else RoutingSlip(())
                 routed, routes = (call, slip.routes) if encoded else route_by_present_trunks(call, linking)
-                parties[place] = slip.parties(0)
+                parties[place], generations[place] = slip.parties(0), slip.generation
                 if slip.is_further_side:
                     profiles[place] = self._profile_of(call, has_energy=False)
                 first, onward = split_transit_call(routed, routes, profiles[place].leg)
@@ -282,6 +283,8 @@ class RecordBuilder:
                     parties.append((caller, callee or parties[place][1]))
         sources = [legs[place][0] for place in (*range(len(calls)), *transit_places)]
         values = list(map(encoded_private_fields, sources, repeat(self._profile.region), parties))
+        generations += [generations[place] for place in transit_places]
+        legs = [(_in_generation(call, number), bare) for (call, bare), number in zip(legs, generations, strict=True)]
         records, made = self._draft_legs(legs, profiles, stored, values)
         for place, onward_record in zip(transit_places, made[len(calls) :], strict=True):
             made[place].onward = onward_record
@@ -357,6 +360,11 @@ class RecordBuilder:
             )
             self._profiles[name] = profile
         return profile
+
+
+def _in_generation(call: SourceCall, generation: int) -> SourceCall:
+    """Return a call with the Call-ID for its record key and partner reference. Its private part keeps the real one."""
+    return msgspec.structs.replace(call, call_id=f"{call.call_id}\0{generation}") if generation else call
 
 
 def _is_same_cdr(frame: Frame, other: Frame) -> bool:

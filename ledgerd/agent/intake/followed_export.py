@@ -18,6 +18,7 @@ from ledger.errors import EncodingError
 from ledgerd.agent.intake.position_file import PositionFile
 from ledgerd.agent.intake.watched_files import FollowedFileSettings, ReadFile, without_old_calls
 from ledgerd.agent.intake.watches import StoreDocuments, WatchCounters
+from ledgerd.cdr.identity.export_ids import without_export_id
 from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 
@@ -126,7 +127,7 @@ class ExportFollower:
         for chunk in self._read_file(read):
             new = []
             for row in chunk.found:
-                digest.update(row.document)
+                digest.update(without_export_id(row.document.decode()).encode())
                 rows += 1
                 if is_continued:
                     new.append(row)

@@ -180,6 +180,7 @@ class RoutedCall:
             account=delivery.account,
             is_further_side=delivery.is_further_side,
             is_repeat=self.is_repeat,
+            generation=delivery.generation,
         )
         stored = [attach_slip(*self.documents[0], encode_slip(slip))]
         if len(self.documents) > 1:

@@ -114,6 +114,8 @@ class Delivery(NamedTuple):
     account: str = ""
     """With ``is_further_side``, as in ``RoutingSlip``."""
     is_further_side: bool = False
+    generation: int = 0
+    """As in ``RoutingSlip``."""
 
 
 class Route(NamedTuple):

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from hashlib import sha256
+from hashlib import file_digest, sha256
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from ledgerd.agent.routing.trunks import IMPORTED
+from ledgerd.cdr.identity.export_ids import EXPORT_ID_FIELD, make_export_id
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, OUTBOUND
@@ -30,7 +31,7 @@ _TRUNK_NAME: Final = re.compile(r"trunk|gateway|carrier|^(?:dst)?channel$", re.I
 _ONE_SIDE: Final = re.compile(
     r"ingress|egress|incoming|outgoing|bound|^(?:in|out|src|dst|dest|orig|term|source|channel)", re.IGNORECASE
 )
-_ADDED_FIELDS: Final = SIDE_FIELDS | {"trunk", "as_read", "called_as_written"}
+_ADDED_FIELDS: Final = SIDE_FIELDS | {"trunk", "as_read", "called_as_written", EXPORT_ID_FIELD}
 
 
 class ExportRow(msgspec.Struct, array_like=True):
@@ -61,6 +62,8 @@ class ExportFile(PricedFiles):
         super().__init__({"ours": path}, None, choices, has_details=True)
         self.file = self.sides["ours"].file
         self.side_columns = find_side_columns(self.file)
+        with path.open("rb") as stream:
+            self.export_id = make_export_id(self.file.sheet.names, file_digest(stream, "sha256").digest())
         self._create_view()
 
     def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:
@@ -133,6 +136,8 @@ class ExportFile(PricedFiles):
                 document |= sides
                 document["as_read"] = None if why else _describe_call(call, occurrence)
                 document["called_as_written"] = (called_text or "").strip()
+                if not why:
+                    document[EXPORT_ID_FIELD] = self.export_id
                 yield ExportRow(number, f"a row {why}" if why else "", msgspec.Raw(msgspec.json.encode(document)))
 
 

@@ -1,0 +1,1 @@
+"""Decides whether two rows are the same call, parts of one call, attempts of one call, or different calls."""
