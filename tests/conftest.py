@@ -131,3 +131,12 @@ def _restore_log_settings():
     settings = structlog.get_config()
     yield
     structlog.configure(**settings)
+
+
+@pytest.fixture
+def virtual_machine():
+    """Virtual time and a network in memory. Fixtures that start services on it must depend on this one."""
+    from tests.virtual.machine import virtual_machine
+
+    with virtual_machine() as machine:
+        yield machine

@@ -1,8 +1,6 @@
 """A carrier that starts with files of earlier calls. A second to the United Kingdom costs one cent."""
 
 import base64
-import json
-import urllib.request
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -39,19 +37,6 @@ class Newcomer(Service):
     def declare(self, name, partner, **more):
         trunk = {"partner": partner, "direction": "outgoing", "fields": {"Egress trunk": name}}
         until(lambda: self.request("PUT", f"/v1/declared-trunks/{name}", trunk | more))
-
-    def upload(self, text):
-        token = self.carrier.read_admin_token()
-        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/octet-stream"}
-        request = urllib.request.Request(f"{self.carrier.api_url}/v1/uploads?name=calls.csv", text.encode(), headers)
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
-            return f"/v1/uploads/{json.load(response)['id']}"
-
-    def run_job(self, upload, job, **body):
-        self.request("POST", f"{upload}/{job}", body)
-        state = until(lambda: self.request("GET", upload), lambda state: state["progress"] is None)
-        assert state["error"] == ""
-        return state["result"]
 
     def owed_to(self, partner):
         accounts = self.request("GET", f"/chains/{partner}-own/v1/settlement/accounts")["accounts"]

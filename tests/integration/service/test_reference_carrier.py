@@ -4,7 +4,6 @@ For a long run, set LEDGERD_HISTORIES to a range of seeds, such as 1-200.
 """
 
 import os
-from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import partial
@@ -17,16 +16,12 @@ from harness.reference_carrier.traffic import CARRIER_ADDRESS, Traffic
 from typer.testing import CliRunner
 
 from ledgerd.cli.verify import verify
-from tests.integration.service.whole_way_kit import Service, TwoServices, speed_up, until_equal
+from tests.integration.service.virtual_kit import virtual_carrier
+from tests.integration.service.whole_way_kit import TwoServices, until_equal
+from tests.virtual.real_resources import real_resources
 
 TODAY = datetime.now(UTC).date()
 FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "1").partition("-")
-
-
-def send(service, cdrs):
-    cdrs = list(cdrs)
-    for first in range(0, len(cdrs), 500):
-        assert service.send(cdrs[first : first + 500])[0] == 202
 
 
 def check_accounts(alpha, partners, model):
@@ -42,19 +37,20 @@ def check_accounts(alpha, partners, model):
     assert (outcomes.keys() - {"duplicates"}, outcomes["in_account"][0]) == ({"in_account"}, model.answered.total())
 
 
-def test_partners_without_ledgerd_get_statements_that_equal_the_model(tmp_path, monkeypatch):
-    speed_up(monkeypatch)
+def test_partners_without_ledgerd_get_statements_that_equal_the_model(tmp_path):
     shape = Shape(today=TODAY, partners=2, days=4, prefixes=400, us_rows=60)
-    partners, alpha = make_partners(shape), Service(tmp_path, "alpha")
+    partners = make_partners(shape)
     traffic, last_day = Traffic(shape, partners), TODAY - timedelta(3)
     calls = traffic.history(300)
-    with ExitStack() as stack:
-        alpha.start()
-        stack.callback(alpha.stop)
+    with real_resources() as used, virtual_carrier(tmp_path) as alpha:
         for partner in partners:
             add_partner(alpha.request, shape, partner)
-        send(alpha, traffic.arrivals(calls))
-        check_accounts(alpha, partners, model := Model(calls))
+        alpha.post_cdrs(traffic.arrivals(calls))
+        alpha.wait_until_idle()
+        model = Model(calls)
+        assert [read_balances(alpha.request, each) for each in partners] == list(map(model.balances, partners))
+        alpha.restart()
+        check_accounts(alpha, partners, model)
         for partner in partners:
             path, period = f"{chain_path(partner)}/settlement", f"{shape.first_day}..{last_day}"
             alpha.request("POST", f"{path}/balances", {"partner": partner.name, "period": period, "step": "send"})
@@ -62,11 +58,12 @@ def test_partners_without_ledgerd_get_statements_that_equal_the_model(tmp_path, 
             assert Decimal(payment["amount"]) == abs(model.balance(partner, shape.first_day, last_day)) > 0
             alpha.command("partner", "statement", partner.name, period, file := tmp_path / f"{partner.name}.zip")
             assert CliRunner().invoke(verify.app, ["statement", str(file)]).exit_code == 0
+    assert used == []
 
 
 @pytest.mark.parametrize("seed", range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1))
+@pytest.mark.usefixtures("virtual_machine")
 def test_every_account_equals_the_model(tmp_path, monkeypatch, seed):
-    speed_up(monkeypatch)
     shape = Shape(today=TODAY, seed=seed, partners=5, with_ledgerd=1, days=11, prefixes=2_000, us_rows=300)
     *without_ledgerd, joined = partners = make_partners(shape)
     traffic = Traffic(shape, partners)
@@ -77,12 +74,12 @@ def test_every_account_equals_the_model(tmp_path, monkeypatch, seed):
         for partner in without_ledgerd:
             add_partner(two.alpha.request, shape, partner)
         # One side of these calls arrives before its trunks and agreement exist.
-        send(two.alpha, traffic.arrivals(calls[:1_000]))
+        two.alpha.post_cdrs(traffic.arrivals(calls[:1_000]))
         two.agree_on(first_terms(shape, joined))
         declare_trunks(two.alpha.request, joined)
         two.beta.set_trunks([{"field": "address", "value": CARRIER_ADDRESS}])
-        send(two.alpha, traffic.arrivals(calls[1_000:]))
-        send(two.beta, filter(None, (call.partners_cdr(joined) for call in calls)))
+        two.alpha.post_cdrs(traffic.arrivals(calls[1_000:]))
+        two.beta.post_cdrs(filter(None, (call.partners_cdr(joined) for call in calls)))
         check_accounts(two.alpha, partners, model := Model(calls))
         two.alpha.rebuild()
         check_accounts(two.alpha, partners, model)

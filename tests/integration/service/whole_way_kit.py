@@ -10,6 +10,7 @@ import json
 import shutil
 import threading
 import time
+import urllib.request
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from decimal import Decimal
@@ -25,10 +26,11 @@ from ledgerd.carrier.trunks_file import write_trunks
 from ledgerd.carrier_service.main import THREADS_MAX, serve_carrier
 from ledgerd.cli import ledgerctl
 from ledgerd.runtime.clock import now_ms
-from ledgerd.setup.founding import Founder, make_genesis
+from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from tests.carrier_kit import FAST, make_carrier
 from tests.integration.service.billing_model import NAMES
 from tests.service_kit import Served
+from tests.virtual.clock import current_clock
 from tests.waiting import WAIT_S
 
 OWN_ADDRESS = "10.0.0.1"
@@ -178,9 +180,29 @@ class Service:
             return until(lambda: self.request("POST", f"/chains/{self.chain}/v1/ingest/kamailio", cdrs))
         return self.post_to_agent("kamailio", cdrs)
 
+    def post_cdrs(self, cdrs, platform="kamailio"):
+        """Post any number of CDRs to the agent's port, which must accept them."""
+        cdrs = list(cdrs)
+        for first in range(0, len(cdrs), 500):
+            status, answer = self.post_to_agent(platform, cdrs[first : first + 500])
+            assert status == 202, answer
+
     def post_to_agent(self, platform, cdrs):
         token = self.carrier.platform_token.read_text().strip()
         return self._http.request("POST", f"/v1/ingest/{platform}", cdrs, token=token, base=self.carrier.agent_url)
+
+    def upload(self, text, name="calls.csv"):
+        token = self.carrier.read_admin_token()
+        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/octet-stream"}
+        request = urllib.request.Request(f"{self.carrier.api_url}/v1/uploads?name={name}", text.encode(), headers)
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+            return f"/v1/uploads/{json.load(response)['id']}"
+
+    def run_job(self, upload, job, **body):
+        self.request("POST", f"{upload}/{job}", body)
+        state = until(lambda: self.request("GET", upload), lambda state: state["progress"] is None)
+        assert state["error"] == ""
+        return state["result"]
 
     def retry_dead_letters(self, corrected):
         """Retry the intake's dead letters. corrected: returns the right CDR for a Call-ID."""
@@ -254,8 +276,9 @@ class Service:
 
 class TwoServices:
     def __init__(self, folder, monkeypatch, partner=NAMES[1]):
-        for name, value in INTERVALS.items():
-            monkeypatch.setattr(name, value)
+        if current_clock() is None:
+            for name, value in INTERVALS.items():
+                monkeypatch.setattr(name, value)
         self.folder = folder
         self.both = self.alpha, self.beta = [Service(folder, name) for name in (NAMES[0], partner)]
         self.alpha.partner = partner
@@ -284,7 +307,8 @@ class TwoServices:
             Founder(one.name, 100, own.node.public_key, own.submit.public_key, one.carrier.read_govern_public_key())
             for one, own in keys.items()
         ]
-        genesis = make_genesis(f"pair{suffix}", founders, genesis_time_ms=now_ms(), parameters=PARAMETERS)
+        parameters = PARAMETERS if current_clock() is None else DEFAULT_PARAMETERS
+        genesis = make_genesis(f"pair{suffix}", founders, genesis_time_ms=now_ms(), parameters=parameters)
         for one, other in (self.both, self.both[::-1]):
             one.chain = other.name + suffix
             one.carrier.add_chain(one.chain, genesis, keys[one], ChainSettings(peers=[other.carrier.settings.endpoint]))

@@ -1,0 +1,30 @@
+"""Virtual time and a network in memory, for whole services in the test's process."""
+
+from contextlib import contextmanager
+
+import pytest
+
+from tests.virtual.clock import VirtualClock
+from tests.virtual.network import MemoryNetwork
+
+DECK_BYTES_MAX = 10**7
+
+
+class VirtualMachine:
+    def __init__(self):
+        self.clock, self.network = VirtualClock(), MemoryNetwork()
+
+
+@contextmanager
+def virtual_machine():
+    """Run this thread, and the threads that it starts, on a virtual machine. ``time.sleep`` advances its time."""
+    machine = VirtualMachine()
+    with pytest.MonkeyPatch.context() as patch:
+        machine.clock.install(patch)
+        machine.network.install(patch)
+        # A child process would protect the service's memory from a deck, and take a second to start.
+        patch.setattr("ledgerd.rating.schedule.deck_worker.SMALL_TEXT_BYTES", DECK_BYTES_MAX)
+        try:
+            yield machine
+        finally:
+            machine.clock.stop()
