@@ -14,6 +14,8 @@ from typing import Final
 
 EXPORT_ID_FIELD: Final = "ledgerd_export"
 """The field of a row's document. It must not be the first one."""
+DETAILS_FIELD: Final = "ledgerd_details"
+"""Follows that field, with an object of further values that may also depend on the rest of the file."""
 FILE_BITS: Final = 32
 """The lower bits of an export's number are a hash of the file, and the higher ones a hash of its column names."""
 _LAYOUTS: Final = (1 << 15) - 1
@@ -21,6 +23,7 @@ _LAYOUTS: Final = (1 << 15) - 1
 _TO_LETTERS: Final = str.maketrans("0123456789", "ghijklmnop")
 _TO_DIGITS: Final = str.maketrans("ghijklmnop", "0123456789")
 _MEMBER: Final = re.compile(f',"{EXPORT_ID_FIELD}":"([a-p]{{12}})"')
+_MEMBERS: Final = re.compile(rf'{_MEMBER.pattern}(?:,"{DETAILS_FIELD}":\{{(?:"(?:[^"\\]|\\.)*+"|[^"}}])*+\}})?')
 
 
 def make_export_id(column_names: Sequence[str], file_digest: bytes) -> str:
@@ -38,4 +41,4 @@ def export_number(raw: str) -> int | None:
 
 def without_export_id(raw: str) -> str:
     """Return a row's document in the form that is equal in every file that has the row."""
-    return _MEMBER.sub("", raw) if EXPORT_ID_FIELD in raw else raw
+    return _MEMBERS.sub("", raw) if EXPORT_ID_FIELD in raw else raw

@@ -4,23 +4,35 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from hashlib import file_digest, sha256
+from hashlib import file_digest
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from ledger.commitment import PRIVATE_TEXT_MAX
+from ledger.errors import FieldError
 from ledgerd.agent.routing.trunks import IMPORTED
-from ledgerd.cdr.identity.export_ids import EXPORT_ID_FIELD, make_export_id
+from ledgerd.cdr.identity.export_ids import DETAILS_FIELD, EXPORT_ID_FIELD, make_export_id
+from ledgerd.cdr.platforms.mapping.export_rows import (
+    INBOUND_LEG,
+    READING_FIELD,
+    RowDetails,
+    RowReading,
+    make_export_call,
+    row_identity,
+)
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, OUTBOUND
 from ledgerd.file_checks.calls.call_selection import DIRECTION, inbound_guesses
 from ledgerd.file_checks.calls.call_table import NOT_A_CALL
+from ledgerd.file_checks.exports.row_occurrences import number_similar_rows
 from ledgerd.file_checks.exports.side_columns import SIDE_FIELDS, find_side_columns
+from ledgerd.file_checks.exports.time_precision import time_step_ms
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, UNREADABLE
-from ledgerd.rating.call_matching import remove_duplicates
 from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
 
@@ -31,7 +43,8 @@ _TRUNK_NAME: Final = re.compile(r"trunk|gateway|carrier|^(?:dst)?channel$", re.I
 _ONE_SIDE: Final = re.compile(
     r"ingress|egress|incoming|outgoing|bound|^(?:in|out|src|dst|dest|orig|term|source|channel)", re.IGNORECASE
 )
-_ADDED_FIELDS: Final = SIDE_FIELDS | {"trunk", "as_read", "called_as_written", EXPORT_ID_FIELD}
+_ADDED_FIELDS: Final = SIDE_FIELDS | {"trunk", READING_FIELD, "called_as_written", EXPORT_ID_FIELD, DETAILS_FIELD}
+_encode: Final = msgspec.json.Encoder().encode
 
 
 class ExportRow(msgspec.Struct, array_like=True):
@@ -42,6 +55,8 @@ class ExportRow(msgspec.Struct, array_like=True):
     fault: str
     """Why it cannot be read as a call; empty if it can."""
     document: msgspec.Raw
+    call: SourceCall | None = None
+    """Without ``raw``, which is the document. None if only parsing the document can tell what becomes of it."""
 
 
 class _Call(NamedTuple):
@@ -73,7 +88,7 @@ class ExportFile(PricedFiles):
         return {"ours": {"cells": cells, "called_text": file.columns["called"].sql, "caller_text": caller}}
 
     def _prepare_calls(self) -> None:
-        remove_duplicates(self.db, "ours")
+        """Keep every row: the router decides which are the same call."""
 
     def _price(self) -> None:
         """Leave pricing to the accounts."""
@@ -89,7 +104,7 @@ class ExportFile(PricedFiles):
                 CASE WHEN caller_number >= {10**EXTENSION_DIGITS_MAX} THEN '+' || caller_number
                     ELSE coalesce(trim(caller_text), '') END AS caller,
                 CASE WHEN length(call_id) >= {CALL_ID_CHARACTERS_MIN} THEN call_id ELSE '' END AS call_id,
-                CASE WHEN direction = '{received}' THEN 'terminating' END AS leg
+                CASE WHEN direction = '{received}' THEN '{INBOUND_LEG}' END AS leg
             FROM ours JOIN ours_text ON ours_text.rowid = row""")
 
     def guesses(self) -> list[Guess]:
@@ -116,11 +131,11 @@ class ExportFile(PricedFiles):
         trunk_column = next((column.name for column in self.file.roles.named_columns("trunk")), "")
         two_way = {name for name in ("trunk", trunk_column, *trunk_fields) if not _ONE_SIDE.search(name)}
         needs_trunk = source != IMPORTED or not self.side_columns
-        # Equal rows may be two calls in the same second, which the file check counts too.
-        cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.called_text,
-                row_number() OVER (PARTITION BY {fields} ORDER BY texts.rowid), {fields}
+        details = RowDetails(time_step_ms=time_step_ms(self.db, self.file))
+        number_similar_rows(self.db)
+        cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.called_text, occurrence, {fields}
             FROM ours_text texts LEFT JOIN export_call call ON call.row = texts.rowid
-                LEFT JOIN ours_excluded excluded ON excluded.row = texts.rowid
+                LEFT JOIN export_occurrence USING (row) LEFT JOIN ours_excluded excluded ON excluded.row = texts.rowid
             WHERE call.row IS NOT NULL OR (kind = '{UNREADABLE}' AND why <> '{NOT_A_CALL}') ORDER BY 1""")
         while batch := cursor.fetchmany(BATCH_ROWS):
             for number, why, cells, called_text, occurrence, *values in batch:
@@ -134,11 +149,23 @@ class ExportFile(PricedFiles):
                     document = {f"incoming_{name}" if name in two_way else name: document[name] for name in document}
                     sides = {field: value for field, value in sides.items() if field.endswith("_ip")}
                 document |= sides
-                document["as_read"] = None if why else _describe_call(call, occurrence)
+                reading = document[READING_FIELD] = None if why else _describe_call(call, occurrence)
                 document["called_as_written"] = (called_text or "").strip()
-                if not why:
-                    document[EXPORT_ID_FIELD] = self.export_id
-                yield ExportRow(number, f"a row {why}" if why else "", msgspec.Raw(msgspec.json.encode(document)))
+                if reading is None:
+                    yield ExportRow(number, f"a row {why}", msgspec.Raw(_encode(document)))
+                else:
+                    yield self._readable_row(number, document, reading, details)
+
+    def _readable_row(
+        self, number: int, document: dict[str, Any], reading: RowReading, details: RowDetails
+    ) -> ExportRow:
+        document[EXPORT_ID_FIELD], document[DETAILS_FIELD] = self.export_id, details
+        raw = _encode(document)
+        try:
+            call = make_export_call(reading, details, document.get("src_ip", ""), "")
+        except FieldError:
+            call = None
+        return ExportRow(number, "", msgspec.Raw(raw), call if len(raw) <= PRIVATE_TEXT_MAX else None)
 
 
 def cells_of(document: str) -> list[str]:
@@ -146,8 +173,17 @@ def cells_of(document: str) -> list[str]:
     return [value for name, value in msgspec.json.decode(document).items() if name not in _ADDED_FIELDS]
 
 
-def _describe_call(call: _Call, occurrence: int) -> dict[str, Any]:
-    """Return a call with an identity that is the same in every export that has it."""
-    facts = call.setup_ms, call.end_ms, call.called, call.caller, occurrence
-    identity = f"row-{sha256(msgspec.json.encode(facts)).hexdigest()[:32]}"
-    return call._asdict() | {"call_id": call.call_id or identity, "identity": identity}
+def _describe_call(call: _Call, occurrence: int) -> RowReading:
+    """Return a call with an identity that is the same in every export that has it with these times."""
+    setup_ms, answer_ms, end_ms, called, caller, call_id, leg = call
+    identity = row_identity(setup_ms=setup_ms, end_ms=end_ms, called=called, caller=caller, occurrence=occurrence)
+    return RowReading(
+        setup_ms=setup_ms,
+        answer_ms=answer_ms,
+        end_ms=end_ms,
+        called=called,
+        caller=caller,
+        call_id=call_id or identity,
+        leg=leg,
+        identity=identity,
+    )

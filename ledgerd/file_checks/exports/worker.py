@@ -64,13 +64,14 @@ def read_export(profile: Path, source: str, read: Read) -> Iterator[DocumentChun
 
 def to_documents(rows: Sequence[ExportRow]) -> list[FoundDocument]:
     """Return rows as the agent stores them."""
-    return [
-        FoundDocument(
-            export_adapter().document_of(bytes(row.document)),
-            FieldError(row.fault, where=f"row {row.number}") if row.fault else None,
-        )
-        for row in rows
-    ]
+    adapter, documents = export_adapter(), []
+    for row in rows:
+        raw, call = bytes(row.document), row.call
+        if call is not None:
+            call.raw = raw.decode()
+        fault = FieldError(row.fault, where=f"row {row.number}") if row.fault else None
+        documents.append(FoundDocument(adapter.document_of(raw), fault, source=call))
+    return documents
 
 
 def _receive_rows(process: Channel) -> list[ExportRow]:

@@ -18,6 +18,7 @@ import msgspec
 
 from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import ConfigError, EncodingError, FieldError
+from ledgerd.cdr.identity.export_ids import DETAILS_FIELD
 from ledgerd.cdr.platforms.base import (
     Adapter,
     DocumentKind,
@@ -28,6 +29,8 @@ from ledgerd.cdr.platforms.base import (
 )
 from ledgerd.cdr.platforms.fields import check_raw_size
 from ledgerd.cdr.platforms.mapping.column_formats import ColumnFormats
+from ledgerd.cdr.platforms.mapping.export_rows import EXPORT as EXPORT  # noqa: PLC0414 - part of the interface
+from ledgerd.cdr.platforms.mapping.export_rows import EXPORT_PLATFORM, parse_export_row
 from ledgerd.cdr.platforms.mapping.mapped_call import is_skipped, make_mapped_call
 from ledgerd.cdr.platforms.mapping.mapping_file import CdrMapping, ColumnSource, parse_mapping, preset_text
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
@@ -48,8 +51,6 @@ MAPPING_BYTES_MAX: Final = 256 * 1024
 """Maximum size of a mapping file. One with every field has about 4 kB."""
 
 PRESETS_REMEMBERED: Final = 16
-EXPORT: Final = "export"
-"""The preset for the rows of call exports that are read with a profile."""
 
 _ROW: Final = re.compile(rb'\["[a-z0-9-]{1,32}(?:@[^"]*)?",(.*)\]', re.DOTALL)
 _DOCUMENT: Final = msgspec.json.Decoder(tuple[str, msgspec.Raw])
@@ -84,7 +85,7 @@ class MappedAdapter(Adapter):
     def _shorten_unused(self, row: bytes) -> bytes:
         read = {
             normalize_name(name).partition(".")[0] for source in self.mapping.all_sources() for name in source.columns
-        }
+        } | {DETAILS_FIELD}
         members = decode_or_none(row, dict[str, Any])
         if members is None:
             return row
@@ -96,7 +97,8 @@ class MappedAdapter(Adapter):
 
     def read_row(self, document: bytes) -> SourceCall:
         """Parse a row into a call."""
-        return make_mapped_call(self.mapping, *self._decode_row(document))
+        row, raw = self._decode_row(document)
+        return parse_export_row(raw) if self.name == EXPORT_PLATFORM else make_mapped_call(self.mapping, row, raw)
 
     def _decode_row(self, document: bytes) -> tuple[object, str]:
         """Return the decoded row of a document, and its JSON text."""
@@ -149,7 +151,7 @@ def preset_adapter(name: str) -> MappedAdapter:
 
 def export_adapter() -> MappedAdapter:
     """Return the adapter for the rows of call exports."""
-    return preset_adapter(f"{EXPORT}@UTC")
+    return preset_adapter(EXPORT_PLATFORM)
 
 
 def _split_mapped(body: bytes) -> tuple[list[bytes], bool]:

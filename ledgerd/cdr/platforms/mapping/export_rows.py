@@ -1,0 +1,116 @@
+"""What the reader of call exports adds to a row's document, and the call that this describes. No I/O.
+
+The reader has these values already, and passes the call on with the document. Only a document that has lost its call,
+such as a dead letter, is decoded.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from hashlib import sha256
+from typing import Final
+
+import msgspec
+
+from ledger.cdr import Leg
+from ledger.errors import FieldError
+from ledgerd.cdr.identity.export_ids import DETAILS_FIELD
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.platforms.fields import UNSET
+from ledgerd.cdr.platforms.ip_addresses import parse_ip_address
+from ledgerd.cdr.platforms.local_times import choose_times
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.tables.cell_values import clean_cell, parse_identifier, parse_party
+
+EXPORT: Final = "export"
+"""The preset for the rows of call exports that are read with a profile."""
+EXPORT_PLATFORM: Final = f"{EXPORT}@UTC"
+READING_FIELD: Final = "as_read"
+INBOUND_LEG: Final = "terminating"
+_NULL: Final = UNSET | {"NULL", r"\N"}
+_INVALID_ADDRESS: Final = ("source_address (src_ip) left out: expected an IPv4 or IPv6 address",)
+
+
+class RowReading(msgspec.Struct, gc=False, kw_only=True):
+    """The times and numbers of a row. They are part of its record's content hash, so the fields must not change."""
+
+    setup_ms: int
+    answer_ms: int | None = None
+    end_ms: int
+    called: str = ""
+    caller: str = ""
+    call_id: str
+    """``identity`` if the row has no Call-ID."""
+    leg: str | None = None
+    identity: str
+
+
+class RowDetails(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
+    """What else was read from a row, or from the rest of its file. No field may be a JSON object."""
+
+    time_step_ms: int = 1000
+
+
+class _RowDocument(msgspec.Struct, rename={"reading": READING_FIELD, "details": DETAILS_FIELD}):
+    reading: RowReading
+    details: RowDetails = msgspec.field(default_factory=RowDetails)
+    src_ip: str = ""
+
+
+_decode: Final = msgspec.json.Decoder(_RowDocument).decode
+_encode: Final = msgspec.json.Encoder().encode
+
+
+def row_identity(*, setup_ms: int, end_ms: int, called: str, caller: str, occurrence: int) -> str:
+    """Return the identity of a row. occurrence: its position among the similar rows of its file, from 1."""
+    return f"row-{sha256(_encode((setup_ms, end_ms, called, caller, occurrence))).hexdigest()[:32]}"
+
+
+def parse_export_row(raw: str) -> SourceCall:
+    """Return the call in a row's document. Raises FieldError."""
+    try:
+        row = _decode(raw)
+    except msgspec.ValidationError as error:
+        raise FieldError("invalid row", where=READING_FIELD, expected="a row of a call export", actual=error) from None
+    return make_export_call(row.reading, row.details, row.src_ip, raw)
+
+
+def make_export_call(reading: RowReading, details: RowDetails, address: str, raw: str) -> SourceCall:
+    """Return the call of a row. address: where it came from, as written. Raises FieldError."""
+    setup_ms, answer_ms, end_ms = reading.setup_ms, reading.answer_ms or 0, reading.end_ms
+    if not 0 < setup_ms <= (answer_ms or setup_ms) <= end_ms <= TIME_MS_MAX:
+        setup_ms, answer_ms, end_ms = _ordered_times(reading)
+    source_address = _parse_address(address)
+    return SourceCall(
+        call_id=parse_identifier(reading.call_id.strip(), "call_id") or reading.identity,
+        from_tag=reading.identity,
+        caller=_party(reading.caller, "caller"),
+        callee=_party(reading.called, "callee"),
+        source_address=source_address or "",
+        setup_ms=setup_ms,
+        answer_ms=answer_ms,
+        end_ms=end_ms,
+        sip_code=200 if answer_ms else 0,
+        raw=raw,
+        platform=EXPORT_PLATFORM,
+        leg=Leg.TERMINATING if reading.leg == INBOUND_LEG else None,
+        time_step_ms=details.time_step_ms,
+        notes=_INVALID_ADDRESS if source_address is None else (),
+    )
+
+
+def _ordered_times(reading: RowReading) -> tuple[int, int, int]:
+    """Return times that are out of order only by rounding, corrected. Raises FieldError for any others."""
+    times = [[time_ms] if time_ms else [] for time_ms in (reading.setup_ms, reading.answer_ms, reading.end_ms)]
+    if not all(0 < time_ms <= TIME_MS_MAX for known in times for time_ms in known):
+        raise FieldError("time out of range", where="setup, answer, end", expected="1970 to 2099")
+    return choose_times(times[0], times[1], times[2], (None, None), 1000)[0]
+
+
+def _party(text: str, field: str) -> str:
+    return "" if not text or text in _NULL else parse_party(text, field)
+
+
+@lru_cache(maxsize=4096)
+def _parse_address(text: str) -> str | None:
+    return "" if text in _NULL else parse_ip_address(clean_cell(text))

@@ -1,0 +1,51 @@
+"""Numbers the rows of an export that have the same times and numbers, so that each has an identity of its own.
+
+Release 1.3 recorded only some of these rows. Those come first, in its order, so that their records are recognised.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+_IDENTITY: Final = "setup_ms, end_ms, called, caller, call_id"
+_LENGTH: Final = "CASE WHEN call_key IS NULL THEN talk_ms + coalesce(rang_ms, 0) END"
+_START_IN_1_3: Final = f"number, start_ms, ours.answer_ms, call_key, ours.caller, {_LENGTH}"
+"""Of the rows that agree in this, release 1.3 recorded the longest."""
+
+
+def number_similar_rows(db: DuckDBPyConnection) -> None:
+    """Create the table ``export_occurrence``, with the ``occurrence`` of each ``row`` in the view ``export_call``.
+
+    A row shares the number of another only if it repeats every cell, and these include an identifier or fractions of
+    a second. Without either, two equal rows may be two calls in the same second.
+    """
+    query = "SELECT bool_or(coalesce(start_ms, answer_ms) % 1000 <> 0) FROM ours"
+    is_precise = "TRUE" if db.execute(query).fetchone() == (True,) else "call_key IS NOT NULL"
+    db.execute(f"""CREATE OR REPLACE TEMP TABLE export_occurrence AS
+        WITH compared AS (
+            SELECT call.*,
+                CASE WHEN {is_precise} THEN min(row) OVER (PARTITION BY cells_hash, call.setup_ms, number) ELSE row END
+                    AS original,
+                {is_precise} AND row_number() OVER (PARTITION BY {_START_IN_1_3} ORDER BY talk_ms DESC, row) > 1
+                    AS was_dropped
+            FROM export_call call JOIN ours USING (row)
+                JOIN (SELECT rowid AS row, hash(cells) AS cells_hash FROM ours_text) USING (row)
+        ),
+        originals AS (
+            SELECT *, row_number() OVER (PARTITION BY {_IDENTITY}, answer_ms, leg, was_dropped ORDER BY row) AS in_1_3
+            FROM compared WHERE row = original
+        ),
+        claimed AS (
+            SELECT *, was_dropped OR row_number() OVER (
+                PARTITION BY {_IDENTITY}, leg, was_dropped, in_1_3 ORDER BY answer_ms IS NULL, row) > 1 AS is_new
+            FROM originals
+        ),
+        numbered AS (
+            SELECT original,
+                row_number() OVER (PARTITION BY {_IDENTITY}, leg ORDER BY is_new, in_1_3, row) AS occurrence
+            FROM claimed
+        )
+        SELECT row, occurrence FROM compared JOIN numbered USING (original)""")
