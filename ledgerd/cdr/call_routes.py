@@ -7,16 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from ledger.cdr import Leg
 from ledgerd.cdr.numbers import DIGITS_MIN
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.ported_numbers import locate_lrn
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.matching import MatchedTrunk, MatchedTrunks
 from ledgerd.cdr.trunks.number_formats import dial_string
@@ -66,6 +67,13 @@ class CallRoute(msgspec.Struct, frozen=True, array_like=True, gc=False):
     post_dial_ms: int | None = None
     """With ``is_failover``, what the CDR shows and a record has no field for. Both are set on delivery."""
     is_failover: bool = False
+    lrn_at: int | None = None
+    """If the called number is ported, where the recorded CDR has its LRN; see ``ledgerd.cdr.ported_numbers``."""
+
+    @property
+    def side(self) -> tuple[str, str]:
+        """Tells the route from the other one of its call, which may be with the same partner."""
+        return self.partner, self.source
 
     @property
     def ends(self) -> set[str]:
@@ -77,6 +85,14 @@ class CallRoute(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """Return INCOMING or OUTGOING for a call whose record has this leg."""
         is_terminating = leg == Leg.TERMINATING and self.source != TO_PARTNER
         return INCOMING if self.source == FROM_PARTNER or is_terminating else OUTGOING
+
+
+class SideOfCall(NamedTuple):
+    """What differs between the routes of a call. An empty number is to be taken from the CDR."""
+
+    caller: str = ""
+    called: str = ""
+    post_dial_ms: int | None = None
 
 
 class RoutingSlip(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -100,10 +116,13 @@ class RoutingSlip(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The call was delivered before. If it has a record, this is a duplicate even if the CDRs differ."""
     generation: int = 0
     """Distinguishes the record from those of other calls with this Call-ID, such as the first pass of a call."""
+    onward_caller: str = ""
+    """The caller's number on the second route; ``caller`` is that on the first."""
 
     def parties(self, route: int) -> tuple[str, str]:
         """Return the caller and the callee on one of its routes; each is empty if it is to be taken from the CDR."""
-        return self.caller, self.called[route] if route < len(self.called) else ""
+        caller = (route and self.onward_caller) or self.caller
+        return caller, self.called[route] if route < len(self.called) else ""
 
 
 def route_over(trunk: MatchedTrunk, linking: PartnerReferences) -> CallRoute:
@@ -153,9 +172,9 @@ def slip_for_corrected(encoded: bytes, document: bytes, corrected: bytes) -> byt
         return number if corrected.count(ending) >= document.count(ending) else ""
 
     slip = decode_slip(encoded)
-    return encode_slip(
-        replace(slip, called=tuple(map(unless_changed, slip.called)), caller=unless_changed(slip.caller))
-    )
+    called = tuple(map(unless_changed, slip.called))
+    caller, onward_caller = map(unless_changed, (slip.caller, slip.onward_caller))
+    return encode_slip(replace(slip, called=called, caller=caller, onward_caller=onward_caller))
 
 
 def talk_seconds(call: SourceCall) -> int:
@@ -172,10 +191,19 @@ def account_of_slip(encoded: bytes) -> str:
         return ""
 
 
+def stored_route(route: CallRoute | None, call: SourceCall | None, private: Sequence[bytes]) -> str:
+    """Return a record's route as it is stored, given its private fields. call: None if its CDR has no LRN."""
+    if route is None:
+        return ""
+    lrn_at = None if call is None else locate_lrn(call, called=private[1], cdr=private[-1])
+    return encode_routes((route if lrn_at == route.lrn_at else replace(route, lrn_at=lrn_at),))
+
+
 @lru_cache(maxsize=1_024)
 def encode_routes(routes: tuple[CallRoute, ...]) -> str:
-    """Return routes as they are stored."""
-    return msgspec.json.encode(routes).decode()
+    """Return routes as they are stored. Only that of a ported number has ``lrn_at``."""
+    rows = [astuple(route) for route in routes]
+    return msgspec.json.encode([row[:-1] if row[-1] is None else row for row in rows]).decode()
 
 
 @lru_cache(maxsize=1_024)

@@ -84,12 +84,14 @@ class SensitiveCallDetector:
     def _parties_of(self, call: SourceCall) -> set[str]:
         """Return the caller and the callee as the CDR has them, and under each reading that their trunks allow."""
         parties = {call.caller, call.callee, call.request_uri}
-        if (self.parties or self.prefixes) and '"dialled"' in call.raw:
-            parties.add(CallSides.of_call(call).field(("dialled",)) or "")
+        if call.outgoing is not None:
+            parties |= {call.outgoing.caller, call.outgoing.callee}
+        if self.parties or self.prefixes:
+            parties.add(CallSides.of_call(call).received_uri)
         if self.linking is not None and (self.parties or self.prefixes):
             sides, reader = CallSides.of_call(call), NumberReader(self.region)
             matched = self.linking.match(sides)
-            parties.add(reader.read_caller(call.caller, matched))
+            parties.update(reader.read_callers(call, matched).values())
             for called in reader.read_called(sides, matched, call.caller).values():
                 parties.update([called.number, *(reading.number for reading in called.readings)])
         return parties - {""}

@@ -21,7 +21,7 @@ from ledger.rules.record_flags import flags_of
 from ledgerd.agent.building.build_results import BuiltRecord, content_hash_input, national_number_warning
 from ledgerd.cdr.account_tags import commitment_in_account
 from ledgerd.cdr.builder import CarrierProfile
-from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decide_routes, decode_slip, encode_routes
+from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decide_routes, decode_slip, stored_route
 from ledgerd.cdr.kamailio_records import DraftRecord, make_drafter
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION, PartnerReferences
 from ledgerd.cdr.platforms.base import Adapter, decode_or_none
@@ -30,12 +30,14 @@ from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
 from ledgerd.cdr.platforms.kamailio.cdr_fields import Field
 from ledgerd.cdr.platforms.kamailio.extra_fields import add_extra_fields
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.ported_numbers import may_have_lrn
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.vault.keyed_hashes import KeyedHashes
 from ledgerd.vault.record_rows import encode_new_entries
 
 _COMMITMENT: Final = b"\xc4\x10"
 """The MessagePack header that precedes the 16 bytes of a call's commitment in an encoded record."""
+_read_cdr: Final = KamailioAdapter().read_document
 
 
 class KamailioRecordBuilder:
@@ -96,7 +98,7 @@ class KamailioRecordBuilder:
             record_keys=keys,
             setups_ms=setups_ms,
             contents=names.content_hashes(raws, self._known_by),
-            routes=[encode_routes(own) if own else "" for own in routes] or [""] * len(found),
+            routes=list(map(self._stored_route, routes, private)) or [""] * len(found),
         )
         datas = list(
             map(b"".join, zip(map(heads.__getitem__, legs), commitments, repeat(_COMMITMENT), known_as, tails))
@@ -116,6 +118,12 @@ class KamailioRecordBuilder:
         ]
         made = map(BuiltRecord, datas, entries, warnings, flags)
         return datas, [None if draft is None else next(made) for draft in drafts]
+
+    def _stored_route(self, routes: Sequence[CallRoute], private: list[bytes]) -> str:
+        if not routes:
+            return ""
+        # The C code does not read the LRN.
+        return stored_route(routes[0], _read_cdr(private[6]) if may_have_lrn(private[6]) else None, private)
 
     def _draft_in_c(self, documents: list[bytes], slips: Sequence[RoutingSlip | None]) -> list[DraftRecord | None]:
         """Return the drafts of documents. Only the first side of a call has its energy."""

@@ -42,7 +42,7 @@ from ledgerd.agent.building.transit_calls import route_by_present_trunks, split_
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.account_tags import commitment_in_account
 from ledgerd.cdr.builder import CarrierProfile, encoded_private_fields, fit_protocol_version, make_record
-from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_slip, encode_routes
+from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_slip, stored_route
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourcePart, decode_call, merge_key
@@ -262,7 +262,8 @@ class RecordBuilder:
         """
         legs = [self._without_parties((call, bare)) if call.is_sensitive else (call, bare) for call, bare, _ in calls]
         profiles = [self._profile_of(call) for call, _ in legs]
-        linking, transit_places, stored = self._profile.linking, list[int](), [""] * len(calls)
+        linking, transit_places = self._profile.linking, list[int]()
+        leg_routes: list[CallRoute | None] = [None] * len(calls)
         parties = [("", "")] * len(calls)
         generations = [0] * len(calls)
         if linking is not None and self._chain.rules.version >= LINKS_SINCE_VERSION:
@@ -273,18 +274,19 @@ class RecordBuilder:
                 if slip.is_further_side:
                     profiles[place] = self._profile_of(call, has_energy=False)
                 first, onward = split_transit_call(routed, routes, profiles[place].leg)
-                legs[place], stored[place] = (first, bare), _stored_routes(routes[:1])
+                legs[place], leg_routes[place] = (first, bare), routes[0] if routes else None
                 if onward is not None and call.stream is None:
                     transit_places.append(place)
                     legs.append((onward, bare))
                     profiles.append(self._profile_of(call, has_energy=False))
-                    stored.append(_stored_routes(routes[1:]))
+                    leg_routes.append(routes[1])
                     caller, callee = slip.parties(1)
                     parties.append((caller, callee or parties[place][1]))
         sources = [legs[place][0] for place in (*range(len(calls)), *transit_places)]
         values = list(map(encoded_private_fields, sources, repeat(self._profile.region), parties))
         generations += [generations[place] for place in transit_places]
         legs = [(_in_generation(call, number), bare) for (call, bare), number in zip(legs, generations, strict=True)]
+        stored = list(map(stored_route, leg_routes, sources, values))
         records, made = self._draft_legs(legs, profiles, stored, values)
         for place, onward_record in zip(transit_places, made[len(calls) :], strict=True):
             made[place].onward = onward_record
@@ -369,10 +371,6 @@ def _in_generation(call: SourceCall, generation: int) -> SourceCall:
 
 def _is_same_cdr(frame: Frame, other: Frame) -> bool:
     return (frame.document, frame.kind, frame.reading) == (other.document, other.kind, other.reading)
-
-
-def _stored_routes(routes: tuple[CallRoute, ...]) -> str:
-    return encode_routes(routes) if routes else ""
 
 
 class RulesInForce(Wire, frozen=True):

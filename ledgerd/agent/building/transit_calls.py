@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from ledger.cdr import Leg
 from ledgerd.cdr.call_routes import CallRoute, decide_routes
 from ledgerd.cdr.partner_references import PartnerReferences
+from ledgerd.cdr.platforms.leg_direction import OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.call_sides import CallSides
 
@@ -37,8 +38,11 @@ def split_transit_call(call: SourceCall, routes: Sequence[CallRoute], leg: Leg) 
 
     leg: the leg of the call's first record.
     """
-    if len(routes) < 2:
-        return replace(call, partner=routes[0].partner) if routes else call, None
+    if not routes:
+        return call, None
+    if len(routes) == 1:
+        side = _outgoing_side(call) if routes[0].direction(leg) == OUTGOING else call
+        return replace(side, partner=routes[0].partner), None
     first, onward = (route.partner for route in routes)
     # Media figures are only in the first record, so that totals count them once.
     onward_leg = replace(
@@ -55,4 +59,18 @@ def split_transit_call(call: SourceCall, routes: Sequence[CallRoute], leg: Leg) 
         qualities=(),
         levels=None,
     )
-    return replace(call, partner=first), onward_leg
+    return replace(call, partner=first), _outgoing_side(onward_leg)
+
+
+def _outgoing_side(call: SourceCall) -> SourceCall:
+    """Return a call with the cause and the quality of its outgoing side. Its numbers are in the routing slip."""
+    if (side := call.outgoing) is None:
+        return call
+    # Both sides have the same times, so a status that contradicts them would make the record invalid.
+    has_status = side.sip_code and (200 <= side.sip_code < 300) == bool(call.answer_ms)
+    return replace(
+        call,
+        sip_code=side.sip_code if has_status else call.sip_code,
+        q850_cause=side.q850_cause or call.q850_cause,
+        qualities=side.qualities or call.qualities,
+    )

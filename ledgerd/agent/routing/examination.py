@@ -15,9 +15,10 @@ from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSide
 from ledgerd.agent.routing.quotes import PriceCalls, Quote, QuotedCall, without_rates
 from ledgerd.agent.routing.table import Route, RoutingTable
 from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
-from ledgerd.cdr.call_routes import CallRoute, talk_seconds
+from ledgerd.cdr.call_routes import CallRoute, SideOfCall, talk_seconds
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.ported_numbers import COUNTRY, find_lrn
 from ledgerd.cdr.trunks.call_numbers import CalledNumber, NumberReader
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.format_evidence import EvidenceRecorder, FormatEvidence
@@ -30,22 +31,30 @@ class ReadCall(NamedTuple):
     call: SourceCall
     route: Route
     called: dict[str, CalledNumber]
-    """By side."""
-    caller: str
+    """With ``callers``, by side."""
+    callers: dict[str, str]
     trunks: Sequence[Trunk] = ()
 
     @classmethod
     def of(cls, call: SourceCall, route: Route, numbers: NumberReader, trunks: Sequence[Trunk] = ()) -> ReadCall:
         """Read the numbers of a call. Those of a sensitive call must not be passed on."""
         if call.is_sensitive or not route.routes:
-            return cls(call, route, dict.fromkeys((INCOMING, OUTGOING), CalledNumber()), "", trunks)
+            sides = INCOMING, OUTGOING
+            return cls(call, route, dict.fromkeys(sides, CalledNumber()), dict.fromkeys(sides, ""), trunks)
         called = numbers.read_called(CallSides.of_call(call), route.matched, call.caller)
-        return cls(call, route, called, numbers.read_caller(call.caller, route.matched), trunks)
+        return cls(call, route, called, numbers.read_callers(call, route.matched), trunks)
 
     def sides(self) -> list[tuple[CallRoute, str, CalledNumber]]:
         """Return the route, the direction and the called number with each partner."""
         pairs = zip(self.route.routes, self.route.directions, strict=True)
         return [(route, direction, self.called[direction]) for route, direction in pairs]
+
+    def side_with(self, direction: str, called: str) -> SideOfCall:
+        """Return one side of the call, with the called number that was decided on."""
+        outgoing, delay_ms = self.call.outgoing, self.call.post_dial_ms
+        if direction == OUTGOING and outgoing is not None and outgoing.post_dial_ms is not None:
+            delay_ms = outgoing.post_dial_ms
+        return SideOfCall(self.callers[direction], called, delay_ms)
 
     def to_price(self, route: CallRoute, direction: str) -> list[QuotedCall]:
         """Return the call with one partner, under each reading of its number."""
@@ -57,9 +66,10 @@ class ReadCall(NamedTuple):
                 direction=direction,
                 product=route.product,
                 called=number,
-                caller=self.caller,
+                caller=self.callers[direction],
                 answer_ms=call.answer_ms,
                 talk_ms=call.end_ms - call.answer_ms,
+                lrn=(number.startswith(COUNTRY) and find_lrn(call, number)) or "",
             )
             for number in numbers
         ]
@@ -71,7 +81,7 @@ class Examination(msgspec.Struct, array_like=True, gc=False):
     trunks: list[Trunk]
     match_key: MatchKey
     called: dict[str, CalledNumber]
-    caller: str
+    callers: dict[str, str]
     assumed_formats: dict[str, str]
     """With ``shown_formats``, as in ``EvidenceRecorder``."""
     shown_formats: list[tuple[str, str]]
@@ -83,7 +93,7 @@ class Examination(msgspec.Struct, array_like=True, gc=False):
     def to_read_call(self, call: SourceCall, table: RoutingTable, now_ms: int) -> ReadCall:
         """Return the call with its route. table: must have the trunks that the call was examined with."""
         route = table.route_new(call, self.trunks, table.references.matcher.resolve(self.match_key), now_ms)
-        return ReadCall(call, route, self.called, self.caller, self.trunks)
+        return ReadCall(call, route, self.called, self.callers, self.trunks)
 
 
 def examine(
@@ -94,14 +104,14 @@ def examine(
     trunks, key = trunks_of_call(call), matcher.key_of(CallSides.of_call(call))
     route = table.route_new(call, trunks, matcher.resolve(key), now_ms)
     read = ReadCall.of(call, route, NumberReader(region, evidence), trunks)
-    return read, Examination(trunks, key, read.called, read.caller, evidence.assumed, evidence.shown)
+    return read, Examination(trunks, key, read.called, read.callers, evidence.assumed, evidence.shown)
 
 
 class Verdict(NamedTuple):
     """The numbers to record a call with, and what keeps it out of an account."""
 
-    called: dict[str, str]
-    """By partner; empty to take the number from the CDR."""
+    sides: dict[tuple[str, str], SideOfCall]
+    """By ``CallRoute.side``."""
     open_sides: list[OpenSide]
 
 
@@ -127,7 +137,8 @@ def judge_calls(calls: Sequence[ReadCall], price_calls: PriceCalls, table: Routi
 def _judge(read: ReadCall, prices: dict[QuotedCall, Quote | None], table: RoutingTable, now_ms: int) -> Verdict:
     verdict, is_answered = Verdict({}, []), talk_seconds(read.call) > 0
     for route, direction, called in read.sides():
-        verdict.called[route.partner] = called.number or next((reading.number for reading in called.readings), "")
+        likeliest = called.number or next((reading.number for reading in called.readings), "")
+        verdict.sides[route.side] = read.side_with(direction, likeliest)
         if not is_answered or not (called.is_in_doubt or read.route.unknown_side):
             continue
         possible = [prices[each] for each in read.to_price(route, direction)]
@@ -136,7 +147,7 @@ def _judge(read: ReadCall, prices: dict[QuotedCall, Quote | None], table: Routin
         has_one_price = len(possible) > 1 and len(amounts) == 1 and None not in amounts
         if called.is_in_doubt and not has_one_price:
             # Just before it expires, the call is recorded without a country, and so without a price.
-            verdict.called[route.partner] = called.digits
+            verdict.sides[route.side] = read.side_with(direction, called.digits)
             destination = table.destinations.get(route.partner)
             if destination is None or not destination.is_overdue(read.call.setup_ms, read.call.end_ms, now_ms):
                 verdict.open_sides.append(OpenSide(NUMBER_FORMAT, route.partner, dearest))

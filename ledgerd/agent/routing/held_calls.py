@@ -31,9 +31,16 @@ from ledgerd.agent.routing.open_sides import (
 )
 from ledgerd.agent.routing.table import HOLD_MS, Delivery
 from ledgerd.agent.spool.frames import attach_slip
-from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_routes, encode_routes, encode_slip, talk_seconds
+from ledgerd.cdr.call_routes import (
+    CallRoute,
+    RoutingSlip,
+    SideOfCall,
+    decode_routes,
+    encode_routes,
+    encode_slip,
+    talk_seconds,
+)
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.cdr.platforms.post_dial_delay import post_dial_ms
 from ledgerd.cdr.trunks.format_evidence import FormatEvidence
 from ledgerd.runtime.clock import now_ms
 from ledgerd.vault.vault import Vault
@@ -132,21 +139,18 @@ class RoutedCall:
     """Set if a worker has computed it."""
     prepared: Sequence[PreparedSide] = ()
     """From a worker, for each of its deliveries; empty unless the router has decided on the same ones."""
-    called: dict[str, str] = field(default_factory=dict)
-    """With ``caller``, its numbers for the routing slips, by partner."""
-    caller: str = ""
+    sides: dict[tuple[str, str], SideOfCall] = field(default_factory=dict)
+    """For the routing slips, by ``CallRoute.side``."""
     open_sides: Sequence[OpenSide] = ()
     is_attempt: bool = False
-    post_dial_ms: int | None = None
     is_repeat: bool = False
     """Whether this CDR, or a copy of it, was passed on before."""
     repeated_for: frozenset[str] = frozenset()
     """The partners that it was passed on to."""
 
-    def describe(self, call: SourceCall, called: dict[str, str], caller: str) -> None:
+    def describe(self, call: SourceCall, sides: dict[tuple[str, str], SideOfCall]) -> None:
         """Set what its routing slips say of the call."""
-        self.called, self.caller, self.is_attempt = called, caller, call.is_attempt
-        self.post_dial_ms = None if self.prepared else post_dial_ms(call.raw)
+        self.sides, self.is_attempt = sides, call.is_attempt
         self.setup_ms, self.seconds = call.setup_ms or call.end_ms, talk_seconds(call)
 
     def reading_for(self, delivery: Delivery) -> bytes:
@@ -165,18 +169,19 @@ class RoutedCall:
         if side := self._prepared_for(delivery):
             return [attach_slip(*self.documents[0], side.slip)]
         partners = [route.partner for route in delivery.routes if route.partner in delivery.partners and self.seconds]
-        called = tuple([self.called.get(route.partner, "") for route in delivery.routes])
-        routes = delivery.routes
-        if self.is_attempt or self.post_dial_ms is not None:
-            facts = {"post_dial_ms": self.post_dial_ms, "is_failover": self.is_attempt}
-            routes = tuple([msgspec.structs.replace(route, **facts) for route in routes])
+        sides = [self.sides.get(route.side) or SideOfCall() for route in delivery.routes]
+        routes = [
+            msgspec.structs.replace(route, post_dial_ms=side.post_dial_ms, is_failover=self.is_attempt)
+            for route, side in zip(delivery.routes, sides, strict=True)
+        ]
         slip = RoutingSlip(
-            routes,
+            tuple(routes),
             self.setup_ms,
             self.seconds,
             tuple(partners),
-            called=called,
-            caller=self.caller,
+            called=tuple([side.called for side in sides]),
+            caller=sides[0].caller if sides else "",
+            onward_caller=sides[1].caller if len(sides) > 1 else "",
             account=delivery.account,
             is_further_side=delivery.is_further_side,
             is_repeat=self.is_repeat,

@@ -152,7 +152,7 @@ class Preparer:
             return
         (verdict,) = judge_calls([read], without_rates, self.plan.table, now_ms)
         routed = RoutedCall([(0, b"")], now_ms, read.call.end_ms)
-        routed.describe(read.call, verdict.called, read.caller)
+        routed.describe(read.call, verdict.sides)
         for delivery in read.route.deliveries:
             _, _, slip = detach_slip(*routed.documents_for(delivery)[0])
             yield PreparedSide(delivery.chain, delivery.account, slip)

@@ -18,6 +18,8 @@ class QuotedCall(NamedTuple):
     """With a plus if it is in international form; may be empty."""
     answer_ms: int
     talk_ms: int
+    lrn: str = ""
+    """In international form; empty unless the called number is ported."""
 
 
 class Quote(NamedTuple):

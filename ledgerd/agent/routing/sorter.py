@@ -136,7 +136,7 @@ class SortedCalls:
             and not may_have_open_side
         ):
             return ()
-        routed.describe(call, verdict.called, read.caller)
+        routed.describe(call, verdict.sides)
         routed.routes, routed.waits_for, routed.is_open = route.routes, route.waits_for, route.is_open
         self.calls.append(routed)
         for delivery in route.deliveries:

@@ -98,7 +98,9 @@ class NewPartners:
         has_times = (call.setup_ms, talk_seconds(call)) == (withdrawn.setup_ms, -(-withdrawn.talk_ms // 1000))
         # A trunk may have given a party another prefix or country, but not other last digits.
         recorded = {name: value.decode("utf-8", "surrogatepass") for name, value in fields.items()}
-        spellings = (call.caller, call.callee, call.request_uri, CallSides.of_call(call).dialled)
+        spellings = [call.caller, call.callee, call.request_uri, CallSides.of_call(call).dialled]
+        if call.outgoing is not None:
+            spellings += [call.outgoing.caller, call.outgoing.callee]
         endings = {dial_string(text)[-DIGITS_MIN:] for text in spellings}
         return has_times and all(
             own[name] == value or (name in {"caller", "callee"} and value[-DIGITS_MIN:] in endings - {""})

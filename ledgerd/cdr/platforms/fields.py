@@ -80,6 +80,10 @@ class Values:
         """Return the path of a field in the document, for error messages."""
         return self._prefix + name
 
+    def names(self) -> list[str]:
+        """Return the names of all fields, in the document's order."""
+        return list(self._values)
+
     def contains_field(self, name: str) -> bool:
         """Return whether the document has a field, even if it is not set."""
         return name in self._values
@@ -216,10 +220,6 @@ class Fields(Values):
                 "wrong type", where=path or "document", expected="a JSON object", actual=type(value).__name__
             )
         super().__init__(value, [] if notes is None else notes, f"{path}." if path else "")
-
-    def names(self) -> list[str]:
-        """Return the names of all fields, in the document's order."""
-        return list(self._values)
 
     def identifier(self, name: str) -> str:
         """Return a required identifier. Its name ``call-id`` may also be written ``call_id`` or ``callid``."""

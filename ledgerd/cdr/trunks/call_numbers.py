@@ -12,10 +12,11 @@ from zlib import crc32
 
 from ledgerd.cdr.numbers import DIGITS_MIN, NATIONAL_DIGITS_MAX, PREFIXED_DIGITS_MIN, find_callee
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.declarations import TrunkRule
 from ledgerd.cdr.trunks.format_evidence import FormatEvidence
-from ledgerd.cdr.trunks.matching import MatchedTrunks
+from ledgerd.cdr.trunks.matching import MatchedTrunk, MatchedTrunks
 from ledgerd.cdr.trunks.number_formats import (
     EXIT_CODES,
     IMPOSSIBLE,
@@ -119,17 +120,26 @@ class NumberReader:
             received = sent._replace(dialled=received.dialled or sent.dialled)
         return {INCOMING: received, OUTGOING: sent if sent.digits else received}
 
-    def read_caller(self, caller: str, matched: MatchedTrunks) -> str:
+    def read_callers(self, call: SourceCall, matched: MatchedTrunks) -> dict[str, str]:
+        """Return the caller's number at INCOMING and at OUTGOING."""
+        received = sent = self.read_caller(call.caller, matched)
+        if call.outgoing is not None and call.outgoing.caller not in {"", call.caller}:
+            sent = self.read_caller(call.outgoing.caller, matched, matched.at(OUTGOING)) or received
+        return {INCOMING: received, OUTGOING: sent}
+
+    def read_caller(self, caller: str, matched: MatchedTrunks, trunk: MatchedTrunk | None = None) -> str:
         """Return the caller's number in international form; empty if it has no plausible reading.
 
         Callers are often in another format than called numbers, so the trunk's format only decides between equal fits.
+        trunk: defaults to the call's first.
         """
         digits = dial_string(caller)
         if digits.startswith("+"):
             return international_number(digits, INTERNATIONAL)
         if not digits or not matched.trunks:
             return ""
-        rule, side = matched.trunks[0].rule, matched.trunks[0].side or OUTGOING
+        trunk = trunk or matched.trunks[0]
+        rule, side = trunk.rule, trunk.side or OUTGOING
         usual = rule.number_format or self.evidence.usual_format(_Side(rule, side).evidence_key(digits))
         by_trunk = read_as(digits, usual) if usual else None
         if by_trunk is not None and by_trunk.fit == VALID:

@@ -36,11 +36,14 @@ class CallSides(NamedTuple):
     is_attempt: bool = False
     is_recorded: bool = False
     """``callee`` is from a record, and may lack the prefix with which the CDR has it."""
+    sent: str = ""
+    """``OutgoingSide.callee``. If it is set, ``callee`` is the number that was received."""
 
     @classmethod
     def of_call(cls, call: SourceCall) -> CallSides:
         """Return the sides of a parsed call."""
-        return cls(call.source_address, call.raw, call.callee, call.request_uri, call.is_attempt)
+        sent = call.outgoing.callee if call.outgoing else ""
+        return cls(call.source_address, call.raw, call.callee, call.request_uri, call.is_attempt, sent=sent)
 
     @classmethod
     def of_record(cls, fields: Mapping[str, bytes]) -> CallSides:
@@ -79,15 +82,24 @@ class CallSides(NamedTuple):
         return str(value) if isinstance(value, str | int) else None
 
     @property
+    def received_uri(self) -> str:
+        """The Request-URI as a proxy received it; empty if the CDR does not have it."""
+        return (self.field(("dialled",)) or "") if "dialled" in self.raw else ""
+
+    @property
     def dialled(self) -> str:
         """The number as it was received, if the CDR has that besides the one that was sent on."""
-        if "dialled" in self.raw and (request_uri := self.field(("dialled",))):
+        if self.sent:
+            return dial_string(self.callee)
+        if request_uri := self.received_uri:
             return dial_string(request_uri)
         return dial_string(self.field(("dst",)) or "") if self.dial_target else ""
 
     @property
     def dial_target(self) -> str:
-        """The number that Asterisk sent on; empty if the CDR does not show it."""
+        """The number that was sent on, if the CDR has it apart from a Request-URI; else empty."""
+        if self.sent:
+            return dial_string(self.sent)
         if "lastdata" not in self.raw or self.field(("lastapp",)) != "Dial":
             return ""
         return number_sent_by_dial(self.field(("lastdata",)) or "", self.field(("dstchannel",)) or "")

@@ -23,6 +23,7 @@ import msgspec
 
 from ledger.cdr import AudioBand, Leg, Observer, QualityMethod
 from ledger.errors import ConfigError, FieldError, LedgerError
+from ledgerd.cdr.platforms.added_fields import POST_DIAL_FIELD, parse_delay_ms, read_lrn
 from ledgerd.cdr.platforms.asterisk.hangup import find_ending, parse_disposition
 from ledgerd.cdr.platforms.asterisk_rows_of_call import is_inner_local_channel, shared_caller_channel
 from ledgerd.cdr.platforms.audio_bands import band_of
@@ -258,6 +259,8 @@ def _make_call(fields: Mapping[str, Any], raw: str, platform: str, settings: Ast
         platform=platform,
         leg=leg,
         time_step_ms=step_ms,
+        lrn=read_lrn(values.names(), values.text),
+        post_dial_ms=parse_delay_ms(values.raw_text(POST_DIAL_FIELD)),
         notes=tuple(notes),
         group=values.text("channel")
         if leg is Leg.TERMINATING

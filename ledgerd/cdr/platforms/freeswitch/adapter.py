@@ -20,6 +20,7 @@ from ledger.cdr import OCTETS_MAX, Leg, MosKind, Observer, QualityMethod
 from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import EncodingError, FieldError, LedgerError
 from ledgerd.cdr.numbers import ANONYMOUS, normalize_party
+from ledgerd.cdr.platforms.added_fields import POST_DIAL_FIELD, parse_delay_ms, read_lrn
 from ledgerd.cdr.platforms.base import COUNTER_MAX, TIME_MS_MAX, U32_MAX, Adapter, DocumentKind, split_json
 from ledgerd.cdr.platforms.fields import Values, check_options, choose_option, decode_object, decode_utf8
 from ledgerd.cdr.platforms.freeswitch.encodings import decode_post, decode_variables, parse_xml, repair_json
@@ -232,7 +233,23 @@ def _read_cdr(
         leg=_which_leg(channel) if is_leg_known else None,
         notes=tuple(notes),
         request_uri=_service_urn(request_uri, to_uri, number) or _party(request_uri, ""),
+        lrn=read_lrn(variables.names(), variables.text) or _routing_parameter(variables),
+        post_dial_ms=_post_dial_ms(variables),
     )
+
+
+def _routing_parameter(variables: Values) -> str:
+    """Return ``rn`` from the parameters of the Request-URI, which FreeSWITCH may keep apart from it."""
+    parameters = (variables.raw_text("sip_req_params") or "").split(";")
+    return next((each.removeprefix("rn=") for each in parameters if each.startswith("rn=")), "")
+
+
+def _post_dial_ms(variables: Values) -> int | None:
+    """Return the time until ringing or early media. FreeSWITCH writes 0 for a response that never came."""
+    if (stated_ms := parse_delay_ms(variables.raw_text(POST_DIAL_FIELD))) is not None:
+        return stated_ms
+    delays_ms = (parse_delay_ms(variables.raw_text(name)) for name in ("progressmsec", "progress_mediamsec"))
+    return min(filter(None, delays_ms), default=None)
 
 
 def _service_urn(*asked_for: str) -> str:

@@ -25,6 +25,7 @@ import msgspec
 from ledger.cdr import OCTETS_MAX, Observer, QualityMethod
 from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import FieldError
+from ledgerd.cdr.platforms.added_fields import POST_DIAL_FIELD, lrn_fields, parse_delay_ms, read_lrn
 from ledgerd.cdr.platforms.base import (
     COUNTER_MAX,
     DOCUMENTS_PER_BODY_MAX,
@@ -213,7 +214,8 @@ def parse_cdr(document: object, method: QualityMethod = QualityMethod.RTPENGINE_
     for name, others in _OTHER_NAMES.items():
         if name not in members:
             members = {name if each in others else each: value for each, value in members.items()}
-    values, raw, notes = read_tolerantly(members, core=_REQUIRED, read=_READ)
+    added = {POST_DIAL_FIELD, *lrn_fields(tuple(members))}
+    values, raw, notes = read_tolerantly(members, core=_REQUIRED, read=_READ, optional=added)
     mistyped = describe_mistyped_fields(
         [name for name in ("from", "to") if not values.get(name)], members.keys() - _KNOWN
     )
@@ -286,6 +288,8 @@ def _make_call(
         notes=(*notes, *_compare_duration(values, (setup_ms, answer_ms, end_ms))),
         request_uri=text("ruri", ""),
         is_mistyped=is_mistyped,
+        lrn=read_lrn(values, text),
+        post_dial_ms=parse_delay_ms(text(POST_DIAL_FIELD)),
     )
     return as_attempt(call, _integer(values, ATTEMPT_FIELD, ATTEMPTS_MAX))
 

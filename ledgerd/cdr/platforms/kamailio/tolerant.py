@@ -89,11 +89,14 @@ def checked_object(document: object) -> dict[str, Any]:
     return document
 
 
-def read_tolerantly(document: Mapping[str, Any], *, core: frozenset[str], read: frozenset[str]) -> ReadableValues:
+def read_tolerantly(
+    document: Mapping[str, Any], *, core: frozenset[str], read: frozenset[str], optional: Collection[str] = ()
+) -> ReadableValues:
     """Return the readable values of a decoded document.
 
-    core: the required fields. read: all fields that are used in records. Raises FieldError if a required field is not a
-    text, or if the required fields alone are too long for the private field ``raw``.
+    core: the required fields. read: all fields that are used in records. optional: further fields, which are returned
+    if they are texts. Raises FieldError if a required field is not a text, or if the required fields alone are too long
+    for the private field ``raw``.
     """
     values: dict[str, str] = {}
     notes: list[str] = []
@@ -101,6 +104,8 @@ def read_tolerantly(document: Mapping[str, Any], *, core: frozenset[str], read: 
     for name, value in list(members.items()):
         text = _text_of(value)
         if name not in read:
+            if text and name in optional:
+                values[name] = text
             continue
         if text is None:
             if name in core:

@@ -38,5 +38,5 @@ def test_trunks_and_numbers_are_the_true_ones(seed):
                 (route.trunk, direction, route.product, called.number) for route, direction, called in read.sides()
             ]
             assert found == [(each.name, each.direction, each.product, f"+{true.called}") for each in trunks], cdr
-            assert call.is_attempt or read.caller == f"+{true.caller}", cdr
+            assert call.is_attempt or set(read.callers.values()) == {f"+{true.caller}"}, cdr
             assert not read.route.is_open
