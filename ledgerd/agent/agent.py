@@ -30,7 +30,7 @@ from ledgerd.agent.building.worker_pool import WorkerPool
 from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
 from ledgerd.agent.delivery.delivery import Delivery, RebuildCallbacks
 from ledgerd.agent.delivery.erasure_reporter import ErasureReporter
-from ledgerd.agent.delivery.node_client import NodeClient
+from ledgerd.agent.delivery.node_client import NodeClient, NodeConnection
 from ledgerd.agent.delivery.node_selection import BACKOFF_MS_MAX, NodeSelector
 from ledgerd.agent.delivery.outbox import Signer
 from ledgerd.agent.delivery.record_window import CHECK_INTERVAL_S, WaitingCallScanner
@@ -81,6 +81,8 @@ class AgentSettings:
     """Returns when the documents that have arrived are to be built; None: after ``BATCH_DELAY_S``."""
     is_admitted: Callable[[], bool] = lambda: True
     """Returns False while the member is known to await admission, so that the chain cannot have its key yet."""
+    connection: NodeConnection | None = None
+    """Reaches the nodes; None: HTTP, with ``token``."""
 
 
 BATCH_DELAY_S: Final = 0.05
@@ -113,7 +115,7 @@ class Agent(SpoolService):
         another StoreError, ConfigError for a wrong member secret or option.
         """
         self._settings = settings
-        self._node_client = NodeClient(settings.token, settings.why_not_trusted)
+        self._node_client = settings.connection or NodeClient(settings.token, settings.why_not_trusted)
         self._urgent = EmergencyDocuments(settings.profile.region, now_ms)
         self._collected_until = 0
         super().__init__(

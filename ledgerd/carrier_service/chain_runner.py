@@ -41,13 +41,16 @@ from ledgerd.cdr.partner_references import Partner
 from ledgerd.config.options import Address, AgentConfig, NodeConfig
 from ledgerd.http.client_limits import ClientLimits
 from ledgerd.http.connection_limits import PortLimits
+from ledgerd.http.local_api import LocalApi
 from ledgerd.node_service.node import Node
 from ledgerd.node_service.snapshot_start import Stopped
 from ledgerd.node_service.store_rebuild import can_rebuild, rebuild_store
 from ledgerd.programs.ledgerd import FOR_CLIENTS, STOP_SECONDS, RunningNode, running_node, serve_app
+from ledgerd.programs.local_settlement import local_page_requester, wake_after_final_blocks
 from ledgerd.programs.settlement_service import SettlementControl, serve_settlement
+from ledgerd.remote.local_client import LocalClient
 from ledgerd.runtime.keyfile import Token, make_private_directory, read_secret
-from ledgerd.runtime.logs import get_log
+from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.threads import run_in_thread
 from ledgerd.runtime.ticks import poll_until
 from ledgerd.settlement.messages.own_accounts import OwnAccounts
@@ -71,7 +74,7 @@ class ChainHost(Protocol):
     api: Address
     listen: Address
     certificate: bytes
-    own_token: str
+    local_api: LocalApi
     outbox: MailOutbox | None
     tokens_in_force: Sequence[Token]
     trunks: RoutingTable
@@ -80,7 +83,7 @@ class ChainHost(Protocol):
 
     @property
     def local_url(self) -> str:
-        """The URL at which the service's own parts reach its API."""
+        """The URL of the API on this machine."""
 
     @property
     def router(self) -> Router:
@@ -196,6 +199,10 @@ class ChainRunner:
         partners = _partners_among(everyone.partners, self.partners)
         return replace(profile, linking=replace(linking, partners=partners, everyone=everyone))
 
+    def make_client(self) -> LocalClient:
+        """Return a client with which threads call the chain's routes."""
+        return LocalClient(self._host.local_api, self._url)
+
     def set_tokens(self) -> None:
         """Give the chain's API the service's present tokens."""
         if self.api is not None and CONTEXT in self.api.app:
@@ -286,7 +293,10 @@ class ChainRunner:
                 self.config = replace(config, rebuild="no")
 
     async def _run_node(self, config: NodeConfig) -> None:
-        async with running_node(config, self.stop, serve=self._serve, start_agent=self._running_agent) as running:
+        pages = local_page_requester(self.chain.settlement, lambda: self.settlement)
+        async with running_node(
+            config, self.stop, serve=self._serve, start_agent=self._running_agent, request_page=pages
+        ) as running:
             assert running.agent is not None
             assert running.node.driver.transport is not None
             # The port still has the certificate that it started with, even if the file was replaced since.
@@ -300,6 +310,7 @@ class ChainRunner:
                     partial(self._run_settlement, running.agent, ending), ending, self._report_settlement_failure
                 )
             )
+            waking = run_in_background(wake_after_final_blocks(running.node.events, lambda: self.settlement))
             self.running, self.error = running, ""
             self._host.routes_changed.set()
             self._log.info("chain started", partners=sorted(self.partners))
@@ -313,6 +324,7 @@ class ChainRunner:
                 remember_closing(self.chain, farewells)
                 self.running = None
                 self._host.routes_changed.set()
+                waking.cancel()
                 ending.set()
                 self.settlement.stop()
                 await settlement
@@ -384,7 +396,7 @@ class ChainRunner:
         secret = read_secret(self.chain.member_secret)
         self.linking = self._read_linking(node, secret)
         self._check_link_keys(node, self.linking, secret)
-        settings = agent_settings(self.chain, self.platform, self.linking, url=self._url, token=self._host.own_token)
+        settings = agent_settings(self.chain, self.platform, self.linking, url=self._url, api=self._host.local_api)
         # No partner sees the sizes of the transactions on the carrier's chain.
         collect = None if self.chain.is_carriers_own else self._host.wait_until_routed
         settings = replace(settings, collect=collect, is_admitted=lambda: node.identity.member_id is not None)
@@ -407,9 +419,7 @@ class ChainRunner:
         def serve() -> None:
             structlog.contextvars.bind_contextvars(chain=self.chain.name)
             make_private_directory(self.chain.settlement)
-            settings = settlement_settings(
-                self.chain, url=self._url, token=self._host.own_token, outbox=self._host.outbox
-            )
+            settings = settlement_settings(self.chain, self.make_client(), outbox=self._host.outbox)
             serve_settlement(replace(settings, local_agent=find_in_vault), control)
 
         try:

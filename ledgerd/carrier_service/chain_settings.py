@@ -21,6 +21,7 @@ from ledger.partner_references import ReferenceSecret
 from ledger.state.rule_set_cache import RuleInputs
 from ledgerd.agent.agent import AgentSettings
 from ledgerd.agent.building.record_builder import genesis_rules
+from ledgerd.agent.delivery.node_client import LocalNode
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import table_of, trunks_in
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys
@@ -41,6 +42,7 @@ from ledgerd.config.options import (
     load_config,
     read_toml,
 )
+from ledgerd.http.local_api import LocalApi
 from ledgerd.programs.ledger_agent import MIB, read_join_timeouts
 from ledgerd.rating.money import format_amount, parse_amount
 from ledgerd.remote import Client
@@ -163,9 +165,9 @@ def read_links(chain: Chain, secret: bytes) -> tuple[ReferenceSecret, ...]:
 
 
 def agent_settings(
-    chain: Chain, platform: AgentConfig, linking: PartnerReferences | None, *, url: str, token: str
+    chain: Chain, platform: AgentConfig, linking: PartnerReferences | None, *, url: str, api: LocalApi
 ) -> AgentSettings:
-    """Return the settings of a chain's agent, which delivers to the node at ``url``. Raises ConfigError."""
+    """Return the settings of a chain's agent, which delivers to ``api`` at the path of ``url``. Raises ConfigError."""
     genesis, keys = chain.read_genesis(), ChainKeys.read(chain.path)
     times = read_join_timeouts(platform.sources, platform.incomplete_call_timeout_s)
 
@@ -189,7 +191,7 @@ def agent_settings(
         ),
         energy_on=energy_on,
         vault=chain.data / "vault",
-        token=lambda: token,
+        connection=LocalNode(api),
         reserve_bytes=platform.reserve_mib * MIB,
         sources=platform.sources,
         # The router has already waited for a call's documents, and passes them on together.
@@ -214,19 +216,19 @@ def read_timestamp_authority(carrier: Carrier) -> TimestampAuthority | None:
     return TimestampAuthority(url, f"{carrier.settings_file}: settlement.timestamp_url") if url else None
 
 
-def settlement_settings(chain: Chain, *, url: str, token: str, outbox: MailOutbox | None = None) -> SettleSettings:
-    """Return the settings of a chain's settlement, which reads from the node at ``url``. Raises ConfigError."""
+def settlement_settings(chain: Chain, node: Client, *, outbox: MailOutbox | None = None) -> SettleSettings:
+    """Return the settings of a chain's settlement, which reads from ``node``. Raises ConfigError."""
     carrier, keys = chain.carrier, ChainKeys.read(chain.path)
     options, where = settlement_options(carrier), f"{carrier.settings_file}: settlement"
     signer = TransactionSubmitter(
-        [Client(url, token)], keys.submit, chain_id=chain_id_of(chain.read_genesis()), member_id=carrier.name
+        [node], keys.submit, chain_id=chain_id_of(chain.read_genesis()), member_id=carrier.name
     )
     limit = options.alert_over and format_amount(parse_amount(options.alert_over, f"{where}.alert_over"))
     settlement = SettlementClient(signer, signer, chain.settlement, keys.secret)
     return SettleSettings(
         settlement=settlement,
         folder=chain.settlement,
-        agents=[Client(f"{url}/agent", token)],
+        agents=[node.for_agent()],
         wait_ms=1000 * options.wait,
         alert_over=Decimal(limit) if limit else None,
         webhook=read_carrier_webhook(carrier),
@@ -239,4 +241,5 @@ def settlement_settings(chain: Chain, *, url: str, token: str, outbox: MailOutbo
         timestamps=read_timestamp_authority(carrier),
         look_s=SETTLEMENT_POLL_S,
         is_paced=True,
+        streams_events=False,
     )

@@ -60,6 +60,7 @@ from ledgerd.carrier_service.uploads.routes import UPLOAD_ROUTES, add_uploads
 from ledgerd.http.access import BODY_MEMORY, BodyMemory, host_check_middleware, read_body
 from ledgerd.http.errors import NotFound
 from ledgerd.http.json_responses import json_response, problem_middleware, raw_response
+from ledgerd.http.local_api import LOCAL_API
 from ledgerd.http.openapi import make_document
 from ledgerd.http.routes import Content, Parameter, Route, add_routes, file_response
 from ledgerd.programs.agent_call_queries import QUERIES, READING_ROLE
@@ -80,6 +81,7 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
     sign_in = SignIn(service)
     app = web.Application(middlewares=[problem_middleware, host_check_middleware(hosts), sign_in.middleware])
     app[SERVICE], app[BODY_MEMORY], app[SIGN_IN] = service, BodyMemory(), sign_in
+    app[LOCAL_API] = service.local_api
     add_erasure_requests(app)
     add_uploads(app)
     add_money(app)

@@ -40,9 +40,10 @@ from ledgerd.carrier_service.platform import RunningIntake, running_intake, vaul
 from ledgerd.carrier_service.traffic_upkeep import TrafficService
 from ledgerd.config.options import Address, AgentConfig
 from ledgerd.http.access import Tokens
+from ledgerd.http.local_api import LocalApi
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.disk_usage import DiskMonitor
-from ledgerd.runtime.keyfile import Token, new_token, read_tokens
+from ledgerd.runtime.keyfile import Token, read_tokens
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.ticks import until_tick_s
 from p2p.transport import Transport
@@ -65,7 +66,8 @@ class CarrierService:
     Attributes:
         chains: the open chains, by name.
         closed: the closed chains, by name.
-        tokens: the tokens in ``tokens.json``, and that of the service's own agents and settlement.
+        tokens: the tokens in ``tokens.json``.
+        local_api: how the service's own agents and settlement call its API.
         trunks: the trunks of all partners.
         problems: by file, why its latest contents are not in use.
         disk: measures the whole directory; None at first.
@@ -89,9 +91,9 @@ class CarrierService:
         self._mail_server = read_mail_server(carrier)
         self.dead_calls = DeadCallFinder()
         self.routes_changed = asyncio.Event()
-        self.own_token, self._own_entry = new_token("service", ["transactions", "private", "settle"])
+        self.local_api = LocalApi("service", ["transactions", "private", "settle"])
         self._contents = self._read_files()
-        self.tokens_in_force: Sequence[Token] = [*read_tokens(carrier.tokens), self._own_entry]
+        self.tokens_in_force: Sequence[Token] = read_tokens(carrier.tokens)
         self.tokens = Tokens(self.tokens_in_force, now_ms)
         self.platform = read_platform(carrier)
         self.trunks = read_routing(self.carrier, self.platform)
@@ -114,7 +116,7 @@ class CarrierService:
 
     @property
     def local_url(self) -> str:
-        """The URL at which the service's own parts reach its API."""
+        """The URL of the API on this machine."""
         return f"{self.carrier.api_url.rpartition(':')[0]}:{self.api.port}"
 
     async def read_router(self, read: Callable[[Router], T]) -> T:
@@ -243,7 +245,7 @@ class CarrierService:
 
     def reload_tokens(self) -> None:
         """Read the tokens again. Raises ConfigError."""
-        self.tokens_in_force = [*read_tokens(self.carrier.tokens), self._own_entry]
+        self.tokens_in_force = read_tokens(self.carrier.tokens)
         self.tokens.set_tokens(self.tokens_in_force)
         self.intake.api.set_tokens(self.tokens_in_force)
         for runner in self.chains.values():

@@ -17,7 +17,7 @@ from ledgerd.client.blocking_http import BlockingHttp
 from ledgerd.client.errors import Busy, LedgerdError, NoAnswer
 from ledgerd.client.found_records import Filters, FoundRecord, Moment, RecordPages
 from ledgerd.client.live_events import EVENTS, SILENCE_S, EventFollower
-from ledgerd.client.node_requests import RESPONSE_BYTES_MAX, Steps, Wait
+from ledgerd.client.node_requests import RESPONSE_BYTES_MAX, Answer, Request, Steps, Wait
 from ledgerd.client.outcome import State, SubmitResult
 from ledgerd.client.progress_line import ProgressLine
 from ledgerd.client.record_encoding import RECORDS_PATH, encode_records
@@ -351,6 +351,10 @@ class Client(BaseClient):
         """Return whether at least one node responds."""
         return self._run(self._is_ready())
 
+    def _send(self, url: str, request: Request) -> Answer:
+        """Return the answer to one request. Raises NoAnswer."""
+        return self._http.ask(url, request)
+
     def _run(self, steps: Steps[T]) -> T:
         """Run an operation: send the requests that ``steps`` yields, and return its result."""
         try:
@@ -361,7 +365,7 @@ class Client(BaseClient):
                     step = next(steps)
                     continue
                 try:
-                    answer = self._http.ask(step.url, step.request)
+                    answer = self._send(step.url, step.request)
                 except NoAnswer as error:
                     step = steps.throw(error)
                 else:

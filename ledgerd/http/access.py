@@ -52,8 +52,10 @@ class Visit:
     """What a carrier's service and the API of its chains share about one request."""
 
     user: Bearer | None
-    """Set if the request has a session or single sign-on instead of a token."""
+    """Set if the request has a session or single sign-on instead of a token, or is local."""
     saw_numbers: bool = False
+    is_local: bool = False
+    """Whether a part of this process has called the route, through ``LocalApi``."""
 
 
 VISIT: Final = web.RequestKey("visit", Visit) if hasattr(web, "RequestKey") else cast("web.RequestKey[Visit]", "visit")

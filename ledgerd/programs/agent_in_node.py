@@ -10,9 +10,11 @@ from contextlib import AbstractAsyncContextManager
 
 from ledger.errors import ConfigError
 from ledgerd.agent.agent import Agent, AgentSettings
+from ledgerd.agent.delivery.node_client import LocalNode
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.config.energy_options import parse_energy_profile
 from ledgerd.config.options import Address, NodeConfig
+from ledgerd.http.local_api import LocalApi
 from ledgerd.node_service.node import Node
 from ledgerd.programs.ledger_agent import read_join_timeouts, read_proxy_tokens, serving_agent
 from ledgerd.vault.vault import Vault
@@ -22,18 +24,18 @@ def agent_in_node(
     config: NodeConfig,
     node: Node,
     api: Address,
-    token: str,
+    local_api: LocalApi,
     vault: Vault | None,
     profile_of: Callable[[bytes], CarrierProfile],
 ) -> AbstractAsyncContextManager[tuple[Agent, Address]]:
     """Return a context that runs an agent, and yields the agent and its address.
 
-    token: the access token with which the agent submits records to the node.
+    api: names the node in logs and metrics. The agent submits its records through ``local_api``.
     profile_of: returns the settings for building call records (``CarrierProfile``) from the member secret.
     Raises ConfigError if the node has no submit key, no member secret or no member.
     """
     return serving_agent(
-        _agent_settings(config, node, api, token, profile_of),
+        _agent_settings(config, node, api, local_api, profile_of),
         read_proxy_tokens(config.tokens, "--tokens"),
         config.agent_listen,
         option="--agent-listen",
@@ -44,7 +46,7 @@ def agent_in_node(
 
 
 def _agent_settings(
-    config: NodeConfig, node: Node, api: Address, token: str, profile_of: Callable[[bytes], CarrierProfile]
+    config: NodeConfig, node: Node, api: Address, local_api: LocalApi, profile_of: Callable[[bytes], CarrierProfile]
 ) -> AgentSettings:
     """Return the settings of the agent."""
     assert config.agent_spool is not None
@@ -63,7 +65,7 @@ def _agent_settings(
         profile=profile_of(node.member_secret),
         energy_on=lambda terms: parse_energy_profile(config.energy, carbon_basis=terms.carbon_basis, rules=terms.rules),
         vault=config.data / "vault",
-        token=lambda: token,
+        connection=LocalNode(local_api),
         sources=config.sources,
         times=read_join_timeouts(config.sources),
     )

@@ -9,7 +9,7 @@ import asyncio
 import signal
 import ssl
 import sys
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -43,6 +43,7 @@ from ledgerd.config.reloading import ConfigReloader, watch_file
 from ledgerd.http.client_limits import ClientLimits
 from ledgerd.http.connection_limits import PortLimits, PortListener
 from ledgerd.http.http_server import listen_error
+from ledgerd.http.local_api import LOCAL_API, LocalApi
 from ledgerd.node.node_keys import read_transparency_log_key
 from ledgerd.node.scrubber import describe_damage
 from ledgerd.node_service.call_supervisor import CallSupervisor
@@ -61,7 +62,6 @@ from ledgerd.runtime.keyfile import (
     ReloadableFile,
     Token,
     make_private_directory,
-    new_token,
     read_key,
     read_secret,
     read_small_file,
@@ -71,7 +71,7 @@ from ledgerd.runtime.listeners import stop_listening
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.node_counters import measure_loop_lag
 from ledgerd.runtime.python_process import run_main
-from ledgerd.settlement.service.page_requests import page_requester
+from ledgerd.settlement.service.page_requests import RequestPage, page_requester
 from ledgerd.vault.vault import Vault
 from p2p.limits import HANDSHAKES_MAX
 from p2p.transport import PATH, Transport
@@ -251,11 +251,12 @@ async def running_node(
     serve: ServeApp | None = None,
     start_agent: StartAgent | None = None,
     vault: Vault | None = None,
+    request_page: RequestPage | None = None,
 ) -> AsyncIterator[RunningNode]:
     """Run a node while the context is open. Raises ConfigError or StoreError.
 
     stop: set when the process is to end. If the node is still fetching a snapshot then, raises Stopped.
-    serve, start_agent: for a node that shares its ports and its intake with the nodes of other chains.
+    serve, start_agent, request_page: for a node that shares its process with settlement and other chains' nodes.
     vault: the node's vault, if the caller keeps it open.
     """
     genesis, serve = read_genesis(config), serve or serve_app
@@ -295,9 +296,8 @@ async def running_node(
         apply_config, calls = await _serve_calls(stack, config, node, renew_certificate)
         # Before the driver starts: after a crash, missing vault entries are restored from pending transactions.
         vault = _open_vault(stack, config, node) if vault is None else vault
-        for_agent, agent_token = new_token("agent", ["transactions"])
-        own = [agent_token] if config.agent_spool is not None else []
-        api, public_api = await _serve_api(stack, config, node, tokens, own, vault, serve)
+        app = _make_api(stack, config, node, tokens, vault, request_page)
+        api, public_api = await _serve_api(stack, config, app, serve)
         # Connect to peers only after everything else has started.
         node.driver.attach(transport)
         await transport.start()
@@ -311,7 +311,7 @@ async def running_node(
                 # An agent in this process uses the same vault, and reports its erasures.
                 _run_in_background(stack, report_erasures(vault, node))
         stack.enter_context(serve_backups(BackupParts("node", config.data, store, vault, config.agent_spool)))
-        agent, agent_listen = await _start_agent(stack, config, node, vault, (api, for_agent), start_agent)
+        agent, agent_listen = await _start_agent(stack, config, node, vault, (api, app[LOCAL_API]), start_agent)
         save_spool_path(config.data, config.agent_spool)
         yield RunningNode(node, api, listen, apply_config, index_damage, public_api, calls, agent, agent_listen)
 
@@ -321,10 +321,10 @@ async def _start_agent(
     config: NodeConfig,
     node: Node,
     vault: Vault | None,
-    access: tuple[Address, str],
+    access: tuple[Address, LocalApi],
     start_agent: StartAgent | None,
 ) -> tuple[Agent | None, Address | None]:
-    """Run the node's agent, if it has one; return it and its address. access: the API's address and a token."""
+    """Run the node's agent, if it has one; return it and its address. access: the API's address and routes."""
     if config.agent_spool is None:
         return None, None
     if start_agent is not None and vault is not None:
@@ -416,6 +416,8 @@ async def serve_app(
     await runner.setup()
     stack.push_async_callback(runner.cleanup)
     assert runner.server is not None
+    if LOCAL_API in app:
+        await stack.enter_async_context(app[LOCAL_API].serving(runner.server, STOP_SECONDS))
     try:
         listener = await port.open(runner.server, address.host, address.port, tls)
     except OSError as error:
@@ -524,25 +526,26 @@ def _make_record_settings(config: NodeConfig, node: Node, secret: bytes) -> Carr
     return CarrierProfile(secret, energy=energy, region=config.region, sensitive=sensitive)
 
 
-async def _serve_api(
+def _make_api(
     stack: AsyncExitStack,
     config: NodeConfig,
     node: Node,
     tokens: ReloadableFile[list[Token]] | None,
-    own: Sequence[Token],
     vault: Vault | None,
-    serve: ServeApp,
-) -> tuple[Address, Address | None]:
-    """Serve the API and the public API; return their addresses. ``own``: tokens in addition to those of the file."""
+    request_page: RequestPage | None,
+) -> web.Application:
+    """Return the application of the API, which follows the file of tokens until ``stack`` is closed."""
+    if request_page is None and config.settle_folder is not None:
+        request_page = page_requester(config.settle_folder)
     profile = _make_record_settings(config, node, node.member_secret) if node.member_secret is not None else None
-    # An agent in this process uses this address.
+    # An agent in this process shows this address in its log and metrics.
     hosts = config.allowed_hosts if config.agent_spool is None else (*config.allowed_hosts, config.api.host)
     log_key = None if config.checkpoint_key is None else read_transparency_log_key(config.checkpoint_key)
     witnesses = [parse_note_key(text, where="--witnesses", kinds=[COSIGNATURE]) for text in config.witnesses]
     if log_key is not None:
         get_log("api").info("checkpoint signing enabled", key=log_key.note_key(log_name_of(node.chain_id)).to_text())
     parts = ApiParts(
-        tokens=[*(tokens.value if tokens is not None else []), *own],
+        tokens=tokens.value if tokens is not None else [],
         hosts=hosts,
         vault=vault,
         profile=profile,
@@ -552,14 +555,20 @@ async def _serve_api(
         records_secret=node.member_secret or b"",
         records_retention_ms=config.records_retention,
         records_archive=open_storage(config.records_archive) if config.records_archive else None,
-        settlement=page_requester(config.settle_folder) if config.settle_folder is not None else None,
+        settlement=request_page,
         phone=read_phone_proxy(config.phone_url, config.phone_address, config.phone_secret),
     )
     app = make_app(node, parts)
+    app[LOCAL_API] = LocalApi("agent", ["transactions"])
     if tokens is not None:
-        _run_in_background(
-            stack, watch_file(tokens, "tokens", lambda found: app[CONTEXT].tokens.set_tokens([*found, *own]))
-        )
+        _run_in_background(stack, watch_file(tokens, "tokens", app[CONTEXT].tokens.set_tokens))
+    return app
+
+
+async def _serve_api(
+    stack: AsyncExitStack, config: NodeConfig, app: web.Application, serve: ServeApp
+) -> tuple[Address, Address | None]:
+    """Serve the API and the public API; return their addresses."""
     api = await serve(stack, app, config.api, "--api")
     if config.public_api is None:
         return api, None

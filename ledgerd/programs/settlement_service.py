@@ -137,7 +137,7 @@ def _serve_database(settings: SettleSettings, control: SettlementControl) -> Non
             )
             if not settings.agents:
                 log.warning("no agent configured: calls have no routes and prices", option="--agent")
-            for client in settings.settlement.signer.clients:
+            for client in settings.settlement.signer.clients if settings.streams_events else ():
                 threading.Thread(target=_wake_after_final_blocks, args=(client, woken, stopped), daemon=True).start()
             _follow_chain(following, woken, control.stopped, settings)
     finally:

@@ -91,7 +91,14 @@ class Client(ledgerd.Client):
 
     def for_chain(self, name: str) -> Client:
         """Return a client for another chain of the same service on this machine."""
-        return Client(f"{self.url.rpartition('/')[0]}/{name}", self._token)
+        return self._at(f"{self.url.rpartition('/')[0]}/{name}")
+
+    def for_agent(self) -> Client:
+        """Return a client for the agent of this chain of a service on this machine."""
+        return self._at(f"{self.url}/agent")
+
+    def _at(self, url: str) -> Client:
+        return Client(url, self._token)
 
     def _run(self, steps: Steps[T]) -> T:
         with self._convert_errors():

@@ -169,7 +169,7 @@ def agree(hub: Carrier, deck: Path, partner: Carrier, days_back: int = 1) -> Non
 
 def _governing(chain: Chain) -> SettlementClient:
     carrier = chain.carrier
-    client = settlement_settings(chain, url=chain.api_url, token=carrier.read_admin_token()).settlement
+    client = settlement_settings(chain, Client(chain.api_url, carrier.read_admin_token())).settlement
     key = read_key(carrier.govern_key, is_dev=False)
     return client.with_signer(TransactionSubmitter(client.signer.clients, key, member_id=carrier.name))
 

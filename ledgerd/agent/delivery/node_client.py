@@ -1,4 +1,4 @@
-"""Sends an agent's HTTP requests to nodes."""
+"""Sends an agent's requests to nodes: over HTTP, or directly to the node in its own process."""
 
 from __future__ import annotations
 
@@ -7,12 +7,17 @@ import os
 import ssl
 import traceback
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final, Protocol
+from urllib.parse import urlsplit
 
 import aiohttp
 
 from ledgerd.agent.delivery.node_answers import NodeAnswer
+from ledgerd.client.node_requests import Request
 from ledgerd.client.tls import make_tls_context
+
+if TYPE_CHECKING:
+    from ledgerd.http.local_api import LocalApi
 
 RESPONSE_TIMEOUT_S: Final = 30.0
 """The longest time to wait for a node's answer."""
@@ -20,8 +25,46 @@ CONNECT_S: Final = 5.0
 ANSWER_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
+class NodeConnection(Protocol):
+    """How an agent reaches its nodes; call ``open`` first and ``close`` at the end."""
+
+    def open(self, urls: Iterable[str]) -> None:
+        """Prepare for requests to the nodes at ``urls``. Call it from the event loop's thread."""
+
+    async def close(self) -> None:
+        """Close all connections."""
+
+    async def ask(self, method: str, url: str, body: bytes | None) -> NodeAnswer:
+        """Send a request to a node. The answer has status 0 if the node did not respond."""
+
+
+class LocalNode:
+    """The node in the agent's own process."""
+
+    def __init__(self, api: LocalApi) -> None:
+        self._api = api
+
+    def open(self, urls: Iterable[str]) -> None:
+        """Do nothing: there are no connections."""
+
+    async def close(self) -> None:
+        """Do nothing: there are no connections."""
+
+    async def ask(self, method: str, url: str, body: bytes | None) -> NodeAnswer:
+        """Call the route at the path of ``url``. The answer has status 0 if the node is stuck or has stopped."""
+        path = urlsplit(url)._replace(scheme="", netloc="").geturl()
+        request = Request(path, body, "application/msgpack", ANSWER_BYTES_MAX)
+        assert request.method == method
+        try:
+            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+                answer = await self._api.call("", request)
+        except OSError as error:
+            return NodeAnswer(0, _reason_of(error).encode())
+        return NodeAnswer(answer.status, answer.body)
+
+
 class NodeClient:
-    """Sends HTTP requests to nodes; call ``open`` first and ``close`` at the end."""
+    """Sends HTTP requests to nodes."""
 
     def __init__(self, token: Callable[[], str], why_not_trusted: Callable[[str, str], str]) -> None:
         """token, why_not_trusted: as in ``AgentSettings``."""

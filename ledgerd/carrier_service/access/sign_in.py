@@ -54,7 +54,7 @@ class SignIn:
         service = self._service
         if request.method in _SAFE_METHODS and _OPEN_PATH.fullmatch(request.rel_url.raw_path):
             return await handler(request)
-        if request.headers.get(hdrs.AUTHORIZATION) == f"Bearer {service.own_token}":
+        if VISIT in request and request[VISIT].is_local:
             return await handler(request)
         visit = request[VISIT] = Visit(self._browser_user(request))
         try:

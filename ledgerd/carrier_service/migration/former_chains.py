@@ -174,8 +174,7 @@ class FormerChains:
         if own is None or agent is None or follower is None:
             return
         await asyncio.to_thread(adopt_retention, agent.vault, own.vault, host.carrier.own_chain)
-        url = f"{host.local_url}/chains/{chain.name}"
-        settlement = settlement_settings(chain, url=url, token=host.own_token).settlement
+        settlement = settlement_settings(chain, runner.make_client()).settlement
         try:
             async with host.paused_router():
                 runner.is_moving = True

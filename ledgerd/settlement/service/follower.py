@@ -96,6 +96,8 @@ class SettleSettings:
     """Interval of requests to the node, if no events arrive."""
     is_paced: bool = field(default=False, kw_only=True)
     """Under steady traffic, read blocks in groups, unless a reader waits for them."""
+    streams_events: bool = field(default=True, kw_only=True)
+    """Whether to ask the nodes for their events. Otherwise the caller wakes the service after each final block."""
     local_agent: FindDestinations | None = field(default=None, kw_only=True)
     """Reads the vault of the only agent without a request."""
     metrics: Address | None = None

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Final, Literal
 
@@ -280,15 +281,18 @@ REQUESTS_MAX: Final = 16
 START_HINT: Final = "Ask the operator of this node to start it"
 
 
-def page_requester(folder: Path) -> RequestPage:
-    """Return a function that sends requests to the service whose socket is in a folder."""
-    slots = asyncio.Semaphore(REQUESTS_MAX)
+def page_requester(folder: Path, send: RequestPage | None = None) -> RequestPage:
+    """Return a function that sends requests to the service of a folder.
+
+    send: reaches the service, or raises OSError. By default, requests go through the socket in the folder.
+    """
+    slots, send = asyncio.Semaphore(REQUESTS_MAX), send or partial(_send_request, folder)
 
     async def ask(request: WebPageRequest) -> WebPageResponse:
         async with slots:
             try:
                 async with asyncio.timeout(RESPONSE_TIMEOUT_S):
-                    sent = await _send_request(folder, request)
+                    sent = await send(request)
             except TimeoutError:
                 raise ServiceDown("the settlement service did not respond in time", hint="Retry later") from None
             except (OSError, msgspec.DecodeError) as error:

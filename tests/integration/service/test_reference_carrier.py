@@ -4,6 +4,7 @@ For a long run, set LEDGERD_HISTORIES to a range of seeds, such as 1-200.
 """
 
 import os
+import threading
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import partial
@@ -59,11 +60,11 @@ def test_partners_without_ledgerd_get_statements_that_equal_the_model(tmp_path):
             alpha.command("partner", "statement", partner.name, period, file := tmp_path / f"{partner.name}.zip")
             assert CliRunner().invoke(verify.app, ["statement", str(file)]).exit_code == 0
     assert used == []
+    assert {thread for thread, _ in alpha.machine.network.connections} == {threading.current_thread()}
 
 
 @pytest.mark.parametrize("seed", range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1))
-@pytest.mark.usefixtures("virtual_machine")
-def test_every_account_equals_the_model(tmp_path, monkeypatch, seed):
+def test_every_account_equals_the_model(tmp_path, monkeypatch, virtual_machine, seed):
     shape = Shape(today=TODAY, seed=seed, partners=5, with_ledgerd=1, days=11, prefixes=2_000, us_rows=300)
     *without_ledgerd, joined = partners = make_partners(shape)
     traffic = Traffic(shape, partners)
@@ -87,3 +88,6 @@ def test_every_account_equals_the_model(tmp_path, monkeypatch, seed):
         assert two.settle(two.alpha, f"{shape.first_day}..{last_day}") == -100 * model.balance(
             joined, shape.first_day, last_day
         )
+    # The services connect only to each other.
+    called = {port for thread, port in virtual_machine.network.connections if thread is not threading.current_thread()}
+    assert called <= {int(one.carrier.settings.listen.rpartition(":")[2]) for one in two.both}

@@ -6,6 +6,7 @@ from ledger.errors import ConfigError
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.trunks_file import format_trunk, parse_trunk, read_trunks, write_trunks
 from ledgerd.carrier_service.chain_settings import node_config, read_platform, settlement_settings
+from ledgerd.remote import Client
 from tests.carrier_kit import make_carrier, make_chain
 
 
@@ -33,7 +34,7 @@ def test_a_chain_overrides_the_carrier_and_gets_the_region_of_the_platform(tmp_p
     chain.carrier.agent_config.write_text('region = "GB"\n')
     config = node_config(chain)
     assert (config.rebuild, config.archive, config.region) == ("keep", "s", "GB")
-    settings = settlement_settings(chain, url=chain.api_url, token="")
+    settings = settlement_settings(chain, Client(chain.api_url))
     assert (settings.tolerance, settings.wait_ms) == (15_000, 9_000)
 
 
