@@ -37,6 +37,7 @@ ItemKind = Literal[
     "no_customer",
     "no_supplier",
     "number_format",
+    "rate_by",
     "moving",
     "incomplete",
     "silent_days",
@@ -92,7 +93,7 @@ class Worth(msgspec.Struct, frozen=True):
 
 
 class OpenItem(msgspec.Struct, frozen=True):
-    """Calls that may belong on a statement, but are not in any account."""
+    """Calls that may belong on a statement, but are not in any account, or whose price is in doubt."""
 
     kind: ItemKind
     partner: str

@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.texts import Setting
+from ledger.texts import Setting, Text
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.own_chains import (
     account_folders,
@@ -29,7 +29,8 @@ from ledgerd.carrier_service.rate_drafts import (
     remember_answers,
     store_drafts,
 )
-from ledgerd.rating.schedule.rates import Mode
+from ledgerd.rating.decks.deck_choices import RateBy
+from ledgerd.rating.schedule.rates import Mode, RatingAnswer, Tariff
 from ledgerd.rating.schedule.store import Schedule
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
@@ -112,6 +113,18 @@ class OwnRates:
             self._schedule.publish()
         return self.list_uploads()
 
+    def set_rate_by(self, rate_by: RateBy, direction: str, product: str, *, actor: str) -> Tariff:
+        """Choose the number by which ported calls are rated where a deck does not say; return the tariff.
+
+        direction: may be empty if only one has such decks.
+        """
+        with self._journal.changing():
+            self._schedule.publish()
+            tariff = _tariff_to_answer(self._schedule.read(), direction, product)
+            self._schedule.store.set_answer(tariff, RatingAnswer(rate_by, actor, now_ms()))
+            self._schedule.publish()
+        return tariff
+
     def list_uploads(self) -> RateUploads:
         """Return all uploads, including those that were undone."""
         account = self._read_account()
@@ -154,6 +167,25 @@ class OwnRates:
             currencies=dict(zip(DIRECTIONS, terms.currencies, strict=True)),
             open_currencies=frozenset(DIRECTIONS) - priced,
         )
+
+
+def _tariff_to_answer(schedule: Schedule, direction: str, product: str) -> Tariff:
+    named = [each for each in schedule.tariffs() if each.product == product and direction in {"", each.direction}]
+    if not named:
+        raise ConfigError("the partner has no rates for this direction and product", hint="Upload a rate deck first")
+    unstated = [
+        tariff
+        for tariff, rates in zip(named, map(schedule.rates, named), strict=True)
+        if any(upload.mode == "replace" and not upload.terms.rate_by for upload in rates.uploads.values())
+        or not next(iter(rates.uploads.values())).terms.rate_by
+    ]
+    if not unstated:
+        hint = Text("To override that, upload the deck again with ", Setting("rate_by"))
+        raise ConfigError("every rate deck already specifies the number by which it rates calls", hint=hint)
+    if len(unstated) > 1:
+        what = "the direction is required, because the partner has rates for both"
+        raise ConfigError(what, where=Setting("direction"), expected=" or ".join(DIRECTIONS), reason="required")
+    return unstated[0]
 
 
 def _currencies_after(account: RatedAccount, drafts: Sequence[DraftRates]) -> list[str]:

@@ -10,6 +10,7 @@ from typing import Protocol
 from ledger.partner_references import caller_prefix
 from ledgerd.agent.routing.quotes import Quote, QuotedCall
 from ledgerd.carrier_service.chain_runner import ChainRunner
+from ledgerd.rating.decks.deck_choices import BY_LRN
 from ledgerd.rating.schedule.met_conditions import PriceError
 from ledgerd.rating.schedule.pricer import charge_for
 from ledgerd.rating.schedule.rates import Tariff
@@ -55,11 +56,13 @@ def quote_calls(service: ChainHost, calls: Sequence[QuotedCall]) -> list[Quote |
 
 
 def _quote(rates: TariffRates, calls: Sequence[QuotedCall]) -> dict[QuotedCall, Quote]:
-    numbers, times = [call.called.removeprefix("+") for call in calls], [call.answer_ms for call in calls]
+    rated = (call.lrn if call.lrn and rates.rate_by(call.answer_ms) == BY_LRN else call.called for call in calls)
+    numbers, times = [number.removeprefix("+") for number in rated], [call.answer_ms for call in calls]
     pricer, quotes = rates.pricer(numbers, min(times), max(times) + 1), {}
     for call, digits in zip(calls, numbers, strict=True):
         with suppress(PriceError):
-            if (rate := pricer.find(digits, caller_prefix(call.caller), call.answer_ms)) is not None:
+            dialled = call.called.removeprefix("+")
+            if (rate := pricer.find(digits, caller_prefix(call.caller), call.answer_ms, dialled=dialled)) is not None:
                 terms = rates.uploads[rate.upload].terms
                 if (units := charge_for(rate, call.talk_ms, terms.rounding)) is not None:
                     quotes[call] = Quote(units, terms.currency, rate.destination)

@@ -24,12 +24,13 @@ from ledgerd.carrier_service.own_rates import OwnRates, RateUploads
 from ledgerd.carrier_service.rate_drafts import Decks, Direction, RateRequest, check_answered
 from ledgerd.carrier_service.rate_review.effects import DeckEffects
 from ledgerd.carrier_service.rate_review.preview import refuse_implausible
+from ledgerd.carrier_service.rate_review.rated_numbers import RatedNumbers, find_calls_in_doubt, list_rated_numbers
 from ledgerd.carrier_service.rate_review.routes import EXAMPLE_DECK, PARTNER, NoticeDays, traffic_of
 from ledgerd.carrier_service.service import SERVICE
 from ledgerd.http.errors import NotFound
 from ledgerd.http.json_responses import json_response
 from ledgerd.http.routes import Content, Parameter, Route
-from ledgerd.rating.decks.deck_choices import DeckChoices
+from ledgerd.rating.decks.deck_choices import DeckChoices, RateBy
 from ledgerd.rating.schedule.rates import Mode
 from ledgerd.schemas.types import Count
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
@@ -76,6 +77,15 @@ class PartnerRatesRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=Tru
     """The notice period for increases, to remember for later previews."""
     is_confirmed: bool = False
     """Store the decks even if their preview has warnings."""
+
+
+class RateByRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A request to rate ported calls by their LRN or by the dialled number, where a deck does not say."""
+
+    rate_by: RateBy
+    direction: Direction | None = None
+    """``outgoing`` for what the partner charges, ``incoming`` for what you charge. Required if both have such decks."""
+    product: str = ""
 
 
 class HandoverState(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -166,6 +176,34 @@ async def post_undo(request: web.Request) -> RateUploads:
     return await _in_thread(lambda: OwnRates(service.carrier, partner).undo(int(number), actor=actor))
 
 
+async def get_rate_by(request: web.Request) -> RatedNumbers:
+    """List the answers and open questions about a partner's rates for ported numbers."""
+    service, partner = request.app[SERVICE], request.match_info["partner"]
+    service.tokens.require(request, READING_ROLE)
+    runners = list(service.chains.values())
+
+    def read() -> RatedNumbers:
+        schedule = OwnRates(service.carrier, partner).read_schedule()
+        return list_rated_numbers(partner, schedule, find_calls_in_doubt(runners, partner))
+
+    return await _in_thread(read)
+
+
+async def post_rate_by(request: web.Request) -> RatedNumbers:
+    """Choose the number by which ported calls are rated, and rerate them."""
+    service, partner = request.app[SERVICE], request.match_info["partner"]
+    actor = service.tokens.require(request, "settle").name
+    body, runners = await read_json(request, RateByRequest), list(service.chains.values())
+
+    def answer() -> RatedNumbers:
+        account = OwnRates(service.carrier, partner)
+        answered = account.set_rate_by(body.rate_by, body.direction or "", body.product, actor=actor)
+        doubts = [doubt for doubt in find_calls_in_doubt(runners, partner) if doubt.tariff != answered]
+        return list_rated_numbers(partner, account.read_schedule(), doubts)
+
+    return await _in_thread(answer)
+
+
 async def post_resume(request: web.Request) -> HandoverState:
     """Cancel the handover of an account, after the offer was declined or has expired."""
     service, partner = request.app[SERVICE], request.match_info["partner"]
@@ -231,6 +269,27 @@ PARTNER_ROUTES: Final = (
         "undoPartnerRates",
         "Undo the upload of a rate deck",
         parameters=[PARTNER, Parameter("upload", Count, "The upload's number.")],
+        roles=["settle"],
+        errors=[400, 503],
+    ),
+    Route(
+        "GET",
+        "/v1/partners/{partner}/rate-by",
+        get_rate_by,
+        "getRatedNumbers",
+        "List the answers and open questions about a partner's rates for ported numbers",
+        parameters=[PARTNER],
+        roles=[READING_ROLE],
+        errors=[400, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/partners/{partner}/rate-by",
+        post_rate_by,
+        "setRatedNumber",
+        "Rate ported calls by their LRN or by the dialled number",
+        parameters=[PARTNER],
+        body=Content(RateByRequest, example={"rate_by": "lrn", "direction": "incoming"}),
         roles=["settle"],
         errors=[400, 503],
     ),

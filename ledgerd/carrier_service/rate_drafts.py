@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 from types import MappingProxyType
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple, cast
 from zoneinfo import ZoneInfo
 
 from msgspec.structs import asdict, replace
@@ -24,7 +24,7 @@ from ledger.texts import Command, Setting, Text
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.partner_profiles import PartnerProfile
 from ledgerd.file_checks.verdict.choices import Choices, add_options
-from ledgerd.rating.decks.deck_choices import DeckChoices
+from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER, DeckChoices, RateBy
 from ledgerd.rating.decks.deck_guesses import INCREMENT
 from ledgerd.rating.decks.deck_questions import refuse_open_questions
 from ledgerd.rating.decks.increments import CallRounding
@@ -33,7 +33,7 @@ from ledgerd.rating.decks.rate_table import RateTerms
 from ledgerd.rating.periods import parse_holiday
 from ledgerd.rating.schedule.deck_modes import ModeChoice, choose_mode
 from ledgerd.rating.schedule.deck_worker import stage_deck
-from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Mode, Tariff, Upload
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Mode, RatingAnswer, Tariff, Upload
 from ledgerd.rating.schedule.staging import DeckJob, StagedDeck
 from ledgerd.rating.schedule.store import Schedule, ScheduleStore
 from ledgerd.rating.schedule.stored_rates import StoredRates
@@ -51,6 +51,10 @@ Decks = tuple[Path | None, Path | None]
 _FILE_SETTINGS: Final = {INCOMING: Setting("prices"), OUTGOING: Setting("their_prices")}
 _ANSWERS: Final = DeckChoices.__struct_fields__
 """The settings that a refusal may recommend."""
+_RATED_NUMBERS: Final = {
+    BY_LRN: "calls are rated by LRN, or by the dialled number if their CDR has no LRN",
+    BY_NUMBER: "calls are rated by the dialled number, even if it is ported",
+}
 
 
 class RateRequest(NamedTuple):
@@ -165,7 +169,7 @@ def _terms_of(deck: StagedDeck, choices: Choices, account: RatedAccount, tariff:
     rounding = price_list.rounding if choices.call_rounding or price_list.stated_rounding else usual_rounding
     holidays = tuple(parse_holiday(day, Setting("holidays", option="--holiday")) for day in choices.holiday)
     conditions = price_list.price_conditions(holidays, account.zone)
-    return RateTerms(price_list.currency, rounding, conditions)
+    return RateTerms(price_list.currency, rounding, conditions, choices.rate_by or price_list.rate_by)
 
 
 def can_stay_open(question: Guess) -> bool:
@@ -189,15 +193,23 @@ def check_answered(drafts: Sequence[DraftRates]) -> None:
 
 def store_drafts(store: ScheduleStore, drafts: Sequence[DraftRates], actor: str) -> list[DraftRates]:
     """Store decks, and return them with the numbers that their uploads were given. Raises StoreError."""
-    uploads = store.apply([(replace(draft.upload, actor=actor, time_ms=now_ms()), draft.deck.file) for draft in drafts])
+    uploads = store.apply([(_signed_upload(draft, actor), draft.deck.file) for draft in drafts])
     return [dataclasses.replace(draft, upload=upload) for draft, upload in zip(drafts, uploads, strict=True)]
+
+
+def _signed_upload(draft: DraftRates, actor: str) -> Upload:
+    upload = replace(draft.upload, actor=actor, time_ms=now_ms())
+    if rate_by := draft.choices.rate_by:
+        return replace(upload, answer=RatingAnswer(cast("RateBy", rate_by), actor, upload.time_ms))
+    return upload
 
 
 def remember_answers(carrier: Carrier, stored: Sequence[DraftRates]) -> None:
     """Save in the partner's profile how its decks were read. Raises LedgerError."""
     for draft in stored:
         partner, direction, product = draft.upload.tariff
-        choices, guesses = replace(draft.choices, currency=""), draft.deck.price_list.guesses
+        # The schedule keeps ``rate_by``, where it does not override what a later deck states.
+        choices, guesses = replace(draft.choices, currency="", rate_by=""), draft.deck.price_list.guesses
         profile = PartnerProfile(carrier, partner)
         profile.save_deck(
             direction, product, choices, guesses=guesses, upload=str(draft.upload.number), notice_days=draft.notice_days
@@ -224,11 +236,16 @@ def describe_stored(draft: DraftRates, zone: str) -> Iterator[str]:
     if price_list.questions:
         remarks.append("if that is wrong, upload the deck again with the correct increment or unit")
     remarks += [f'"{text[:160]}": {effect}' for text, effect in price_list.note_readings if effect]
-    remarks.append(describe_conditions(upload.terms.conditions))
+    remarks += [describe_conditions(upload.terms.conditions), describe_rated_number(draft)]
     if upload.terms.rounding != CallRounding():
         remarks.append(f"calls are {describe_rounding(upload.terms.rounding)}")
     for text in filter(None, (Text(remark).plain() for remark in remarks)):
         yield text if text.startswith(upload.file) else f"{upload.file}: {text}"
+
+
+def describe_rated_number(draft: DraftRates) -> str:
+    """Return by which number a deck rates ported calls; empty if nobody has said."""
+    return _RATED_NUMBERS.get(draft.after.rate_by(draft.upload.from_ms), "")
 
 
 def format_start(time_ms: int, zone: str) -> str:

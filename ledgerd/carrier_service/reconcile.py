@@ -31,6 +31,7 @@ from ledgerd.carrier_service.intake.silent_days import find_silent_days
 from ledgerd.carrier_service.moves.completion import find_unexpected
 from ledgerd.carrier_service.open_items import make_open_items
 from ledgerd.carrier_service.partner_rates import list_tariffs
+from ledgerd.carrier_service.rate_review.rated_numbers import as_open_item, find_calls_in_doubt
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
@@ -101,11 +102,13 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     followers = filter(None, (runner.settlement.follower for runner in runners))
     zones = {partner: zone for follower in followers for partner, zone in follower.billing_zones().items()}
     own_until_ms = {name: each.handovers.get(name, TIME_MS_MAX) for each in runners for name in each.listings}
+    ported = await asyncio.to_thread(find_calls_in_doubt, runners, scope.partner, from_ms, until_ms)
     return Reconciliation(
         days=rows,
         items=[
             *(item for topic in read.topics for item in find_missing_messages(topic)),
             *make_open_items(missing, priced, service.carrier.name, zones, own_until_ms),
+            *map(as_open_item, ported),
         ],
         topics=read.topics,
         unmatched_trunks=[

@@ -33,6 +33,7 @@ from ledgerd.cdr.call_routes import FROM_PARTNER, TO_PARTNER, CallRoute, decode_
 from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.cdr.partner_references import PartnerReferences, announcement_id
 from ledgerd.cdr.platforms.leg_direction import INCOMING
+from ledgerd.cdr.ported_numbers import read_lrn_at
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.vault.vault import Vault
 
@@ -68,6 +69,8 @@ class DestinationQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True, 
     """Also send the hashes of Call-ID and announcement."""
     settled: dict[str, Literal["incoming", "outgoing"]] = {}
     """By record key, the direction in which calls were settled so far. Those without a stored route keep it."""
+    with_lrn: bool = False
+    """Also send the first digits of the location routing numbers of ported calls."""
 
 
 class CallDestination(msgspec.Struct, frozen=True, gc=False):
@@ -109,6 +112,8 @@ class CallDestination(msgspec.Struct, frozen=True, gc=False):
     """The time until the first ringing or final response; null if the CDR does not have it."""
     is_failover: bool = False
     """Whether this is a failed attempt after which another route was tried."""
+    lrn: str | None = None
+    """With ``with_lrn``, if the number is ported: as ``prefix``, of its LRN; empty if that is unreadable or erased."""
 
 
 class CallDestinations(msgspec.Struct, frozen=True):
@@ -233,11 +238,28 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
                 product=route.product,
                 post_dial_ms=route.post_dial_ms,
                 is_failover=route.is_failover,
+                lrn=_lrn_digits(read_lrn(vault, key, route), query) if query.with_lrn else None,
             )
             found.append(routed)
     if decided:
         vault.store_routes(decided)
     return CallDestinations(found)
+
+
+def read_lrn(vault: Vault, record_key: bytes, route: CallRoute) -> str | None:
+    """Return a call's LRN: None if its number is not ported, empty if it is unreadable or erased. Raises StoreError."""
+    if route.lrn_at is None:
+        return None
+    view = vault.private_view(record_key)
+    cdr = view and view.fields.get("raw")
+    return read_lrn_at(cdr.value, route.lrn_at) if cdr else ""
+
+
+def _lrn_digits(lrn: str | None, query: DestinationQuery) -> str | None:
+    if not lrn:
+        return lrn
+    digits = lrn.removeprefix("+")
+    return digits[: query.digits if query.is_exact else min(query.digits, shown_digits(digits))]
 
 
 def _corrected_callee(callee: bytes, route: CallRoute | None) -> bytes:

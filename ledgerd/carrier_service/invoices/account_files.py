@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from itertools import compress, groupby, repeat
 from operator import itemgetter
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
@@ -14,6 +14,7 @@ from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.carrier_service.uploads.job_process import Progress, ShowProgress
 from ledgerd.cdr.call_routes import decode_routes
 from ledgerd.file_checks.calls.products import PRODUCT_COLUMN, product_prefix
+from ledgerd.rating.decks.deck_choices import BY_LRN
 from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.rating.schedule.met_conditions import NUMBER_DIGITS
@@ -24,6 +25,7 @@ from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.call_prices import account_rates
 from ledgerd.settlement.calls.live_matching import OUTGOING
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
+from ledgerd.vault.call_destinations import read_lrn
 from ledgerd.vault.vault import RecordPosition, Vault
 
 CALLS_MAX: Final = 2_000_000
@@ -73,6 +75,7 @@ class AccountCalls:
         count: their number.
         span_ms: when the first and the last one were set up.
         products: those of the calls; an empty name is the default product.
+        ported_spans: by product, when the first and the last call to a ported number were set up.
     """
 
     def __init__(self, tables: DatabaseReader, partner: str, period: str) -> None:
@@ -92,6 +95,9 @@ class AccountCalls:
         self._has_period = bool(period)
         self.span_ms: tuple[int, int] = first_ms, last_ms
         self.products: list[str] = sorted(products)
+        query = f"""SELECT product, min(start_ms), max(start_ms) FROM book.ported WHERE partner = $partner
+            AND direction = '{OUTGOING}' AND start_ms BETWEEN {first_ms} AND {last_ms} GROUP BY product"""  # noqa: S608 - constants and integers only
+        self.ported_spans = {product: (low, high) for product, low, high in tables.fetch_rows(query, self._values)}
 
     @property
     def are_worth_narrowing(self) -> bool:
@@ -115,13 +121,15 @@ class AccountCalls:
         start, answer = _time_sql("calls.start_ms"), _time_sql("coalesce(nullif(answer_ms, 0), calls.start_ms)")
         query = f"""SELECT split_part(record_ours, '/', 1) AS tx_id, split_part(record_ours, '/', 2)::INT AS tx_index,
                 prefix, concat({start}, ',', CASE WHEN seconds_ours > 0 OR price_ours > 0 THEN {answer} END, ',',
-                    coalesce(seconds_ours, 0){product})
+                    coalesce(seconds_ours, 0){product}), dialled, lrn
             FROM (SELECT * {self._calls}) calls LEFT JOIN (SELECT place, max(answer_ms) AS answer_ms FROM book.seen
                 WHERE partner = $partner AND is_ours GROUP BY place) ON place = record_ours
+            LEFT JOIN (SELECT place AS record_ours, dialled, lrn FROM book.ported WHERE partner = $partner)
+                USING (record_ours)
             ORDER BY height_ours, tx_id, tx_index"""  # noqa: S608 - constants and integers only
         unknown, written = 0, 0
         with path.open("wb") as file:
-            file.write(f"{names},called,caller\n".encode())
+            file.write(f"{names},called,caller{',lrn' * bool(self.ported_spans)}\n".encode())
             for rows in self._tables.fetch_batches(query, self._values):
                 records = _find_records(rows, record_keys)
                 keys = [record.record_key for record in records]
@@ -130,17 +138,24 @@ class AccountCalls:
                     its_callees, its_callers = self._read_numbers(vault, list(compress(records, keys)))
                     callees |= its_callees
                     callers |= its_callers
-                for key, (_, _, prefix, cells) in zip(keys, rows, strict=True):
+                for key, (_, _, prefix, cells, dialled, lrn) in zip(keys, rows, strict=True):
                     if not (called := callees.get(key)):
                         # The call was made, so it must keep its price.
-                        called, unknown = (
-                            f"+{prefix.ljust(NUMBER_DIGITS, '0')}".encode() if prefix else b"",
-                            unknown + 1,
-                        )
-                    file.write(b"%b,%b,%b\n" % (cells.encode(), _as_cell(called), _as_cell(callers.get(key, b""))))
+                        called, unknown = _fill_number(dialled or prefix), unknown + 1
+                    numbers = [called, callers.get(key, b"")]
+                    if self.ported_spans:
+                        numbers.append(called if lrn is None else self._read_lrn(vaults, key) or _fill_number(lrn))
+                    file.write(b",".join([cells.encode(), *map(_as_cell, numbers)]) + b"\n")
                 written += len(rows)
                 show(Progress("Reading your calls", 100 * written // self.count))
         return unknown
+
+    def _read_lrn(self, vaults: Sequence[Vault], key: bytes) -> bytes:
+        for vault in vaults if key else ():
+            for route in decode_routes(vault.routes_of([key]).get(key, "")):
+                if route.partner == self._values["partner"]:
+                    return (read_lrn(vault, key, route) or "").encode()
+        return b""
 
     def _read_numbers(
         self, vault: Vault, records: Sequence[RecordPosition]
@@ -159,7 +174,11 @@ class AccountCalls:
         return callees, callers
 
 
-def _find_records(rows: Sequence[tuple[str, int, str, str]], record_keys: ReadRecordKeys) -> list[RecordPosition]:
+def _fill_number(prefix: str | None) -> bytes:
+    return f"+{prefix.ljust(NUMBER_DIGITS, '0')}".encode() if prefix else b""
+
+
+def _find_records(rows: Sequence[tuple[Any, ...]], record_keys: ReadRecordKeys) -> list[RecordPosition]:
     """Return the record of each row. Rows begin with its transaction and its index."""
     records: list[RecordPosition] = []
     for tx_id, in_transaction in groupby(rows, itemgetter(0)):
@@ -179,11 +198,33 @@ def _as_cell(party: bytes) -> bytes:
 
 
 def write_rates(
-    table: RateTable, agreements: Sequence[PartnerTerms], span_ms: tuple[int, int], products: Sequence[str] = ("",)
+    table: RateTable,
+    agreements: Sequence[PartnerTerms],
+    span_ms: tuple[int, int],
+    products: Sequence[str] = ("",),
+    *,
+    rate_by: str = "",
 ) -> None:
     """Write the supplier's rates for the products of some calls. Raises LedgerError."""
     leads = {product: product_prefix(product, "") if len(products) > 1 else "" for product in products}
-    write_rate_table(table, {lead: _supplier_rates(agreements, product) for product, lead in leads.items()}, span_ms)
+    write_rate_table(
+        table, {lead: _supplier_rates(agreements, product) for product, lead in leads.items()}, span_ms, rate_by
+    )
+
+
+def find_rated_number(agreements: Sequence[PartnerTerms], calls: AccountCalls) -> str:
+    """Return the number by which the account rates ported calls; empty if nobody has said. Raises ConfigError."""
+    numbers = set[str]()
+    for product, (first_ms, last_ms) in (calls.ported_spans or dict.fromkeys(calls.products, calls.span_ms)).items():
+        rates = _supplier_rates(agreements, product)
+        uploads = rates.uploads_between(first_ms, last_ms + 1)
+        numbers.update(rates.rate_by(max(upload.from_ms, first_ms)) for upload in uploads)
+    if BY_LRN not in numbers:
+        return min(numbers, default="")
+    if len(numbers) > 1 and calls.ported_spans:
+        what = "only some of the ported calls are rated by LRN"
+        raise ConfigError(what, Setting("period"), hint="Enter a period in which all rate decks rate the same number")
+    return BY_LRN
 
 
 def uploads_in_force(

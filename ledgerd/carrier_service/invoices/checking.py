@@ -25,6 +25,7 @@ from ledgerd.carrier_service.invoices.account_files import (
     AccountCalls,
     CallTimes,
     CallTotals,
+    find_rated_number,
     uploads_in_force,
     write_rates,
 )
@@ -273,7 +274,11 @@ def _prepare(
         period = f"{days[0]}..{days[1]}" if days else ""
     with follower.tables.snapshot() as tables:
         calls = AccountCalls(tables, partner, period)
-        write_rates(RateTable(folder / worker.RATES_FILE), agreements, calls.span_ms, calls.products)
+        rate_by = find_rated_number(agreements, calls)
+        write_rates(RateTable(folder / worker.RATES_FILE), agreements, calls.span_ms, calls.products, rate_by=rate_by)
+        if rate_by and calls.ported_spans:
+            # An answer that was saved with an earlier check must not contradict the account.
+            job = msgspec.structs.replace(job, choices=msgspec.structs.replace(choices, rate_by=""))
         moved = read_moved_keys(runner.accounts.of(partner).journal if runner.accounts else None, calls.span_ms)
         with vaults_of(runner, agent.vault, partner) as vaults:
             unknown = calls.write(folder / worker.CALLS_FILE, vaults, keys_of, show)

@@ -71,7 +71,7 @@ async def missing_call_questions(
         texts += [
             f"The account may lack some of your calls in this period: {item.text}. {item.remedy}."
             for item in reconciliation.items
-            if item.size.calls > 0 and item.kind != "silent_days"
+            if item.size.calls > 0 and item.kind not in {"silent_days", "rate_by"}
         ]
         for day in reconciliation.days:
             deleted[day.day] = day.outcomes.get("discarded", Size()) + day.outcomes.get("expired", Size())

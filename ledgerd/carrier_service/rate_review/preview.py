@@ -12,7 +12,7 @@ from typing import Final, get_args
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
-from ledgerd.carrier_service.rate_drafts import DraftRates, format_start
+from ledgerd.carrier_service.rate_drafts import DraftRates, describe_rated_number, format_start
 from ledgerd.carrier_service.rate_review.effects import DeckEffects, describe_destination
 from ledgerd.carrier_service.rate_review.traffic import RecentTraffic
 from ledgerd.carrier_service.rate_review.views import CodeChange, CodeChanges, DeckPart, DeckPreview
@@ -43,6 +43,7 @@ def build_preview(draft: DraftRates, traffic: RecentTraffic) -> DeckPreview:
         *(f"{column.label}: {column.format}" for column in deck.readings[0].columns if not column.column),
         describe_conditions(upload.terms.conditions),
         f"calls are {describe_rounding(upload.terms.rounding)}",
+        describe_rated_number(draft),
         *effects.limits(),
         "the cost leaves out some new codes, which are longer than the digits stored for past calls" * has_split_codes,
     ]

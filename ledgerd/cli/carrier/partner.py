@@ -245,6 +245,34 @@ def undo(
     )
 
 
+@partner_app.command("rate-by", short_help="Rate ported calls by their LRN or by the dialled number.")
+def rate_by(
+    name: Name,
+    number: Annotated[str, typer.Argument(metavar="lrn|number", help="The number that the rates apply to.")],
+    direction: Annotated[
+        str, typer.Option(help="outgoing for what the partner charges, incoming for what you charge.")
+    ] = "",
+    product: Product = "",
+    home: Home = None,
+) -> None:
+    """Rate ported calls by their LRN or by the dialled number, where a rate deck does not say.
+
+    Example: ledgerctl partner rate-by beta lrn --direction outgoing
+    """
+    from ledgerd.carrier_service.own_rates import OwnRates
+
+    if number not in {"lrn", "number"}:
+        raise ConfigError("invalid value", expected="lrn or number", actual=number)
+    if direction not in {"", "incoming", "outgoing"}:
+        raise ConfigError("invalid direction", where="--direction", expected="incoming or outgoing", actual=direction)
+    carrier = Carrier.open(home)
+    with keep_owner(carrier.path):
+        tariff = OwnRates(carrier, name).set_rate_by(cast("Any", number), direction, product, actor=getpass.getuser())
+    calls = f"{product} calls {'from' if tariff.direction == 'incoming' else 'to'} {name}".lstrip()
+    typer.echo(f"Ported {calls} are now rated by {'LRN' if number == 'lrn' else 'the dialled number'}.")
+    typer.echo("For closed periods, the next statement has the difference.")
+
+
 @partner_app.command(short_help="Write the statement of a closed period, with its proof.")
 def statement(
     name: Name,

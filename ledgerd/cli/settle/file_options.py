@@ -63,6 +63,7 @@ class DeckOptions:
     deck_prefix: Annotated[
         str, typer.Option(metavar="DIGITS", help="Tech prefix to remove from the rate deck's codes, or none.")
     ] = ""
+    rate_by: Annotated[str, typer.Option(help="lrn | number: rate ported numbers by LRN or by dialled number.")] = ""
     confirm_note: Annotated[
         list[str] | None,
         typer.Option(metavar="KEY", help="Accept how a note or column was read. The question about it shows its key."),
@@ -121,7 +122,6 @@ class FileOptions(DeckOptions):
     strip_prefix: Annotated[
         list[str] | None, typer.Option(metavar="DIGITS", help="Tech prefix to remove from called numbers, or none.")
     ] = None
-    rate_by: Annotated[str, typer.Option(help="lrn | number: rate ported numbers by LRN or by dialled number.")] = ""
     where: Annotated[
         list[str] | None,
         typer.Option(

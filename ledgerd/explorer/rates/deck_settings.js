@@ -9,6 +9,7 @@ const UNITS = ["minute", "second", "increment"];
 const CHOICES = [
   ["rate_unit", "Rate unit", [...UNITS.map((unit) => [unit, `Per ${unit}`]), ...UNITS.map((unit) => [`cents/${unit}`, `Cents or pence per ${unit}`])]],
   ["dates", "Date order", [["day-first", "Day first"], ["month-first", "Month first"], ["year-first", "Year first"]]],
+  ["rate_by", "Ported numbers", [["lrn", "Rate by LRN"], ["number", "Rate by dialled number"]]],
   ["call_rounding", "Rounding per call", [..."234"].flatMap((places) => [[places, `${places} decimals`], [`${places}-up`, `${places} decimals, rounded up`]])],
 ];
 /** The settings that are typed: name, label and example. */

@@ -9,6 +9,7 @@ import { listing, section, tag } from "../settlement/parts.js";
 import { reviewDecks } from "./deck_review.js";
 
 const MODES = [["", "As the file says"], ["amend", "Amendment: keep other codes"], ["replace", "Full deck: close other codes"]];
+const RATED_NUMBERS = { lrn: "LRN", number: "dialled number" };
 
 /**
  * Show a partner's rates in `page`.
@@ -17,7 +18,8 @@ const MODES = [["", "As the file says"], ["amend", "Amendment: keep other codes"
 export async function mountPartnerRates(page, account, notes = []) {
   const { partner, mayEdit } = account;
   const path = `v1/partners/${encodeURIComponent(partner)}/rates`;
-  const { uploads } = await fetchJson(path);
+  const rateByPath = `v1/partners/${encodeURIComponent(partner)}/rate-by`;
+  const [{ uploads }, { rates }] = await Promise.all([fetchJson(path), fetchJson(rateByPath)]);
   const done = async (messages) => {
     await mountPartnerRates(page, account, messages);
     page.querySelector("h1")?.focus();
@@ -25,7 +27,25 @@ export async function mountPartnerRates(page, account, notes = []) {
   const context = { ...account, path, uploads, done };
   setContent(page, pageHeading(`Rates with ${partner}`),
     notes.length ? h("div", { class: "banner done", role: "status" }, notes.map((note) => h("p", null, note))) : null,
+    rates.length ? portedNumbers({ ...context, path: rateByPath }, rates) : null,
     mayEdit ? uploadForm(context) : readOnlyNote(), uploadList(context));
+}
+
+/** Return the answers and open questions about the number by which ported calls are rated. */
+function portedNumbers({ partner, mayEdit, path, done }, rates) {
+  const answer = ({ direction, product }, value) => runForm(list, async () => {
+    await fetchJson(path, { body: { direction, product, rate_by: value } });
+    await done([`Ported calls are now rated by ${RATED_NUMBERS[value]}. For closed periods, the next statement has the difference.`]);
+  });
+  const isOpen = (rate) => !rate.rate_by || rate.calls_in_doubt > 0;
+  const buttons = (rate) => Object.entries(RATED_NUMBERS).filter(([value]) => isOpen(rate) || value !== rate.rate_by)
+    .map(([value, name]) => [h("button", { type: "button", onclick: () => answer(rate, value) }, `Rate by ${name}`), " "]);
+  const rows = rates.map((rate) => [rate.direction === "incoming" ? "you" : partner, rate.product || muted("default"),
+    rate.rate_by ? RATED_NUMBERS[rate.rate_by] : [tag("not specified", "warn"), h("span", { class: "second" }, `${f.plural(rate.calls_in_doubt, "call")} in doubt`)],
+    mayEdit ? buttons(rate) : ""]);
+  const list = section("Ported numbers", null, h("p", null, "Where a deck does not specify it, choose whether its rates apply to the location routing number (LRN) or to the dialled number."),
+    listing("Rating of ported numbers", [["Charged by"], ["Product"], ["Rated by"], ["Change"]], rows, ""), statusArea());
+  return list;
 }
 
 function uploadForm({ partner, path, uploads, done }) {

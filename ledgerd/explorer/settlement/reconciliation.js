@@ -16,9 +16,9 @@ const OUTCOMES = {
   expired: "Expired", dead_letters: "Dead letters", discarded: "Discarded", closed_chain: "On a closed chain",
 };
 /** @type {Record<string, string>} */
-const KINDS = { unassigned: "Trunks", no_customer: "No customer", no_supplier: "No supplier", number_format: "Number format", no_agreement: "Agreement", unreferenced: "Not billed", dead_letters: "Rejected", remainder: "Remainder", moving: "Moving", unread_messages: "Kafka", expired_messages: "Kafka" };
+const KINDS = { unassigned: "Trunks", no_customer: "No customer", no_supplier: "No supplier", number_format: "Number format", rate_by: "Ported numbers", no_agreement: "Agreement", unreferenced: "Not billed", dead_letters: "Rejected", remainder: "Remainder", moving: "Moving", unread_messages: "Kafka", expired_messages: "Kafka" };
 /** @type {Record<string, string>} */
-const WORTH = { no_customer: "They cost you", no_supplier: "They are billed at", number_format: "In doubt: up to" };
+const WORTH = { no_customer: "They cost you", no_supplier: "They are billed at", number_format: "In doubt: up to", rate_by: "In doubt: up to" };
 const DAY_MS = 86_400_000;
 const URGENT_MS = 14 * DAY_MS;
 
@@ -27,8 +27,10 @@ const URGENT_MS = 14 * DAY_MS;
  * @param {string} kind
  * @param {string} chainRoot the URL of the partner's chain, relative to the page
  * @param {string} serviceRoot the URL of the start page
+ * @param {string} partner
  */
-export function remedyLink(kind, chainRoot, serviceRoot) {
+export function remedyLink(kind, chainRoot, serviceRoot, partner) {
+  if (kind === "rate_by") return [`${serviceRoot}#/rates?partner=${partner}`, "Answer"];
   if (["unassigned", "no_customer", "no_supplier"].includes(kind)) return [`${serviceRoot}#/trunks`, "Assign"];
   if (kind === "number_format") return [`${serviceRoot}#/trunks`, "Answer"];
   if (kind === "dead_letters") return [`${serviceRoot}#/`, "Review"];
@@ -50,7 +52,7 @@ export function reconciliationTasks({ items, unmatched_trunks: trunks }, status)
   const isOpen = (/** @type {any} */ item) => item.size.calls > 0 && (item.kind !== "waiting" || status.waiting[item.partner]);
   const calls = items.filter(isOpen).map((/** @type {any} */ item) => {
     const chain = status.chains.find((/** @type {any} */ each) => each.state === "running" && each.partners.includes(item.partner));
-    const [href, action] = item.needs_rates ? [`#/rates?partner=${item.partner}`, "Upload"] : item.partner && !chain ? [] : remedyLink(item.kind, `chains/${chain?.name}/`, "");
+    const [href, action] = item.needs_rates ? [`#/rates?partner=${item.partner}`, "Upload"] : item.partner && !chain ? [] : remedyLink(item.kind, `chains/${chain?.name}/`, "", item.partner);
     const leftMs = item.kind === "unassigned" ? status.unassigned_left_ms : status.waiting[item.partner]?.window_left_ms;
     const expiry = typeof leftMs !== "number" || !["unassigned", "no_agreement", "waiting"].includes(item.kind) ? "" : ` The oldest expires in ${f.plural(Math.max(0, Math.floor(leftMs / DAY_MS)), "day")}.`;
     const worth = item.worth ? `${!item.worth.is_estimate && WORTH[item.kind] || "Worth about"} ${money(item.worth.amount, item.worth.currency)}.` : "The value is unknown.";

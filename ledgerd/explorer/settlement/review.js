@@ -163,12 +163,12 @@ function doubtsPanel({ partner, period, differences, tolerated, gaps, state, lin
 const ACCEPTANCES = {
   difference: (value, currency) => `Accept differences of up to ${money(value, currency)}`,
   unpriced: (value) => `Continue without ${f.plural(Number(value), "unpriced call")}`,
-  missing: (value) => `Continue without ${f.plural(Number(value), "call")} that may be missing`,
+  missing: (value, _, kind) => kind === "rate_by" ? "Rate ported calls by the dialled number for now" : `Continue without ${f.plural(Number(value), "call")} that may be missing`,
   unexplained: (value, currency) => `Accept an unexplained difference of up to ${money(value, currency)}`,
 };
 
-function remedy({ kind, command }) {
-  const [href, label] = remedyLink(kind, "", "../../");
+function remedy({ kind, command }, partner) {
+  const [href, label] = remedyLink(kind, "", "../../", partner);
   return href ? [" ", h("a", { href }, label)] : operatorCommand(command);
 }
 
@@ -188,7 +188,7 @@ function approvalForm(review, own, onSigned) {
   return signingForm(title, sign,
     obstacles.map((obstacle) => (obstacle.accept
       ? h("label", { class: "accept" }, h("input", { type: "checkbox", required: true }),
-        h("span", null, h("strong", null, ACCEPTANCES[obstacle.accept](obstacle.value, currency)), h("span", { class: "second" }, explanation(obstacle), remedy(obstacle))))
+        h("span", null, h("strong", null, ACCEPTANCES[obstacle.accept](obstacle.value, currency, obstacle.kind)), h("span", { class: "second" }, explanation(obstacle), remedy(obstacle, partner))))
       : h("p", { class: "banner warn" }, explanation(obstacle)))),
     h("p", null, effect, " Later changes will appear as adjustments on the next statement."),
     h("p", { class: "filter-end" }, h("button", { class: "primary", disabled: isBlocked(review) }, `${verb}: ${paymentsText(review.payments, own)}`),

@@ -38,7 +38,7 @@ from ledgerd.file_checks.verdict.reconciliation import (
     Reconciliation,
 )
 from ledgerd.rating.call_matching import remove_duplicates
-from ledgerd.rating.decks.deck_choices import NONE
+from ledgerd.rating.decks.deck_choices import BY_LRN, NONE
 from ledgerd.rating.decks.price_conditions import HOURS, PriceListConditions, condition_name_sql
 from ledgerd.rating.decks.price_list import PriceList, read_deck
 from ledgerd.rating.decks.price_table import create_price_list_table
@@ -58,6 +58,7 @@ if TYPE_CHECKING:
     from ledgerd.tables.file_reading import FileReading
 
 RATING_BY_LRN: Final = "rating by LRN"
+_IS_NORTH_AMERICAN: Final = "number // 10000000000 = 1"
 PORTED_RATE_FACTOR: Final = 20
 """A ported number may cost this many times the average rate."""
 DECK_COUNTRIES_MAX: Final = 10
@@ -206,7 +207,7 @@ class PricedFiles:
         condition = condition_name_sql(self.db, self.conditions)
         # A number without its country code would be rated as one of another country.
         dialled = "CASE WHEN NOT is_national THEN number END"
-        number = f"coalesce(lrn, {dialled})" if is_by_lrn else dialled
+        number = f"coalesce(CASE WHEN {_IS_NORTH_AMERICAN} THEN lrn END, {dialled})" if is_by_lrn else dialled
         if self._has_products:
             number = assign_products(self.db, number, has_theirs="theirs" in self.sides)
         self.calls_by_condition = {
@@ -220,7 +221,7 @@ class PricedFiles:
     def _choose_rated_number(self) -> bool:
         """Return whether calls are rated by their location routing number. Raises ConfigError if no file has it."""
         having = [name for name, side in self.sides.items() if "lrn" in side.file.columns]
-        choice, is_stated = self.choices.rate_by, self.price_list.is_by_lrn
+        choice, is_stated = self.choices.rate_by, self.price_list.rate_by == BY_LRN
         if choice == "lrn" and not having:
             raise ConfigError(
                 "no call file has an LRN column", where=Setting("rate_by"), hint=column_hint("lrn"), reason="conflict"
@@ -232,7 +233,7 @@ class PricedFiles:
             self._guesses.append(Guess(RATING_BY_LRN, reading, advice=advice))
         elif not choice and is_stated:
             self._guesses.append(Guess(RATING_BY_LRN, "calls are rated by LRN", evidence="the rate deck specifies it"))
-        elif not choice and having and self.price_list.lengths:
+        elif not choice and having and self.price_list.lengths and not self.price_list.rate_by:
             other = Alternative("the supplier rates by LRN", {"rate_by": "lrn"})
             reading = "calls are rated by the dialled number"
             self._guesses.append(Guess(RATING_BY_LRN, reading, (other,), confirm={"rate_by": "number"}))
@@ -248,7 +249,7 @@ class PricedFiles:
             UPDATE {name} SET lrn = ported.lrn
             FROM (SELECT number, mode(lrn) AS lrn FROM {source} GROUP BY number) ported
             WHERE ported.number = {name}.number""")
-        is_unknown = f"number // 10000000000 = 1 AND number NOT IN (SELECT number FROM {source})"
+        is_unknown = f"{_IS_NORTH_AMERICAN} AND number NOT IN (SELECT number FROM {source})"
         count, talk_ms, total_ms = self.first_row(f"""SELECT count(*) FILTER ({is_unknown}),
             sum(talk_ms) FILTER ({is_unknown}), sum(talk_ms) FROM {name} WHERE talk_ms > 0""")
         if count and talk_ms * PORTED_RATE_FACTOR > MATERIAL_SHARE * total_ms:

@@ -67,7 +67,6 @@ class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid
 
     # Numbers.
     strip_prefix: tuple[str, ...] = ()
-    rate_by: str = ""
 
     # Which calls.
     where: tuple[str, ...] = ()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 
@@ -22,6 +22,10 @@ from ledgerd.rating.decks.peak_hours import PeakHours, parse_peak_hours_option
 
 NONE: Final = "none"
 """As a country or a tech prefix: take the numbers as they are written."""
+RateBy = Literal["lrn", "number"]
+"""Whether a call to a ported number is rated by its location routing number, or by the dialled number."""
+BY_LRN: Final = "lrn"
+BY_NUMBER: Final = "number"
 
 
 class DeckTerms(NamedTuple):
@@ -53,6 +57,7 @@ class DeckChoices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
     peak_hours: str = ""
     deck_prefix: str = ""
     confirm_note: tuple[str, ...] = ()
+    rate_by: str = ""
 
     def deck_terms(self) -> DeckTerms:
         """Return the terms that the user states for the rate deck. Raises ConfigError."""

@@ -38,7 +38,17 @@ _LARGE_CURRENCIES: Final = frozenset({"", "EUR", "USD", "GBP", "CHF", "AUD", "CA
 _DOLLARS: Final = frozenset({"USD", "AUD", "CAD", "NZD", "SGD", "HKD", "MXN"})
 _PENCE: Final = re.compile(r"\b(?:pence|ppm|gbx|p ?/ ?min|p per min)|\(p\)|^[0-9.]+ ?p$", re.IGNORECASE)
 _BILLING_UNIT: Final = re.compile(r"cycle|unit|周期", re.IGNORECASE)
-_LRN: Final = re.compile(r"(?<!non[ -])(?<!not )(?<!no )(?<![a-z])lrn(?![a-z])|location routing number", re.IGNORECASE)
+_LRN_WORD: Final = r"(?:(?<![a-z])lrns?(?![a-z])|location routing number)(?![ -](?:dip|look|quer|fee|charge))"
+_LRN: Final = re.compile(_LRN_WORD, re.IGNORECASE)
+_NOT_LRN: Final = re.compile(
+    rf"\b(?:non|not|no|never|without|regardless of|instead of|rather than)[ _-]?(?:(?:rated|billed|based) )?"
+    rf"(?:(?:by|on) )?(?:the )?{_LRN_WORD}|{_LRN_WORD}(?:: ?no\b| (?:is |are |does |do )?not\b)",
+    re.IGNORECASE,
+)
+_BY_DIALLED: Final = re.compile(
+    r"(?<!not )\b(?:rated|rating|billed|billing|based) (?:by|on) (?:the )?(?:dial?led (?:number|digits)|dnis)",
+    re.IGNORECASE,
+)
 
 
 def stated_currency(texts: Sequence[str], wanted: str) -> str:
@@ -54,7 +64,16 @@ def stated_currency(texts: Sequence[str], wanted: str) -> str:
 
 def is_rated_by_lrn(reader: PriceListReader) -> bool:
     """Return whether a deck says that its prefixes are location routing numbers, and not the dialled ones."""
-    return any(map(_LRN.search, (reader.column_name("prefix"), reader.sheet.title, *reader.sheet.above)))
+    return any(_LRN.search(_NOT_LRN.sub("", text)) for text in _headings(reader))
+
+
+def is_rated_by_dialled_number(reader: PriceListReader) -> bool:
+    """Return whether a deck says that location routing numbers do not count."""
+    return any(_NOT_LRN.search(text) or _BY_DIALLED.search(text) for text in _headings(reader))
+
+
+def _headings(reader: PriceListReader) -> tuple[str, ...]:
+    return reader.column_name("prefix"), reader.sheet.title, *reader.sheet.above
 
 
 def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt], given: Collection[str]) -> Iterator[Guess]:

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
 from ledgerd.rating.decks.code_forms import CodeForms
-from ledgerd.rating.decks.deck_choices import DeckChoices
+from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER, DeckChoices
 from ledgerd.rating.decks.deck_columns import DeckColumns
 from ledgerd.rating.decks.deck_database import open_deck
 from ledgerd.rating.decks.deck_guesses import (
@@ -35,6 +35,7 @@ from ledgerd.rating.decks.deck_guesses import (
     STATED_INCREMENT,
     column_guesses,
     increment_guesses,
+    is_rated_by_dialled_number,
     is_rated_by_lrn,
     rounding_guesses,
     stated_currency,
@@ -91,6 +92,7 @@ class PriceList:
         has_more_terms: some prices have ``first_rate`` or ``least``.
         guesses: the choices between plausible readings that were made.
         is_by_lrn: the list says that calls are rated by their location routing number.
+        is_by_dialled_number: the list says that they are not.
         has_grace: some calls are free because they are short.
         has_included: some prices have seconds that are deducted from each call.
         rounding: how the charge of each call is rounded.
@@ -116,6 +118,7 @@ class PriceList:
     has_more_terms: bool = False
     guesses: tuple[Guess, ...] = ()
     is_by_lrn: bool = False
+    is_by_dialled_number: bool = False
     has_grace: bool = False
     has_included: bool = False
     rounding: CallRounding = field(default_factory=CallRounding)
@@ -136,6 +139,13 @@ class PriceList:
     def questions(self) -> tuple[Guess, ...]:
         """Return the guesses that neither the deck nor the user has settled."""
         return tuple(guess for guess in self.guesses if not guess.evidence)
+
+    @property
+    def rate_by(self) -> str:
+        """Return the number by which the list rates ported calls; empty if it does not say, or says both."""
+        if self.is_by_lrn == self.is_by_dialled_number:
+            return ""
+        return BY_LRN if self.is_by_lrn else BY_NUMBER
 
     def price_conditions(self, holidays: tuple[str, ...], default_zone: str = "") -> PriceListConditions:
         """Return the conditions on which the rates depend. default_zone: for a deck that states none."""
@@ -190,6 +200,7 @@ def read_deck(
         has_more_terms=bool(has_more_terms),
         guesses=tuple(guesses),
         is_by_lrn=any(map(is_rated_by_lrn, readers)),
+        is_by_dialled_number=any(map(is_rated_by_dialled_number, readers)),
         has_grace=bool(has_grace),
         has_included=bool(has_included),
         rounding=terms.rounding or stated_rounding or CallRounding(),

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import PriceListConditions
 from ledgerd.rating.decks.price_list import PriceList
@@ -31,6 +32,8 @@ class RateTerms(msgspec.Struct, frozen=True):
     currency: str
     rounding: CallRounding
     conditions: PriceListConditions
+    rate_by: str = ""
+    """As in ``PriceList``."""
 
 
 class RateTable(PosixPath):
@@ -64,6 +67,8 @@ class RateTable(PosixPath):
             notes=(),
             conditions=terms.conditions.names,
             region=terms.conditions.region,
+            is_by_lrn=terms.rate_by == BY_LRN,
+            is_by_dialled_number=terms.rate_by == BY_NUMBER,
             has_more_terms=bool(has_more_terms),
             has_grace=bool(has_grace),
             has_included=bool(has_included),

@@ -55,15 +55,16 @@ class Pricer:
         self._tests: dict[int, MetConditions] = {}
 
     def price(
-        self, digits: str | None, origin: int, answer_ms: int | None, talk_ms: int
+        self, digits: str | None, origin: int, answer_ms: int | None, talk_ms: int, *, dialled: str = ""
     ) -> tuple[int | None, str | None]:
         """Return a call's price in 10^-4 of the currency, and its destination; None if there is no rate for it.
 
-        digits: the first digits of the called number. origin: see ``caller_prefix``. Raises PriceError.
+        digits: the first digits of the called number. origin: see ``caller_prefix``. dialled: as for ``find``.
+        Raises PriceError.
         """
         if answer_ms is None:
             return 0, None
-        rate = self.find(digits, origin, answer_ms) if digits else None
+        rate = self.find(digits, origin, answer_ms, dialled=dialled) if digits else None
         if rate is None:
             return None, None
         return charge_for(rate, talk_ms, self._terms[rate.upload].rounding), rate.destination
@@ -72,8 +73,11 @@ class Pricer:
         """Return how many digits of a number decide its price: those of the longest prefix that it has."""
         return next((length for length in self._lengths if self._rates_of(digits[:length])), 0)
 
-    def find(self, digits: str, origin: int, answer_ms: int) -> Rate | None:
-        """Return the rate that applies to a call. Raises PriceError."""
+    def find(self, digits: str, origin: int, answer_ms: int, *, dialled: str = "") -> Rate | None:
+        """Return the rate that applies to a call. Raises PriceError.
+
+        dialled: if ``digits`` are those of an LRN, the called number, which still decides the jurisdiction.
+        """
         digits = digits.lstrip("0")
         for length in self._lengths:
             best, best_rank = None, _INT64_MAX
@@ -83,7 +87,7 @@ class Pricer:
                 if not rate.condition:
                     best = best or rate
                     continue
-                met = self._test_of(rate.upload)(digits, origin, answer_ms)
+                met = self._test_of(rate.upload)(dialled or digits, origin, answer_ms)
                 if rate.condition in met and (rank := met.index(rate.condition)) < best_rank:
                     best, best_rank = rate, rank
             if best is not None:

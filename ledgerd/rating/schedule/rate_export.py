@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter
 
+from msgspec.structs import replace
+
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
@@ -14,17 +16,19 @@ from ledgerd.rating.schedule.rates import Upload
 from ledgerd.rating.schedule.tariff_rates import TariffRates
 
 
-def write_rate_table(table: RateTable, tariffs: Mapping[str, TariffRates], span_ms: tuple[int, int]) -> None:
+def write_rate_table(
+    table: RateTable, tariffs: Mapping[str, TariffRates], span_ms: tuple[int, int], rate_by: str = ""
+) -> None:
     """Write the rates for the calls that were set up in a span of time. Raises LedgerError.
 
-    tariffs: by the text that precedes their prefixes, to tell them apart.
+    tariffs: by the text that precedes their prefixes, to tell them apart. rate_by: as in ``RateTerms``.
     """
     uploads = {lead: rates.uploads_between(span_ms[0], span_ms[1] + DAY_MS) for lead, rates in tariffs.items()}
     terms = [upload.terms for listed in uploads.values() for upload in reversed(listed)]
     if not terms:
         raise ConfigError("the account has no rate deck for your calls to this partner", hint="Add the partner's rates")
     rows = (row for lead, listed in uploads.items() if listed for row in _rows(lead, tariffs[lead], listed))
-    table.write(_common_terms(terms), rows)
+    table.write(replace(_common_terms(terms), rate_by=rate_by), rows)
 
 
 def _rows(lead: str, rates: TariffRates, uploads: Sequence[Upload]) -> Iterator[Sequence[object]]:

@@ -8,6 +8,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
+from ledgerd.rating.decks.deck_choices import RateBy
 from ledgerd.rating.decks.rate_table import RateTerms
 
 INCOMING: Final = "incoming"
@@ -63,6 +64,14 @@ class Rate(msgspec.Struct, frozen=True, gc=False):
     """Its position among that upload's rows for the prefix."""
 
 
+class RatingAnswer(msgspec.Struct, frozen=True):
+    """A user's answer to which number a tariff rates ported calls by."""
+
+    rate_by: RateBy
+    actor: str
+    time_ms: int
+
+
 class Upload(msgspec.Struct, frozen=True, kw_only=True):
     """A rate deck that was applied to a tariff."""
 
@@ -82,3 +91,5 @@ class Upload(msgspec.Struct, frozen=True, kw_only=True):
     time_ms: int = 0
     undone_ms: int | None = None
     undone_by: str = ""
+    answer: RatingAnswer | None = None
+    """Applies if the deck does not say by which number it rates ported calls."""

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ledger.errors import InputError
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_database import deck_database
-from ledgerd.rating.decks.deck_questions import note_key, note_question
 from ledgerd.rating.decks.price_list import PriceList, read_deck
 from ledgerd.rating.periods import Calendar, is_known_zone
 from ledgerd.rating.rate_layers import FOREVER_MS
@@ -24,7 +22,6 @@ PREFIX_DIGITS_MAX: Final = 15
 """The length of the longest telephone number."""
 ORIGIN_DIGITS: Final = 4
 """A call's record has only this many digits of the caller's number."""
-_BY_LRN: Final = "the rate deck uses LRNs, but an account rates the dialled number, so ported numbers may be misrated"
 _FETCHED_ROWS: Final = 8_192
 
 
@@ -58,8 +55,6 @@ def stage_here(job: DeckJob) -> StagedDeck:
     with deck_database(job.folder) as db:
         price_list = read_deck(db, job.path, job.folder, job.choices, default_zone=job.zone)
         _check_can_price(price_list, job.path)
-        if price_list.is_by_lrn and note_key(_BY_LRN) not in job.choices.confirm_note:
-            price_list = replace(price_list, guesses=(*price_list.guesses, note_question(_BY_LRN, _BY_LRN)))
         ((has_closings,),) = db.execute("SELECT bool_or(action = 'close') FROM deck_row").fetchall()
         start_ms = _find_start(db, price_list, job)
         # The date in a title matters only if there are earlier rates, as in a file check.

@@ -20,7 +20,7 @@ from ledger.texts import Setting
 from ledgerd.rating.decks.rate_table import RateTerms
 from ledgerd.rating.schedule.database import create_database, damaged, open_database
 from ledgerd.rating.schedule.deck_files import STAGED, DeckFile, Series, checksum_of
-from ledgerd.rating.schedule.rates import Mode, Tariff, Upload
+from ledgerd.rating.schedule.rates import Mode, RatingAnswer, Tariff, Upload
 from ledgerd.rating.schedule.stored_rates import StoredDeck, StoredRates
 
 
@@ -30,7 +30,7 @@ class Schedule:
 
     path: Path
     steps: Sequence[Upload] = ()
-    """Each upload when it was made, and again when it was undone or given another currency."""
+    """Each upload when it was made, and again when it was undone, or given another currency or an answer."""
 
     @cached_property
     def uploads(self) -> list[Upload]:
@@ -45,6 +45,11 @@ class Schedule:
         """Return the rates of a tariff; there may be none."""
         uploads = [upload for upload in self.uploads if upload.tariff == tariff and upload.undone_ms is None]
         return StoredRates([StoredDeck(upload, self.series_of(upload), upload.number) for upload in uploads])
+
+    def answer_for(self, tariff: Tariff) -> RatingAnswer | None:
+        """Return the latest answer to which number a tariff rates ported calls by."""
+        answers = (upload.answer for upload in self.rates(tariff).uploads.values() if upload.answer)
+        return max(reversed(list(answers)), key=lambda answer: answer.time_ms, default=None)
 
     def series_of(self, upload: Upload) -> Series:
         """Return the series in which an upload is, or would be, stored."""
@@ -62,6 +67,7 @@ class Schedule:
             lengths=file.lengths,
             rates=file.rates,
             last_change_ms=file.last_change_ms,
+            answer=self.answer_for(tariff),
         )
 
 
@@ -124,6 +130,15 @@ class ScheduleStore:
             for upload in self._read(db).uploads:
                 if upload.tariff.direction == direction and upload.terms.currency != currency:
                     _add_step(db, replace(upload, terms=replace(upload.terms, currency=currency)))
+            db.execute("COMMIT")
+
+    def set_answer(self, tariff: Tariff, answer: RatingAnswer) -> None:
+        """Apply an answer to all decks of a tariff."""
+        with open_database(self.path) as db:
+            _begin(db)
+            for upload in self._read(db).rates(tariff).uploads.values():
+                if upload.answer is None or upload.answer.rate_by != answer.rate_by:
+                    _add_step(db, replace(upload, answer=answer))
             db.execute("COMMIT")
 
     def _read(self, db: sqlite3.Connection) -> Schedule:

@@ -57,6 +57,21 @@ class TariffRates(ABC):
                     break
         return uploads
 
+    def rate_by(self, time_ms: int) -> str:
+        """Return the number by which ported calls are rated at an instant; empty if nobody has said.
+
+        An amendment that does not say follows the deck that it amends.
+        """
+        answer = None
+        for upload in reversed(self.uploads.values()):
+            if upload.from_ms <= time_ms:
+                if upload.terms.rate_by:
+                    return upload.terms.rate_by
+                answer = answer or upload.answer
+                if upload.mode == "replace":
+                    break
+        return answer.rate_by if answer else ""
+
     def pricer(self, numbers: Iterable[str], from_ms: int = 0, until_ms: int = FOREVER_MS) -> Pricer:
         """Return a pricer for calls to these numbers that are answered between two instants."""
         prefixes = {number.lstrip("0")[:length] for number in numbers for length in self.lengths}

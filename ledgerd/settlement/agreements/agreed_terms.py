@@ -154,8 +154,10 @@ def read_partner_terms(
 
 
 def _schedule_changes(mail: Correspondence) -> Iterator[TermsChange]:
-    for height, upload in mail.rate_steps:
+    for position, (height, upload) in enumerate(mail.rate_steps):
         key = f"upload {upload.number} at {upload.time_ms}, undone at {upload.undone_ms}"
+        if upload.answer is not None:
+            key += f", step {position}"
         # A call that was set up shortly before may have been answered at the new rates.
         first_day = (upload.from_ms - HOUR_MS) // DAY_MS
         yield TermsChange(key, first_day, None, height, is_rate=True, is_in_block=False)

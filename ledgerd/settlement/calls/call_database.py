@@ -27,6 +27,7 @@ from ledgerd.settlement.calls.database_schema import (
     COMPRESSION,
     DROPPED_DAYS,
     FORMAT_VERSION,
+    PORTED_CALLS,
     PUBLIC_COLUMNS,
     SCHEMA,
     SINCE_FORMAT_1,
@@ -323,7 +324,7 @@ class CallDatabase(LocalReader):
                 self._deleted.unlink()
             self.db.execute(f"ATTACH '{_quote(where)}' AS book")
             self._create_or_check_tables(where, chain_id.hex(), member_id)
-            self.db.execute(DROPPED_DAYS)
+            self.db.execute(f"{DROPPED_DAYS}; {PORTED_CALLS}")
             self.db.execute("UPDATE book.about SET wait_ms = ?", [wait_ms])
         except duckdb.IOException as error:
             self.db.close()
@@ -499,6 +500,7 @@ class CallDatabase(LocalReader):
             values = [partner, keys_from_ms]
             with self.transaction():
                 self._forget_prefixes_as_names(chosen, values)
+                self.db.execute("DELETE FROM book.ported WHERE partner = ? AND start_ms < ?", values)
                 for table in ("record", "settled", "known_number"):
                     # Tokens of numbers can stay: without the deleted keys nobody can test which number they are of.
                     update = f"UPDATE book.{table} SET prefix = NULL WHERE {chosen}"

@@ -16,6 +16,7 @@ other tables are internal:
     quality    sums of the MOS of our own records, by day, partner, trunk and destination
     closed_day the sums of days that no longer change, and ``closed_record`` the calls that they have singly
     dropped_day the closed days whose calls were deleted, with their counts for the reconciliation
+    ported     the first digits of both numbers of calls to ported numbers, and whether their price is in doubt
     day_tree   the Merkle roots and totals by destination of billing days that await a statement, with its secret
     call_row   all calls, with the stored times by which DuckDB skips the rest: ``start_ms`` and ``arrived_ms``
 
@@ -109,6 +110,11 @@ DELETE FROM applied WHERE key = 'routes';
 """
 """Without that key the service reads all calls again, which gives them their facts."""
 DROPPED_DAYS: Final = "CREATE TABLE IF NOT EXISTS book.dropped_day (partner VARCHAR, day BIGINT, counts BLOB)"
+PORTED_COLUMNS: Final = {
+    "partner": "VARCHAR", "place": "VARCHAR", "start_ms": "BIGINT", "direction": "VARCHAR", "product": "VARCHAR",
+    "seconds": "BIGINT", "currency": "VARCHAR", "dialled": "VARCHAR", "lrn": "VARCHAR", "units_in_doubt": "BIGINT",
+}  # fmt: skip
+PORTED_CALLS: Final = f"CREATE TABLE IF NOT EXISTS book.ported ({', '.join(map(' '.join, PORTED_COLUMNS.items()))})"
 PUBLIC_COLUMNS: Final = """partner, outcome, why, direction, start, prefix, destination, seconds_ours, seconds_theirs,
     price_ours, price_theirs, worth, currency, record_ours, record_theirs, agreement, found, trunk"""
 """The columns of ``call_row`` that the view ``call`` has."""

@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -37,6 +38,15 @@ from ledgerd.settlement.calls.open_records import PAIRED, REPEAT, CallLeg, find_
 from ledgerd.settlement.calls.pairing import LegPair, Pairing, PartnerClock
 from ledgerd.settlement.calls.partner_records import ChainEvent, RecordToMatch
 from ledgerd.settlement.calls.partner_terms import Amendment, PartnerTerms, ReportedPrice
+from ledgerd.settlement.calls.ported_calls import (
+    LRN_SHOWN_DIGITS,
+    NORTH_AMERICA,
+    PortedCall,
+    PortedNumber,
+    find_ported_numbers,
+    price_ported,
+    store_ported_calls,
+)
 from ledgerd.settlement.calls.rereading import KnownNumber, find_known_numbers, reread_height, select_for_rereading
 from ledgerd.settlement.calls.shifted_times import ShiftedTimes
 from ledgerd.settlement.calls.step_results import SettledCall, StepResults, store_reported_prices
@@ -95,6 +105,8 @@ class HashedCalledNumber(msgspec.Struct, frozen=True, gc=False):
     product: str = ""
     post_dial_ms: int | None = None
     is_failover: bool = False
+    lrn: str | None = None
+    """As in ``CallDestination``."""
 
     def direction(self, leg: int) -> tuple[str, bool]:
         """Return the direction of a call whose record has this leg, and whether the trunks fail to confirm it."""
@@ -240,11 +252,15 @@ class LiveMatcher:
         linked = [record for record in records if record.partner]
         self._is_rereading = bool(linked) and reread_height(self._tables) is not None
         try:
-            results = self._match(linked, last_id, height, time_ms) if linked else None
+            with batch_turn(len(linked)):
+                legs, ported = self._make_legs(linked, last_id, height, time_ms)
+            results = self._match(linked, legs, last_id, time_ms) if linked else None
             with self._tables.transaction():
                 if results is not None:
                     results.store(self._tables)
                     add_quality(self._db, results.originals())
+                    originals = [ported[leg.id] for _, leg in results.originals() if leg.id in ported] if ported else []
+                    store_ported_calls(self._tables, originals, linked if self._is_rereading else ())
                 for partner in self.unreadable.intersection(record.partner for record in linked):
                     self._db.execute("DELETE FROM book.applied WHERE partner = ?", [partner])
                 self._count_left_out([record for record in records if not record.partner])
@@ -261,10 +277,8 @@ class LiveMatcher:
             bool(results.duplicates or results.unpaired) or any(call.outcome != "matched" for call in results.settled)
         )
 
-    def _match(self, records: Sequence[RecordToMatch], last_id: int, height: int, time_ms: int) -> StepResults:
+    def _match(self, records: Sequence[RecordToMatch], legs: list[CallLeg], last_id: int, time_ms: int) -> StepResults:
         """Pair new records with each other, and with the open records of the same calls."""
-        with batch_turn(len(records)):
-            legs = self._make_legs(records, last_id, height, time_ms)
         repeats = self._tables.duplicates.find(records, last_id + len(legs), time_ms, is_reread=self._is_rereading)
         duplicates = _mark_repeats(legs, repeats)
         settled = [_make_duplicate(legs[index]) for index in sorted(duplicates) if legs[index].standing is None]
@@ -338,8 +352,10 @@ class LiveMatcher:
 
     # -- new records ---------------------------------------------------------------------------------------------------
 
-    def _make_legs(self, records: Sequence[RecordToMatch], last_id: int, height: int, time_ms: int) -> list[CallLeg]:
-        """Return new records as corrected; our own ones have called numbers and prices."""
+    def _make_legs(
+        self, records: Sequence[RecordToMatch], last_id: int, height: int, time_ms: int
+    ) -> tuple[list[CallLeg], dict[int, PortedCall]]:
+        """Return new records as corrected, our own with numbers and prices, and the ported calls by their legs' IDs."""
         legs = [
             CallLeg(
                 number, one.partner, one.agreement, one.is_ours, one.place, one.start_ms, one.answer_ms, one.talk_ms,
@@ -373,23 +389,26 @@ class LiveMatcher:
                 scheduled[leg.partner, leg.direction, called.product].append((leg, called))
             else:
                 pricers = (pricer for key, pricer in self._pricers.items() if key[0] == leg.partner)
-                leg.prefix = _digits_to_keep(called, pricers)
+                leg.prefix = _digits_to_keep(called.prefix, called.shown_digits, pricers)
                 leg.units, leg.destination = self._price(leg, leg, leg.origin)
                 if pricer := self._pricers.get((leg.partner, leg.agreement, leg.direction, called.product)):
                     _name_destination(leg, pricer, called.prefix)
+        ported: dict[int, PortedCall] = {}
         for tariff, calls in zip(map(Tariff._make, scheduled), scheduled.values(), strict=True):
             try:
-                self._price_by_schedule(tariff, calls)
+                ported |= self._price_by_schedule(tariff, calls)
             except StoreError as error:
                 self.unreadable.add(tariff.partner)
                 self._price_errors[tariff.partner, calls[0][0].agreement] = error.sentence()
         self._restore_billed(
             [leg for calls in scheduled.values() for leg, called in calls if self._lacks_number(leg, called)]
         )
-        return legs
+        return legs, ported
 
     def _lacks_number(self, leg: CallLeg, called: HashedCalledNumber) -> bool:
-        """Return whether a call has no digits, or only those that the rates needed when its account moved."""
+        """Return whether a call lacks the digits that price it, or has only those needed when its account moved."""
+        if called.lrn == "" and leg.units is None:
+            return True
         if called.prefix and called.shown_digits is None and (moved := self._moved.get((leg.partner, leg.place))):
             return called.prefix == moved.prefix
         return not called.prefix
@@ -414,17 +433,28 @@ class LiveMatcher:
                 if is_as_billed and leg.answer_ms is not None:
                     leg.units, leg.destination = call.units, call.destination
 
-    def _price_by_schedule(self, tariff: Tariff, calls: Sequence[tuple[CallLeg, HashedCalledNumber]]) -> None:
+    def _price_by_schedule(
+        self, tariff: Tariff, calls: Sequence[tuple[CallLeg, HashedCalledNumber]]
+    ) -> dict[int, PortedCall]:
         """Give our records of one tariff their prefixes and prices, reading only the rates that they need."""
         rates = self._schedules[tariff.partner].rates(tariff)
-        numbers = [called.prefix for _, called in calls]
+        numbers = [called.prefix for _, called in calls] + [called.lrn for _, called in calls if called.lrn]
         times = [leg.answer_ms or leg.start_ms for leg, _ in calls]
-        pricer = rates.pricer(numbers, min(times), max(times) + 1)
-        for leg, called in calls:
-            leg.prefix = _digits_to_keep(called, [] if leg.answer_ms is None else [pricer])
+        pricer, ported = rates.pricer(numbers, min(times), max(times) + 1), {}
+        for (leg, called), time_ms in zip(calls, times, strict=True):
+            pricers, rated = [] if leg.answer_ms is None else [pricer], called.prefix
+            leg.prefix = _digits_to_keep(called.prefix, called.shown_digits, pricers)
             if rates.uploads:
                 leg.units, leg.destination = self._price_with(pricer, leg, leg.prefix, leg.origin)
-                _name_destination(leg, pricer, called.prefix)
+            if called.lrn is not None and leg.prefix and leg.prefix.startswith(NORTH_AMERICA):
+                number = PortedNumber(leg.prefix, _digits_to_keep(called.lrn, LRN_SHOWN_DIGITS, pricers) or "")
+                price = partial(self._price_with, pricer, leg, origin=leg.origin, dialled=leg.prefix)
+                call = price_ported(leg, number, rates.rate_by(time_ms), price)
+                rated = leg.prefix
+                if leg.answer_ms is not None or leg.is_corrected:
+                    ported[leg.id] = call
+            _name_destination(leg, pricer, rated)
+        return ported
 
     def _find_numbers(self, records: Sequence[RecordToMatch]) -> dict[int, HashedCalledNumber]:
         """Return the called numbers of our own records, by their index."""
@@ -445,9 +475,12 @@ class LiveMatcher:
                 # Without a partner's clock, the hashes of other minutes only serve to find duplicates.
                 terms = replace(terms, clock_tolerance_ms=DUPLICATE_MS)
             numbers |= zip(indexes, self._look_up(terms, [own[index] for index in indexes]), strict=True)
+        ported = find_ported_numbers(self._tables, list(own.values())) if known else {}
         for index, record in own.items() if known else ():
             if (before := known.get((record.partner, record.place))) is not None:
                 numbers[index] = _with_known_number(numbers[index], record, before)
+            if (number := ported.get((record.partner, record.place))) is not None:
+                numbers[index] = _with_known_lrn(numbers[index], number)
         return numbers
 
     def _look_up(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> Sequence[HashedCalledNumber]:
@@ -475,10 +508,10 @@ class LiveMatcher:
         return (None, None) if pricer is None else self._price_with(pricer, leg, ours.prefix, origin)
 
     def _price_with(
-        self, pricer: Pricer, leg: CallLeg, digits: str | None, origin: int | None
+        self, pricer: Pricer, leg: CallLeg, digits: str | None, origin: int | None, dialled: str = ""
     ) -> tuple[int | None, str | None]:
         try:
-            return pricer.price(digits, origin or UNKNOWN_ORIGIN, leg.answer_ms, leg.talk_ms)
+            return pricer.price(digits, origin or UNKNOWN_ORIGIN, leg.answer_ms, leg.talk_ms, dialled=dialled)
         except PriceError as error:
             self._price_errors[leg.partner, leg.agreement] = str(error)
             return None, None
@@ -528,11 +561,10 @@ class LiveMatcher:
             self._db.execute(query, [*key, count, seconds[key]])
 
 
-def _digits_to_keep(called: HashedCalledNumber, pricers: Iterable[Pricer]) -> str | None:
-    """Return the digits of a called number to store: of its last four, only those that a rate deck needs."""
-    digits = called.prefix
-    if called.shown_digits is not None and len(digits) > called.shown_digits:
-        digits = digits[: max([called.shown_digits, *(pricer.digits_needed(digits) for pricer in pricers)])]
+def _digits_to_keep(digits: str, shown_digits: int | None, pricers: Iterable[Pricer]) -> str | None:
+    """Return the digits of a number to store: of its last four, only those that a rate deck needs."""
+    if shown_digits is not None and len(digits) > shown_digits:
+        digits = digits[: max([shown_digits, *(pricer.digits_needed(digits) for pricer in pricers)])]
     return digits or None
 
 
@@ -579,6 +611,13 @@ def _with_known_number(called: HashedCalledNumber, record: RecordToMatch, before
     minute, minutes = record.start_ms // MINUTE_MS, [] if token is None else [token]
     called = msgspec.structs.replace(called, prefix=before.prefix, shown_digits=None, transit_key=before.transit_key)
     return msgspec.structs.replace(called, number=token, first_minute=minute, minutes=minutes)
+
+
+def _with_known_lrn(called: HashedCalledNumber, before: PortedNumber) -> HashedCalledNumber:
+    """Return the number of a ported call that is read again. Erasing its caller takes only the LRN."""
+    is_erased = called.shown_digits is None
+    prefix = before.dialled if is_erased else called.prefix
+    return msgspec.structs.replace(called, prefix=prefix, lrn=called.lrn or before.lrn)
 
 
 def _mark_repeats(legs: Sequence[CallLeg], repeats: Repeats) -> set[int]:

@@ -221,18 +221,20 @@ def select_for_rereading(tables: CallDatabase, records: Sequence[RecordToMatch])
         elif any(record.partner == partner and low <= record.start_ms <= high for partner, low, high, _, _ in windows):
             # The quality of other days was not removed, and already has this call.
             selected.append(record._replace(is_in_quality=True))
-    seen = {row[:2] for row in _join(tables, "seen", [record for record in selected if record.partner])}
+    seen = {row[:2] for row in join_records(tables, "seen", [record for record in selected if record.partner])}
     return [record for record in selected if (record.partner, record.place) not in seen]
 
 
 def find_known_numbers(tables: CallDatabase, records: Sequence[RecordToMatch]) -> dict[tuple[str, str], KnownNumber]:
     """Return what was known about records before they were removed, by partner and place."""
     columns = ", prefix, direction, coalesce(trunk, ''), transit_key, coalesce(product, '')"
-    rows = _join(tables, "known_number", records, columns)
+    rows = join_records(tables, "known_number", records, columns)
     return {(partner, place): KnownNumber(*known) for partner, place, *known in rows}
 
 
-def _join(tables: CallDatabase, table: str, records: Sequence[RecordToMatch], more: str = "") -> list[tuple[Any, ...]]:
+def join_records(
+    tables: CallDatabase, table: str, records: Sequence[RecordToMatch], more: str = ""
+) -> list[tuple[Any, ...]]:
     """Return partner, place and ``more`` columns of the rows that a table has for some records."""
     if not records:
         return []

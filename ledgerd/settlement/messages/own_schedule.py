@@ -77,7 +77,8 @@ class OwnSchedule:
             with self.journal.changing():
                 if stored > self.journal.rate_steps:
                     last = self.store.read().steps[stored - 1]
-                    actor = last.undone_by or last.actor
+                    is_answer = last.answer is not None and last.answer.time_ms > last.time_ms
+                    actor = last.undone_by or (last.answer if last.answer and is_answer else last).actor
                     self.journal.append(
                         JournalEntry(now_ms(), self.journal.next_height(), rate_steps=stored, actor=actor)
                     )

@@ -89,6 +89,7 @@ class AgentQueries:
             agreement=records[0].key_number,
             recognise=self._recognise,
             is_exact=True,
+            with_lrn=terms.schedule is not None,
             with_call=records[0].key_number not in {0, records[0].link_number},
             settled={
                 record.record_key.hex(): "incoming" if record.settled_direction == INCOMING else "outgoing"
@@ -173,4 +174,5 @@ def _make_hashed_called_number(called: CallDestination) -> HashedCalledNumber:
         product=called.product,
         post_dial_ms=called.post_dial_ms,
         is_failover=called.is_failover,
+        lrn=called.lrn,
     )

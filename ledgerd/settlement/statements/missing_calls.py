@@ -28,11 +28,12 @@ def find_missing_calls(items: Sequence[OpenItem]) -> Iterator[Obstacle]:
         if item.kind in _ON_THEIR_WAY:
             yield Obstacle("waiting", f"{item.text}, {worth}", item.remedy)
         else:
-            verb = "be wrong by" if item.kind == "moving" else "lack"
+            verb = "be wrong by" if item.kind in {"moving", "rate_by"} else "lack"
+            otherwise = "with the dialled numbers" if item.kind == "rate_by" else "without them"
             yield Obstacle(
                 code="missing",
                 text=f"this statement may {verb} {item.text}, {worth}",
-                hint=f"{item.remedy}, or continue without them",
+                hint=f"{item.remedy}, or continue {otherwise}",
                 accept="missing",
                 value=str(total),
                 kind=item.kind,

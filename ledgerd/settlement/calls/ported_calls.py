@@ -1,0 +1,123 @@
+"""Prices calls to ported numbers, and keeps what the choice between LRN and dialled number needs later.
+
+The table ``ported`` has a row for each such call that was answered, in an account with a rate schedule. The row stays
+while its call is read again, because an erasure may have taken the numbers.
+
+Source: docs/settle/ported-numbers.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+
+from ledger.errors import StoreError
+from ledgerd.rating.decks.deck_choices import BY_LRN
+from ledgerd.rating.schedule.rates import Tariff
+from ledgerd.settlement.calls.bulk_insert import create_table, json_rows
+from ledgerd.settlement.calls.call_database import CallDatabase, DatabaseReader
+from ledgerd.settlement.calls.database_schema import PORTED_COLUMNS
+from ledgerd.settlement.calls.open_records import CallLeg
+from ledgerd.settlement.calls.partner_records import RecordToMatch
+from ledgerd.settlement.calls.rereading import join_records
+
+NORTH_AMERICA: Final = "1"
+LRN_SHOWN_DIGITS: Final = 7
+"""The digits of an LRN before its last four."""
+
+Price = tuple[int | None, str | None]
+"""In 10^-4 of the currency, with the destination."""
+
+
+class PortedNumber(NamedTuple):
+    """The first digits of a call's two numbers."""
+
+    dialled: str
+    lrn: str
+    """Empty if it is unreadable or was erased."""
+
+
+class PortedCall(msgspec.Struct, gc=False):
+    """A row of the table ``ported``."""
+
+    partner: str
+    place: str
+    start_ms: int
+    direction: str | None
+    product: str
+    seconds: int
+    currency: str | None
+    dialled: str
+    lrn: str
+    units_in_doubt: int | None
+    """By how much the two numbers' prices differ; None if they are equal, or it is known which one counts."""
+
+
+class CallsInDoubt(NamedTuple):
+    """The calls of a tariff whose price depends on whether it rates by LRN, which nobody has said."""
+
+    tariff: Tariff
+    calls: int
+    seconds: int
+    first_ms: int
+    units: int
+    currency: str
+
+
+def price_ported(leg: CallLeg, number: PortedNumber, rate_by: str, price: Callable[[str], Price]) -> PortedCall:
+    """Give a leg that is priced by its dialled number the prefix and price that count. price: by other digits."""
+    in_doubt = None
+    if rate_by == BY_LRN:
+        leg.prefix = number.lrn or number.dialled
+        leg.units, leg.destination = price(number.lrn)
+    elif not rate_by and (by_lrn := price(number.lrn)[0]) != leg.units:
+        in_doubt = abs((by_lrn or 0) - (leg.units or 0))
+    return PortedCall(
+        partner=leg.partner,
+        place=leg.place,
+        start_ms=leg.start_ms,
+        direction=leg.direction,
+        product=leg.product or "",
+        seconds=-(-leg.talk_ms // 1000),
+        currency=leg.currency,
+        dialled=number.dialled,
+        lrn=number.lrn,
+        units_in_doubt=in_doubt,
+    )
+
+
+def find_ported_numbers(tables: CallDatabase, records: Sequence[RecordToMatch]) -> dict[tuple[str, str], PortedNumber]:
+    """Return the stored numbers of records that are read again, by partner and place."""
+    if not tables.fetch_rows("SELECT 1 FROM book.ported LIMIT 1"):
+        return {}
+    rows = join_records(tables, "ported", records, ", dialled, lrn")
+    return {(partner, place): PortedNumber(*number) for partner, place, *number in rows}
+
+
+def store_ported_calls(tables: CallDatabase, calls: Sequence[PortedCall], replaced: Sequence[RecordToMatch]) -> None:
+    """Add calls in place of the rows of some records. The caller has begun a transaction."""
+    if replaced and tables.db.execute("SELECT 1 FROM book.ported LIMIT 1").fetchall():
+        rows = [{"partner": record.partner, "place": record.place} for record in replaced]
+        create_table(tables.db, "replaced", {"partner": "VARCHAR", "place": "VARCHAR"}, rows)
+        tables.db.execute("""DELETE FROM book.ported USING replaced
+            WHERE ported.partner = replaced.partner AND ported.place = replaced.place""")
+    if calls:
+        with json_rows(PORTED_COLUMNS, calls) as source:
+            tables.db.execute(f"INSERT INTO book.ported BY NAME FROM {source}")
+
+
+def read_calls_in_doubt(tables: DatabaseReader, partner: str, from_ms: int, until_ms: int) -> list[CallsInDoubt]:
+    """Return those that were set up in a span of time. partner: empty for all. Raises StoreError."""
+    import duckdb
+
+    query = """SELECT partner, direction, product, count(*), sum(seconds)::BIGINT, min(start_ms),
+            sum(units_in_doubt)::BIGINT, coalesce(max(currency), '')
+        FROM book.ported WHERE units_in_doubt IS NOT NULL AND ? IN ('', partner) AND start_ms >= ? AND start_ms < ?
+        GROUP BY ALL ORDER BY ALL"""
+    try:
+        rows = tables.fetch_rows(query, [partner, from_ms, until_ms])
+    except duckdb.Error as error:
+        raise StoreError(f"cannot read the settlement database: {str(error).splitlines()[0]}") from None
+    return [CallsInDoubt(Tariff(*row[:3]), *row[3:]) for row in rows]
