@@ -1,37 +1,41 @@
-"""Remembers where each call was delivered, in under 50 bytes, so that a repeated CDR can be recognised.
+"""Remembers where each call was delivered, in under 50 bytes, so that its other CDRs can be recognised.
 
 A row's key begins with the call's setup time, so new rows share pages and old ones are deleted as a range.
 
-Source: docs/operate/service.md, "Repeated CDRs".
+Source: docs/operate/duplicates.md.
 """
 
 from __future__ import annotations
 
 import sqlite3
-from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
-from functools import lru_cache
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain, zip_longest
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
-from msgspec.structs import astuple, replace
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.routing.fingerprints import (
-    IDENTITY_BITS,
-    IDENTITY_MASK,
-    TRUNKS_MASK,
-    Fingerprint,
-    first_key_at,
+from ledgerd.agent.routing.fingerprints import FingerprintKeys
+from ledgerd.agent.routing.sightings import (
+    CALLED_SHIFT,
+    SOURCE_SHIFT,
+    CdrName,
+    Sighting,
+    decode_passage,
+    encode_passage,
+    pack_fingerprint,
+    pack_originals,
+    unpack_fingerprint,
+    unpack_originals,
 )
-from ledgerd.agent.routing.table import Delivery
 from ledgerd.agent.routing.withdrawn_calls import WithdrawnCall
+from ledgerd.cdr.identity.fingerprint import CALL_ID_MASK, NUMBER_SLOT_BITS, UNDONE, first_key_at
 from ledgerd.vault.vault import Vault
 
 KEEP_MS: Final = 400 * DAY_MS
 """Longer than the record window of the carrier's chain."""
-_INSERT_ROWS: Final = 100
+_INSERT_ROWS: Final = 90
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS delivered_call (
         key INTEGER, offset_ms INTEGER, talk_ms INTEGER, identity INTEGER, outcome INTEGER, content INTEGER,
@@ -43,11 +47,22 @@ _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS withdrawn_side (
         setup_ms INTEGER, seconds INTEGER, partner TEXT, PRIMARY KEY (setup_ms, seconds, partner)
     ) WITHOUT ROWID""",
+    "CREATE TABLE IF NOT EXISTS source_slot (slot INTEGER, source INTEGER, PRIMARY KEY (slot, source)) WITHOUT ROWID",
+    """CREATE TABLE IF NOT EXISTS shared_call_ids (
+        layout INTEGER, other INTEGER, PRIMARY KEY (layout, other)
+    ) WITHOUT ROWID""",
+    "CREATE TABLE IF NOT EXISTS separate_call (document BLOB PRIMARY KEY, decided_ms INTEGER) WITHOUT ROWID",
 )
-
-
-Remembered = tuple[Fingerprint, Delivery | None]
-"""A CDR with one of its deliveries; None if it was dropped as the copy of another."""
+_ADDED_COLUMNS: Final = (
+    ("delivered_call", "origin", "ADD COLUMN origin INTEGER NOT NULL DEFAULT 0"),
+    ("delivered_call", "originals", "ADD COLUMN originals BLOB"),
+    ("source_slot", "source", "RENAME COLUMN is_export TO source"),
+)
+"""What the tables of release 1.3 lack."""
+_FINGERPRINT: Final = "offset_ms, talk_ms, identity, outcome, content, trunks, origin"
+_SELECTED: Final = f"call.key, {_FINGERPRINT}, originals, encoded"
+_WITH_DELIVERIES: Final = "delivered_call AS call LEFT JOIN delivery ON number IN (first, second)"
+_IN_SLOT: Final = f"SELECT {_SELECTED} FROM {_WITH_DELIVERIES} WHERE call.key >= ? AND call.key < ?"  # noqa: S608 - constants
 
 
 class WithdrawnSide(NamedTuple):
@@ -63,48 +78,111 @@ class WithdrawnSide(NamedTuple):
         return cls(call.setup_ms, -(-call.talk_ms // 1000), partner)
 
 
+class Wanted(NamedTuple):
+    """The hashes to look for in one slot of time."""
+
+    called: set[int]
+    call_ids: set[int]
+
+
 class DeliveredCalls:
     """The delivered calls in the router's vault. Methods block, and raise StoreError."""
 
     def __init__(self, vault: Vault) -> None:
-        self._vault, self.fingerprint_key = vault, vault.content_hash(b"delivered calls")
+        self._vault = vault
+        self.keys = FingerprintKeys(vault.content_hash(b"delivered calls"), vault.content_hash(b"answered calls"))
         with vault.transaction() as db:
             for statement in _SCHEMA:
                 db.execute(statement)
+            for table, column, change in _ADDED_COLUMNS:
+                if db.execute("SELECT 1 FROM pragma_table_info(?) WHERE name = ?", (table, column)).fetchone() is None:
+                    db.execute(f"ALTER TABLE {table} {change}")
 
-    def find(
-        self, fingerprints: Iterable[Fingerprint], more_keys: Iterable[int] = ()
-    ) -> defaultdict[int, list[Remembered]]:
-        """Return the CDRs with the Call-ID, and about the time, of some others, or one of ``more_keys``; by key."""
-        keys = sorted({key for fingerprint in fingerprints for key in fingerprint.keys_of_copies()}.union(more_keys))
-        query = """SELECT call.key, offset_ms, talk_ms, identity & ?, outcome, content, trunks & ?, encoded
-            FROM json_each(?) AS wanted CROSS JOIN delivered_call AS call ON call.key = wanted.value
-            LEFT JOIN delivery ON number IN (first, second)"""
-        remembered = defaultdict[int, list[Remembered]](list)
+    def find(self, keys: Iterable[int], similar: Mapping[int, Wanted]) -> dict[CdrName, Sighting]:
+        """Return the CDRs with one of some keys or, by slot, some hashes; and the CDRs that these are copies of."""
+        by_key = f"SELECT {_SELECTED} FROM json_each(?) AS wanted CROSS JOIN {_WITH_DELIVERIES} WHERE call.key = value"  # noqa: S608 - constants
+        by_hash = f"""{_IN_SLOT} AND (identity >> {CALLED_SHIFT} IN (SELECT value FROM json_each(?))
+            OR call.key & {CALL_ID_MASK} IN (SELECT value FROM json_each(?)))"""  # noqa: S608 - constants
+        sightings: dict[CdrName, Sighting] = {}
         with self._vault.read_connection() as db:
-            for *values, encoded in db.execute(query, (IDENTITY_MASK, TRUNKS_MASK, str(keys))):
-                remembered[values[0]].append((Fingerprint(*values), encoded and decode_delivery(encoded)))
-        return remembered
+            _add_rows(sightings, db.execute(by_key, (str(sorted(keys)),)))
+            for slot, (called, call_ids) in similar.items():
+                _add_rows(sightings, db.execute(by_hash, (*_keys_of_slot(slot), str([*called]), str([*call_ids]))))
+            originals = {name for sighting in sightings.values() for name in sighting.originals.values()}
+            if missing := {key for key, _ in originals - sightings.keys()}:
+                _add_rows(sightings, db.execute(by_key, (str(sorted(missing)),)))
+        return sightings
 
-    def save(self, db: sqlite3.Connection, calls: Sequence[tuple[Fingerprint, Sequence[Delivery], int]]) -> None:
-        """Remember CDRs with their deliveries and parties, in the open transaction of ``db``."""
+    def sources_between(self, first_slot: int, last_slot: int, other_than: int | None) -> list[tuple[int, int]]:
+        """Return each slot of a span with each source that has calls in it."""
+        query = "SELECT slot, source FROM source_slot WHERE slot BETWEEN ? AND ? AND source IS NOT ?"
+        with self._vault.read_connection() as db:
+            return db.execute(query, (first_slot, last_slot, other_than)).fetchall()
+
+    def layouts_with_shared_call_ids(self) -> set[tuple[int, int]]:
+        """Return the pairs of layouts that have given a call the same Call-ID."""
+        with self._vault.read_connection() as db:
+            return set(db.execute("SELECT layout, other FROM shared_call_ids"))
+
+    def save(self, db: sqlite3.Connection, sightings: Sequence[Sighting], layouts: Iterable[tuple[int, int]]) -> None:
+        """Remember CDRs, and layouts that share Call-IDs, in the open transaction of ``db``."""
         # Calls over the same trunks share one object, whose hash is slow to compute.
-        by_id = {id(delivery): delivery for _, deliveries, _ in calls for delivery in deliveries}
-        encoded = {key: encode_delivery(delivery) for key, delivery in by_id.items()}
+        by_id = {id(passage): passage for sighting in sightings for passage in sighting.passages}
+        encoded = {key: encode_passage(passage) for key, passage in by_id.items()}
         distinct = msgspec.json.encode(set(encoded.values())).decode()
         db.execute("INSERT OR IGNORE INTO delivery (encoded) SELECT value FROM json_each(?)", (distinct,))
         # The result is one value, because a thread has to wait for the interpreter after each row that it fetches.
         query = "SELECT json_group_object(encoded, number) FROM json_each(?) CROSS JOIN delivery ON encoded = value"
         numbers = msgspec.json.decode(db.execute(query, (distinct,)).fetchone()[0])
         rows = []
-        for cdr, deliveries, parties in calls:
-            own = [numbers[encoded[id(delivery)]] for delivery in deliveries] or [0]
-            values = astuple(replace(cdr, identity=parties << IDENTITY_BITS | cdr.identity) if parties else cdr)
+        for sighting in sightings:
+            own = [numbers[encoded[id(passage)]] for passage in sighting.passages] or [0]
+            originals = pack_originals(sighting.originals) if sighting.originals else None
+            values = *pack_fingerprint(sighting.cdr), originals
             rows += [(*values, *pair) for pair in zip_longest(own[::2], own[1::2], fillvalue=0)]
+        insert = f"INSERT INTO delivered_call (key, {_FINGERPRINT}, originals, first, second) VALUES"
+        update = "ON CONFLICT DO UPDATE SET originals = excluded.originals WHERE excluded.originals IS NOT NULL"
         for first in range(0, len(rows), _INSERT_ROWS):
             group = rows[first : first + _INSERT_ROWS]
-            marks = ", ".join(["(?, ?, ?, ?, ?, ?, ?, ?, ?)"] * len(group))
-            db.execute(f"INSERT OR IGNORE INTO delivered_call VALUES {marks}", list(chain.from_iterable(group)))  # noqa: S608 - placeholders
+            marks = ", ".join(["(?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"] * len(group))
+            db.execute(f"{insert} {marks} {update}", list(chain.from_iterable(group)))
+        slots = {(sighting.cdr.number_slot, sighting.cdr.source) for sighting in sightings}
+        db.executemany("INSERT OR IGNORE INTO source_slot VALUES (?, ?)", slots)
+        db.executemany("INSERT OR IGNORE INTO shared_call_ids VALUES (?, ?)", layouts)
+
+    def mark_separate(self, documents: Iterable[bytes], now_ms: int) -> None:
+        """Remember a person's decision that the CDRs of doubtful calls are no duplicates."""
+        rows = [(self._vault.content_hash(document), now_ms) for document in documents]
+        with self._vault.transaction() as db:
+            db.executemany("INSERT OR REPLACE INTO separate_call VALUES (?, ?)", rows)
+
+    def is_separate(self, document: bytes) -> bool:
+        """Return whether a CDR was passed to ``mark_separate``."""
+        query = "SELECT 1 FROM separate_call WHERE document = ?"
+        with self._vault.read_connection() as db:
+            return db.execute(query, (self._vault.content_hash(document),)).fetchone() is not None
+
+    def release(self, source: int) -> Counter[int]:
+        """Let the calls of an export be recorded again, under new record keys, once their sides are withdrawn.
+
+        Returns, for each other source, how many of its CDRs were dropped as copies of these. They must be sent again.
+        """
+        rows = f"SELECT DISTINCT key, content FROM delivered_call WHERE origin >> {SOURCE_SHIFT} = ?"  # noqa: S608 - constants
+        copies = f"""SELECT DISTINCT key, content, origin >> {SOURCE_SHIFT}, originals FROM delivered_call
+            WHERE originals IS NOT NULL"""  # noqa: S608 - constants
+        # Under another name, so that their copies lose them, and the same rows can be stored again.
+        undo = f"""UPDATE OR REPLACE delivered_call SET origin = ?, originals = NULL, content = content + (1 << 32)
+            WHERE origin >> {SOURCE_SHIFT} = ?"""  # noqa: S608 - constants
+        with self._vault.transaction() as db:
+            released = set(db.execute(rows, (source,)))
+            suppressed = {
+                (key, content): other
+                for key, content, other, originals in db.execute(copies)
+                if other != source and not released.isdisjoint(unpack_originals(originals).values())
+            }
+            db.execute(undo, (UNDONE << SOURCE_SHIFT, source))
+            db.execute("DELETE FROM source_slot WHERE source = ?", (source,))
+        return Counter(suppressed.values())
 
     def withdraw(self, sides: Collection[WithdrawnSide]) -> None:
         """Let calls go to another partner if their CDRs are sent again."""
@@ -127,14 +205,20 @@ class DeliveredCalls:
         before_ms = now_ms - KEEP_MS
         with self._vault.transaction() as db:
             db.execute("DELETE FROM delivered_call WHERE key < ?", (first_key_at(before_ms),))
+            db.execute("DELETE FROM source_slot WHERE slot < ?", (before_ms >> NUMBER_SLOT_BITS,))
             db.execute("DELETE FROM withdrawn_side WHERE setup_ms < ?", (before_ms,))
+            db.execute("DELETE FROM separate_call WHERE decided_ms < ?", (before_ms,))
 
 
-@lru_cache(maxsize=4_096)
-def encode_delivery(delivery: Delivery) -> str:
-    """Return a delivery as it is stored: without its trunks, which may name a person."""
-    routes = tuple(replace(route, trunk="") for route in delivery.routes)
-    return msgspec.json.encode(delivery._replace(routes=routes, unreferenced=())).decode()
+def _keys_of_slot(slot: int) -> tuple[int, int]:
+    return first_key_at(slot << NUMBER_SLOT_BITS), first_key_at(slot + 1 << NUMBER_SLOT_BITS)
 
 
-decode_delivery: Final = lru_cache(maxsize=4_096)(msgspec.json.Decoder(Delivery).decode)
+def _add_rows(sightings: dict[CdrName, Sighting], rows: Iterable[Any]) -> None:
+    for *columns, originals, encoded in rows:
+        sighting = Sighting(unpack_fingerprint(columns))
+        sighting = sightings.setdefault(sighting.name, sighting)
+        if originals:
+            sighting.originals |= unpack_originals(originals)
+        if encoded and (passage := decode_passage(encoded)) not in sighting.passages:
+            sighting.passages.append(passage)

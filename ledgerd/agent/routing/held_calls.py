@@ -20,7 +20,6 @@ from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.agent import call_counts
 from ledgerd.agent.call_counts import CallCount, CountChanges, select_call_counts
 from ledgerd.agent.routing import open_sides
-from ledgerd.agent.routing.fingerprints import Fingerprint
 from ledgerd.agent.routing.open_sides import (
     NUMBER_FORMAT,
     OpenSide,
@@ -40,6 +39,7 @@ from ledgerd.cdr.call_routes import (
     encode_slip,
     talk_seconds,
 )
+from ledgerd.cdr.identity.fingerprint import Fingerprint
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.format_evidence import FormatEvidence
 from ledgerd.runtime.clock import now_ms
@@ -143,6 +143,8 @@ class RoutedCall:
     """For the routing slips, by ``CallRoute.side``."""
     open_sides: Sequence[OpenSide] = ()
     is_attempt: bool = False
+    parts: Sequence[int] = ()
+    """The numbers of the waiting documents that it was joined from in this step."""
     is_repeat: bool = False
     """Whether this CDR, or a copy of it, was passed on before."""
     repeated_for: frozenset[str] = frozenset()
@@ -208,7 +210,9 @@ class RoutedCall:
             return UNREADABLE
         if self.waits_for:
             return WAITING
-        if self.is_repeat and self.sent <= self.repeated_for and self.counted_as != DELIVERED:
+        is_only_repeat = self.is_repeat and self.sent <= self.repeated_for and self.counted_as != DELIVERED
+        # A copy that is held names a trunk that the call's other CDRs lack.
+        if is_only_repeat and (self.sent or not self.is_open):
             return REPEATED
         if self.sent - {carrier}:
             return DELIVERED

@@ -14,9 +14,10 @@ from typing import Final
 
 import msgspec
 
-from ledgerd.agent.routing.delivered_calls import KEEP_MS, decode_delivery, encode_delivery
-from ledgerd.agent.routing.fingerprints import Fingerprint
+from ledgerd.agent.routing.delivered_calls import KEEP_MS
+from ledgerd.agent.routing.sightings import Passage, decode_passage, encode_passage
 from ledgerd.agent.routing.table import Delivery
+from ledgerd.cdr.identity.fingerprint import Fingerprint
 from ledgerd.vault.vault import Vault
 
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS begun_step (
@@ -44,7 +45,7 @@ class InterruptedSteps:
         for number, data in rows:
             for encoded, cdrs in _decode(data):
                 for cdr in cdrs:
-                    self._deliveries.setdefault(cdr, []).append(decode_delivery(encoded))
+                    self._deliveries.setdefault(cdr, []).append(decode_passage(encoded).delivery)
             self._last_read = number
 
     def deliveries_of(self, cdr: Fingerprint) -> list[Delivery]:
@@ -60,7 +61,7 @@ class InterruptedSteps:
                 distinct[id(delivery)] = delivery
                 cdrs[id(delivery)].append((cdr.key, cdr.content))
         if distinct:
-            data = msgspec.msgpack.encode([(encode_delivery(distinct[key]), cdrs[key]) for key in distinct])
+            data = msgspec.msgpack.encode([(encode_passage(Passage(distinct[key])), cdrs[key]) for key in distinct])
             with self._vault.transaction() as db:
                 self._begun = db.execute("INSERT INTO begun_step VALUES (NULL, ?, ?)", (now_ms, data)).lastrowid or 0
 

@@ -19,16 +19,14 @@ from ledgerd.agent.building.build_results import BuiltRecord, PreparedRecord
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import BuilderCopy
 from ledgerd.agent.routing.examination import Examination, ReadCall, examine, judge_calls
-from ledgerd.agent.routing.fingerprints import (
-    Fingerprint,
-    make_fingerprints,
-)
+from ledgerd.agent.routing.fingerprints import FingerprintKeys, make_fingerprints
 from ledgerd.agent.routing.held_calls import PreparedSide, RoutedCall
 from ledgerd.agent.routing.quotes import without_rates
 from ledgerd.agent.routing.table import Route, RoutingTable
 from ledgerd.agent.spool.frames import PREPARED, Frame, detach_slip
 from ledgerd.cdr.call_routes import talk_seconds
 from ledgerd.cdr.emergency import documents_with, emergency_search_texts
+from ledgerd.cdr.identity.fingerprint import Fingerprint
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, decode_call, encode_call
 from ledgerd.cdr.sensitive_calls import parse_stored
@@ -48,7 +46,7 @@ class WorkPlan(NamedTuple):
     adapters: Mapping[int, Adapter]
     times: JoinTimeouts
     region: str
-    fingerprint_key: bytes
+    fingerprint_keys: FingerprintKeys
     builders: Mapping[str, BuilderCopy]
     """By chain."""
 
@@ -110,7 +108,7 @@ class Preparer:
         examined = {index: call for index, frame in enumerate(task.frames) if (call := self._examine(frame, task))}
         reads = [call.read for call in examined.values()]
         fingerprints = make_fingerprints(
-            self.plan.fingerprint_key, [read.call for read in reads], [read.trunks for read in reads]
+            self.plan.fingerprint_keys, [read.call for read in reads], [read.trunks for read in reads]
         )
         calls, by_chain = dict[int, PreparedCall](), defaultdict[str, list[tuple[PreparedSide, Frame]]](list)
         for (index, (frame, reading, read, examination)), fingerprint in zip(

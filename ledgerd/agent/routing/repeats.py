@@ -1,36 +1,35 @@
-"""Recognises repeated CDRs for the whole carrier, before the present trunks can give them another partner.
+"""Routes the CDRs of calls that were passed on before, so that the present trunks cannot give them another partner.
 
 A repeat goes only where its call went. That chain's agent records it if the first CDR was lost or rejected there, and
-otherwise counts a duplicate. A copy that would get a record of its own, as under another From tag, goes nowhere.
+otherwise counts a duplicate. A copy that would get a record of its own, as from an export, goes only to the sides that
+its call lacks.
 
-Source: docs/operate/service.md, "Repeated CDRs".
+Source: docs/operate/duplicates.md.
 """
 
 from __future__ import annotations
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from ledger.errors import LedgerError
-from ledgerd.agent.routing.chain_vaults import ChainVaults, RecordedSide
-from ledgerd.agent.routing.delivered_calls import DeliveredCalls, Remembered
+from ledgerd.agent.routing.call_ends import CallEnds
+from ledgerd.agent.routing.call_matcher import CallMatcher, Finding
+from ledgerd.agent.routing.chain_vaults import ChainVaults
+from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.examination import ReadCall
-from ledgerd.agent.routing.export_overlap import AnsweredCall, AnsweredCalls, Candidate, find_candidates
-from ledgerd.agent.routing.fingerprints import (
-    Fingerprint,
-    make_fingerprints,
-)
+from ledgerd.agent.routing.fingerprints import make_fingerprints
 from ledgerd.agent.routing.held_calls import RoutedCall
 from ledgerd.agent.routing.interrupted_steps import InterruptedSteps
 from ledgerd.agent.routing.table import Delivery, Route, RoutingTable
-from ledgerd.agent.routing.trunks import trunks_of_call
+from ledgerd.agent.routing.vault_search import Recover, VaultSearch
 from ledgerd.cdr.call_routes import CallRoute, talk_seconds
+from ledgerd.cdr.identity.fingerprint import Fingerprint
+from ledgerd.cdr.identity.same_call import Verdict
 from ledgerd.cdr.platforms.leg_direction import INCOMING
-from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,186 +37,130 @@ class EarlierCalls:
     """Where the router finds the calls that it has passed on."""
 
     delivered: DeliveredCalls
-    answered: AnsweredCalls
     interrupted: InterruptedSteps
     vaults: ChainVaults
-    recover: Callable[[bytes, Callable[[SourceCall], bool]], object | None]
-    """As ``CdrRecovery.recover``."""
+    recover: Recover
 
 
 class RepeatFinder:
     """Finds the repeats among the calls of one step. Methods block, and raise StoreError.
 
     Attributes:
-        unreadable: why the vault of a chain could not be searched, by chain.
+        vaults: the searches in the chains' vaults.
     """
 
     def __init__(self, earlier: EarlierCalls, table: RoutingTable, running: Collection[str], now_ms: int) -> None:
         """running: the chains that can take calls."""
         self._earlier, self._table, self._running, self._now_ms = earlier, table, running, now_ms
-        self._key = earlier.delivered.fingerprint_key
-        self.unreadable: dict[str, str] = {}
+        self._ends = CallEnds(table, earlier.delivered.keys.cdrs)
+        self.vaults = VaultSearch(earlier.vaults, earlier.recover, earlier.delivered.keys, self._ends)
         self._calls: Sequence[tuple[RoutedCall, ReadCall]] = ()
         self._fingerprints: list[Fingerprint] = []
-        self._remembered = defaultdict[int, list[Remembered]](list)
-        self._copies: list[Fingerprint] = []
-        self._recorded: dict[int, list[CallRoute]] = {}
-        """By a call's index, the routes of its records in the vaults that were searched."""
-        self._undecided: set[int] = set()
-        self._answered: dict[int, AnsweredCall] = {}
-        self._candidates = defaultdict[int, list[Candidate]](list)
+        self._matcher: CallMatcher
+        self._findings: dict[int, Finding] = {}
+        self._repeated: dict[int, set[str]] = {}
+        """By a call's index, the partners that get it again."""
         self._planned: list[tuple[Fingerprint, Delivery]] = []
 
-    def look_up(self, calls: Sequence[tuple[RoutedCall, ReadCall]]) -> None:
-        """Read what is known of the step's calls. Other methods take an index into them."""
+    def look_up(self, calls: Sequence[tuple[RoutedCall, ReadCall]]) -> Iterable[int]:
+        """Read what is known of the step's calls; return their indexes in the order in which to route them."""
         if not calls:
-            return
-        vaults, self._calls = self._earlier.vaults, calls
+            return ()
+        self._calls, delivered = calls, self._earlier.delivered
         unprepared = [read for routed, read in calls if routed.fingerprint is None]
         made = iter(
-            make_fingerprints(self._key, [read.call for read in unprepared], [read.trunks for read in unprepared])
+            make_fingerprints(delivered.keys, [read.call for read in unprepared], [read.trunks for read in unprepared])
         )
         self._fingerprints = [routed.fingerprint or next(made) for routed, _ in calls]
         self._earlier.interrupted.refresh()
-        self._remembered = self._earlier.delivered.find(self._fingerprints, self._look_up_overlap())
-        wanted = defaultdict[str, list[int]](list)
-        for index, (routed, read) in enumerate(calls):
-            chains = vaults.earlier_chains(read.call)
-            if self._remembered:
-                used = (delivery.chain for _, delivery in self._with_call_id(index) if delivery)
+        self._matcher = CallMatcher(delivered, self._ends, [read for _, read in calls], self._fingerprints)
+        self._search_vaults()
+        return self._matcher.in_order()
+
+    def _search_vaults(self) -> None:
+        wanted = defaultdict[str, dict[int, tuple[ReadCall, Fingerprint]]](dict)
+        for index, ((routed, read), cdr) in enumerate(zip(self._calls, self._fingerprints, strict=True)):
+            chains = self._earlier.vaults.earlier_chains(read.call)
+            if sightings := self._matcher.nearby.with_call_id(index):
+                used = (passage.delivery.chain for sighting in sightings for passage in sighting.passages)
                 chains = chains.union(filter(self._is_retired, used))
-            if interrupted := self._earlier.interrupted.deliveries_of(self._fingerprints[index]):
+            if interrupted := self._earlier.interrupted.deliveries_of(cdr):
                 chains = chains.union(each.chain for each in interrupted if self._is_retired(each.chain))
             if chains and (read.route.deliveries or not routed.sent):
                 for chain in chains:
-                    wanted[chain].append(index)
-        for chain, indexes in wanted.items():
-            self._search_vault(chain, indexes)
+                    wanted[chain][index] = read, cdr
+        for chain, calls in wanted.items():
+            self.vaults.search(chain, self._table, calls)
 
-    def _look_up_overlap(self) -> list[int]:
-        """Find the calls that another kind of source may have sent; return the keys of that source's CDRs."""
-        calls = {
-            index: (read.call, cdr)
-            for index, ((_, read), cdr) in enumerate(zip(self._calls, self._fingerprints, strict=True))
-            if cdr.talk_ms > 0 and not read.call.is_sensitive
-        }
-        self._answered = self._earlier.answered.describe(calls)
-        for index, candidate in find_candidates(self._earlier.answered, calls, self._answered):
-            self._candidates[index].append(candidate)
-        return [candidate.cdr_key for candidates in self._candidates.values() for candidate in candidates]
-
-    def _routes_from_other_source(self, index: int) -> Iterator[CallRoute]:
-        """Yield the sides of a call that were delivered from an export or, if it is from one, from a platform."""
-        read = self._calls[index][1]
-        sides = self._sides_of(read.route.routes, read.call)
-        for candidate in self._candidates[index]:
-            routes = [
-                route
-                for cdr, delivery in self._remembered.get(candidate.cdr_key, ())
-                if delivery and candidate.has_times_of(read.call, cdr)
-                for route in delivery.routes
-                if route.partner not in self._earlier.delivered.withdrawn_from(cdr.setup_ms, -(-cdr.talk_ms // 1000))
-            ]
-            if candidate.has_same_caller or sides & self._sides_of(routes, read.call):
-                yield from routes
-
-    def _search_vault(self, chain: str, indexes: Sequence[int]) -> None:
-        calls = [self._calls[index][1].call for index in indexes]
-        try:
-            records = self._earlier.vaults.find(chain, self._table, calls)
-        except LedgerError as error:
-            self.unreadable[chain] = error.sentence()
-            self._undecided.update(indexes)
-            return
-        for index, sides in zip(indexes, records, strict=True):
-            for side in sides:
-                if side.routes and (not side.other_cdr or self._is_copy_of_record(index, side)):
-                    self._recorded.setdefault(index, []).extend(side.routes)
-
-    def _is_copy_of_record(self, index: int, side: RecordedSide) -> bool:
-        read = self._calls[index][1]
-        has_side = self._sides_of(side.routes, read.call) <= self._sides_of(read.route.routes, read.call)
-
-        def is_copy(recorded: SourceCall) -> bool:
-            (cdr,) = make_fingerprints(self._key, [recorded], [trunks_of_call(recorded)])
-            return cdr.resembles(self._fingerprints[index]) and (has_side or self._has_same_trunks(index, cdr))
-
-        return self._earlier.recover(side.other_cdr, is_copy) is not None
-
-    def _has_same_trunks(self, index: int, cdr: Fingerprint) -> bool:
-        """Return whether a call and an earlier CDR agree in all that decides the call's partners."""
-        read = self._calls[index][1]
-        rules, compared = [trunk.rule for trunk in read.route.matched.trunks], {trunk.field for trunk in read.trunks}
-        deciding = {".".join(field.path) for rule in rules for field in rule.fields}
-        is_comparable = bool(compared) and deciding <= compared and not any(rule.tech_prefix for rule in rules)
-        return is_comparable and cdr.trunks == self._fingerprints[index].trunks
-
-    def route_of(self, index: int) -> Route | None:
-        """Return the route of a call that was, or may have been, passed on before; None for any other."""
-        candidates = self._with_call_id(index)
+    def route_of(self, index: int) -> Route | Verdict | None:
+        """Return the route of a call that has to do with an earlier one, or the doubt about it; None for any other."""
+        (routed, read), vaults = self._calls[index], self.vaults
+        finding = self._matcher.find(index)
         interrupted = self._earlier.interrupted.deliveries_of(self._fingerprints[index])
-        if index in self._candidates and (routes := list(self._routes_from_other_source(index))):
-            self._recorded.setdefault(index, []).extend(routes)
-        if not candidates and not interrupted and index not in self._recorded and index not in self._undecided:
+        is_in_vault = index in vaults.recorded or index in vaults.undecided
+        if not (finding or interrupted or is_in_vault) or read.call.stream is not None:
             return None
-        (routed, read), own = self._calls[index], self._fingerprints[index]
-        if read.call.stream is not None:
-            return None
-        same_call = self._of_same_call(index, candidates)
-        deliveries = [delivery for cdr, delivery in same_call if delivery and cdr.identity == own.identity]
-        if same_call and not deliveries and not routed.sent:
-            self._copies.append(own)
-            routed.is_repeat = True
-            return read.route._replace(deliveries=(), waits_for=frozenset(), is_open=False, unknown_side="")
+        finding = finding or Finding()
+        is_decided = bool(interrupted) or is_in_vault
+        if finding.doubt and not is_decided and not self._earlier.delivered.is_separate(routed.documents[0][1]):
+            return finding.doubt
+        self._findings[index] = finding
+        deliveries, recorded = self._earlier_deliveries(index, finding)
         had_it = {partner for delivery in deliveries for partner in delivery.partners}
-        is_resumed = bool(interrupted) and had_it <= routed.sent and index not in self._recorded
-        route = self._route_of_repeat(index, [*deliveries, *interrupted], is_resumed=is_resumed)
-        if index in self._undecided:
+        is_resumed = bool(interrupted) and had_it <= routed.sent and not recorded
+        route = self._route_of_repeat(index, [*deliveries, *interrupted], recorded, is_resumed=is_resumed)
+        if route is not None and not is_resumed:
+            self._repeated[index] = had_it & routed.repeated_for
+        route = self._with_generations(index, route, finding)
+        if index in vaults.undecided:
             route = route or read.route
             return route.held_for({partner for delivery in route.deliveries for partner in delivery.partners})
         return route
 
-    def _with_call_id(self, index: int) -> list[Remembered]:
-        return [each for key in self._fingerprints[index].keys_of_copies() for each in self._remembered.get(key, ())]
-
-    def _of_same_call(self, index: int, candidates: Sequence[Remembered]) -> list[Remembered]:
-        """Return the same CDR, and those that resemble it and have its partners or its trunks.
-
-        A call that passes the carrier twice resembles itself, but has another partner or direction each time.
-        """
+    def _earlier_deliveries(self, index: int, finding: Finding) -> tuple[list[Delivery], list[CallRoute]]:
+        """Return the deliveries of a call that this CDR can repeat, and the routes of its other records."""
         own, read = self._fingerprints[index], self._calls[index][1]
-        sides = self._sides_of(read.route.routes, read.call)
-        delivered = defaultdict[Fingerprint, list[CallRoute]](list)
-        for cdr, delivery in candidates:
-            if delivery and cdr != own and cdr.resembles(own):
-                delivered[cdr] += delivery.routes
-        copies = set()
-        for cdr, routes in delivered.items():
-            earlier_sides = self._sides_of(routes, read.call)
-            # Under the same identity, the rest of the call is still routed.
-            is_partly_delivered = cdr.identity == own.identity and bool(earlier_sides) and earlier_sides < sides
-            if sides and (sides <= earlier_sides or is_partly_delivered or self._has_same_trunks(index, cdr)):
-                copies.add(cdr)
-        return [(cdr, delivery) for cdr, delivery in candidates if cdr == own or cdr in copies]
+        deliveries, recorded = list[Delivery](), list(self.vaults.recorded.get(index, ()))
+        for earlier in finding.cdrs:
+            has_same_key = (earlier.cdr.call_id, earlier.cdr.identity) == (own.call_id, own.identity)
+            for passage in earlier.passages:
+                delivery, ends = passage.delivery, self._ends.routes_in(passage, read.call)
+                routes = [route for route, end in ends if end.direction in finding.directions]
+                # A vault is searched by the record key of the first generation only.
+                is_untraceable = delivery.generation and self._is_retired(delivery.chain)
+                if has_same_key and (routes or not ends) and not is_untraceable:
+                    deliveries.append(delivery)
+                elif routes:
+                    seconds = -(-max(earlier.cdr.talk_ms, 0) // 1000)
+                    withdrawn = self._earlier.delivered.withdrawn_from(earlier.cdr.setup_ms, seconds)
+                    recorded += [route for route in routes if route.partner not in withdrawn]
+        if not own.is_attempt and any(earlier.cdr.is_attempt for earlier in finding.cdrs):
+            # The row does not show that another attempt followed. The customer's call has a CDR of its own.
+            recorded += read.route.routes
+        return deliveries, recorded
 
-    def _route_of_repeat(self, index: int, deliveries: Iterable[Delivery], *, is_resumed: bool) -> Route | None:
+    def _route_of_repeat(
+        self, index: int, deliveries: Iterable[Delivery], recorded: Iterable[CallRoute], *, is_resumed: bool
+    ) -> Route | None:
         """Return a route that repeats the deliveries, and follows the present trunks only at the other side.
 
         is_resumed: an interrupted step made them, so the call has not been counted or held yet.
         """
         (routed, read), table = self._calls[index], self._table
-        withdrawn = self._earlier.delivered.withdrawn_from(read.call.setup_ms, talk_seconds(read.call))
-        recorded = [route for route in self._recorded.get(index, ()) if route.partner not in withdrawn]
         # Two steps may have delivered one side each, and the second delivery then has both routes.
         distinct = {
             _with_trunks(each, read.route.routes): None for each in deliveries if not self._is_retired(each.chain)
         }
+        if not distinct and not recorded:
+            return None
+        withdrawn = self._earlier.delivered.withdrawn_from(read.call.setup_ms, talk_seconds(read.call))
+        recorded = [route for route in recorded if route.partner not in withdrawn]
         kept = sorted((each for each in distinct if set(each.partners) - withdrawn), key=lambda each: len(each.routes))
         earlier = [*recorded, *(route for each in kept for route in each.routes if route.partner not in withdrawn)]
         served = {route.partner for route in recorded}.union(*(each.partners for each in kept)) - withdrawn
         if served <= routed.sent:
             return None
-        by_direction = {self._direction_of(route, read.call): route for route in earlier}
+        by_direction = {self._ends.direction_of(route, read.call): route for route in earlier}
         ends = [by_direction[side] for side in sorted(by_direction, key=lambda side: side != INCOMING)]
         route = table.route(read.call, read.trunks, self._now_ms, served | routed.sent, ends)
         if len(ends) == 2:
@@ -229,33 +172,52 @@ class RepeatFinder:
             ):
                 again.append(delivery._replace(partners=partners))
                 covered |= set(partners)
-        # A held CDR is the first even if its repeat has overtaken it, because that one was not held as well.
-        routed.is_repeat, is_first = not is_resumed, is_resumed or bool(routed.sent or routed.number)
-        routed.repeated_for = frozenset(served)
+        routed.is_repeat, routed.repeated_for = not is_resumed, frozenset(served)
+        is_held = is_resumed or self._is_held_for_unknown_side(index, known_sides=len(ends))
         stopped = [each for each in again if each.chain not in self._running]
         return route._replace(
             deliveries=(*(each for each in again if each not in stopped), *route.deliveries),
             waits_for=route.waits_for.union(*(each.partners for each in stopped)),
-            # The first CDR is held for its unknown side.
-            is_open=route.is_open and is_first,
-            unknown_side=route.unknown_side if is_first else "",
+            is_open=route.is_open and is_held,
+            unknown_side=route.unknown_side if is_held else "",
         )
+
+    def _is_held_for_unknown_side(self, index: int, *, known_sides: int) -> bool:
+        """Return whether a repeat waits for its unassigned trunk. One CDR of the call is enough for each trunk."""
+        routed, own, finding = self._calls[index][0], self._fingerprints[index], self._findings[index]
+        if not finding.originals:
+            # A held CDR is the first even if its repeat has overtaken it, because that one was not held as well.
+            return bool(routed.sent or routed.number)
+        others = [each.cdr for each in finding.cdrs if not (routed.number and each.cdr == own)]
+        is_only_witness = all(cdr.source != own.source and cdr.trunks != own.trunks for cdr in others)
+        return known_sides < 2 and own.is_answered and is_only_witness
+
+    def _with_generations(self, index: int, route: Route | None, finding: Finding) -> Route | None:
+        """Return a call's route with a generation for each new record that needs one; None if nothing is special."""
+        routed, read = self._calls[index]
+        planned = route or read.route
+        deliveries = tuple(
+            delivery
+            if routed.repeated_for.issuperset(delivery.partners)
+            else delivery._replace(generation=self._matcher.generation_for(index, delivery, finding))
+            for delivery in planned.deliveries
+        )
+        return route if deliveries == planned.deliveries else planned._replace(deliveries=deliveries)
 
     def _is_retired(self, chain: str) -> bool:
         return chain not in self._running and self._earlier.vaults.is_retired(chain)
 
-    def _direction_of(self, route: CallRoute, call: SourceCall) -> str:
-        return route.direction(self._table.leg if call.leg is None else call.leg)
-
-    def _sides_of(self, routes: Iterable[CallRoute], call: SourceCall) -> set[tuple[str, str]]:
-        return {(route.partner, self._direction_of(route, call)) for route in routes}
-
-    def note(self, index: int, deliveries: Iterable[Delivery]) -> None:
+    def note(self, index: int, deliveries: Sequence[Delivery]) -> None:
         """Let the later calls of this step find one that is about to be delivered."""
+        if sighting := self._matcher.sighting_of(index, self._first_of(index, deliveries), self._findings.get(index)):
+            self._matcher.nearby.add(sighting)
         cdr = self._fingerprints[index]
-        for delivery in deliveries:
-            self._remembered[cdr.key].append((cdr, delivery))
-            self._planned.append((cdr, delivery))
+        self._planned += [(cdr, delivery) for delivery in deliveries]
+
+    def _first_of(self, index: int, deliveries: Sequence[Delivery]) -> Sequence[Delivery]:
+        """Return those of a call's deliveries that are not remembered yet."""
+        repeated = self._repeated.get(index)
+        return [each for each in deliveries if not repeated.issuperset(each.partners)] if repeated else deliveries
 
     def begin_deliveries(self) -> None:
         """Durably note where the step's calls are about to go."""
@@ -263,13 +225,12 @@ class RepeatFinder:
 
     def save(self, db: sqlite3.Connection) -> None:
         """Remember what the step has delivered or dropped, in the open transaction of ``db``."""
-        delivered = [
-            (cdr, routed.delivered, self._answered[index].pack() if index in self._answered else 0)
-            for index, (cdr, (routed, _)) in enumerate(zip(self._fingerprints, self._calls, strict=True))
-            if routed.delivered
-        ]
-        self._earlier.delivered.save(db, delivered + [(cdr, [], 0) for cdr in self._copies])
-        self._earlier.answered.save_sources(db, self._answered.values())
+        if self._calls:
+            sightings = (
+                self._matcher.sighting_of(index, self._first_of(index, routed.delivered), self._findings.get(index))
+                for index, (routed, _) in enumerate(self._calls)
+            )
+            self._matcher.save(db, list(filter(None, sightings)))
 
 
 def _with_trunks(delivery: Delivery, present: Sequence[CallRoute]) -> Delivery:

@@ -26,7 +26,6 @@ from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
 from ledgerd.agent.routing.chain_vaults import ChainVault, ChainVaults
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
-from ledgerd.agent.routing.export_overlap import AnsweredCalls
 from ledgerd.agent.routing.held_calls import Documents, HeldCalls, RoutedCall
 from ledgerd.agent.routing.interrupted_steps import InterruptedSteps
 from ledgerd.agent.routing.local_workers import READ_DOCUMENTS, LocalWorkers
@@ -127,7 +126,6 @@ class Router(SpoolService):
         )
         self.earlier = EarlierCalls(
             delivered=DeliveredCalls(self.vault),
-            answered=AnsweredCalls(self.vault),
             interrupted=InterruptedSteps(self.vault),
             vaults=vaults,
             recover=CdrRecovery(settings.adapters, self.sorter).recover,
@@ -136,7 +134,7 @@ class Router(SpoolService):
         self.unjoined, self.recent = UnjoinedCalls(self._waiting, self.sorter), RecentDeliveries()
         self.numbers = NumberReader(settings.sensitive.region, self.held.read_evidence())
         self.plans = WorkPlans(
-            settings.adapters.by_kind, settings.times, settings.sensitive.region, self.earlier.delivered.fingerprint_key
+            settings.adapters.by_kind, settings.times, settings.sensitive.region, self.earlier.delivered.keys
         )
         self.examined_by_workers = 0
         self._workers = LocalWorkers(self._spool, self.plans, self.numbers.evidence)
@@ -306,7 +304,7 @@ class Router(SpoolService):
             self._begin_examination(result.table)
             examined = self._sort_held(result)
             result.finish(self._settings.price_calls)
-        for chain, reason in result.repeats.unreadable.items():
+        for chain, reason in result.repeats.vaults.unreadable.items():
             # A chain that starts has the held calls examined anyway.
             if self.earlier.vaults.is_retired(chain):
                 self._log.warning("calls held: cannot search a chain for duplicates", chain=chain, error=reason)
@@ -411,7 +409,7 @@ class Router(SpoolService):
         if expired:
             self._log.info("calls without a partner expired", count=expired)
         await self._in_thread(partial(self._seen.prune, time_ms - HOLD_MS))
-        for remembered in (self.earlier.delivered, self.earlier.answered, self.earlier.interrupted, self.moves):
+        for remembered in (self.earlier.delivered, self.earlier.interrupted, self.moves):
             await self._in_thread(partial(remembered.prune, time_ms))
         reader = DocumentParser(self.adapters.by_kind, self._settings.sensitive.region)
         if count := await asyncio.to_thread(erase_expired_letters, self.directory, reader, self.vault.erasure, time_ms):

@@ -27,6 +27,7 @@ from ledgerd.agent.routing.table import Delivery, RoutingTable
 from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
 from ledgerd.agent.spool.spool import Batch
 from ledgerd.cdr.call_routes import CallRoute
+from ledgerd.cdr.identity import same_call
 from ledgerd.cdr.platforms.base import TIME_MS_MAX, Adapter
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, decode_call, encode_call, merge_key
 from ledgerd.cdr.sensitive_calls import parse_stored
@@ -99,7 +100,7 @@ class SortedCalls:
 
     def finish(self, price_calls: PriceCalls) -> None:
         """Decide which of the added calls to deliver, and which to hold."""
-        self.repeats.look_up(self._read)
+        indexes = self.repeats.look_up(self._read)
         undecided = {
             index: read
             for index, (routed, read) in enumerate(self._read)
@@ -108,8 +109,14 @@ class SortedCalls:
         verdicts = dict(
             zip(undecided, judge_calls([*undecided.values()], price_calls, self.table, self.now_ms), strict=True)
         )
-        for index, (routed, read) in enumerate(self._read):
-            if (route := self.repeats.route_of(index)) is None:
+        for index in indexes:
+            routed, read = self._read[index]
+            route = self.repeats.route_of(index)
+            if isinstance(route, same_call.Verdict):
+                self.reject_call(routed, same_call.doubt_reason(route))
+                continue
+            self.finished += routed.parts
+            if route is None:
                 deliveries = self._act_on(routed, read, verdicts.get(index, _AS_PREPARED))
             else:
                 repeat, routed.prepared = read._replace(route=route), ()
@@ -145,6 +152,14 @@ class SortedCalls:
             else:
                 self.deliveries.setdefault(delivery.chain, []).append((routed, delivery))
         return route.deliveries
+
+    def reject_call(self, routed: RoutedCall, reason: str) -> None:
+        """Make the documents of a new or held call dead letters."""
+        self.dead += [DeadLetter(document, kind, "building", reason) for kind, document in routed.documents]
+        self.removed += routed.parts
+        if routed.number:
+            routed.is_unreadable = True
+            self.calls.append(routed)
 
     def reject(self, part: PendingDocument, reason: str) -> None:
         """Make a waiting document a dead letter."""
@@ -193,10 +208,8 @@ class CallSorter:
             call = self.join(routed.documents)
             if isinstance(call, SourceCall):
                 result.add_held(routed, call)
-                continue
-            result.dead += [DeadLetter(document, kind, "building", call) for kind, document in routed.documents]
-            routed.is_unreadable = True
-            result.calls.append(routed)
+            else:
+                result.reject_call(routed, call)
 
     def _sort_joined(self, due_ms: int, result: SortedCalls) -> None:
         due = self._parts.due_calls(due_ms, CALLS_DUE)
@@ -215,8 +228,8 @@ class CallSorter:
             result.postponed += assembled.postponed
             for call, _, own in assembled.calls:
                 documents = [(part.kind, part.document) for part in own]
-                result.add_new(RoutedCall(documents, own[0].taken_ms, call.end_ms), call)
-                result.finished += [part.number for part in own]
+                numbers = [part.number for part in own]
+                result.add_new(RoutedCall(documents, own[0].taken_ms, call.end_ms, parts=numbers), call)
 
     def join(self, documents: Documents) -> SourceCall | str:
         """Return the call in the documents of a held call, or why there is none."""

@@ -10,6 +10,7 @@ from typing import Final
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import BuilderCopy
 from ledgerd.agent.building.settings_copies import portable_adapters
+from ledgerd.agent.routing.fingerprints import FingerprintKeys
 from ledgerd.agent.routing.preparation import WorkPlan
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.cdr.platforms.base import Adapter
@@ -25,11 +26,11 @@ class WorkPlans:
     """
 
     def __init__(
-        self, adapters: Mapping[int, Adapter], times: JoinTimeouts, region: str, fingerprint_key: bytes
+        self, adapters: Mapping[int, Adapter], times: JoinTimeouts, region: str, fingerprint_keys: FingerprintKeys
     ) -> None:
         self.builders: Callable[[], Mapping[str, BuilderCopy]] = dict
         self._adapters, self._times, self._region = adapters, times, region
-        self._fingerprint_key = fingerprint_key
+        self._fingerprint_keys = fingerprint_keys
         # Stands for the settings above, which change only with the router.
         self._salt = secrets.token_bytes(VERSION_BYTES)
         self._latest: WorkPlan | None = None
@@ -49,7 +50,7 @@ class WorkPlans:
                 adapters=portable_adapters(self._adapters),
                 times=self._times,
                 region=self._region,
-                fingerprint_key=self._fingerprint_key,
+                fingerprint_keys=self._fingerprint_keys,
                 builders=builders,
             )
         return plan

@@ -1,4 +1,4 @@
-"""Groups the dead letters of all of a carrier's spools by cause, and retries or discards a group.
+"""Groups the dead letters of all of a carrier's spools by cause, and retries, discards or records a group.
 
 Source: docs/connect/import.md, "Rejected calls".
 """
@@ -16,7 +16,8 @@ from typing import Final, Literal
 import msgspec
 from aiohttp import web
 
-from ledgerd.agent.call_counts import DISCARDED, DISCARDED_UNDATED, CountChanges
+from ledger.errors import FieldError
+from ledgerd.agent.call_counts import DISCARDED, DISCARDED_UNDATED, DUPLICATE, RECEIVED, CountChanges
 from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
 from ledgerd.agent.routing.router import Router
@@ -25,6 +26,7 @@ from ledgerd.carrier_service.dead_calls import calls_in
 from ledgerd.carrier_service.json_requests import read_json
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.cdr.call_routes import decode_slip
+from ledgerd.cdr.identity.same_call import DOUBT
 from ledgerd.http.routes import Content, Route
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
@@ -48,6 +50,8 @@ class RejectedGroup(msgspec.Struct, frozen=True, kw_only=True):
     """As far as they are known."""
     last_ms: int
     """When the latest one was rejected."""
+    may_be_duplicates: bool = False
+    """The CDRs resemble recorded calls. Discard them if they are duplicates, and otherwise record them."""
 
 
 class RejectedCalls(msgspec.Struct, frozen=True):
@@ -59,7 +63,8 @@ class RejectedCalls(msgspec.Struct, frozen=True):
 class RejectedCallsAction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """What to do with a group."""
 
-    action: Literal["retry", "discard"]
+    action: Literal["retry", "discard", "record"]
+    """`record` bills possible duplicates as further calls."""
     cause: str
     last_ms: Count
     """That of the group as it was listed. CDRs that were rejected later are left alone."""
@@ -103,6 +108,7 @@ def _merge(groups: Iterable[RejectedGroup]) -> Iterator[RejectedGroup]:
             retrying=sum(group.retrying for group in alike),
             partners=sorted({partner for group in alike for partner in group.partners}),
             last_ms=max(group.last_ms for group in alike),
+            may_be_duplicates=cause.startswith(DOUBT),
         )
 
 
@@ -111,7 +117,10 @@ def _count_discarded(router: Router, letters: Iterable[QueueEvent]) -> None:
     changes = CountChanges()
     for letter in letters:
         for call in calls_in(letter, router.adapters.by_kind, router.table):
-            if not call.is_routed:
+            if letter.reason.startswith(DOUBT):
+                for outcome in (RECEIVED, DUPLICATE):
+                    changes.add(outcome, call.time_ms, call.size.seconds)
+            elif not call.is_routed:
                 outcome = DISCARDED if call.has_time else DISCARDED_UNDATED
                 changes.add_without_duration(outcome, call.time_ms, call.partner)
     with router.vault.transaction() as db:
@@ -119,12 +128,14 @@ def _count_discarded(router: Router, letters: Iterable[QueueEvent]) -> None:
 
 
 def apply_action(router: Router, spools: Sequence[Path], asked: RejectedCallsAction) -> int:
-    """Retry or discard a group, and return its size. Blocks; raises StoreError."""
+    """Retry, discard or record a group, and return its size. Blocks; raises StoreError."""
     count, time_ms = 0, now_ms()
     for spool in spools:
         with closing(DeadLetterQueue(spool)) as letters:
             listed = (letter for letter in letters if letter.time_ms <= asked.last_ms)
             ids = [letter.id for letter in listed if cause_of(letter.reason) == asked.cause]
+            if asked.action == "record":
+                router.earlier.delivered.mark_separate((letters.get(id_).data for id_ in ids), time_ms)
             if asked.action == "discard":
                 _count_discarded(router, map(letters.get, ids))
                 count += letters.add([QueueEvent("dropped", id_, time_ms) for id_ in ids])
@@ -148,14 +159,16 @@ async def get_rejected_calls(request: web.Request) -> RejectedCalls:
 
 
 async def post_rejected_calls(request: web.Request) -> RejectedCalls:
-    """Retry or discard the CDRs that were rejected for one cause."""
+    """Retry, discard or record the CDRs that were rejected for one cause."""
     service = request.app[SERVICE]
     service.tokens.require(request, "settle")
     asked = await read_json(request, RejectedCallsAction)
+    if asked.action == "record" and not asked.cause.startswith(DOUBT):
+        raise FieldError("only possible duplicates can be recorded as they are", where="action", actual=asked.action)
     async with service.paused_router() as router:
         count = await asyncio.to_thread(apply_action, router, _spools_of(service), asked)
     if count:
-        verb = "Discarded" if asked.action == "discard" else "Retried"
+        verb = {"discard": "Discarded", "retry": "Retried", "record": "Recorded"}[asked.action]
         text = f"{verb} {format_count(count, 'rejected CDR')} ({asked.cause})"
         await asyncio.to_thread(record_activity, service.carrier, "books", text)
     return await get_rejected_calls(request)
@@ -177,7 +190,7 @@ REJECTED_CALL_ROUTES: Final = (
         _PATH,
         post_rejected_calls,
         "postRejectedCalls",
-        "Retry or discard the CDRs that were rejected for one cause",
+        "Retry, discard or record the CDRs that were rejected for one cause",
         body=Content(
             RejectedCallsAction, example={"action": "retry", "cause": "unknown mapping", "last_ms": 1798658248814}
         ),

@@ -1,4 +1,4 @@
-// The tasks for rejected CDRs: one for each cause, with buttons that retry or discard them.
+// The tasks for rejected CDRs: one for each cause, with buttons that retry, discard or record them.
 
 import { fetchJson } from "../lib/api.js";
 import { ask, h, notify } from "../lib/dom.js";
@@ -9,11 +9,12 @@ import { errorText } from "../settlement/settlement_api.js";
 export const REJECTED_PATH = "v1/rejected-calls";
 const NAMED_PARTNERS = 3;
 
-/** Retry or discard a group. Both are read from the button, because a refresh reuses it for other groups and actions. */
+/** Apply an action to a group. Both are read from the button, because a refresh reuses it for other groups and actions. */
 async function act({ target }, onChanged) {
   const action = target.value;
   const { cause, cdrs, last } = target.parentElement.dataset;
   if (action === "discard" && !await ask(`Discard ${f.plural(Number(cdrs), "CDR")}? Discarded calls are not billed unless they are sent again.`, "Discard")) return;
+  if (action === "record" && !await ask(`Record ${f.plural(Number(cdrs), "CDR")} as further calls? If they are duplicates, their calls are billed twice.`, "Record")) return;
   await fetchJson(REJECTED_PATH, { body: { action, cause, last_ms: Number(last) } }).then(({ groups }) => onChanged(groups), (error) => notify(errorText(error)));
 }
 
@@ -22,15 +23,17 @@ async function act({ target }, onChanged) {
  * @param {any[]} groups
  * @param {((groups: any[]) => void) | null} onChanged null if the user may not change anything
  */
-export const rejectedTasks = (groups, onChanged) => groups.map(({ cause, cdrs, retrying, partners, can_retry: canRetry, last_ms: lastMs }) => {
+export const rejectedTasks = (groups, onChanged) => groups.map(({ cause, cdrs, retrying, partners, can_retry: canRetry, last_ms: lastMs, may_be_duplicates: mayBeDuplicates }) => {
   const whose = partners.length > NAMED_PARTNERS ? f.plural(partners.length, "partner") : partners.join(", ");
-  const advice = cause.includes("too old") ? "If a retry does not help, settle these calls with a credit or debit note."
+  const advice = mayBeDuplicates ? "These CDRs are not billed yet. Discard them if they describe calls that another source has already sent. Otherwise, record them."
+    : cause.includes("too old") ? "If a retry does not help, settle these calls with a credit or debit note."
     : canRetry ? "Retry once the cause is fixed, or import corrected CDRs and discard these." : "Correct these rows, import the file again, and discard these.";
   return {
     kind: "Rejected", isUrgent: true, title: `${f.plural(cdrs, "CDR")} rejected: ${cause}`,
     detail: `${whose && `Calls with ${whose}. `}Last rejected ${utcMinute(lastMs)}. ${retrying ? "Retrying…" : advice}`,
     buttons: onChanged && h("span", { class: "buttons", "data-cause": cause, "data-cdrs": cdrs, "data-last": lastMs },
-      canRetry ? h("button", { type: "button", disabled: retrying === cdrs, value: "retry", onclick: (event) => act(event, onChanged) }, "Retry") : null,
+      mayBeDuplicates ? h("button", { type: "button", disabled: retrying === cdrs, value: "record", onclick: (event) => act(event, onChanged) }, "Record as further calls")
+        : canRetry ? h("button", { type: "button", disabled: retrying === cdrs, value: "retry", onclick: (event) => act(event, onChanged) }, "Retry") : null,
       h("button", { type: "button", disabled: retrying === cdrs, value: "discard", onclick: (event) => act(event, onChanged) }, "Discard")),
   };
 });

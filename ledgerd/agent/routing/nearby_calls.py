@@ -1,0 +1,165 @@
+"""Reads the remembered CDRs that a step's CDRs may repeat.
+
+Each CDR is looked up by its Call-ID. It is also looked up by its called number, but only if another source has calls
+of the same time, so that a carrier with one source pays nothing for that.
+
+Source: docs/operate/duplicates.md.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from ledgerd.agent.routing.delivered_calls import DeliveredCalls, Wanted
+from ledgerd.agent.routing.fingerprints import Numbers, hash_numbers
+from ledgerd.agent.routing.sightings import CdrName, Sighting
+from ledgerd.cdr.identity.fingerprint import (
+    CALL_ID_BITS,
+    KEY_SLOT_BITS,
+    NUMBER_SLOT_BITS,
+    Fingerprint,
+    first_key_at,
+    layout_of,
+)
+from ledgerd.cdr.identity.same_call import START_TOLERANCE_MS, ZONE_SHIFTS_MS
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+
+_ZONE_SLOTS: Final = (max(ZONE_SHIFTS_MS) >> NUMBER_SLOT_BITS) + 2
+_ZONE_MARGIN_MS: Final = 1 << KEY_SLOT_BITS - 1
+"""How far from the shifted time a call in another time zone is looked for."""
+
+
+def keys_of_copies(cdr: Fingerprint) -> tuple[int, ...]:
+    """Return the keys that another CDR with the same Call-ID and start may have."""
+    if cdr.offset_ms < START_TOLERANCE_MS:
+        return cdr.key, cdr.key - (1 << CALL_ID_BITS)
+    if cdr.offset_ms >= (1 << KEY_SLOT_BITS) - START_TOLERANCE_MS:
+        return cdr.key, cdr.key + (1 << CALL_ID_BITS)
+    return (cdr.key,)
+
+
+class NearbyCalls:
+    """The earlier CDRs around those of a step, which are given by their index. Creating it raises StoreError.
+
+    Attributes:
+        has_several_sources: whether any of the step's CDRs may be in another source too.
+    """
+
+    def __init__(self, delivered: DeliveredCalls, calls: Sequence[SourceCall], cdrs: Sequence[Fingerprint]) -> None:
+        self._keys, self._calls, self._cdrs = delivered.keys, calls, cdrs
+        self._numbers: dict[tuple[int, int], Numbers] = {}
+        """By a CDR's index and a slot."""
+        self._by_name: dict[CdrName, Sighting] = {}
+        self._by_key: dict[int, list[Sighting]] = {}
+        self._copies = defaultdict[tuple[CdrName, str], list[Sighting]](list)
+        self._sources = self._read_sources(delivered)
+        keys = {key for cdr in cdrs for key in keys_of_copies(cdr)}
+        if self._sources:
+            keys.update(self._keys_in_other_zones())
+        for sighting in delivered.find(keys, self._wanted_by_slot() if self._sources else {}).values():
+            self.add(sighting)
+        self.has_several_sources = (
+            len({each.cdr.source for each in self._by_name.values()}.union(cdr.source for cdr in cdrs)) > 1
+        )
+
+    def _read_sources(self, delivered: DeliveredCalls) -> dict[int, set[int]]:
+        """Return the sources that have calls in each slot; nothing if there is only one."""
+        own = {(cdr.number_slot, cdr.source) for cdr in self._cdrs}
+        if not own:
+            return {}
+        first, last, own_sources = min(own)[0], max(own)[0], {source for _, source in own}
+        sole_source = min(own_sources) if len(own_sources) == 1 else None
+        stored = delivered.sources_between(first - _ZONE_SLOTS, last + _ZONE_SLOTS, other_than=sole_source)
+        sources: dict[int, set[int]] = {}
+        for slot, source in (*stored, *own) if sole_source is None else stored:
+            sources.setdefault(slot, set()).add(source)
+        return sources
+
+    def _wanted_by_slot(self) -> dict[int, Wanted]:
+        places = [
+            (index, slot)
+            for index, cdr in enumerate(self._cdrs)
+            for slot in _slots_around(cdr)
+            if any(source != cdr.source for source in self._sources.get(slot, ()))
+        ]
+        hashes = hash_numbers(self._keys, [(self._calls[index], slot) for index, slot in places])
+        self._numbers |= zip(places, hashes, strict=True)
+        wanted = defaultdict[int, Wanted](lambda: Wanted(set(), set()))
+        for (index, slot), numbers in self._numbers.items():
+            wanted[slot].call_ids.add(self._cdrs[index].call_id)
+            if numbers.called:
+                wanted[slot].called.add(numbers.called)
+        return wanted
+
+    def _keys_in_other_zones(self) -> Iterator[int]:
+        """Yield the keys that answered calls would have if another kind of source was read in another time zone."""
+        layouts = {slot: set(map(layout_of, sources)) for slot, sources in self._sources.items()}
+        for layout in {cdr.layout for cdr in self._cdrs}:
+            slots = {slot for slot, present in layouts.items() if present != {layout}}
+            for cdr in self._cdrs if slots else ():
+                if cdr.is_answered and cdr.call_id_form and cdr.layout == layout:
+                    setup_ms, call_id = cdr.setup_ms, cdr.call_id
+                    for shift_ms in ZONE_SHIFTS_MS:
+                        for time_ms in (setup_ms + shift_ms - _ZONE_MARGIN_MS, setup_ms + shift_ms + _ZONE_MARGIN_MS):
+                            if time_ms >> NUMBER_SLOT_BITS in slots:
+                                yield first_key_at(time_ms) + call_id
+
+    def add(self, sighting: Sighting) -> None:
+        """Let the step's later CDRs find one, or what has been added to it."""
+        known = self._by_name.setdefault(sighting.name, sighting)
+        if known is sighting:
+            self._by_key.setdefault(sighting.cdr.key, []).append(sighting)
+        else:
+            known.passages += sighting.passages
+            known.originals = known.originals | sighting.originals
+        for direction, name in sighting.originals.items():
+            if known not in self._copies[name, direction]:
+                self._copies[name, direction].append(known)
+
+    def with_call_id(self, index: int) -> list[Sighting]:
+        """Return the CDRs with the Call-ID of one, and about its start."""
+        return [each for key in keys_of_copies(self._cdrs[index]) for each in self._by_key.get(key, ())]
+
+    def similar_in_other_sources(self, source: int, indexes: Sequence[int]) -> dict[int, list[Sighting]]:
+        """Return, for those CDRs of a source that have any, the other sources' CDRs with their Call-ID or numbers."""
+        by_call_id = defaultdict[int, list[Sighting]](list)
+        by_numbers = defaultdict[tuple[int, int], dict[int, list[Sighting]]](dict)
+        for sighting in self._by_name.values():
+            if (cdr := sighting.cdr).source != source:
+                by_call_id[cdr.call_id].append(sighting)
+                by_numbers[cdr.number_slot, cdr.called].setdefault(cdr.caller, []).append(sighting)
+        similar = {}
+        for index in indexes if by_call_id else ():
+            sightings = list(by_call_id.get(self._cdrs[index].call_id, ()))
+            for slot in _slots_around(self._cdrs[index]):
+                called, caller = self._numbers.get((index, slot), (0, 0))
+                by_caller = by_numbers.get((slot, called), {}) if called else {}
+                for other in (caller, 0) if caller else by_caller:
+                    sightings += by_caller.get(other, ())
+            if sightings:
+                similar[index] = list(dict.fromkeys(sightings))
+        return similar
+
+    def as_in_slot_of(self, index: int, other: Fingerprint) -> Fingerprint:
+        """Return a CDR with the hashes that its numbers have at the time of another."""
+        cdr, slot = self._cdrs[index], other.number_slot
+        if slot == cdr.number_slot:
+            return cdr
+        numbers = self._numbers.get((index, slot)) or hash_numbers(self._keys, [(self._calls[index], slot)])[0]
+        return replace(cdr, called=numbers.called, caller=numbers.caller)
+
+    def originals_of(self, copy: Sighting) -> dict[str, Sighting]:
+        """Return, by direction, the CDRs whose sides another repeats. Those of an import that was undone are gone."""
+        return {direction: self._by_name[name] for direction, name in copy.originals.items() if name in self._by_name}
+
+    def cdrs_of_side(self, original: Sighting, direction: str) -> list[Sighting]:
+        """Return the CDR from which a side was first delivered, and its copies."""
+        return [original, *self._copies.get((original.name, direction), ())]
+
+
+def _slots_around(cdr: Fingerprint) -> range:
+    return range(cdr.number_slot - 1, cdr.number_slot + 2)

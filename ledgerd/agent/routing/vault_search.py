@@ -1,0 +1,63 @@
+"""Finds calls in the vaults of chains: those of release 1.2.0, which the router never saw, and those of closed chains.
+
+Source: docs/operate/duplicates.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+
+from ledger.errors import LedgerError
+from ledgerd.agent.routing.call_ends import CallEnds, has_same_trunks
+from ledgerd.agent.routing.chain_vaults import ChainVaults, RecordedSide
+from ledgerd.agent.routing.examination import ReadCall
+from ledgerd.agent.routing.fingerprints import FingerprintKeys, make_fingerprints
+from ledgerd.agent.routing.table import RoutingTable
+from ledgerd.agent.routing.trunks import trunks_of_call
+from ledgerd.cdr.call_routes import CallRoute
+from ledgerd.cdr.identity.fingerprint import Fingerprint
+from ledgerd.cdr.identity.same_call import is_copy
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+
+Recover = Callable[[bytes, Callable[[SourceCall], bool]], object | None]
+"""As ``CdrRecovery.recover``."""
+
+
+class VaultSearch:
+    """The searches of one step, whose calls are given by their index. Methods block.
+
+    Attributes:
+        recorded: the routes of each call's records.
+        undecided: the calls that may be in a vault which could not be searched.
+        unreadable: why that was so, by chain.
+    """
+
+    def __init__(self, vaults: ChainVaults, recover: Recover, keys: FingerprintKeys, ends: CallEnds) -> None:
+        self._vaults, self._recover, self._keys, self._ends = vaults, recover, keys, ends
+        self.recorded: dict[int, list[CallRoute]] = {}
+        self.undecided: set[int] = set()
+        self.unreadable: dict[str, str] = {}
+
+    def search(self, chain: str, table: RoutingTable, calls: Mapping[int, tuple[ReadCall, Fingerprint]]) -> None:
+        """Look calls up in the vault of a chain."""
+        try:
+            records = self._vaults.find(chain, table, [read.call for read, _ in calls.values()])
+        except LedgerError as error:
+            self.unreadable[chain] = error.sentence()
+            self.undecided.update(calls)
+            return
+        for (index, (read, cdr)), sides in zip(calls.items(), records, strict=True):
+            for side in sides:
+                if side.routes and (not side.other_cdr or self._is_copy_of_record(read, cdr, side)):
+                    self.recorded.setdefault(index, []).extend(side.routes)
+
+    def _is_copy_of_record(self, read: ReadCall, cdr: Fingerprint, side: RecordedSide) -> bool:
+        def partners(routes: Iterable[CallRoute]) -> set[tuple[str, str]]:
+            return {(route.partner, self._ends.direction_of(route, read.call)) for route in routes}
+
+        def is_same(recorded: SourceCall) -> bool:
+            (earlier,) = make_fingerprints(self._keys, [recorded], [trunks_of_call(recorded)])
+            has_side = partners(side.routes) <= partners(read.route.routes)
+            return is_copy(cdr, earlier) and (has_side or has_same_trunks(read, cdr, earlier))
+
+        return self._recover(side.other_cdr, is_same) is not None

@@ -1,0 +1,105 @@
+"""What is remembered of a CDR: its times, and a few bytes of keyed hashes that are too short to identify a number.
+
+Source: docs/operate/duplicates.md.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final
+
+import msgspec
+
+from ledgerd.cdr.identity.export_ids import FILE_BITS
+
+UNANSWERED: Final = -1
+PLATFORM: Final = 0
+"""The source of every CDR that is not a row of an export. Any higher number is an export's."""
+UNNAMED_EXPORT: Final = 1
+"""The source of an export's rows that do not name their file, such as those of release 1.3."""
+UNDONE: Final = -1
+"""The source of the rows of an import that was undone."""
+
+KEY_SLOT_BITS: Final = 16
+"""A key begins with the setup time in slots of about a minute."""
+CALL_ID_BITS: Final = 31
+CALL_ID_MASK: Final = (1 << CALL_ID_BITS) - 1
+NUMBER_SLOT_BITS: Final = 18
+"""The hashes of numbers change about every four minutes, so that they do not link a person's calls."""
+
+
+class CallIdForm(IntEnum):
+    """What a Call-ID looks like. IDs of different forms come from different generators, and cannot be compared."""
+
+    ABSENT = 0
+    WITH_HOST = 1
+    UUID = 2
+    OTHER = 3
+
+
+class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A CDR, reduced to what shows which call it describes."""
+
+    key: int
+    """The slot of the setup time, followed by a hash of the Call-ID. A row without one has a hash of its call."""
+    offset_ms: int
+    """The setup time within its slot."""
+    talk_ms: int
+    """UNANSWERED if the call was not answered."""
+    identity: int
+    """A hash of what decides the record key."""
+    outcome: int
+    """A hash of the Call-ID, the numbers and the final response."""
+    content: int
+    """A hash of the CDR."""
+    trunks: int
+    """A hash of the Call-ID, the addresses and the trunk fields."""
+    called: int = 0
+    """A hash of the last digits of the called number; 0 if there is none."""
+    caller: int = 0
+    ring_s: int = 0
+    """From the setup to the answer, or to the end of an unanswered call."""
+    source: int = PLATFORM
+    call_id_form: CallIdForm = CallIdForm.ABSENT
+    is_attempt: bool = False
+    has_whole_minutes: bool = False
+    """Its times have no seconds."""
+
+    @property
+    def setup_ms(self) -> int:
+        """The setup time."""
+        return (self.key >> CALL_ID_BITS << KEY_SLOT_BITS) + self.offset_ms
+
+    @property
+    def call_id(self) -> int:
+        """The hash of the Call-ID."""
+        return self.key & CALL_ID_MASK
+
+    @property
+    def number_slot(self) -> int:
+        """The slot of time in which ``called`` and ``caller`` can be compared."""
+        return self.key >> CALL_ID_BITS + NUMBER_SLOT_BITS - KEY_SLOT_BITS
+
+    @property
+    def is_answered(self) -> bool:
+        """Whether the call was answered."""
+        return self.talk_ms != UNANSWERED
+
+    @property
+    def layout(self) -> int:
+        """See ``layout_of``."""
+        return layout_of(self.source)
+
+    def is_identical(self, other: Fingerprint) -> bool:
+        """Return whether two CDRs are written and read alike."""
+        return (self.key, self.content, self.offset_ms) == (other.key, other.content, other.offset_ms)
+
+
+def layout_of(source: int) -> int:
+    """Return a number that is equal for exports with the same columns, and otherwise only for the same source."""
+    return source >> FILE_BITS << FILE_BITS if source > UNNAMED_EXPORT else source
+
+
+def first_key_at(time_ms: int) -> int:
+    """Return the lowest key of the slot that contains a time."""
+    return time_ms >> KEY_SLOT_BITS << CALL_ID_BITS

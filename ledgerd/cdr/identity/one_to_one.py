@@ -1,0 +1,55 @@
+"""Pairs the rows of one source with earlier calls, so that each call stands for at most one row. No I/O."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Hashable, Mapping
+from typing import TypeVar
+
+Call = TypeVar("Call", bound=Hashable)
+Distance = tuple[int, ...]
+
+
+def match_one_to_one(candidates: Mapping[int, Mapping[Call, Distance]]) -> dict[int, Call]:
+    """Return the call of as many rows as possible, preferring the closest pairs.
+
+    candidates: for each row, the calls that it may describe.
+    """
+    pairs = [(distance, row, call) for row, calls in candidates.items() for call, distance in calls.items()]
+    call_of, row_of = dict[int, Call](), dict[Call, int]()
+    for _, row, call in sorted(pairs, key=lambda pair: pair[:2]):
+        if row not in call_of and call not in row_of:
+            call_of[row], row_of[call] = call, row
+    # Among redials a second apart, rounding can make the closest call the wrong one, and leave a row without any.
+    exhausted = set[Call]()
+    for row in candidates:
+        if row not in call_of:
+            _make_room(row, candidates, call_of, row_of, exhausted)
+    return call_of
+
+
+def _make_room(
+    unmatched: int,
+    candidates: Mapping[int, Mapping[Call, Distance]],
+    call_of: dict[int, Call],
+    row_of: dict[Call, int],
+    exhausted: set[Call],
+) -> None:
+    """Give a row a call by moving other rows to free calls. If that fails, add the calls tried to ``exhausted``."""
+    wanted_by, rows = dict[Call, int](), deque([unmatched])
+    while rows:
+        row = rows.popleft()
+        for call in candidates[row]:
+            if call in wanted_by or call in exhausted:
+                continue
+            wanted_by[call] = row
+            if call in row_of:
+                rows.append(row_of[call])
+                continue
+            freed: Call | None = call
+            while freed is not None:
+                taker = wanted_by[freed]
+                row_of[freed] = taker
+                call_of[taker], freed = freed, call_of.get(taker)
+            return
+    exhausted.update(wanted_by)

@@ -1,0 +1,213 @@
+"""The rule that decides whether two CDRs describe the same call. No I/O.
+
+A source is one exported file, or everything that platforms send. It describes each call once, so within a source only
+a Call-ID makes two CDRs the same call. Between sources, times and numbers do too.
+
+Source: docs/operate/duplicates.md.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from ledger.util.time_units import HOUR_MS, MINUTE_MS
+from ledgerd.cdr.identity.fingerprint import PLATFORM, UNDONE, Fingerprint
+
+START_TOLERANCE_MS: Final = 2_000
+"""By how much two clocks may disagree, including the rounding to whole seconds."""
+PROXY_DURATION_TOLERANCE_MS: Final = 500
+EXPORT_DURATION_TOLERANCE_MS: Final = 1_000
+"""An export has whole seconds, rounded either way."""
+NEAR_MS: Final = 3 * MINUTE_MS
+"""Longer than a call rings. One source may have only the setup time, and another only the answer time."""
+ZONE_SHIFTS_MS: Final = tuple(halves * HOUR_MS // 2 for halves in range(-28, 29) if halves)
+"""By how much an export is off if it was read in the wrong time zone."""
+DOUBT: Final = "possible duplicate"
+"""Begins the reason why a doubtful CDR is a dead letter."""
+
+
+class Verdict(Enum):
+    """Whether two CDRs describe the same call. The value of a doubt says what disagrees."""
+
+    SAME = "same"
+    DIFFERENT = "different"
+    OTHER_CALL_ID = "another Call-ID"
+    OTHER_DURATION = "another duration"
+    OTHER_TIME = "another start time"
+    OTHER_PARTNER = "another partner"
+
+    @property
+    def is_doubt(self) -> bool:
+        """Whether a person has to decide."""
+        return self not in {Verdict.SAME, Verdict.DIFFERENT}
+
+
+class Side(Enum):
+    """How the partners of two CDRs compare, at the customer's or at the supplier's side."""
+
+    UNKNOWN = auto()
+    """Neither CDR has a partner there."""
+    IN_ONE = auto()
+    """Only one of them has."""
+    SAME = auto()
+    """The same partner, or the same trunk, which has moved to another partner meanwhile."""
+    OTHER = auto()
+    CHANGED = auto()
+    """Another partner, but the earlier call's trunk has been edited or removed since."""
+
+
+class Sides(NamedTuple):
+    """How the partners of two CDRs compare."""
+
+    customer: Side
+    supplier: Side
+
+    @property
+    def disagree(self) -> bool:
+        """Whether the partners differ at either side."""
+        return Side.OTHER in self or Side.CHANGED in self
+
+    @property
+    def agree(self) -> bool:
+        """Whether the CDRs share a partner, and differ in none."""
+        return Side.SAME in self and not self.disagree
+
+
+def compare(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, share_call_ids: bool = False) -> Verdict:
+    """Return whether two CDRs describe the same call.
+
+    Args:
+        new: with its numbers hashed for the slot of ``earlier``.
+        earlier: a CDR that was passed on before.
+        sides: their partners.
+        share_call_ids: their sources are known to give a call the same Call-ID.
+    """
+    if earlier.source == UNDONE:
+        return Verdict.DIFFERENT
+    if new.is_identical(earlier):
+        return Verdict.SAME
+    if new.source == earlier.source:
+        return _compare_within_source(new, earlier, sides)
+    is_second_pass = sides == (Side.OTHER, Side.OTHER)
+    if is_second_pass or not (sides.agree or sides.disagree) or not _have_same_result(new, earlier):
+        return Verdict.DIFFERENT
+    if new.call_id == earlier.call_id:
+        return _compare_by_call_id(new, earlier, sides)
+    # A platform may write a CDR for each side, each with its own Call-ID.
+    are_ids_comparable = (
+        bool(new.call_id_form) and new.call_id_form == earlier.call_id_form and Side.IN_ONE not in sides
+    )
+    if are_ids_comparable and (share_call_ids or new.layout == earlier.layout):
+        return Verdict.DIFFERENT
+    verdict = _compare_by_numbers(new, earlier, sides)
+    return Verdict.OTHER_CALL_ID if verdict is Verdict.SAME and are_ids_comparable else verdict
+
+
+def doubt_reason(doubt: Verdict) -> str:
+    """Return why a doubtful CDR is not recorded."""
+    return f"{DOUBT} of a call that was recorded with {doubt.value}"
+
+
+def is_copy(new: Fingerprint, earlier: Fingerprint) -> bool:
+    """Return whether two CDRs have the same Call-ID, numbers and outcome, and nearly the same times."""
+    if new.outcome != earlier.outcome or abs(new.setup_ms - earlier.setup_ms) > START_TOLERANCE_MS:
+        return False
+    if not (new.is_answered and earlier.is_answered):
+        # Attempts can follow each other within milliseconds.
+        return (new.talk_ms, new.identity) == (earlier.talk_ms, earlier.identity)
+    return abs(new.talk_ms - earlier.talk_ms) <= PROXY_DURATION_TOLERANCE_MS
+
+
+def needs_generation(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> bool:
+    """Return whether the records of two different calls with one Call-ID would be taken for duplicates."""
+    if new.source == earlier.source == PLATFORM and sides.customer is not Side.OTHER:
+        # The second CDR may correct the first, or be another branch of a forked call. One record is right for both.
+        return False
+    return new.identity == earlier.identity or _are_answered_together(new, earlier)
+
+
+def distance(new: Fingerprint, earlier: Fingerprint) -> tuple[int, ...]:
+    """Return a value that is lowest for the most similar of several CDRs."""
+    return (
+        not new.is_identical(earlier),
+        new.call_id != earlier.call_id,
+        new.is_attempt != earlier.is_attempt,
+        new.called != earlier.called,
+        abs(new.setup_ms - earlier.setup_ms) + abs(new.talk_ms - earlier.talk_ms),
+    )
+
+
+def _compare_within_source(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
+    if new.call_id != earlier.call_id:
+        return Verdict.DIFFERENT
+    if sides.agree and is_copy(new, earlier):
+        return Verdict.SAME
+    if new.source == PLATFORM or not _are_answered_together(new, earlier):
+        return Verdict.DIFFERENT
+    if sides.agree:
+        return Verdict.SAME if _are_equally_long(new, earlier) else Verdict.OTHER_DURATION
+    return Verdict.OTHER_PARTNER if sides.customer is Side.SAME else Verdict.DIFFERENT
+
+
+def _compare_by_call_id(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
+    apart_ms = _apart_ms(new, earlier)
+    if not earlier.is_answered:
+        return Verdict.SAME if sides.agree and apart_ms <= NEAR_MS else Verdict.DIFFERENT
+    is_forwarded = _differ(new.called, earlier.called) and not _are_simultaneous(new, earlier)
+    is_in_other_zone = any(abs(apart_ms - shift_ms) <= NEAR_MS for shift_ms in ZONE_SHIFTS_MS)
+    if is_forwarded or not (apart_ms <= NEAR_MS or is_in_other_zone):
+        return Verdict.DIFFERENT
+    if not _are_equally_long(new, earlier):
+        return Verdict.OTHER_DURATION if sides.agree else Verdict.DIFFERENT
+    return Verdict.SAME if sides.agree else Verdict.OTHER_PARTNER
+
+
+def _compare_by_numbers(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
+    if not new.called or new.called != earlier.called or _differ(new.caller, earlier.caller):
+        return Verdict.DIFFERENT
+    are_simultaneous, are_equally_long = _are_simultaneous(new, earlier), _are_equally_long(new, earlier)
+    if are_simultaneous and are_equally_long:
+        return Verdict.SAME if sides.agree else Verdict.OTHER_PARTNER if earlier.is_answered else Verdict.DIFFERENT
+    # Files with the same columns are written alike, and are often cut between two similar calls.
+    if not earlier.is_answered or not sides.agree or new.layout == earlier.layout:
+        return Verdict.DIFFERENT
+    if are_simultaneous:
+        return Verdict.OTHER_DURATION
+    return Verdict.OTHER_TIME if are_equally_long and _apart_ms(new, earlier) <= NEAR_MS else Verdict.DIFFERENT
+
+
+def _have_same_result(new: Fingerprint, earlier: Fingerprint) -> bool:
+    if new.is_answered != earlier.is_answered:
+        # An export may show a call of less than a second as unanswered.
+        return new.source != PLATFORM and earlier.is_answered and earlier.talk_ms < EXPORT_DURATION_TOLERANCE_MS
+    if new.is_attempt == earlier.is_attempt or not (new.ring_s and earlier.ring_s):
+        return True
+    # Not every export shows that another attempt followed.
+    return abs(new.ring_s - earlier.ring_s) * 1000 <= START_TOLERANCE_MS
+
+
+def _are_answered_together(new: Fingerprint, earlier: Fingerprint) -> bool:
+    are_answered = new.is_answered and earlier.is_answered
+    is_same_start = abs(new.setup_ms - earlier.setup_ms) <= START_TOLERANCE_MS
+    return are_answered and is_same_start and not _differ(new.called, earlier.called)
+
+
+def _are_simultaneous(new: Fingerprint, earlier: Fingerprint) -> bool:
+    rounding_ms = MINUTE_MS if new.has_whole_minutes or earlier.has_whole_minutes else 0
+    return _apart_ms(new, earlier) <= START_TOLERANCE_MS + rounding_ms
+
+
+def _are_equally_long(new: Fingerprint, earlier: Fingerprint) -> bool:
+    return abs(new.talk_ms - earlier.talk_ms) <= EXPORT_DURATION_TOLERANCE_MS
+
+
+def _apart_ms(new: Fingerprint, earlier: Fingerprint) -> int:
+    """Return the time between the setups or between the answers, because an export with one time may mean either."""
+    setups_ms = new.setup_ms - earlier.setup_ms
+    answers_ms = setups_ms + 1000 * (new.ring_s - earlier.ring_s)
+    return min(abs(setups_ms), abs(answers_ms))
+
+
+def _differ(number: int, other: int) -> bool:
+    return bool(number and other) and number != other
