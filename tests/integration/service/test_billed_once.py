@@ -178,6 +178,16 @@ def test_an_export_and_a_platform_bill_their_common_calls_once(alpha):
     alpha.run_job(file, "import", choices=IN_UTC, partner="beta")
     expect(alpha, beta=1_700)
     alpha.send([cdr(alpha, "after", 400, age=72, after_s=4.5, source=CUSTOMER), cdr(alpha, "longer", 803, age=73)])
+    expect(alpha, beta=1_700, first=-400)
+    (doubt,) = until(lambda: alpha.request("GET", "/v1/rejected-calls")["groups"])
+    assert (doubt["cause"], doubt["cdrs"]) == (
+        "possible duplicate of a call that was recorded with another duration",
+        1,
+    )
+    assert "dead_letters" in [obstacle["kind"] for obstacle in obstacles(alpha, "beta", f"{day(73)}..{day(70)}")]
+    alpha.request(
+        "POST", "/v1/rejected-calls", {"action": "record", **{key: doubt[key] for key in ("cause", "last_ms")}}
+    )
     expect(alpha, beta=2_503, first=-400)
     until_equal(lambda: obstacles(alpha, "beta", f"{day(73)}..{day(70)}"), [])
 

@@ -1,0 +1,127 @@
+"""True calls, written as live CDRs and as exports, and a router that takes both."""
+
+import csv
+import json
+from collections import Counter
+from contextlib import closing
+from datetime import UTC, datetime
+from math import ceil
+from typing import NamedTuple
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue
+from ledgerd.agent.routing.table import RoutingTable
+from ledgerd.agent.routing.trunks import IMPORTED
+from ledgerd.agent.spool.frames import detach_slip
+from ledgerd.cdr.call_routes import decode_slip, talk_seconds
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter
+from ledgerd.file_checks.exports.export_file import ExportFile
+from ledgerd.file_checks.exports.worker import to_documents
+from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.runtime.clock import now_ms
+from tests.ledgerd.agent.routing.test_router import Installation
+
+ADDRESSES = {"ash": "192.0.2.10", "birch": "192.0.2.20", "dune": "192.0.2.40", "elm": "192.0.2.50", "alpha": "10.0.0.1"}
+NOON_MS = (now_ms() // DAY_MS - 3) * DAY_MS + DAY_MS // 2
+
+
+class Call(NamedTuple):
+    call_id: str = "a84b4c76e66710@example.com"
+    setup_ms: int = NOON_MS + 300
+    ring_ms: int = 6_400
+    talk_ms: int = 99_400
+    """0 if it was not answered."""
+    caller: str = "+33199001234"
+    called: str = "+442079460123"
+    customer: str = "ash"
+    supplier: str = "dune"
+
+    def cdr(self):
+        final_ms = self.setup_ms + self.ring_ms
+        times = {"setup_time": self.setup_ms, "start_time": final_ms, "end_time": final_ms + self.talk_ms}
+        times |= {} if self.talk_ms else {"final_time": final_ms}
+        return {name: f"{time_ms / 1000:.3f}" for name, time_ms in times.items()} | {
+            "call_id": self.call_id,
+            "from_tag": "a",
+            "sip_code": "200" if self.talk_ms else "486",
+            "from": f"sip:{self.caller}@example.com",
+            "to": f"sip:{self.called}@example.com",
+            "src_ip": ADDRESSES.get(self.customer, self.customer),
+            "dst_ip": ADDRESSES.get(self.supplier, self.supplier),
+        }
+
+    def row(self, *, has_milliseconds=False, rounding_ms=0):
+        def stamp(time_ms):
+            text = f"{datetime.fromtimestamp((time_ms + rounding_ms) / 1000, UTC):%F %T.%f}"
+            return text[: 23 if has_milliseconds else 19]
+
+        return {
+            "Call-ID": self.call_id,
+            "Setup Time": stamp(self.setup_ms),
+            "Answer Time": stamp(self.setup_ms + self.ring_ms) if self.talk_ms else "",
+            "Calling Number": self.caller,
+            "Called Number": self.called,
+            "Billsec": ceil(self.talk_ms / 1000),
+            "Orig IP": self.cdr()["src_ip"],
+            "Term IP": self.cdr()["dst_ip"],
+        }
+
+
+def sides_of(calls):
+    """Return how many calls of each duration each partner has."""
+    sides = ((name, ceil(call.talk_ms / 1000)) for call in calls for name in (call.customer, call.supplier))
+    return Counter(side for side in sides if side[0] != "alpha")
+
+
+class Carrier(Installation):
+    """Keeps one record for each record key, as a chain does."""
+
+    def __init__(self, folder):
+        super().__init__(folder / "router")
+        self.folder, self.records = folder, {}
+        self.tables = {name: {"address": address} for name, address in ADDRESSES.items()}
+
+    def apply(self):
+        def spool_of(chain):
+            async def add(documents, _readings):
+                for kind, document, slip in (detach_slip(*stored) for stored in documents):
+                    call = self.router.sorter.parse(kind, document)
+                    key = chain, call.call_id, call.from_tag, call.invite_cseq, decode_slip(slip).generation
+                    self.records.setdefault(key, (chain, talk_seconds(call)))
+
+            return add
+
+        table = RoutingTable("alpha", dict(self.tables), dict(self.destinations))
+        self.router.set_routes(table, {name: spool_of(name) for name in self.destinations})
+
+    async def __aenter__(self):
+        await super().__aenter__()
+        self.connect(*ADDRESSES.keys() - {"alpha"})
+        return self
+
+    def read_export(self, calls, *, without=(), zone="UTC", **precision):
+        rows = [call.row(**precision) for call in calls]
+        with (path := self.folder / "calls.csv").open("w") as file:
+            writer = csv.DictWriter(file, [name for name in rows[0] if name not in without], extrasaction="ignore")
+            writer.writeheader()
+            writer.writerows(rows)
+        with ExportFile(path, Choices(timezone=zone)) as export:
+            return to_documents(list(export.rows(IMPORTED)))
+
+    async def store_rows(self, rows):
+        assert not any(await self.router.intake.keep(export_adapter(), rows))
+
+    async def load(self, *calls, **layout):
+        await self.store_rows(self.read_export(calls, **layout))
+        await self.settle()
+
+    async def send(self, *calls):
+        await self.post(*(json.dumps(call.cdr()) for call in calls))
+        await self.settle()
+
+    def sides(self):
+        return Counter(self.records.values())
+
+    def doubts(self):
+        with closing(DeadLetterQueue(self.router.directory)) as letters:
+            return [letter.reason.partition(" recorded with ")[2] for letter in letters]

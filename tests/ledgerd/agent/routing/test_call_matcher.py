@@ -1,0 +1,181 @@
+"""However calls are spread over live CDRs and exports, each side is recorded once, or a person is asked."""
+
+import random
+
+import pytest
+
+from ledger.util.time_units import HOUR_MS
+from ledgerd.agent.routing.fingerprints import make_fingerprints
+from ledgerd.cdr.platforms.base import DocumentKind
+from tests.ledgerd.agent.routing.sources_kit import ADDRESSES, NOON_MS, Call, Carrier, sides_of
+
+CALL = Call()
+NO_ID, NO_SETUP, NO_ANSWER = ["Call-ID"], ["Setup Time"], ["Answer Time"]
+
+
+def draw_bursts(draw):
+    """Return groups of calls with the same numbers: single calls, redials, twins and second passes."""
+    bursts = []
+    for number in range(40):
+        call = Call(
+            call_id=f"{draw.getrandbits(64):016x}@example.com",
+            setup_ms=NOON_MS + 20_000 * number + draw.randrange(20_000),
+            ring_ms=draw.randrange(500, 25_000),
+            talk_ms=draw.choice([0, draw.randrange(1_000, 300_000)]),
+            called=f"+44207946{number:04}",
+            customer=draw.choice(["ash", "alpha"]),
+        )
+        twins = [
+            call._replace(call_id=f"{later}-{call.call_id}", setup_ms=call.setup_ms + later * draw.choice([7, 900]))
+            for later in (1, 2)
+        ]
+        second_pass = call._replace(customer="birch", supplier=draw.choice(["dune", "elm"]))
+        bursts.append([call, *draw.choice([[], [], twins[:1], twins, [second_pass] * (call.customer == "ash")])])
+    return bursts
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(6))
+async def test_any_mix_of_sources_gives_the_true_calls(tmp_path, seed):
+    draw = random.Random(seed)
+    bursts = draw_bursts(draw)
+    async with Carrier(tmp_path) as alpha:
+        live = [call for burst in bursts for call in burst if draw.random() < 0.6]
+        pieces, covered = [(alpha.post, [call.cdr() for call in live[first::3]]) for first in range(3)], set(live)
+        for _ in range(3):
+            first = draw.randrange(20)
+            calls = [call for burst in bursts[first : first + 25] for call in burst]
+            covered.update(calls)
+            rows = alpha.read_export(
+                draw.sample(calls, len(calls)),
+                without=draw.choice([[], NO_ID, NO_ANSWER, NO_ID + NO_ANSWER, [*NO_ID, "Calling Number"]]),
+                has_milliseconds=draw.random() < 0.3,
+                rounding_ms=draw.choice([0, 500]),
+            )
+            pieces.append((lambda *own: alpha.store_rows(own), rows))
+        for store, documents in draw.sample(pieces + pieces[::2], 9):
+            await store(*documents)
+            if draw.random() < 0.7:
+                await alpha.settle()
+        await alpha.settle()
+        assert not alpha.sides() - sides_of(covered)
+        assert (sides_of(covered) - alpha.sides()).total() <= 2 * len(alpha.doubts()) <= 4
+
+
+@pytest.mark.parametrize("first", [None, [], NO_ID, NO_SETUP, NO_ID + NO_SETUP])
+@pytest.mark.parametrize("second", [None, [], NO_ID, NO_ANSWER])
+async def test_a_call_in_two_sources_is_recorded_once_or_asked_about(tmp_path, first, second):
+    async with Carrier(tmp_path) as alpha:
+        for without, rounding_ms in ((first, 0), (second, 900)):
+            await (alpha.send(CALL) if without is None else alpha.load(CALL, without=without, rounding_ms=rounding_ms))
+        # One file has only the setup time, and the other only the answer time.
+        has_nothing_in_common = (first, second) == (NO_ID + NO_SETUP, NO_ANSWER)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL]), ["another start time"] * has_nothing_in_common)
+
+
+@pytest.mark.parametrize("supplier", ["dune", "elm"])
+@pytest.mark.parametrize("without", [[], NO_ID])
+async def test_a_second_pass_is_recorded_for_its_own_partners(tmp_path, supplier, without):
+    calls = CALL._replace(customer="birch", supplier=supplier), CALL
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(CALL)
+        await alpha.load(*calls, without=without)
+        await alpha.send(*calls)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of(calls), [])
+
+
+@pytest.mark.parametrize(
+    ("row", "without", "doubt"),
+    [
+        (CALL._replace(talk_ms=120_000), [], "another duration"),
+        (CALL._replace(talk_ms=120_000), NO_ID, "another duration"),
+        (CALL._replace(setup_ms=CALL.setup_ms + 40_000), NO_ID, "another start time"),
+        (CALL._replace(customer="birch"), [], "another partner"),
+        (CALL._replace(supplier="elm"), NO_ID, "another partner"),
+        (CALL._replace(call_id="0123456789abcdef@example.com"), [], "another Call-ID"),
+    ],
+)
+async def test_a_doubtful_row_is_recorded_only_after_a_decision(tmp_path, row, without, doubt):
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(CALL)
+        for _ in range(2):
+            await alpha.load(row, without=without)
+            assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL]), [doubt])
+        documents = alpha.read_export([row], without=without)
+        alpha.router.earlier.delivered.mark_separate([documents[0].document], NOON_MS)
+        for _ in range(2):
+            await alpha.load(row, without=without)
+            assert alpha.sides() == sides_of([CALL, row])
+
+
+async def test_call_ids_tell_twins_apart_once_two_sources_are_known_to_share_them(tmp_path):
+    other, twin = CALL._replace(call_id="1" * 16 + "@a", called="+442079460999"), CALL._replace(call_id="2" * 16 + "@a")
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(CALL, other)
+        await alpha.load(other)
+        await alpha.load(twin)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL, other, twin]), [])
+
+
+async def test_a_switchs_own_identifier_is_not_taken_for_a_call_id(tmp_path):
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(CALL)
+        await alpha.load(CALL._replace(call_id="1798658248.123456"))
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL]), [])
+
+
+@pytest.mark.parametrize("is_export_first", [False, True])
+async def test_one_row_matches_a_cdr_for_each_side(tmp_path, is_export_first):
+    legs = CALL._replace(supplier="alpha"), CALL._replace(customer="alpha", call_id="b-leg-0123456789@example.com")
+    async with Carrier(tmp_path) as alpha:
+        steps = [lambda: alpha.send(*legs), lambda: alpha.load(CALL)]
+        for step in steps[::-1] if is_export_first else steps:
+            await step()
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL]), [])
+
+
+@pytest.mark.parametrize("zone", ["Asia/Kolkata", "America/New_York"])
+async def test_an_export_in_the_wrong_time_zone_is_recognised_by_its_call_ids(tmp_path, zone):
+    later = CALL._replace(call_id="1" * 16 + "@example.com", setup_ms=CALL.setup_ms + 4 * HOUR_MS)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(CALL)
+        await alpha.load(CALL, later, zone=zone)
+        await alpha.send(later)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL, later]), [])
+
+
+async def test_a_copy_stays_with_its_partners_after_their_trunks_have_moved(tmp_path):
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(CALL)
+        swapped = {"ash": "birch", "birch": "ash", "dune": "elm", "elm": "dune"}
+        alpha.tables |= {name: {"address": ADDRESSES[other]} for name, other in swapped.items()}
+        alpha.apply()
+        await alpha.load(CALL, without=NO_ID)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL]), [])
+
+
+async def test_a_copy_that_names_a_further_trunk_is_held_until_that_is_assigned(tmp_path):
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(CALL._replace(customer="alpha"))
+        await alpha.load(CALL._replace(customer="203.0.113.9"), without=NO_ID)
+        assert alpha.counts() == {"delivered": 1, "unassigned": 1}
+        alpha.tables["ash"] = {"address": "203.0.113.9"}
+        alpha.apply()
+        await alpha.settle()
+        assert (alpha.sides(), list(alpha.router.held)) == (sides_of([CALL]), [])
+
+
+@pytest.mark.parametrize("is_read_again", [False, True])
+async def test_a_released_import_can_be_recorded_again_and_names_the_copies_that_it_suppressed(tmp_path, is_read_again):
+    async with Carrier(tmp_path) as alpha:
+        await alpha.load(CALL)
+        await alpha.send(CALL)
+        delivered, (row,) = alpha.router.earlier.delivered, alpha.read_export([CALL])
+        (cdr,) = make_fingerprints(delivered.keys, [alpha.router.sorter.parse(DocumentKind.MAPPED, row.document)], [[]])
+        assert delivered.release(cdr.source) == {0: 1}
+        withdrawn = set(alpha.records)
+        if is_read_again:
+            await alpha.load(CALL)
+        await alpha.send(CALL)
+        await alpha.load(CALL)
+        assert [key[-1] for key in alpha.records.keys() - withdrawn] == [1, 1]
