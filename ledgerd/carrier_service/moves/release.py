@@ -59,6 +59,8 @@ async def release_calls(service: CarrierService, runner: ChainRunner, agent: Age
             # First, so that a crash at any later point stops the signatures until the command is repeated.
             await asyncio.to_thread(router.moves.save, plan.moves)
             await asyncio.to_thread(router.earlier.delivered.withdraw, plan.withdrawn)
+            # At once: while a call counts as withdrawn from all its partners, its CDR would go to a further one.
+            await asyncio.to_thread(router.earlier.delivered.restore, plan.restored)
             await router.reroute(finder.held, finder.recovered)
         service.moves_due.set()
         await asyncio.to_thread(
@@ -105,6 +107,7 @@ class _Plan:
         self._open = self._router.moves.find({call.setup_ms for call in self._release.calls})
         self.moves: list[OpenMove] = []
         self.withdrawn: list[WithdrawnSide] = []
+        self.restored: list[WithdrawnSide] = []
         self.taken_back: list[tuple[AccountSide, int]] = []
         self.fates = Counter(map(self._add, self._release.calls))
 
@@ -175,6 +178,7 @@ class _Plan:
         elif holders or earlier is None or not self._sides.is_complete:
             return "untraced"
         self._open_move(move, Passage("restored", move.partner))
+        self.restored.append(WithdrawnSide.of(move.call, move.partner))
         return "restored"
 
     def _pass_on_again(self, move: OpenMove, earlier: OpenMove) -> Fate:

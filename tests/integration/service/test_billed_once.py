@@ -74,7 +74,7 @@ def obstacles(alpha, partner, period=None):
 
 
 @pytest.mark.parametrize("source", [OWN_ADDRESS, CUSTOMER], ids=["delivered", "still held"])
-def test_one_action_moves_both_accounts_with_the_corrected_durations(alpha, source):
+def test_one_action_moves_both_accounts_with_the_corrected_durations(alpha, source, monkeypatch):
     cdrs = [cdr(alpha, name, 100, source=source) for name in ("one", "twin")]
     alpha.send(cdrs)
     correct(alpha, "beta", "one", 30)
@@ -90,6 +90,8 @@ def test_one_action_moves_both_accounts_with_the_corrected_durations(alpha, sour
         apply_trunks(alpha, applied_to, may_be_empty=(source, owner) == (CUSTOMER, "delta"))
         expect(alpha, **({} if owner == "alpha" else {owner: 130}))
     correct(alpha, "delta", "twin", 0)
+    # The CDRs below arrive before the move is completed in the background.
+    monkeypatch.setattr("ledgerd.carrier_service.moves.completion._Progress.save", Mock())
     give_trunk(alpha, "beta")
     assert apply_trunks(alpha, "beta")["restored"] == 1
     expect(alpha, beta=30)
