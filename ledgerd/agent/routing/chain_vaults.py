@@ -3,7 +3,7 @@
 The router needs this for calls that were recorded before it began to remember its deliveries, and for chains that no
 longer run.
 
-Source: docs/operate/service.md, "Repeated CDRs".
+Source: docs/operate/duplicates.md.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Otherwise, a trunk that moves between a crash and the restart would give its calls to a second partner.
 
-Source: docs/operate/service.md, "Repeated CDRs".
+Source: docs/operate/duplicates.md.
 """
 
 from __future__ import annotations

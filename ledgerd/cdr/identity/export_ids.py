@@ -2,7 +2,7 @@
 
 Two similar rows of one file are two calls, but two similar rows of two files are usually one.
 
-Source: docs/operate/service.md, "Repeated CDRs".
+Source: docs/operate/duplicates.md.
 """
 
 from __future__ import annotations
