@@ -182,3 +182,23 @@ async def test_a_partner_is_renamed_archived_and_given_another_currency(alpha, p
     assert [fault for fault in faults if "401" not in fault] == []
     faults.clear()
     await page.goto("about:blank")
+
+
+async def test_the_question_about_ported_numbers_is_answered_from_its_task(alpha, page, faults):
+    deck = DECK + b"1712255,Sioux City,0.06,1/1,EUR\n1712775,Carroll,0.60,1/1,EUR\n"
+    prices = {"name": "us.csv", "data": base64.b64encode(deck).decode()}
+    alpha.request("POST", "/v1/partners/beta/rates", {"first_day": str(DAY), "prices": prices})
+    call = Call("us", "beta", datetime.combine(DAY, time(13), UTC).timestamp(), 100, "17122550100")
+    alpha.send([alpha.cdr(call, BETA, lrn="7127759999")])
+    until_equal(lambda: len(alpha.request("GET", "/v1/partners/beta/rate-by")["rates"]), 1)
+    await page.goto(f"{alpha.carrier.api_url}/#/reconciliation")
+    await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
+    await page.keyboard.press("Enter")
+    await expect(page.get_by_role("main")).to_contain_text("In doubt: up to 0.90")
+    await page.get_by_role("link", name="Answer").click()
+    await page.get_by_role("button", name="Rate by LRN").click()
+    await expect(page.get_by_role("status").first).to_contain_text("now rated by LRN")
+    statement = f"/chains/beta-own/v1/settlement/statements/beta/{DAY}"
+    until_equal(lambda: [each["amount"] for each in alpha.request("GET", statement)["payments"]], ["2.00"])
+    assert [fault for fault in faults if "401" not in fault] == []
+    faults.clear()

@@ -17,6 +17,7 @@ from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.own_chains import account_names
 from ledgerd.carrier_service.own_rates import OwnRates
 from ledgerd.rating.currencies import format_money
+from ledgerd.rating.decks.deck_choices import BY_LRN
 
 LISTED_MAX: Final = 500
 
@@ -37,7 +38,13 @@ def _rate_changes(carrier: Carrier) -> Iterator[Activity]:
     for partner in sorted(
         {name for each in carrier.chains() if not each.is_closed for name in account_names(each.settlement)}
     ):
-        for upload in OwnRates(carrier, partner).list_uploads().uploads:
+        account = OwnRates(carrier, partner)
+        answers = {(step.tariff, step.answer) for step in account.read_schedule().steps if step.answer}
+        for (_, direction, product), answer in answers:
+            rates = " ".join(filter(None, [direction, product, "rates"]))
+            text = f"Applied the {rates} to the {'LRN' if answer.rate_by == BY_LRN else 'dialled number'}"
+            yield Activity(time_ms=answer.time_ms, actor=answer.actor, subject="rates", partner=partner, text=text)
+        for upload in account.list_uploads().uploads:
             rates = " ".join(filter(None, [upload.direction, upload.product, "rates"]))
             verb, source = (
                 "Amended" if upload.mode == "amend" else "Set",

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from ledger.cdr import Observer, QualityMethod, ReleasedBy
 from ledger.errors import EncodingError, FieldError
-from ledgerd.cdr.platforms.added_fields import POST_DIAL_FIELD, parse_delay_ms, read_lrn
+from ledgerd.cdr.platforms.added_fields import POST_DIAL_FIELD, read_lrn
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.cdr.platforms.fields import Values, check_options, choose_option, decode_object, decode_utf8
 from ledgerd.cdr.platforms.hangup_causes import released_by_code, sip_of_cause
@@ -274,8 +274,6 @@ def _read_gateway(mapping: CdrMapping, request: _AccountingRequest, identity: Ma
     return replace(
         call,
         platform=NAME,
-        lrn=read_lrn(request.names(), request.text),
-        post_dial_ms=parse_delay_ms(request.raw_text(POST_DIAL_FIELD)),
         sip_code=200 if call.answer_ms else code,
         q850_cause=cause,
         released_by=released if call.answer_ms or is_by_network else released_by_code(code),

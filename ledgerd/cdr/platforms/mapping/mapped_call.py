@@ -11,11 +11,12 @@ from typing import Final
 
 from ledger.cdr import AudioBand, ConferenceTopology, Leg, ReleasedBy, Service
 from ledger.errors import FieldError
+from ledgerd.cdr.platforms.added_fields import POST_DIAL_FIELD, parse_delay_ms, read_lrn
 from ledgerd.cdr.platforms.asterisk_rows_of_call import is_inner_local_channel
 from ledgerd.cdr.platforms.audio_bands import band_of
 from ledgerd.cdr.platforms.base import U32_MAX
 from ledgerd.cdr.platforms.codec_names import rtp_encoding_name
-from ledgerd.cdr.platforms.fields import NO_NUMBER, is_placeholder
+from ledgerd.cdr.platforms.fields import NO_NUMBER, Values, is_placeholder
 from ledgerd.cdr.platforms.ip_addresses import parse_ip_address
 from ledgerd.cdr.platforms.mapping.column_formats import date_order_of
 from ledgerd.cdr.platforms.mapping.mapped_times import find_times
@@ -67,7 +68,7 @@ def make_mapped_call(mapping: CdrMapping, row: object, raw: str) -> SourceCall:
     if not call_id or (is_placeholder(call_id) and is_placeholder(from_tag)):
         expected = "a unique call identifier"
         raise FieldError("missing value", where=sources["call_id"].name, expected=expected, actual=call_id)
-    codec = _codec(mapping, values)
+    codec, added = _codec(mapping, values), Values(row if isinstance(row, dict) else {}, notes)
     return SourceCall(
         call_id=call_id,
         from_tag=from_tag,
@@ -98,6 +99,8 @@ def make_mapped_call(mapping: CdrMapping, row: object, raw: str) -> SourceCall:
         topology=_topology(sources.get("topology"), values),
         participants=counter("participants") or 0,
         group=_group(mapping, values),
+        lrn=read_lrn(added.names(), added.text),
+        post_dial_ms=parse_delay_ms(added.raw_text(POST_DIAL_FIELD)),
         notes=tuple(notes),
     )
 

@@ -209,3 +209,22 @@ def test_a_column_of_numbers_is_in_doubt_unless_it_is_shown_to_be_irrelevant(tmp
     rows = [f"{prefix},0.05,1/1,{cell}\n" for prefix, cell in zip((44, 49, 33), cells, strict=True)]
     deck = load(tmp_path, f"Prefix,Rate (EUR),Increment,{column}\n{''.join(rows)}")
     assert [guess.subject for guess in deck.guesses] == ["rate deck column"] * is_doubted
+
+
+@pytest.mark.parametrize(
+    ("title", "column", "rate_by"),
+    [
+        ("US termination", "Prefix", ""),
+        ("US termination", "LRN Prefix", "lrn"),
+        ("All calls are rated by LRN", "Prefix", "lrn"),
+        ("Rated by LRN and not by dialled number", "Prefix", "lrn"),
+        ("US non-LRN", "Prefix", "number"),
+        ("Calls are not rated by LRN", "Prefix", "number"),
+        ("Billed on the dialed number regardless of LRN", "Prefix", "number"),
+        ("LRN: no", "Prefix", "number"),
+        ("LRN dips are included", "Prefix", ""),
+        ("Rated by dialled number", "LRN Prefix", ""),
+    ],
+)
+def test_a_deck_may_say_which_number_it_rates(tmp_path, title, column, rate_by):
+    assert load(tmp_path, f"{title}\n{column},Rate (USD),Increment\n1712,0.01,6/6\n").rate_by == rate_by
