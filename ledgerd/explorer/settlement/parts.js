@@ -86,7 +86,7 @@ export const signatureList = (signatures, amount) => h("ol", { class: "course" }
 export const problemBanners = (problems) => problems.map(({ partner, text }) => h("p", { class: "banner warn", role: "alert" }, `The account with ${partner} could not be loaded: ${text}`));
 
 /** Return whether a gap puts an amount in doubt. The calls of all other gaps are missing from it. */
-export const isDoubt = (gap) => ["direction", "reversed", "one-sided", "clock"].includes(gap.kind);
+export const isDoubt = (gap) => ["direction", "reversed", "one-sided", "clock", "lrn"].includes(gap.kind);
 
 /** Return a banner for each reason why the amounts of an account or a statement are in doubt. */
 export const doubtBanners = (gaps, prefix = "") => gaps.filter(isDoubt).map((gap) => h("p", { class: "banner warn", role: "alert" }, `${prefix}${gap.text}.`,

@@ -13,11 +13,11 @@ import msgspec
 
 GapKind = Literal[
     "unpriced", "waiting", "unread", "no-partner", "streaming", "frozen", "direction", "reversed", "one-sided",
-    "clock", "unknown",
+    "clock", "lrn", "unknown",
 ]  # fmt: skip
 MISSING_CALLS: Final = "calls that may be missing"
 """How a signature names the ``missing`` obstacles that were accepted."""
-DOUBT_KINDS: Final = ("direction", "reversed", "one-sided", "clock")
+DOUBT_KINDS: Final = ("direction", "reversed", "one-sided", "clock", "lrn")
 """The kinds of gaps that put an amount in doubt, and whose calls may be in it."""
 
 
@@ -78,7 +78,7 @@ class Gap(msgspec.Struct, frozen=True):
 
     The amount is in doubt with ``direction``: our trunks do not confirm the direction of these calls; ``reversed``: the
     partner's statement has them in the other direction; ``one-sided``: only one carrier records a direction;
-    ``clock``: the two carriers' times are apart.
+    ``clock``: the two carriers' times are apart; ``lrn``: the rates apply to the LRN, but no call has one.
     """
     calls: int
     """Number of calls; 0 for ``unread``, where the number is unknown."""

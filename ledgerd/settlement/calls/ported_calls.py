@@ -121,3 +121,17 @@ def read_calls_in_doubt(tables: DatabaseReader, partner: str, from_ms: int, unti
     except duckdb.Error as error:
         raise StoreError(f"cannot read the settlement database: {str(error).splitlines()[0]}") from None
     return [CallsInDoubt(Tariff(*row[:3]), *row[3:]) for row in rows]
+
+
+def count_unless_any_is_ported(tables: DatabaseReader, tariff: Tariff, from_ms: int, until_ms: int) -> tuple[int, int]:
+    """Return the number and seconds of a tariff's answered calls to North America; zeros if any of them is ported."""
+    chosen = "partner = ? AND direction = ? AND coalesce(product, '') = ? AND start_ms >= ? AND start_ms < ?"
+    values = [*tariff, from_ms, until_ms]
+    # The database of a closed chain keeps the tables of the release that wrote it.
+    has_table = tables.fetch_cached("SELECT 1 FROM duckdb_tables() WHERE table_name = 'ported'")
+    if not has_table or tables.fetch_rows(f"SELECT 1 FROM book.ported WHERE {chosen} LIMIT 1", values):
+        return 0, 0
+    query = f"""SELECT count(*), coalesce(sum(seconds_ours), 0)::BIGINT FROM book.call_row
+        WHERE {chosen} AND outcome <> 'duplicate' AND seconds_ours > 0 AND prefix LIKE '{NORTH_AMERICA}%'"""
+    ((calls, seconds),) = tables.fetch_rows(query, values)
+    return calls, seconds

@@ -8,15 +8,19 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.rating.decks.deck_choices import BY_LRN
 from ledgerd.rating.periods import Days, format_period, overlaps
+from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import BilledStatement, CallGroup
 from ledgerd.settlement.accounts.directions import find_assumed, find_one_sided, find_reversed, is_to_be_billed
 from ledgerd.settlement.accounts.entries import other_side
+from ledgerd.settlement.accounts.lines import describe_size
 from ledgerd.settlement.accounts.views import Gap
 from ledgerd.settlement.calls.account_calls import read_assumed_calls
 from ledgerd.settlement.calls.call_sums import make_call_groups, read_call_sums
 from ledgerd.settlement.calls.clock_offsets import describe_offset, measure_offsets
+from ledgerd.settlement.calls.ported_calls import count_unless_any_is_ported
 from ledgerd.settlement.messages.account_messages import Correction, CorrectionKind
 from ledgerd.settlement.statements.account_state import AccountState
 
@@ -29,6 +33,7 @@ def find_doubts(account: AccountState, days: Days | None = None) -> Iterator[Gap
     assumed = read_assumed_calls(account.tables, account.partner, today, cut_off)
     yield from find_assumed([each for each in assumed if is_to_be_billed(books, each.day, each.height, days)])
     if account.mail.is_own_records:
+        yield from _find_missing_lrns(account, days or (max(books.closed_by, default=0) + 1, today))
         # All other evidence comes from the partner.
         return
     statements = [
@@ -49,6 +54,29 @@ def find_doubts(account: AccountState, days: Days | None = None) -> Iterator[Gap
     offsets = [offset for offset in offsets if any(offset.reach[0] <= day <= offset.reach[1] for day in unbilled)]
     yield from (describe_offset(account.partner, offset) for offset in offsets)
     yield from find_one_sided(books, days, today, [offset.reach for offset in offsets if not offset.is_paired])
+
+
+def _find_missing_lrns(account: AccountState, days: Days) -> Iterator[Gap]:
+    """Yield a doubt for each tariff that rates by LRN, if none of its calls since then is ported."""
+    if not account.terms or (schedule := account.terms[-1].schedule) is None:
+        return
+    tariffs = {upload.tariff for upload in schedule.uploads if upload.terms.rate_by == BY_LRN or upload.answer}
+    for tariff in sorted(tariffs):
+        from_ms, until_ms = account.calendar.start_ms(days[0]), account.calendar.start_ms(days[1] + 1)
+        rates = schedule.rates(tariff)
+        since_ms = until_ms
+        for upload in rates.uploads_between(from_ms, until_ms):
+            if rates.rate_by(upload.from_ms) != BY_LRN:
+                break
+            since_ms = upload.from_ms
+        calls, seconds = count_unless_any_is_ported(account.tables, tariff, max(from_ms, since_ms), until_ms)
+        if calls:
+            text = (
+                f"Amount in doubt: the rates apply to the LRN, but {describe_size(calls, seconds)} "
+                f"{'from' if tariff.direction == INCOMING else 'to'} {tariff.partner} had to be rated by the dialled "
+                "number, and no call is ported. Check that your CDRs include the LRN"
+            )
+            yield Gap("lrn", calls, seconds, text)
 
 
 def _find_redirected(account: AccountState, statement: BilledStatement) -> list[Gap]:

@@ -142,6 +142,7 @@ def test_a_deck_that_does_not_say_is_asked_about_once(alpha):
     for rate_by in ("lrn", "number", "lrn"):
         alpha.request("POST", "/v1/partners/beta/rate-by", {"rate_by": rate_by})
         assert (alpha.owed("beta"), alpha.questions()) == (amount(calls, rate_by), [])
+    assert "to the LRN" in str(alpha.request("GET", "/v1/activity"))
     alpha.upload_rates("beta", prices=deck())
     assert (alpha.owed("beta"), alpha.questions()) == (amount(calls, "lrn"), [])
     alpha.command("partner", "rate-by", "beta", "number")
@@ -174,6 +175,25 @@ def test_nothing_is_asked_if_both_numbers_have_the_same_price(alpha):
     alpha.record([Call(0, CALLERS[0], "7127750142", "7127751000", 5)])
     assert alpha.questions() == []
     alpha.close("gamma")
+
+
+def test_an_account_by_lrn_is_in_doubt_until_a_call_has_one(alpha):
+    alpha.add_partners(deck(), deck("LRN"))
+    alpha.record([Call(0, CALLERS[0], DIALLED[0], "", 5)])
+    assert [(gap["kind"], gap["calls"]) for gap in alpha.statement("gamma")["gaps"]] == [("lrn", 1)]
+    assert alpha.statement("beta")["gaps"] == []
+    alpha.record([Call(1, CALLERS[0], DIALLED[0], LRNS[0], 5)])
+    assert alpha.statement("gamma")["gaps"] == []
+
+
+def test_a_call_that_returns_to_its_partner_has_a_number_for_each_side(alpha):
+    alpha.add_partners(deck(), deck())
+    alpha.upload_rates("beta", their_prices=deck(), first_day=str(DAY))
+    back = {"partner": "beta", "direction": "outgoing", "address": ["198.51.100.3"], "number_format": "international"}
+    alpha.request("PUT", "/v1/declared-trunks/back", back)
+    received, sent = Call(0, CALLERS[1], DIALLED[0], "", 5), Call(0, CALLERS[1], DIALLED[1], "", 5)
+    alpha.post_cdrs([received.cdr() | {"dst_ip": "198.51.100.3", "ruri": f"sip:1{sent.dialled}@198.51.100.3"}])
+    assert alpha.owed("beta") == amount([sent], "number") - amount([received], "number") > 0
 
 
 def test_an_erased_lrn_is_gone_and_its_calls_keep_their_prices(alpha):
