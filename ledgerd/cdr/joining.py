@@ -77,7 +77,7 @@ class _RawDocuments(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=Tr
     """The private field ``raw`` of a call with several documents: JSON as it is, other text as a JSON string."""
 
     call: list[msgspec.Raw]
-    """The documents of the call itself: one, or those of its beginning and its end."""
+    """The documents of the call itself: one, its partial records, or those of its beginning and its end."""
     reports: list[msgspec.Raw] = []
     """Quality reports, the shortest first; equally long ones in the order of their bytes."""
 
@@ -107,7 +107,7 @@ def merge_call(begin: SourcePart, end: SourcePart) -> SourceCall:
         for name in SourceCall.__struct_fields__
         if name not in _SEPARATELY_MERGED_FIELDS
     }
-    raw, left_out = _join_documents(begin.raw, end.raw)
+    raw, left_out = join_documents([begin.raw, end.raw])
     levels, levels_stage = latest_signal_levels(_levels_of(each) for each in (first, last, begin, end))
     call = replace(
         first,
@@ -487,10 +487,10 @@ def call_documents(raw: bytes) -> list[bytes]:
     return [document if text is None else text.encode() for document, text in texts]
 
 
-def _join_documents(begin: str, end: str) -> tuple[str, bool]:
-    """Return both documents as one JSON text, and whether ``end`` was left out because the text would be too long."""
-    text = msgspec.json.encode(_RawDocuments(call=[_to_raw_json(begin), _to_raw_json(end)]))
-    return (begin, True) if len(text) > PRIVATE_TEXT_MAX else (text.decode(), False)
+def join_documents(documents: Sequence[str]) -> tuple[str, bool]:
+    """Return a call's documents as one JSON text, and whether only the first is kept because it would be too long."""
+    text = msgspec.json.encode(_RawDocuments(call=[_to_raw_json(document) for document in documents]))
+    return (documents[0], True) if len(text) > PRIVATE_TEXT_MAX else (text.decode(), False)
 
 
 def _append_fitting_reports(raw: str, added: list[str]) -> tuple[str, bool]:

@@ -62,18 +62,19 @@ _IS_EQUAL_EXCEPT_TIME: Final = f"""(a.answer_ms IS NULL) = (b.answer_ms IS NULL)
 def remove_duplicates(db: DuckDBPyConnection, side: str) -> None:
     """Move rows that repeat a call from the table ``side``, such as ``ours``, to another table, ``ours_twice``.
 
-    Two rows repeat a call if Call-ID, numbers and times are equal. The row with the longest talk time stays.
+    Two rows repeat a call if Call-ID, numbers, trunks and times are equal. The row with the longest talk time stays, so
+    partial records must have been joined.
 
     Rows without a Call-ID must also have the same duration. If the file has only whole seconds, such rows may be two
     calls, so both stay. ``remove_remaining_duplicates`` removes one later if the other carrier has only one such call.
     """
-    names = ("start_ms", "answer_ms", "call_key", "caller", "length")
+    names = ("start_ms", "answer_ms", "call_key", "caller", "trunks", "length")
     same = " AND ".join(f"likely.{name} IS NOT DISTINCT FROM same.{name}" for name in names)
     found = db.execute(f"SELECT bool_and(coalesce(start_ms, answer_ms) % 1000 = 0) FROM {side}").fetchone()
     where = "call_key IS NOT NULL" if found == (True,) else "TRUE"
     # Compare hashes first: nearly every row has its own, so that few rows have to be compared in full.
     length = "CASE WHEN call_key IS NULL THEN talk_ms + coalesce(rang_ms, 0) END"
-    call_hash = f"hash(number, start_ms, answer_ms, call_key, caller, {length})"
+    call_hash = f"hash(number, start_ms, answer_ms, call_key, caller, trunks, {length})"
     db.execute(f"""
         CREATE TABLE {side}_twice AS
         WITH likely AS MATERIALIZED (
@@ -109,7 +110,7 @@ def remove_remaining_duplicates(db: DuckDBPyConnection, side: str) -> None:
         WHERE (b.row < a.row OR b.row NOT IN (SELECT row FROM alone_{side}))
             AND abs(a.begun - {begun}) <= {DUPLICATE_MS}
             AND a.call_key IS NOT DISTINCT FROM b.call_key AND a.caller IS NOT DISTINCT FROM b.caller
-            AND (a.answer_ms IS NULL) = (b.answer_ms IS NULL)
+            AND a.trunks = b.trunks AND (a.answer_ms IS NULL) = (b.answer_ms IS NULL)
             AND (a.call_key IS NOT NULL OR abs(a.talk_ms - b.talk_ms) <= {DUPLICATE_LENGTH_MS}
                 AND coalesce(abs(a.rang_ms - b.rang_ms) <= {DUPLICATE_LENGTH_MS}, TRUE))
     """)

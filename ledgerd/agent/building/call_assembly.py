@@ -11,9 +11,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.building.pending_documents import DocumentRole, PendingDocument
+from ledgerd.cdr.identity.parts import MISSING_PART, group_partial_records, join_partial_records, part_of
 from ledgerd.cdr.joining import (
     add_quality_reports,
     group_key,
@@ -23,7 +26,7 @@ from ledgerd.cdr.joining import (
     merge_call_documents,
 )
 from ledgerd.cdr.platforms.asterisk_rows_of_call import mark_failed_dials
-from ledgerd.cdr.platforms.parsed_calls import PartRole, Source, SourceCall, SourcePart
+from ledgerd.cdr.platforms.parsed_calls import PARTIAL, PartRole, Source, SourceCall, SourcePart
 from ledgerd.cdr.platforms.streaming.logs import may_be_partial_session, merge_sessions
 
 CORRECTION_MS: Final = 300_000
@@ -111,6 +114,7 @@ def assemble_calls(
         for waiter, source in found
         if isinstance(source, SourceCall)
     ]
+    wholes = _join_partial_records(wholes, result, times, now_ms)
     wholes = _merge_documents_of_same_call(_merge_streaming_sessions(wholes))
     wholes = _absorb_failed_attempts(wholes + _join_parts(found, result, times, now_ms))
     added: dict[int, list[SourcePart]] = {index: [] for index in range(len(wholes))}
@@ -134,6 +138,31 @@ def assemble_calls(
             result.calls.append(AssembledCall(add_quality_reports(bare, added[index]), bare, [*parts, *used[index]]))
     _postpone_or_reject(unused, NO_CALL, result, times, now_ms)
     return result
+
+
+def _join_partial_records(
+    wholes: list[_CompleteCall], result: AssemblyResult, times: JoinTimeouts, now_ms: int
+) -> list[_CompleteCall]:
+    """Join the partial records of long calls. Incomplete ones keep waiting, and unclear ones are rejected."""
+    records = [whole for whole in wholes if whole.call.group == PARTIAL]
+    if not records:
+        return wholes
+    joined = [whole for whole in wholes if whole.call.group != PARTIAL]
+    for indexes in group_partial_records([each.call for each in records]):
+        calls, due_ms = [records[at].call for at in indexes], max(records[at].due_ms for at in indexes)
+        waiters = [waiter for at in indexes for waiter in records[at].parts]
+        is_whole = len(calls) == 1 and not part_of(calls[0]).is_partial
+        call = replace(calls[0], group="") if is_whole else join_partial_records(calls)
+        if isinstance(call, SourceCall):
+            joined.append(_CompleteCall(call, waiters, due_ms))
+            continue
+        if call == MISSING_PART:
+            due_ms = max(waiter.taken_ms for waiter in waiters) + times.keep_ms
+        if due_ms > now_ms:
+            result.postponed += [(waiter.number, due_ms) for waiter in waiters]
+        else:
+            result.dead += [(waiter, call) for waiter in waiters]
+    return joined
 
 
 def _merge_streaming_sessions(wholes: Sequence[_CompleteCall]) -> list[_CompleteCall]:

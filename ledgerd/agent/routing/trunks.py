@@ -19,14 +19,10 @@ from ledgerd.cdr.platforms.leg_direction import Direction as Direction  # noqa: 
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.call_sides import bare_address, parse_call_documents
 from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TRUNK_CHARACTERS_MAX
+from ledgerd.cdr.trunks.trunk_fields import TRUNK_FIELD
 
 IMPORTED: Final = "imported"
 """The trunk of imported calls that name none, or the first word of it."""
-_TRUNK_FIELD: Final = re.compile(
-    r"(?!.*(?:header|sip_[a-z]{0,2}h_|\.))(?:.*(?:trunk|gateway|carrier|realm|remote.address|DeviceName).*|(?:dst)?channel)",
-    re.IGNORECASE,
-)
-"""Matches the names of fields that may name a trunk. SIP headers are left out, because callers choose them."""
 _INCOMING_FIELD: Final = re.compile(
     r"^(?:channel|sip_gateway)$|ingress|incoming|inbound|^(?:in_|src|orig|source)", re.IGNORECASE
 )
@@ -88,7 +84,7 @@ def trunks_of_cdr(source_address: str, raw: str) -> list[Trunk]:
 def direction_of(field: str) -> Direction:
     """Return the end of a call that a trunk's field describes, if its name shows that."""
     name = field.rpartition(".")[2]
-    if name not in {"src_ip", "dst_ip"} and not _TRUNK_FIELD.fullmatch(name):
+    if name not in {"src_ip", "dst_ip"} and not TRUNK_FIELD.fullmatch(name):
         return ""
     return INCOMING if _INCOMING_FIELD.search(name) else OUTGOING if _OUTGOING_FIELD.search(name) else ""
 
@@ -112,7 +108,7 @@ def _trunk_fields(names: tuple[str, ...]) -> list[tuple[str, Direction]]:
     return [
         (name, direction_of(name))
         for name in names
-        if len(name) <= TRUNK_CHARACTERS_MAX and _TRUNK_FIELD.fullmatch(name)
+        if len(name) <= TRUNK_CHARACTERS_MAX and TRUNK_FIELD.fullmatch(name)
     ]
 
 

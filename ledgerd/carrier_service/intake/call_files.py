@@ -51,7 +51,9 @@ def open_call_file(job: ImportJob, report: ImportReport, stack: ExitStack) -> Op
     # Only the rows of an export can be given a trunk.
     if not job.request.partner and (adapter := _platform_adapter(job, report)) is not None:
         return OpenCallFile(adapter, lambda _trunk: _platform_batches(path, adapter))
-    report.controls = _controls("timezone", "dates", "duration_unit", "country", "strip_prefix", "direction", "where")
+    report.controls = _controls(
+        "timezone", "dates", "duration_unit", "part_durations", "country", "strip_prefix", "direction", "where"
+    )
     defaults = {"timezone": job.choices.timezone or "UTC", "country": job.choices.country or job.region}
     export = stack.enter_context(ExportFile(path, add_options(job.choices, defaults)))
     report.columns = column_lists([export.file.reading()])["ours"]

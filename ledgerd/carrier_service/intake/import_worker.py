@@ -30,7 +30,7 @@ from ledgerd.cdr.call_routes import talk_seconds
 from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
 from ledgerd.cdr.platforms.base import OPTION_DEPENDENT_KINDS, Adapter, FoundDocument
 from ledgerd.cdr.platforms.leg_direction import INCOMING
-from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, encode_call
+from ledgerd.cdr.platforms.parsed_calls import CUMULATIVE, Source, SourceCall, encode_call
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.file_checks.web.column_lists import unread_column_lists
 from ledgerd.file_checks.web.messages import Question
@@ -167,6 +167,10 @@ def _count(source: Source | str, job: ImportJob, table: RoutingTable, report: Im
     if job.request.before_ms is not None and setup_ms >= job.request.before_ms:
         report.too_new += 1
         return False
+    if source.has_more_parts:
+        report.parts += 1
+        report.seconds += 0 if source.part_durations == CUMULATIVE else seconds
+        return True
     report.calls += 1
     report.answered += seconds > 0
     report.seconds += seconds

@@ -12,10 +12,10 @@ from collections.abc import Sequence
 from hashlib import sha256
 from typing import Final
 
+from ledgerd.cdr.platforms.mapping.export_rows import DETAILS_FIELD
+
 EXPORT_ID_FIELD: Final = "ledgerd_export"
 """The field of a row's document. It must not be the first one."""
-DETAILS_FIELD: Final = "ledgerd_details"
-"""Follows that field, with an object of further values that may also depend on the rest of the file."""
 FILE_BITS: Final = 32
 """The lower bits of an export's number are a hash of the file, and the higher ones a hash of its column names."""
 _LAYOUTS: Final = (1 << 15) - 1

@@ -28,13 +28,16 @@ def as_attempt(call: SourceCall, position: int | None) -> SourceCall:
     """Return an unanswered call as the attempt at ``position``, counted from 1; unchanged without a position."""
     if not position or call.answer_ms:
         return call
-    return replace(
-        call,
-        is_attempt=True,
-        invite_cseq=call.invite_cseq + position * ATTEMPT_CSEQ,
-        source_address="",
-        leg=Leg.ORIGINATING,
-    )
+    return replace(to_supplier_side(call), invite_cseq=call.invite_cseq + position * ATTEMPT_CSEQ)
+
+
+def to_supplier_side(call: SourceCall) -> SourceCall:
+    """Return an unanswered call as an attempt with the same identity, and with the outcome of its outgoing side."""
+    attempt = replace(call, is_attempt=True, source_address="", leg=Leg.ORIGINATING)
+    if (side := call.outgoing) is not None:
+        attempt.sip_code, attempt.q850_cause = side.sip_code or call.sip_code, side.q850_cause or call.q850_cause
+        attempt.post_dial_ms = call.post_dial_ms if side.post_dial_ms is None else side.post_dial_ms
+    return attempt
 
 
 def lost_call_error() -> FieldError:

@@ -193,6 +193,18 @@ class SourceCall(msgspec.Struct, array_like=True, gc=False, kw_only=True):
     """The position of a partial record among those of its call, counted from 1; 0 if the CDR states none."""
     has_more_parts: bool = False
     """The CDR is a partial record, and the call went on after it."""
+    has_earlier_parts: bool = False
+    """The CDR is a partial record, and states that it is not the first, even if it has no number."""
+    part_durations: str = ""
+    """INCREMENTAL or CUMULATIVE, if the source of a partial record states which its durations are."""
+
+
+PARTIAL: Final = "\0partial"
+"""The ``SourceCall.group`` of a partial record, and of a CDR that may be either the last one or a whole call."""
+INCREMENTAL: Final = "incremental"
+"""Each partial record has its own duration."""
+CUMULATIVE: Final = "cumulative"
+"""Each partial record has the duration of the call so far."""
 
 
 VARIANT: Final = "\0variant "
@@ -236,7 +248,11 @@ Source = SourceCall | SourcePart
 
 def merge_key(source: Source) -> tuple[str, ...]:
     """Return the key that all documents about one call share, such as ``("call-id", "a84b4c76e66710")``."""
-    return source.join if isinstance(source, SourcePart) else ("call-id", source.call_id)
+    if isinstance(source, SourcePart):
+        return source.join
+    # A row without a Call-ID has an identity of its own in its place.
+    is_by_numbers = source.group == PARTIAL and source.call_id == source.from_tag
+    return ("numbers", source.caller, source.callee) if is_by_numbers else ("call-id", source.call_id)
 
 
 def qualities_for(call: SourceCall, part: SourcePart) -> tuple[SourceQuality, ...]:

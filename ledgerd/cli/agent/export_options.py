@@ -26,6 +26,9 @@ class ExportOptions:
     duration_unit: Annotated[
         str, typer.Option(help="Unit of the durations, e.g. seconds, minutes or milliseconds.")
     ] = ""
+    part_durations: Annotated[
+        str, typer.Option(help="Durations in the partial records of long calls: incremental or cumulative.")
+    ] = ""
     country: Annotated[
         str, typer.Option(help="Country in which the numbers were dialled, or none. [default: the region]")
     ] = ""

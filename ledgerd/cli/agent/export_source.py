@@ -61,7 +61,7 @@ def sample_export(
             raise ConfigError("the file can be read in more than one way", where=str(file), hint=hint)
         profile = format_profile(Profile(settled_choices(file, export)))
         rows = list(deque(export.rows(name), SAMPLE_DOCUMENTS_MAX))
-        notes = [export.file.reading().sentence()]
+        notes = [export.file.reading().sentence(), *export.details.notes]
         if prefixes := export.file.numbering.plan.prefixes:
             notes.append(f"the prefix {' or '.join(prefixes)} is removed from called numbers")
         if not export.file.is_zoned:

@@ -119,6 +119,10 @@ class FileOptions(DeckOptions):
         str, typer.Option(help="Unit of our durations, e.g. seconds, minutes or milliseconds.")
     ] = ""
     theirs_duration_unit: Annotated[str, typer.Option(help="Unit of their durations.")] = ""
+    part_durations: Annotated[
+        str, typer.Option(help="Durations in the partial records of our long calls: incremental or cumulative.")
+    ] = ""
+    theirs_part_durations: Annotated[str, typer.Option(help="Durations in their partial records.")] = ""
     strip_prefix: Annotated[
         list[str] | None, typer.Option(metavar="DIGITS", help="Tech prefix to remove from called numbers, or none.")
     ] = None

@@ -119,6 +119,10 @@ CALL_COLUMNS: Final = ColumnVocabulary(
         cause:
         customer:
         supplier:
+        outgoing_called:
+        part_number:
+        part_flag:
+        last_attempt:
         lrn: lrn calledlrn dstlrn destinationlrn termlrn lrnnumber routingnumber locationroutingnumber rn
         trunk: trunk trunkname trunkgroup trunkid idtrunk outtrunk carrier supplier vendor provider gateway terminator
             route dstchannel dstgwgroupid lieferant anbieter fournisseur proveedor troncal транк

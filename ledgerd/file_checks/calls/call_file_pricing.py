@@ -20,6 +20,7 @@ from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.call_selection import exclude_calls, select_own_calls, selection_sql
 from ledgerd.file_checks.calls.call_table import CallTable, load_call_table
 from ledgerd.file_checks.calls.doubts import find_doubts
+from ledgerd.file_checks.calls.long_calls import join_long_calls
 from ledgerd.file_checks.calls.numbering import country_of
 from ledgerd.file_checks.calls.products import PRODUCT_COLUMN, assign_products
 from ledgerd.file_checks.calls.time_zones import ZONE_MS_MAX, zone_guesses
@@ -199,6 +200,7 @@ class PricedFiles:
         """Leave out the rows that are repeated or not the supplier's, before the calls are priced."""
         for name, side in self.sides.items():
             self._guesses += select_own_calls(self.db, side, self.choices.direction, self.choices.where)
+            self._guesses += join_long_calls(self.db, side)
             remove_duplicates(self.db, name)
 
     def _price(self) -> None:

@@ -12,12 +12,13 @@ The table, ``ours`` or ``theirs``, has a row for each call attempt:
     call_key      hash of the Call-ID, null if there is none
     caller        last digits of the calling number, null if unknown
     is_timed_out  a timer ended the call, because its BYE was lost
+    trunks        hash of the columns that say where it came from and went
     caller_number on request: the caller's whole number; -1 if its country is unknown
     lrn           if the file has them: the location routing number
 
-``ours_text`` has further values of each row, by ``rowid``: ``call_id``, ``direction``, ``charge``, ``billed_ms``, and
-``group_0`` and so on for columns that may name a trunk. Rows that are not calls to the supplier move to
-``ours_excluded``.
+``ours_text`` has further values of each row, by ``rowid``: ``call_id``, ``direction``, ``charge``, ``billed_ms``,
+``part_number``, ``part_flag``, and ``group_0`` and so on for columns that may name a trunk. Rows that are not calls to
+the supplier move to ``ours_excluded``.
 """
 
 from __future__ import annotations
@@ -29,6 +30,8 @@ from ledger.errors import InputError
 from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.file_checks.calls.call_labels import TIMED_OUT, direction_sql, is_answered_sql
+from ledgerd.file_checks.calls.part_columns import PartColumns, find_part_columns
+from ledgerd.file_checks.calls.side_columns import CHANNEL_SUFFIX, trunk_columns, trunks_sql
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
 from ledgerd.rating.call_matching import RINGING_MS_MAX
 from ledgerd.tables.cell_lookup import NO_VALUE
@@ -48,8 +51,6 @@ TOTAL_ROWS_MAX: Final = 2
 WITHOUT_NUMBER: Final = "without a called number"
 NOT_A_CALL: Final = "with neither a time nor a called number"
 """Such rows are totals, titles or repeated headers."""
-_CHANNEL_SUFFIX: Final = "-[0-9a-f]{8}(;[12])?$"
-"""What Asterisk appends to the name of a trunk to name a channel."""
 
 
 class CallTable(NamedTuple):
@@ -62,6 +63,7 @@ class CallTable(NamedTuple):
     """The columns ``group_0`` and so on."""
     has_ringing: bool
     """The duration includes ringing: unanswered calls have one as well."""
+    parts: PartColumns
 
     @property
     def sheet(self) -> TableFile:
@@ -78,13 +80,16 @@ def load_call_table(
     has_callers: with the callers' whole numbers.
     """
     name, groups = file.name, tuple(file.roles.group_columns())
+    parts = find_part_columns(file)
     kept = {
         "call_id": file.columns["call_id"].sql if "call_id" in file.columns else "NULL::VARCHAR",
         "direction": direction_sql(file.columns["direction"]) if "direction" in file.columns else "NULL::VARCHAR",
         **{
-            f"group_{place}": f"regexp_replace(coalesce(trim({column.sql}), ''), '{_CHANNEL_SUFFIX}', '-*')"
+            f"group_{place}": f"regexp_replace(coalesce(trim({column.sql}), ''), '{CHANNEL_SUFFIX}', '-*')"
             for place, column in enumerate(groups)
         },
+        "part_number": parts.number_sql,
+        "part_flag": parts.flag_sql,
         **extras,
     }
     values = _read_rows(db, file, kept, has_callers=has_callers)
@@ -100,7 +105,7 @@ def load_call_table(
     has_ringing = is_by_column and "status" in file.columns and db.execute(query).fetchone() == (True,)
     for column in values:
         db.execute(f"ALTER TABLE {name}_text DROP COLUMN {column}")
-    return CallTable(file, rows, groups, has_ringing)
+    return CallTable(file, rows, groups, has_ringing, parts)
 
 
 def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], *, has_callers: bool) -> list[str]:
@@ -127,6 +132,7 @@ def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], 
         "caller": last_digits_sql(caller.sql, caller.filled) if caller else null,
         "says_answered": is_answered_sql(columns["status"]) if "status" in columns else "CAST(NULL AS BOOLEAN)",
         "is_timed_out": " OR ".join(causes) or "FALSE",
+        "trunks": trunks_sql(trunk_columns(file)),
         "is_time_invalid": _is_time_invalid_sql(file),
         "is_talk_invalid": _is_talk_invalid_sql(file),
     }
@@ -195,7 +201,7 @@ def _create_call_table(db: DuckDBPyConnection, file: CallFile, optional: list[st
             {_talk_sql(is_by_column=source.column is not None)} AS talk_ms,
             {rang if has_answer else f"nullif({rang}, 0)"} AS rang_ms,
             abs(number) AS number, number < {10**EXTENSION_DIGITS_MAX} AS is_national,
-            call_key, caller, is_timed_out
+            call_key, caller, is_timed_out, trunks
             {"".join(f", {more.get(column, column)}" for column in optional)}
         FROM timed
     """)

@@ -23,6 +23,7 @@ from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.call_selection import exclude_calls, select_matched_calls
 from ledgerd.file_checks.calls.column_choice import choose_by_agreement
 from ledgerd.file_checks.calls.doubts import doubts_on_matches
+from ledgerd.file_checks.calls.long_calls import join_long_calls
 from ledgerd.file_checks.calls.number_correction import IS_SAME_NUMBER, complete_called_numbers, drop_row_counters
 from ledgerd.file_checks.calls.supplier_charges import SupplierCharges
 from ledgerd.file_checks.calls.time_zones import has_known_zone, move_to_other_zone, zone_offset_ms
@@ -165,7 +166,8 @@ class Comparison(PricedFiles):
     def _prepare_calls(self) -> None:
         """Match the calls, and correct each file with the help of the other one."""
         drop_row_counters(self.db, *self.sides)
-        for name in self.sides:
+        for name, side in self.sides.items():
+            self._guesses += join_long_calls(self.db, side)
             remove_duplicates(self.db, name)
         self.clocks = self._measure_clocks()
         match_calls(self.db, "ours", "theirs", self.clocks, self._reason_sql())

@@ -148,7 +148,8 @@ class SupplierCharges:
     def uncompared(self) -> tuple[int, int]:
         """Return the number and the charges of their rows that are repeated, internal or unreadable, but charged."""
         rows = """SELECT row FROM theirs_twice UNION ALL SELECT row FROM theirs_excluded
-            WHERE kind IN ('internal', 'inbound') OR why NOT LIKE 'with neither%' AND why NOT LIKE '%number'"""
+            WHERE kind IN ('internal', 'inbound', 'joined')
+                OR why NOT LIKE 'with neither%' AND why NOT LIKE '%number'"""
         ((count, charge),) = self._db.execute(f"""SELECT count(*), coalesce(sum(charge), 0) FROM theirs_text
             WHERE charge > 0 AND rowid IN ({rows})""").fetchall()
         return count, charge // self._scale // UNITS_PER_CALL_UNIT

@@ -13,8 +13,9 @@ import msgspec
 from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import FieldError
 from ledgerd.agent.routing.trunks import IMPORTED
-from ledgerd.cdr.identity.export_ids import DETAILS_FIELD, EXPORT_ID_FIELD, make_export_id
+from ledgerd.cdr.identity.export_ids import EXPORT_ID_FIELD, make_export_id
 from ledgerd.cdr.platforms.mapping.export_rows import (
+    DETAILS_FIELD,
     INBOUND_LEG,
     READING_FIELD,
     RowDetails,
@@ -28,8 +29,11 @@ from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, OUTBOUND
 from ledgerd.file_checks.calls.call_selection import DIRECTION, inbound_guesses
 from ledgerd.file_checks.calls.call_table import NOT_A_CALL
+from ledgerd.file_checks.calls.partial_records import CALL_ID_CHARACTERS_MIN, PartialRecords, insert_integers
+from ledgerd.file_checks.calls.side_columns import SIDE_FIELDS, find_side_columns
+from ledgerd.file_checks.exports.detail_columns import DetailColumns, prefer_incoming_side
+from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns
 from ledgerd.file_checks.exports.row_occurrences import number_similar_rows
-from ledgerd.file_checks.exports.side_columns import SIDE_FIELDS, find_side_columns
 from ledgerd.file_checks.exports.time_precision import time_step_ms
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, UNREADABLE
@@ -37,8 +41,6 @@ from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
 
 BATCH_ROWS: Final = 2_000
-CALL_ID_CHARACTERS_MIN: Final = 12
-"""A shorter identifier may be a row number, which differs between two exports of the same call."""
 _TRUNK_NAME: Final = re.compile(r"trunk|gateway|carrier|^(?:dst)?channel$", re.IGNORECASE)
 _ONE_SIDE: Final = re.compile(
     r"ingress|egress|incoming|outgoing|bound|^(?:in|out|src|dst|dest|orig|term|source|channel)", re.IGNORECASE
@@ -77,18 +79,22 @@ class ExportFile(PricedFiles):
         super().__init__({"ours": path}, None, choices, has_details=True)
         self.file = self.sides["ours"].file
         self.side_columns = find_side_columns(self.file)
+        self.details = DetailColumns(self.file)
         with path.open("rb") as stream:
             self.export_id = make_export_id(self.file.sheet.names, file_digest(stream, "sha256").digest())
         self._create_view()
 
     def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:
         file = opened["ours"]
+        prefer_incoming_side(file)
         caller = file.columns["caller"].sql if "caller" in file.columns else "''"
         cells = f"[{', '.join(column.sql for column in file.sample.columns)}]"
-        return {"ours": {"cells": cells, "called_text": file.columns["called"].sql, "caller_text": caller}}
+        texts = {"cells": cells, "called_text": file.columns["called"].sql, "caller_text": caller}
+        return {"ours": texts | failover_columns(file)}
 
     def _prepare_calls(self) -> None:
-        """Keep every row: the router decides which are the same call."""
+        """Keep every row: the router decides which are the same call, and joins partial records."""
+        self.parts = PartialRecords(self.db, self.sides["ours"])
 
     def _price(self) -> None:
         """Leave pricing to the accounts."""
@@ -109,7 +115,7 @@ class ExportFile(PricedFiles):
 
     def guesses(self) -> list[Guess]:
         """Return the choices between plausible readings. Which trunk is whose is decided when calls are routed."""
-        guesses, column = list(self.file.guesses()), self.file.columns.get("direction")
+        guesses, column = [*self.file.guesses(), *self.parts.guesses], self.file.columns.get("direction")
         if self.choices.direction:
             return guesses
         if column is None:
@@ -122,7 +128,8 @@ class ExportFile(PricedFiles):
 
     def fingerprint(self) -> int:
         """Return a value that is equal for two readings if they give the same calls."""
-        return int(self.first_row(f"SELECT sum(hash({', '.join(_Call._fields)})) FROM export_call")[0])
+        values = f"{', '.join(_Call._fields)}, '{self.parts.durations}'"
+        return int(self.first_row(f"SELECT sum(hash({values})) FROM export_call")[0])
 
     def rows(self, source: str) -> Iterator[ExportRow]:
         """Yield the calls and the unreadable rows. source: the trunk of a row that names none."""
@@ -131,14 +138,21 @@ class ExportFile(PricedFiles):
         trunk_column = next((column.name for column in self.file.roles.named_columns("trunk")), "")
         two_way = {name for name in ("trunk", trunk_column, *trunk_fields) if not _ONE_SIDE.search(name)}
         needs_trunk = source != IMPORTED or not self.side_columns
-        details = RowDetails(time_step_ms=time_step_ms(self.db, self.file))
+        step_ms, notes = time_step_ms(self.db, self.file), tuple(self.details.notes)
+        are_attempts = bytearray(self.sides["ours"].rows)
+        for row in failed_attempt_rows(self.db, self.details):
+            are_attempts[row] = True
+        self._create_part_table()
         number_similar_rows(self.db)
-        cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.called_text, occurrence, {fields}
+        cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.called_text, occurrence,
+                CASE WHEN part.row IS NOT NULL THEN (part.number, has_more, has_earlier) END, {fields}
             FROM ours_text texts LEFT JOIN export_call call ON call.row = texts.rowid
-                LEFT JOIN export_occurrence USING (row) LEFT JOIN ours_excluded excluded ON excluded.row = texts.rowid
-            WHERE call.row IS NOT NULL OR (kind = '{UNREADABLE}' AND why <> '{NOT_A_CALL}') ORDER BY 1""")
+                LEFT JOIN export_occurrence USING (row) LEFT JOIN export_part part ON part.row = texts.rowid
+                LEFT JOIN ours_excluded excluded ON excluded.row = texts.rowid
+            WHERE call.row IS NOT NULL OR (kind = '{UNREADABLE}' AND why <> '{NOT_A_CALL}')
+            ORDER BY coalesce(sent_after, texts.rowid), sent_after IS NOT NULL AND NOT has_more::BOOLEAN, 1""")
         while batch := cursor.fetchmany(BATCH_ROWS):
-            for number, why, cells, called_text, occurrence, *values in batch:
+            for number, why, cells, called_text, occurrence, part, *values in batch:
                 document: dict[str, Any] = {name: cell.strip() for name, cell in zip(names, cells, strict=True) if cell}
                 sides = {field: document[name] for name, field in self.side_columns.values() if name in document}
                 if not any(map(document.get, trunk_fields)) and (needs_trunk or trunk_column or not sides):
@@ -153,8 +167,35 @@ class ExportFile(PricedFiles):
                 document["called_as_written"] = (called_text or "").strip()
                 if reading is None:
                     yield ExportRow(number, f"a row {why}", msgspec.Raw(_encode(document)))
+                    continue
+                details = RowDetails(time_step_ms=step_ms, notes=notes, **self.details.read(cells))
+                if details.outgoing_callee == document["called_as_written"]:
+                    details.outgoing_callee = ""
+                if part is None:
+                    details.is_attempt = bool(are_attempts[number - 1])
                 else:
-                    yield self._readable_row(number, document, reading, details)
+                    details.may_be_part, details.part_durations = True, self.parts.durations
+                    details.part_number, details.has_more_parts, details.has_earlier_parts = (
+                        part[0],
+                        *map(bool, part[1:]),
+                    )
+                yield self._readable_row(number, document, reading, details)
+
+    def _create_part_table(self) -> None:
+        """Create the table ``export_part`` with the rows that may be partial records.
+
+        A last part is sent after the others of its call, because it may otherwise be taken for the whole call.
+        """
+        rows = [
+            (row, part.number, part.has_more, part.has_earlier, row if part.has_more else max(call.rows), is_unnumbered)
+            for call in self.parts.calls
+            for is_unnumbered in [len(call.rows) > 1 and not any(part.number for part in call.parts)]
+            for row, part in zip(call.rows, call.parts, strict=True)
+        ]
+        names = ("row", "number", "has_more", "has_earlier", "sent_after", "is_unnumbered")
+        insert_integers(self.db, "export_part", names, rows)
+        self.db.execute(f"""INSERT INTO export_part SELECT row, coalesce(place, 0), 0, 0, NULL, 0
+            FROM ({self.parts.open_rows_sql}) ANTI JOIN export_part USING (row)""")
 
     def _readable_row(
         self, number: int, document: dict[str, Any], reading: RowReading, details: RowDetails

@@ -43,6 +43,7 @@ def settled_choices(path: Path, export: ExportFile) -> Choices:
         "country": given.country or plan.country,
         "strip_prefix": () if given.strip_prefix else plan.prefixes or (NONE,),
         "direction": given.direction or OUTBOUND,
+        "part_durations": export.parts.durations,
     }
     if talk.unit_option in ALLOWED_VALUES["duration_unit"] and talk.mean_ms:
         options["duration_unit"] = talk.unit_option

@@ -20,15 +20,16 @@ def number_similar_rows(db: DuckDBPyConnection) -> None:
     """Create the table ``export_occurrence``, with the ``occurrence`` of each ``row`` in the view ``export_call``.
 
     A row shares the number of another only if it repeats every cell, and these include an identifier or fractions of
-    a second. Without either, two equal rows may be two calls in the same second.
+    a second. Without either, two equal rows may be two calls in the same second. Unnumbered partial records, which
+    the table ``export_part`` lists, may be equal too.
     """
     query = "SELECT bool_or(coalesce(start_ms, answer_ms) % 1000 <> 0) FROM ours"
     is_precise = "TRUE" if db.execute(query).fetchone() == (True,) else "call_key IS NOT NULL"
     db.execute(f"""CREATE OR REPLACE TEMP TABLE export_occurrence AS
         WITH compared AS (
             SELECT call.*,
-                CASE WHEN {is_precise} THEN min(row) OVER (PARTITION BY cells_hash, call.setup_ms, number) ELSE row END
-                    AS original,
+                CASE WHEN {is_precise} AND row NOT IN (SELECT row FROM export_part WHERE is_unnumbered)
+                    THEN min(row) OVER (PARTITION BY cells_hash, call.setup_ms, number) ELSE row END AS original,
                 {is_precise} AND row_number() OVER (PARTITION BY {_START_IN_1_3} ORDER BY talk_ms DESC, row) > 1
                     AS was_dropped
             FROM export_call call JOIN ours USING (row)

@@ -22,6 +22,7 @@ ALLOWED_VALUES: Final[Mapping[str, tuple[str, ...]]] = {
     "dates": ("day-first", "month-first", "year-first"),
     "direction": ("outbound", "inbound", "all"),
     "rate_by": ("lrn", "number"),
+    **dict.fromkeys(("part_durations", "theirs_part_durations"), ("incremental", "cumulative")),
     **dict.fromkeys(
         ("duration_unit", "theirs_duration_unit"),
         (
@@ -48,6 +49,7 @@ class CallFileChoices(NamedTuple):
     columns: Mapping[str, str]
     timezone: str
     duration_unit: str
+    part_durations: str = ""
 
 
 class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -64,6 +66,8 @@ class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid
     theirs_timezone: str = ""
     duration_unit: str = ""
     theirs_duration_unit: str = ""
+    part_durations: str = ""
+    theirs_part_durations: str = ""
 
     # Numbers.
     strip_prefix: tuple[str, ...] = ()
@@ -86,9 +90,13 @@ class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid
     def for_side(self, side: str) -> CallFileChoices:
         """Return the choices for the call file ``ours`` or ``theirs``."""
         if side == "ours":
-            return CallFileChoices(self.columns | self.ours_columns, self.timezone, self.duration_unit)
+            return CallFileChoices(
+                self.columns | self.ours_columns, self.timezone, self.duration_unit, self.part_durations
+            )
         zone = self.theirs_timezone or self.timezone
-        return CallFileChoices(self.columns | self.theirs_columns, zone, self.theirs_duration_unit)
+        return CallFileChoices(
+            self.columns | self.theirs_columns, zone, self.theirs_duration_unit, self.theirs_part_durations
+        )
 
     def checked(self) -> Choices:
         """Return the choices in their standard spelling. Raises ConfigError for an invalid one."""

@@ -12,10 +12,12 @@ INTERNAL: Final = "internal"
 OTHER_TRUNK: Final = "other trunk"
 OUTSIDE_PERIOD: Final = "outside the period"
 REPEATED: Final = "repeated"
+JOINED: Final = "joined"
+"""A partial record whose duration is in another row of its call."""
 UNREADABLE: Final = "unreadable"
 WITHOUT_RATE: Final = "without a rate"
 CALL_KINDS: Final = (
-    RATED, NOT_ANSWERED, INBOUND, INTERNAL, OTHER_TRUNK, OUTSIDE_PERIOD, REPEATED, UNREADABLE, WITHOUT_RATE,
+    RATED, NOT_ANSWERED, INBOUND, INTERNAL, OTHER_TRUNK, OUTSIDE_PERIOD, REPEATED, JOINED, UNREADABLE, WITHOUT_RATE,
 )  # fmt: skip
 """The headings for the rows of a call file, in the order of a report."""
 

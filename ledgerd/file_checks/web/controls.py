@@ -80,6 +80,7 @@ def page_controls() -> list[Control]:
     rate_units = [(time, f"Per {time}") for time in times] + [(f"cents/{t}", f"Cents or pence per {t}") for t in times]
     roundings = [(f"{n}{up}", f"{n} decimals{how}") for n in "234" for up, how in (("", ""), ("-up", ", rounded up"))]
     currencies = "EUR USD GBP AED AUD BRL CAD CHF CNY CZK DKK HKD HUF INR JPY MXN NOK NZD PLN RON SEK SGD TRY ZAR"
+    parts = [("incremental", "Each has its own duration"), ("cumulative", "Each has the duration so far")]
     rate_by = [("number", "Dialled number"), ("lrn", "Routing number (LRN)")]
     return [
         Control("invoice_timezone", "invoice", "Invoice time zone", values=zones),
@@ -89,6 +90,7 @@ def page_controls() -> list[Control]:
         Control("timezone", "ours", "Time zone", values=zones),
         Control("dates", "ours", "Date order", values=_labelled(*ALLOWED_VALUES["dates"])),
         Control("duration_unit", "ours", "Duration unit", values=units),
+        Control("part_durations", "ours", "Partial records", values=parts),
         Control("country", "ours", "Country of national numbers", values=_countries()),
         Control("strip_prefix", "ours", "Prefixes to remove", "list", example="e.g. 4401, 9"),
         Control("direction", "ours", "Direction", values=_labelled(*ALLOWED_VALUES["direction"])),
@@ -106,6 +108,7 @@ def page_controls() -> list[Control]:
         Control("holiday", "price", "Public holidays", "list", example="e.g. 2026-12-25"),
         Control("theirs_timezone", "theirs", "Supplier's time zone", values=zones),
         Control("theirs_duration_unit", "theirs", "Supplier's duration unit", values=units),
+        Control("theirs_part_durations", "theirs", "Supplier's partial records", values=parts),
         Control("talk_tolerance", "theirs", "Duration tolerance (seconds)", "seconds", example="2"),
         Control("time_tolerance", "theirs", "Time tolerance (seconds)", "seconds", example="Automatic"),
     ]

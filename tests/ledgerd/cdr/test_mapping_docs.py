@@ -41,7 +41,7 @@ def blocks(document: str, language: str) -> list[str]:
 @pytest.mark.parametrize(
     "names",
     [
-        mapping._TOP_KEYS[:-4],
+        mapping._TOP_KEYS[:-5],
         mapping._PLACE_KEYS,
         mapping.FIELDS,
         mapping.MEASURES,

@@ -18,7 +18,6 @@ import msgspec
 
 from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import ConfigError, EncodingError, FieldError
-from ledgerd.cdr.identity.export_ids import DETAILS_FIELD
 from ledgerd.cdr.platforms.base import (
     Adapter,
     DocumentKind,
@@ -29,8 +28,8 @@ from ledgerd.cdr.platforms.base import (
 )
 from ledgerd.cdr.platforms.fields import check_raw_size
 from ledgerd.cdr.platforms.mapping.column_formats import ColumnFormats
+from ledgerd.cdr.platforms.mapping.export_rows import DETAILS_FIELD, EXPORT_PLATFORM, parse_export_row
 from ledgerd.cdr.platforms.mapping.export_rows import EXPORT as EXPORT  # noqa: PLC0414 - part of the interface
-from ledgerd.cdr.platforms.mapping.export_rows import EXPORT_PLATFORM, parse_export_row
 from ledgerd.cdr.platforms.mapping.mapped_call import is_skipped, make_mapped_call
 from ledgerd.cdr.platforms.mapping.mapping_file import CdrMapping, ColumnSource, parse_mapping, preset_text
 from ledgerd.cdr.platforms.parsed_calls import SourceCall

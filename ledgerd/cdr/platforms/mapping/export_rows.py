@@ -12,22 +12,27 @@ from typing import Final
 
 import msgspec
 
-from ledger.cdr import Leg
+from ledger.cdr import Leg, Observer, QualityMethod
 from ledger.errors import FieldError
-from ledgerd.cdr.identity.export_ids import DETAILS_FIELD
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.cdr.platforms.fields import UNSET
+from ledgerd.cdr.platforms.hangup_causes import SIP_OF_Q850
 from ledgerd.cdr.platforms.ip_addresses import parse_ip_address
 from ledgerd.cdr.platforms.local_times import choose_times
-from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.outgoing_attempts import to_supplier_side
+from ledgerd.cdr.platforms.parsed_calls import PARTIAL, OutgoingSide, SourceCall, SourceQuality, SourceQualityReading
 from ledgerd.tables.cell_values import clean_cell, parse_identifier, parse_party
 
 EXPORT: Final = "export"
 """The preset for the rows of call exports that are read with a profile."""
 EXPORT_PLATFORM: Final = f"{EXPORT}@UTC"
 READING_FIELD: Final = "as_read"
+DETAILS_FIELD: Final = "ledgerd_details"
+"""Follows the ID of the export. Both depend on the rest of the file, and are left out of the content hash."""
 INBOUND_LEG: Final = "terminating"
 _NULL: Final = UNSET | {"NULL", r"\N"}
+_FAILURE_MIN: Final = 300
+_NO_SIDE: Final = OutgoingSide()
 _INVALID_ADDRESS: Final = ("source_address (src_ip) left out: expected an IPv4 or IPv6 address",)
 
 
@@ -49,6 +54,25 @@ class RowDetails(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
     """What else was read from a row, or from the rest of its file. No field may be a JSON object."""
 
     time_step_ms: int = 1000
+    sip_code: int = 0
+    q850_cause: int = 0
+    post_dial_ms: int | None = None
+    mos_milli: int = 0
+    lrn: str = ""
+    outgoing_caller: str = ""
+    outgoing_callee: str = ""
+    outgoing_call_id: str = ""
+    outgoing_sip_code: int = 0
+    outgoing_q850_cause: int = 0
+    outgoing_post_dial_ms: int | None = None
+    outgoing_mos_milli: int = 0
+    is_attempt: bool = False
+    may_be_part: bool = False
+    part_number: int = 0
+    has_more_parts: bool = False
+    has_earlier_parts: bool = False
+    part_durations: str = ""
+    notes: tuple[str, ...] = ()
 
 
 class _RowDocument(msgspec.Struct, rename={"reading": READING_FIELD, "details": DETAILS_FIELD}):
@@ -81,7 +105,7 @@ def make_export_call(reading: RowReading, details: RowDetails, address: str, raw
     if not 0 < setup_ms <= (answer_ms or setup_ms) <= end_ms <= TIME_MS_MAX:
         setup_ms, answer_ms, end_ms = _ordered_times(reading)
     source_address = _parse_address(address)
-    return SourceCall(
+    call = SourceCall(
         call_id=parse_identifier(reading.call_id.strip(), "call_id") or reading.identity,
         from_tag=reading.identity,
         caller=_party(reading.caller, "caller"),
@@ -90,13 +114,48 @@ def make_export_call(reading: RowReading, details: RowDetails, address: str, raw
         setup_ms=setup_ms,
         answer_ms=answer_ms,
         end_ms=end_ms,
-        sip_code=200 if answer_ms else 0,
+        sip_code=200 if answer_ms else _failure_code(details.sip_code, details.q850_cause),
+        q850_cause=details.q850_cause,
+        qualities=_qualities(details.mos_milli) if answer_ms else (),
         raw=raw,
         platform=EXPORT_PLATFORM,
         leg=Leg.TERMINATING if reading.leg == INBOUND_LEG else None,
         time_step_ms=details.time_step_ms,
-        notes=_INVALID_ADDRESS if source_address is None else (),
+        notes=(*details.notes, *_INVALID_ADDRESS) if source_address is None else details.notes,
+        group=PARTIAL if details.may_be_part else "",
+        lrn=details.lrn,
+        post_dial_ms=details.post_dial_ms,
+        outgoing=_outgoing_side(details, is_answered=bool(answer_ms)),
+        part_number=details.part_number,
+        has_more_parts=details.has_more_parts,
+        has_earlier_parts=details.has_earlier_parts,
+        part_durations=details.part_durations,
     )
+    # The row has an identity of its own already, under which release 1.3 may have recorded it.
+    return to_supplier_side(call) if details.is_attempt and not answer_ms else call
+
+
+def _failure_code(sip_code: int, q850_cause: int) -> int:
+    return sip_code if sip_code >= _FAILURE_MIN else SIP_OF_Q850.get(q850_cause, 0)
+
+
+def _qualities(mos_milli: int) -> tuple[SourceQuality, ...]:
+    if not mos_milli:
+        return ()
+    return (SourceQuality(Observer.BOTH, 1, SourceQualityReading(mos_milli), method=QualityMethod.MEASURED),)
+
+
+def _outgoing_side(details: RowDetails, *, is_answered: bool) -> OutgoingSide | None:
+    side = OutgoingSide(
+        caller=_party(details.outgoing_caller, "outgoing caller"),
+        callee=_party(details.outgoing_callee, "outgoing callee"),
+        call_id=details.outgoing_call_id,
+        sip_code=0 if is_answered else _failure_code(details.outgoing_sip_code, details.outgoing_q850_cause),
+        q850_cause=details.outgoing_q850_cause,
+        post_dial_ms=details.outgoing_post_dial_ms,
+        qualities=_qualities(details.outgoing_mos_milli) if is_answered else (),
+    )
+    return None if side == _NO_SIDE else side
 
 
 def _ordered_times(reading: RowReading) -> tuple[int, int, int]:

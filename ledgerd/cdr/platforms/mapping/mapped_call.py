@@ -6,8 +6,10 @@ are left out with a note. No I/O. docs/connect/mapping.md describes the keys of 
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from fnmatch import fnmatchcase
-from typing import Final
+from typing import Final, TypeVar
+from zlib import crc32
 
 from ledger.cdr import AudioBand, ConferenceTopology, Leg, ReleasedBy, Service
 from ledger.errors import FieldError
@@ -31,8 +33,11 @@ from ledgerd.cdr.platforms.mapping.mapping_file import (
     SkipRule,
 )
 from ledgerd.cdr.platforms.mapping.named_row import decode_exact
+from ledgerd.cdr.platforms.outgoing_attempts import ATTEMPTS_MAX, as_attempt
 from ledgerd.cdr.platforms.parsed_calls import (
+    PARTIAL,
     VARIANT,
+    OutgoingSide,
     SourceCall,
     SourceQuality,
     SourceQualityReading,
@@ -42,8 +47,11 @@ from ledgerd.tables.cell_values import normalize_word
 
 MOS_MILLI_MIN: Final = 1000
 R_MILLI_MAX: Final = 148_000
+POST_DIAL_MS_MAX: Final = 300_000
 
 _UNSET_FIGURES: Final = frozenset(map(str, NO_NUMBER))
+
+T = TypeVar("T")
 
 
 def make_mapped_call(mapping: CdrMapping, row: object, raw: str) -> SourceCall:
@@ -69,7 +77,8 @@ def make_mapped_call(mapping: CdrMapping, row: object, raw: str) -> SourceCall:
         expected = "a unique call identifier"
         raise FieldError("missing value", where=sources["call_id"].name, expected=expected, actual=call_id)
     codec, added = _codec(mapping, values), Values(row if isinstance(row, dict) else {}, notes)
-    return SourceCall(
+    delay = mapping.post_dial.get("call")
+    call = SourceCall(
         call_id=call_id,
         from_tag=from_tag,
         to_tag=values.identifier(sources["to_tag"]) if "to_tag" in sources else "",
@@ -99,9 +108,55 @@ def make_mapped_call(mapping: CdrMapping, row: object, raw: str) -> SourceCall:
         topology=_topology(sources.get("topology"), values),
         participants=counter("participants") or 0,
         group=_group(mapping, values),
-        lrn=read_lrn(added.names(), added.text),
-        post_dial_ms=parse_delay_ms(added.raw_text(POST_DIAL_FIELD)),
+        lrn=_lrn(sources["lrn"], values) if "lrn" in sources else read_lrn(added.names(), added.text),
+        post_dial_ms=_post_dial_ms(delay, values) if delay else parse_delay_ms(added.raw_text(POST_DIAL_FIELD)),
+        outgoing=_outgoing_side(mapping, values),
         notes=tuple(notes),
+    )
+    return _with_place_in_call(call, sources, values)
+
+
+def _with_place_in_call(call: SourceCall, sources: Mapping[str, ColumnSource], values: RowValues) -> SourceCall:
+    """Return a call as a partial record or a failed attempt, if its row says that it is one."""
+    if "has_more_parts" in sources and call.answer_ms:
+        number = sources.get("part_number")
+        call.part_number = (number and values.integer(number, INTEGERS["part_number"])) or 0
+        call.has_more_parts = values.text(sources["has_more_parts"]) == "true"
+        call.part_durations = values.text(sources["part_durations"]) if "part_durations" in sources else ""
+        is_whole = number is not None and call.part_number <= 1 and not call.has_more_parts
+        call.group = "" if is_whole else PARTIAL
+    if "last_attempt" in sources and values.text(sources["last_attempt"]) == "false":
+        # The rows of a failover may share their identity, and state no position.
+        return as_attempt(call, 1 + crc32(call.raw.encode()) % ATTEMPTS_MAX)
+    return call
+
+
+def _lrn(source: ColumnSource, values: RowValues) -> str:
+    return values.read_optional(source, lambda: values.party(source)) or ""
+
+
+def _post_dial_ms(delay: QuantitySource | None, values: RowValues) -> int | None:
+    if delay is None:
+        return None
+    return values.read_optional(delay.source, lambda: values.amount(delay, POST_DIAL_MS_MAX))
+
+
+def _outgoing_side(mapping: CdrMapping, values: RowValues) -> OutgoingSide | None:
+    """Return what ``[outgoing]`` describes. An invalid called number refuses the row, because it decides a price."""
+    sources = mapping.outgoing
+    if not sources and "outgoing" not in mapping.post_dial:
+        return None
+
+    def optional(name: str, read: Callable[[ColumnSource], T | None]) -> T | None:
+        return values.read_optional(sources[name], lambda: read(sources[name])) if name in sources else None
+
+    return OutgoingSide(
+        caller=optional("caller", values.party) or "",
+        callee=values.party(sources["callee"]) if "callee" in sources else "",
+        call_id=optional("call_id", values.identifier) or "",
+        sip_code=optional("sip_code", values.sip_code) or 0,
+        q850_cause=optional("q850_cause", lambda source: values.integer(source, INTEGERS["q850_cause"])) or 0,
+        post_dial_ms=_post_dial_ms(mapping.post_dial.get("outgoing"), values),
     )
 
 

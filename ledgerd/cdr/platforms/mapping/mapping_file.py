@@ -29,16 +29,20 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.cdr.platforms.base import COUNTER_MAX, U32_MAX
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.cdr.platforms.mapping.named_row import column_keys
+from ledgerd.cdr.platforms.parsed_calls import CUMULATIVE, INCREMENTAL
 from ledgerd.cdr.platforms.table_format import TableFormat
 from ledgerd.runtime.toml_tables import TomlTables, parse_toml
 from ledgerd.tables.cell_values import normalize_word
 from ledgerd.tables.column_names import normalize_name
 from ledgerd.tables.encodings import ENCODINGS
 
-TEXTS: Final = ("call_id", "from_tag", "to_tag", "caller", "callee", "source_address", "codec", "group", "variant")
+TEXTS: Final = (
+    "call_id", "from_tag", "to_tag", "caller", "callee", "lrn", "source_address", "codec", "group", "variant",
+)  # fmt: skip
 INTEGERS: Final[Mapping[str, int]] = {
     "invite_cseq": U32_MAX, "sip_code": 699, "q850_cause": 127, "caller_packets": COUNTER_MAX,
     "caller_octets": OCTETS_MAX, "callee_packets": COUNTER_MAX, "callee_octets": OCTETS_MAX, "participants": 65_535,
+    "part_number": 65_535,
 }  # fmt: skip
 """The integer fields of a call, each with its greatest value."""
 CHOICES: Final = {"released_by": ReleasedBy, "leg": Leg, "service": Service, "topology": ConferenceTopology}
@@ -48,7 +52,16 @@ TIMES: Final = ("setup", "answer", "end")
 SPANS: Final = ("duration", "talk", "ringing")
 """The durations that a mapping may have: ``duration`` from setup to end, ``talk`` from answer to end, ``ringing`` from
 setup to the answer or, without one, to the end."""
-FIELDS: Final = (*TEXTS, *INTEGERS, *CHOICES, *TIMES, *SPANS, "answered")
+FLAGS: Final = ("answered", "has_more_parts", "last_attempt")
+POST_DIAL: Final = "post_dial"
+FIELDS: Final = (*TEXTS, *INTEGERS, *CHOICES, *TIMES, *SPANS, *FLAGS, POST_DIAL, "part_durations")
+OUTGOING_FIELDS: Final = ("call_id", "caller", "callee", "sip_code", "q850_cause", POST_DIAL)
+"""Fields that a row may have once more, for the side on which its call went on."""
+_WORDS: Final[Mapping[str, tuple[str, ...]]] = {
+    **{field: tuple(choice.name.lower() for choice in choices) for field, choices in CHOICES.items()},
+    **dict.fromkeys(FLAGS, ("true", "false")),
+    "part_durations": (INCREMENTAL, CUMULATIVE),
+}
 UNANSWERED_FIELDS: Final = ("sip_code", "q850_cause", "released_by")
 """Fields that may have another source for unanswered calls."""
 
@@ -89,7 +102,7 @@ _PLACE_KEYS: Final = ("column", "join", "constant", "map", "keep", "default", "n
 _SKIP_TESTS: Final = ("is", "except", "like", "inner_local")
 _TOP_KEYS: Final = (
     "format", "header", "columns", "skip_lines", "ragged", "delimiter", "quoting", "encoding", "null", "decimal_comma",
-    "thousands", "timezone", "time_step_ms", "call", "unanswered", "quality", "skip",
+    "thousands", "timezone", "time_step_ms", "call", "unanswered", "outgoing", "quality", "skip",
 )  # fmt: skip
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,31}", re.ASCII)
 
@@ -204,12 +217,17 @@ class CdrMapping:
     unanswered: Mapping[str, ColumnSource]
     qualities: tuple[QualitySource, ...]
     skip_rules: tuple[SkipRule, ...]
+    outgoing: Mapping[str, ColumnSource]
+    post_dial: Mapping[str, QuantitySource]
+    """By table: ``call`` and ``outgoing``."""
 
     def all_sources(self) -> list[ColumnSource]:
         """Return the source of each field. Together, they name all columns that the mapping reads."""
         return [
             *self.sources.values(),
             *self.unanswered.values(),
+            *self.outgoing.values(),
+            *(delay.source for delay in self.post_dial.values()),
             *(clock.source for clock in self.clocks.values()),
             *(clock.epoch_in for clock in self.clocks.values() if clock.epoch_in is not None),
             *(span.source for span in self.durations.values()),
@@ -242,6 +260,14 @@ def parse_mapping(name: str, text: str, where: str, timezone: str | None = None)
     return _MappingParser(where, parse_toml(text, where), timezone).parse(name)
 
 
+def _usual_words(field: str) -> Mapping[str, str]:
+    """Return the words that a field understands without a ``map``."""
+    if field == "answered":
+        return YES_AND_NO
+    plain = {word: YES_AND_NO[word] for word in ("true", "1", "yes", "y", "t", "false", "0", "no", "n", "f")}
+    return plain if field in FLAGS else {}
+
+
 class _MappingParser(TomlTables):
     """Parses one mapping file."""
 
@@ -260,9 +286,10 @@ class _MappingParser(TomlTables):
         header = self.flag(table, "header", default=not columns)
         if len(column_keys(columns)) != len(columns):
             raise self.error("columns", "duplicate column name", expected="unique names")
-        single = [field for field in call if field not in TIMES and field not in SPANS]
+        single = [field for field in call if field not in {*TIMES, *SPANS, POST_DIAL}]
         sources = {field: self._source(field, call[field], f"call.{field}") for field in single}
         unanswered = self._subtable("unanswered", UNANSWERED_FIELDS)
+        outgoing = self._subtable("outgoing", OUTGOING_FIELDS)
         table_format = TableFormat(
             has_names=header,
             columns=columns,
@@ -285,8 +312,19 @@ class _MappingParser(TomlTables):
             unanswered={field: self._source(field, unanswered[field], f"unanswered.{field}") for field in unanswered},
             qualities=self._quality_sources(),
             skip_rules=self._skip_rules(),
+            outgoing={
+                field: self._source(field, value, f"outgoing.{field}")
+                for field, value in outgoing.items()
+                if field != POST_DIAL
+            },
+            post_dial={
+                side: self._post_dial_source(fields[POST_DIAL], f"{side}.{POST_DIAL}")
+                for side, fields in (("call", call), ("outgoing", outgoing))
+                if POST_DIAL in fields
+            },
         )
         self._check_complete(mapping)
+        self._check_parts(sources)
         return mapping
 
     def _check_complete(self, mapping: CdrMapping) -> None:
@@ -312,6 +350,21 @@ class _MappingParser(TomlTables):
                 if normalize_name(column) not in keys:
                     raise self.error(source.name, "unknown column", expected=", ".join(names), actual=column)
 
+    def _check_parts(self, sources: Mapping[str, ColumnSource]) -> None:
+        """Raise ConfigError if the fields for partial records are incomplete, or cannot be used with others."""
+        if "has_more_parts" not in sources and sources.keys() & {"part_number", "part_durations"}:
+            raise self.error("call.has_more_parts", "missing option", expected="the column that marks partial records")
+        if "has_more_parts" in sources and sources.keys() & {"group", "variant"}:
+            raise self.error("call", "has_more_parts cannot be used with group or variant", expected="one of them")
+        if "part_durations" in sources and sources["part_durations"].constant is None:
+            expected = f'{{ constant = "{INCREMENTAL}" }} or {{ constant = "{CUMULATIVE}" }}'
+            raise self.error("call.part_durations", "must be a constant", expected=expected)
+
+    def _post_dial_source(self, value: Any, key: str) -> QuantitySource:
+        if not isinstance(value, dict) or "unit" not in value:
+            raise self.error(key, "a unit is required", expected='e.g. { column = "pdd", unit = "ms" }')
+        return self._quantity_source(POST_DIAL, value, key, SPAN_UNITS, "ms")
+
     def _source(self, field: str, value: Any, key: str, more: tuple[str, ...] = ()) -> ColumnSource:
         """Return the source of a field, given as a column's name or number, or as a TOML table with options."""
         if field == "sip_code" and isinstance(value, int) and value >= COLUMN_MAX:
@@ -333,7 +386,7 @@ class _MappingParser(TomlTables):
             raise self.error(f"{key}.column", "the column name is empty", expected="a column name or number")
         if "join" in table and not isinstance(table["join"], str):
             raise self.error(f"{key}.join", "must be a string", actual=table["join"])
-        words = table.get("map", YES_AND_NO if field == "answered" and "column" in table else {})
+        words = table.get("map", _usual_words(field) if "column" in table else {})
         if not isinstance(words, Mapping) or ("map" in table and not words):
             raise self.error(f"{key}.map", "must be a table", expected="{ word = value }", actual=words)
         source = ColumnSource(
@@ -348,7 +401,7 @@ class _MappingParser(TomlTables):
             default=self.scalar(table, "default", key),
             null=self._null | frozenset(self.texts(table.get("null", []), f"{key}.null")),
             optional=self.flag(table, "optional", default=False, key=key),
-            is_word=field in CHOICES or field in ("answered", "sip_code", "q850_cause"),
+            is_word=field in _WORDS or field in ("sip_code", "q850_cause"),
         )
         self._check_values(field, source, key)
         return source
@@ -358,10 +411,9 @@ class _MappingParser(TomlTables):
         for value in (source.constant, source.default, *source.words.values()):
             if value is None or (field == "leg" and not value):
                 continue
-            if field in CHOICES or field == "answered":
-                known = ("true", "false") if field == "answered" else [choice.name.lower() for choice in CHOICES[field]]
-                if value not in known:
-                    raise self.error(key, "invalid value", expected=", ".join(known), actual=value)
+            if field in _WORDS:
+                if value not in _WORDS[field]:
+                    raise self.error(key, "invalid value", expected=", ".join(_WORDS[field]), actual=value)
             elif field in INTEGERS and not (value.isascii() and value.isdecimal() and int(value) <= INTEGERS[field]):
                 raise self.error(key, "invalid number", expected=f"0 to {INTEGERS[field]}", actual=value)
 

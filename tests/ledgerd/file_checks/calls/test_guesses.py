@@ -49,7 +49,8 @@ def test_every_row_is_counted_in_exactly_one_category(tmp_path):
         subjects = {guess.subject for guess in files.guesses()}
     assert (reconciliation.rows, reconciliation.parts) == (10, (
         ("rated", 1, 60), ("not answered", 1, 0), ("inbound", 1, 120), ("internal", 1, 180), ("other trunk", 1, 240),
-        ("outside the period", 1, 300), ("repeated", 1, 60), ("unreadable", 2, 0), ("without a rate", 1, 360),
+        ("outside the period", 1, 300), ("repeated", 1, 60), ("joined", 0, 0), ("unreadable", 2, 0),
+        ("without a rate", 1, 360),
     ))  # fmt: skip
     assert subjects == {"time zone", "unreadable rows", "calls without a rate"}
 

@@ -1,4 +1,4 @@
-"""Finds the columns of an export that say where each call came from and where it went.
+"""Finds the columns of a call file that say where each call came from and where it went.
 
 Source: docs/connect/import.md, "Transit calls".
 """
@@ -6,6 +6,7 @@ Source: docs/connect/import.md, "Transit calls".
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
@@ -38,6 +39,8 @@ _SIDES: Final = {
 SIDE_FIELDS: Final = frozenset({"src_ip", "dst_ip", "incoming_trunk", "outgoing_trunk"})
 """The CDR fields to which the columns are copied."""
 _NOT_THE_PARTNER: Final = re.compile(r"media|rtp|sdp|local")
+CHANNEL_SUFFIX: Final = "-[0-9a-f]{8}(;[12])?$"
+"""What Asterisk appends to the name of a trunk to name a channel."""
 
 
 class SideColumn(NamedTuple):
@@ -54,10 +57,33 @@ def find_side_columns(file: CallFile) -> dict[str, SideColumn]:
     A side that the user has not named is detected only if both sides are then known, because a file with one side
     usually has the calls of one partner.
     """
+    columns = columns_by_side(file)
+    return {
+        role: SideColumn(column.name, _cdr_field(column, _SIDES[role]))
+        for role, column in columns.items()
+        if len(columns) == len(_SIDES) or role in file.own.columns
+    }
+
+
+def columns_by_side(file: CallFile) -> dict[str, Column]:
+    """Return the column for ``customer`` and for ``supplier``, as far as the user names or the file shows one."""
     given = {role: columns[0] for role in _SIDES if role in file.own.columns and (columns := file.roles.named(role))}
-    detected = {role: column for role, side in _SIDES.items() if (column := _detect(file, side)) is not None}
-    chosen = detected | given if len(detected | given) == len(_SIDES) else given
-    return {role: SideColumn(column.name, _cdr_field(column, _SIDES[role])) for role, column in chosen.items()}
+    return {role: column for role, side in _SIDES.items() if (column := _detect(file, side)) is not None} | given
+
+
+def trunk_columns(file: CallFile) -> list[Column]:
+    """Return all columns that say where a call came from or went."""
+    directed = (column for column in file.sample.columns if direction_of(column.name))
+    return list(dict.fromkeys([*columns_by_side(file).values(), *file.roles.named_columns("trunk"), *directed]))
+
+
+def trunks_sql(columns: Sequence[Column]) -> str:
+    """Return the SQL of a hash that is equal for the rows with the same trunks in some columns."""
+    names = [
+        f"regexp_replace(trim({column.sql}), '{CHANNEL_SUFFIX}', '')" if "chan" in column.name.lower() else column.sql
+        for column in columns
+    ]
+    return f"hash({', '.join(names)})" if names else "0::UBIGINT"
 
 
 def _detect(file: CallFile, side: _Side) -> Column | None:

@@ -1,0 +1,213 @@
+"""Finds the rows of a call file that are partial records, and reads the long calls that they make.
+
+Source: docs/settle/call-files.md, "Partial records".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+from operator import itemgetter
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from ledger.util.time_units import MINUTE_MS
+from ledgerd.cdr.identity.parts import (
+    AMBIGUOUS_DURATIONS,
+    AMBIGUOUS_REPEAT,
+    TOLERANCE_MS,
+    Part,
+    PartsReading,
+    find_calls,
+    read_parts,
+)
+from ledgerd.cdr.platforms.parsed_calls import CUMULATIVE, INCREMENTAL
+from ledgerd.file_checks.calls.part_columns import COMPLETE, FIRST, LAST, MIDDLE, MORE, NOT_LAST, WHOLE
+from ledgerd.tables.guesses import Alternative, Guess
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+    from ledgerd.file_checks.calls.call_table import CallTable
+
+PARTIAL_RECORDS: Final = "partial records"
+CALL_ID_CHARACTERS_MIN: Final = 12
+"""A shorter identifier may be a row number, which differs between two exports of the same call."""
+UNMARKED_TALK_MS_MIN: Final = 5 * MINUTE_MS
+"""No switch cuts a shorter call into parts, so rows without a number or flag are then repeats."""
+ROW_NUMBER_MIN: Final = 100
+"""No call has so many parts that a file would have only later ones."""
+_READINGS: Final = {INCREMENTAL: "each have their own duration", CUMULATIVE: "each have the call's duration so far"}
+_SAYS_MORE: Final = f"coalesce(flag IN ('{FIRST}', '{MIDDLE}', '{MORE}') OR flag = '{NOT_LAST}' AND is_answered, FALSE)"
+
+
+class LongCall(NamedTuple):
+    """The partial records that a file has of one call."""
+
+    rows: list[int]
+    parts: list[Part]
+
+
+class PartialRecords:
+    """The partial records in the table ``ours`` or ``theirs``.
+
+    Attributes:
+        calls: those with a row that cannot be a whole call.
+        durations: INCREMENTAL or CUMULATIVE; empty if nothing shows which.
+        guesses: about the durations.
+        is_marked: the file numbers or flags its partial records.
+        open_rows_sql: a query for the ``row`` and ``place`` of those that may be part of a call in another file.
+    """
+
+    def __init__(self, db: DuckDBPyConnection, side: CallTable) -> None:
+        """Find the records."""
+        self._db, self._file, self._columns = db, side.file, side.parts
+        self._view = f"{side.file.name}_marked"
+        self._tolerance_ms = MINUTE_MS if side.file.is_by_minute else TOLERANCE_MS
+        self._create_view(side.file.name, has_number=side.parts.has_number)
+        self._has_number = side.parts.has_number and self._are_parts_numbered()
+        self._create_view(side.file.name, has_number=self._has_number)
+        self._has_flag = side.parts.has_flag and not self._flags_only_attempts()
+        self.is_marked = self._has_number or self._has_flag
+        self.open_rows_sql = f"SELECT row, place FROM {self._view} WHERE FALSE"
+        self.calls = list(self._marked_calls() if self.is_marked else self._unmarked_calls())
+        self.durations, self.guesses = side.file.own.part_durations, list[Guess]()
+        if self.calls and not self.durations:
+            self._choose_durations()
+
+    def read(self, call: LongCall, durations: str | None = None) -> PartsReading:
+        """Return the duration of a call, by the file's kind of durations or another."""
+        return read_parts(call.parts, self.durations if durations is None else durations, self._tolerance_ms)
+
+    def _create_view(self, name: str, *, has_number: bool) -> None:
+        self._db.execute(f"""CREATE OR REPLACE TEMP VIEW {self._view} AS
+            SELECT row, coalesce(answer_ms, start_ms) AS begun_ms, talk_ms, answer_ms IS NOT NULL AS is_answered,
+                {"part_number" if has_number else "NULL::UINTEGER"} AS place,
+                {"part_flag" if self._columns.has_flag else "NULL::VARCHAR"} AS flag,
+                coalesce(length(call_id) >= {CALL_ID_CHARACTERS_MIN}, FALSE) AS has_call_id,
+                hash(number, trunks, CASE WHEN has_call_id THEN call_id ELSE caller END) AS call
+            FROM {name} JOIN {name}_text texts ON texts.rowid = row""")
+
+    def _first_row(self, values: str, condition: str = "TRUE") -> Any:
+        return self._db.execute(f"SELECT {values} FROM {self._view} WHERE {condition}").fetchone()
+
+    def _exists(self, condition: str) -> bool:
+        return bool(self._first_row("count(*)", condition)[0])
+
+    def _followed_by_answer(self) -> str:
+        """Return the SQL condition that an answered row of the same call has the next number."""
+        return f"(call, place + 1) IN (SELECT (call, place) FROM {self._view} WHERE is_answered AND place > 0)"
+
+    def _are_parts_numbered(self) -> bool:
+        """Return whether the column of numbers counts the parts of each call, and not rows or attempts."""
+        values, pairs, calls, lowest = self._first_row(
+            "count(DISTINCT place), count(DISTINCT hash(place, call)), count(DISTINCT call), min(place)",
+            "place IS NOT NULL",
+        )
+        if not values or self._columns.is_number_certain:
+            return bool(values)
+        if lowest >= ROW_NUMBER_MIN or (values == pairs and calls >= (2 if lowest <= 1 else 3)):
+            return False
+        is_attempt = f"NOT is_answered AND NOT {_SAYS_MORE} AND {self._followed_by_answer()}"
+        if self._exists(f"has_call_id AND {is_attempt}" if self._exists(_SAYS_MORE) else is_attempt):
+            return False
+        shows_parts = f"{_SAYS_MORE} OR flag = '{LAST}' OR is_answered AND place = 1 AND {self._followed_by_answer()}"
+        return self._exists(shows_parts)
+
+    def _flags_only_attempts(self) -> bool:
+        return self._exists(f"flag = '{NOT_LAST}'") and not self._exists(_SAYS_MORE)
+
+    def _marked_calls(self) -> Iterator[LongCall]:
+        flags = {flag for (flag,) in self._db.execute(f"SELECT DISTINCT flag FROM {self._view}").fetchall()}
+        whole = [WHOLE, *([COMPLETE] if LAST in flags else [])]
+        later = [*([MIDDLE] if FIRST in flags else []), *([LAST] if flags.intersection(whole) else [])]
+        is_whole = f"coalesce(list_contains({whole!r}, flag), FALSE)"
+        goes_on = _SAYS_MORE if self._has_flag else f"is_answered AND {self._followed_by_answer()}"
+        counts_from_0 = self._exists(f"place = 0 AND {goes_on}")
+        has_earlier = f"coalesce(list_contains({later!r}::VARCHAR[], flag) OR {counts_from_0} AND place = 1, FALSE)"
+        has_more = _SAYS_MORE if self._has_flag else self._has_more_without_flag()
+        is_partial = f"({has_more} OR is_answered AND ({has_earlier} OR coalesce(place > 1, FALSE)))"
+        is_open = (
+            "FALSE" if self._has_number and self._has_flag else "place IS NOT NULL" if self._has_number else "TRUE"
+        )
+        is_open = f"is_answered AND NOT {is_whole} AND {is_open}"
+        self.open_rows_sql = f"SELECT row, place FROM {self._view} WHERE {is_open}"
+        rows = self._db.execute(f"""
+            SELECT call, has_call_id, row, begun_ms, talk_ms, coalesce(place, 0), {has_more}, {has_earlier}
+            FROM {self._view} WHERE ({is_partial} OR {is_open} OR place > 1 AND flag = '{LAST}')
+                AND call IN (SELECT call FROM {self._view} WHERE {is_partial})
+            ORDER BY call, row""").fetchall()
+        for (_, have_call_id), group in groupby(rows, itemgetter(0, 1)):
+            similar = list(group)
+            parts = [Part(*row[3:]) for row in similar]
+            chained = parts if self._has_flag else [part._replace(has_more=True) for part in parts]
+            for indexes in find_calls(chained, have_call_id=have_call_id, tolerance_ms=self._tolerance_ms):
+                own = [parts[index] for index in indexes]
+                if any(part.is_partial for part in own):
+                    yield LongCall([similar[index][2] for index in indexes], self._with_flags(own))
+
+    def _has_more_without_flag(self) -> str:
+        """Return the SQL condition that a numbered row is not the last, whether or not the file has a later one."""
+        (interval_ms,) = self._first_row(
+            "mode(talk_ms)", f"talk_ms > 0 AND place <= 1 AND {self._followed_by_answer()}"
+        )
+        is_interval = interval_ms is not None and interval_ms % MINUTE_MS == 0
+        is_cut = f"talk_ms > 0 AND talk_ms % {interval_ms} = 0" if is_interval else "FALSE"
+        are_whole_calls_blank = self._exists("is_answered AND place IS NULL")
+        return f"(place IS NOT NULL AND is_answered AND ({is_cut} OR {are_whole_calls_blank} AND place = 1))"
+
+    def _with_flags(self, parts: list[Part]) -> list[Part]:
+        last = max(part.number for part in parts)
+        return parts if self._has_flag else [p._replace(has_more=p.has_more or p.number < last) for p in parts]
+
+    def _unmarked_calls(self) -> Iterator[LongCall]:
+        """Yield the rows that have one Call-ID and answer time, but different durations."""
+        name, same = self._file.name, "hash(call_key, number, caller, trunks, start_ms, answer_ms)"
+        if "call_id" not in self._file.columns:
+            return
+        calls = self._db.execute(f"""WITH long AS (SELECT {same} FROM {name} WHERE talk_ms >= {UNMARKED_TALK_MS_MIN})
+            SELECT list((row, answer_ms, talk_ms) ORDER BY talk_ms, row) FROM {name}
+            WHERE call_key IS NOT NULL AND talk_ms > 0 AND {same} IN (FROM long)
+            GROUP BY {same} HAVING max(talk_ms) - min(talk_ms) > {TOLERANCE_MS} ORDER BY min(row)""").fetchall()
+        for (rows,) in calls:
+            last = rows[0] if self._file.own.part_durations == INCREMENTAL else rows[-1]
+            yield LongCall([row[0] for row in rows], [Part(row[1], row[2], has_more=row is not last) for row in rows])
+
+    def _choose_durations(self) -> None:
+        """Take the kind of durations that the calls show; add a guess if any call depends on it."""
+        readings = [self.read(call) for call in self.calls] if self.is_marked else []
+        shown = {reading.durations for reading in readings if not reading.fault} - {""}
+        faults = {reading.fault for reading in readings}
+        evidence = "other calls in the file can be read in no other way"
+        has_spans = self._file.talk_sources[0].begun == "answer" and all(map(_has_one_time, self.calls))
+        if not shown and has_spans and AMBIGUOUS_DURATIONS in faults:
+            shown, evidence = {CUMULATIVE}, "the file contains answer and end times"
+        if len(shown) == 1 and (AMBIGUOUS_REPEAT not in faults or shown == {CUMULATIVE}):
+            self.durations = shown.pop()
+            self.guesses = [self._guess(evidence)] if AMBIGUOUS_DURATIONS in faults else []
+        elif not self.is_marked or faults & {AMBIGUOUS_DURATIONS, AMBIGUOUS_REPEAT}:
+            self.durations = INCREMENTAL if self.is_marked else CUMULATIVE
+            self.guesses = [self._guess("")]
+
+    def _guess(self, evidence: str) -> Guess:
+        field = "part_durations" if self._file.name == "ours" else "theirs_part_durations"
+        other = CUMULATIVE if self.durations == INCREMENTAL else INCREMENTAL
+        return Guess(
+            PARTIAL_RECORDS,
+            f"the partial records of a long call in {self._file.file} {_READINGS[self.durations]}",
+            () if evidence else (Alternative(f"they {_READINGS[other]}", {field: other}),),
+            evidence,
+            {field: self.durations},
+        )
+
+
+def _has_one_time(call: LongCall) -> bool:
+    return len({part.answer_ms for part in call.parts}) == 1
+
+
+def insert_integers(db: DuckDBPyConnection, table: str, names: Sequence[str], rows: Sequence[Sequence[int]]) -> None:
+    """Create a temporary table of integers. This is much faster than passing the rows as parameters."""
+    columns = ", ".join(f"cells[{place}] AS {name}" for place, name in enumerate(names, 1))
+    text = str([[int(value) for value in row] for row in rows])
+    db.execute(
+        f"CREATE OR REPLACE TEMP TABLE {table} AS SELECT {columns} FROM (SELECT unnest(?::BIGINT[][]) AS cells)", [text]
+    )

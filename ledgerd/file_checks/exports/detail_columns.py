@@ -1,0 +1,195 @@
+"""Reads what an export has besides times and numbers: causes, post-dial delay, MOS, LRN, and the outgoing side.
+
+Source: docs/connect/import.md, "Further columns".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from functools import lru_cache, partial
+from statistics import median
+from typing import Any, Final, NamedTuple
+
+from ledgerd.cdr.platforms.freeswitch.hangup import CAUSES
+from ledgerd.cdr.platforms.hangup_causes import parse_sip_status
+from ledgerd.file_checks.calls.call_file import CallFile
+from ledgerd.file_checks.calls.column_contents import Column
+from ledgerd.file_checks.calls.column_roles import have_same_numbers
+from ledgerd.tables.cell_values import clean_cell
+from ledgerd.tables.column_names import split_column_name
+from ledgerd.tables.duration_columns import UNIT_MS, find_unit_in_name, is_no_value
+
+POST_DIAL_MS_MAX: Final = 300_000
+POST_DIAL_S_USUAL_MAX: Final = 30
+POST_DIAL_MS_USUAL: Final = (1_000, 30_000)
+"""Without a unit, these values would be implausible in seconds, hundredths of a second and microseconds."""
+MOS_MILLI: Final = (1_000, 5_000)
+Q850_CAUSE_MAX: Final = 127
+CELLS_REMEMBERED: Final = 4096
+
+_INCOMING: Final = re.compile(
+    r"\b(?:in|incoming|inbound|ingress|orig|original|origination|received|customer|a ?leg|leg ?a|dial+ed)\b"
+)
+_OUTGOING: Final = re.compile(
+    r"\b(?:out|outgoing|outbound|egress|term|terminating|termination|sent|translated|vendor|supplier|b ?leg|leg ?b)\b"
+)
+_CALLED: Final = re.compile(r"\b(?:called|callee|dial+ed|dnis|dnid|cld|dst|dest|destination|b (?:num|party)\w*)\b")
+_CALLER: Final = re.compile(r"\b(?:caller|calling|ani|cli|clid|src|a (?:num|party)\w*)\b")
+_NO_NUMBER: Final = re.compile(r"\b(?:lrn|rn|prefix|code|ip|name)\b")
+_CALL_ID: Final = re.compile(r"\bcall ?id\b")
+_RESULT: Final = re.compile(r"sip|response|status|code|cause|reason|result|disposition")
+_Q850: Final = re.compile(r"q ?\.?(?:850|931)|is(?:dn|up)|cause")
+_POST_DIAL: Final = re.compile(r"\bpdd|post ?dial")
+_MOS: Final = re.compile(r"\bmos(?:cq|lq)?\b")
+_NOT_THE_MEAN: Final = re.compile(r"\b(?:min|max|worst|best|minimum|maximum)\b")
+_CAUSE_NUMBER: Final = re.compile(r"([0-9]{1,3})(?:\.0|[ :-]+\D*)?|\D*[(\[]([0-9]{1,3})[)\]]")
+_DECIMAL: Final = re.compile(r"[0-9]{1,12}(?:[.,][0-9]{1,20})?")
+
+
+class _Reader(NamedTuple):
+    field: str
+    place: int
+    parse: Callable[[str], Any]
+
+
+def prefer_incoming_side(file: CallFile) -> None:
+    """Take the numbers and the Call-ID as they were received, if the file has them for both sides."""
+    for field in {"called", "caller", "call_id"}.intersection(file.columns).difference(file.own.columns):
+        incoming = [column for column in file.roles.candidates.get(field, ()) if _side_of(column) is _INCOMING]
+        if incoming and _side_of(file.columns[field]) is _OUTGOING:
+            file.columns[field] = incoming[0]
+
+
+class DetailColumns:
+    """The columns for the fields of ``RowDetails``.
+
+    Attributes:
+        notes: on the columns that are left out.
+    """
+
+    def __init__(self, file: CallFile) -> None:
+        """Find the columns by their names and contents."""
+        self._file, self._readers, self.notes = file, list[_Reader](), list[str]()
+        self._names = {column: split_column_name(column.name) for column in file.sample.columns}
+        statuses = [column for column in self._named(_RESULT) if _has_sip_codes(column)]
+        if (status := file.columns.get("status")) is not None and _has_sip_codes(status):
+            statuses.insert(0, status)
+        self._add_both_sides("sip_code", statuses, lambda _: _parse_sip_code)
+        causes = [
+            c for c in self._named(_Q850) if c not in statuses and c.mostly(lambda x: _parse_cause(x) is not None)
+        ]
+        self._add_both_sides("q850_cause", causes, lambda _: _parse_cause)
+        self._add_both_sides("post_dial_ms", self._named(_POST_DIAL), self._post_dial_parser)
+        scores = [column for column in self._named(_MOS) if not _NOT_THE_MEAN.search(self._names[column])]
+        self._add_both_sides("mos_milli", scores, self._mos_parser)
+        self._add("lrn", file.columns.get("lrn"), _parse_text)
+        self._add_outgoing_side()
+
+    def read(self, cells: Sequence[str | None]) -> dict[str, Any]:
+        """Return the details that a row has, by field."""
+        return {
+            field: value
+            for field, place, parse in self._readers
+            if (cell := cells[place]) and (value := parse(cell.strip())) is not None
+        }
+
+    def _named(self, words: re.Pattern[str]) -> list[Column]:
+        return [column for column, name in self._names.items() if words.search(name)]
+
+    def _add(self, field: str, column: Column | None, parse: Callable[[str], Any] | None) -> None:
+        if column is not None and parse is not None:
+            place = self._file.sample.columns.index(column)
+            self._readers.append(_Reader(field, place, lru_cache(CELLS_REMEMBERED)(parse)))
+
+    def _add_both_sides(
+        self, field: str, columns: Sequence[Column], parser_for: Callable[[Column], Callable[[str], Any] | None]
+    ) -> None:
+        own = next((column for column in columns if _side_of(column) is not _OUTGOING), None)
+        outgoing = next((column for column in columns if _side_of(column) is _OUTGOING), None)
+        for name, column in zip((field, f"outgoing_{field}"), filter(None, (own, outgoing)), strict=False):
+            self._add(name, column, parser_for(column))
+
+    def _add_outgoing_side(self) -> None:
+        chosen = self._file.columns
+        others = [c for c in self._names if _side_of(c) is _OUTGOING and c not in chosen.values()]
+        numbers = [c for c in others if c.long_number_share > 1 / 2 and not _NO_NUMBER.search(self._names[c])]
+        callers = [column for column in numbers if _CALLER.search(self._names[column])]
+        called = [
+            column
+            for column in numbers
+            if column not in callers
+            and (_CALLED.search(self._names[column]) or have_same_numbers(column, chosen["called"]))
+        ]
+        if "outgoing_called" in self._file.own.columns:
+            called = self._file.roles.named("outgoing_called")
+        call_ids = [column for column in others if _CALL_ID.search(self._names[column])]
+        for field, columns in (("callee", called), ("caller", callers), ("call_id", call_ids)):
+            self._add(f"outgoing_{field}", next(iter(columns), None), _parse_text)
+
+    def _post_dial_parser(self, column: Column) -> Callable[[str], int | None] | None:
+        unit = find_unit_in_name(column.name) or _evident_delay_unit(column)
+        if unit in UNIT_MS:
+            return partial(_parse_scaled, factor=UNIT_MS[unit], bounds=(1, POST_DIAL_MS_MAX))
+        if _positive_numbers(column):
+            self.notes.append(f"{column.name} left out: expected its unit in the column name, e.g. PDD (ms)")
+        return None
+
+    def _mos_parser(self, column: Column) -> Callable[[str], int | None] | None:
+        parse = partial(_parse_scaled, factor=1000, bounds=MOS_MILLI)
+        if (scores := _positive_numbers(column)) and 1000 * median(scores) > MOS_MILLI[1]:
+            self.notes.append(f"{column.name} left out: expected a MOS from 1 to 5")
+            return None
+        return parse
+
+
+def _side_of(column: Column) -> re.Pattern[str] | None:
+    name = split_column_name(column.name)
+    return next((side for side in (_OUTGOING, _INCOMING) if side.search(name)), None)
+
+
+def _has_sip_codes(column: Column) -> bool:
+    """Return whether a column has final responses. Dial codes and Q.850 causes may have three digits too."""
+    codes = {_parse_sip_code(cell) for cell in column.values} - {None}
+    are_final = all(code in {200, 202, 301, 302} or (code or 0) >= 400 for code in codes)
+    is_named = re.search("sip|response|status|cause|reason|release|disconnect|hang", column.name, re.IGNORECASE)
+    coded = [cell for cell in column.filled if cell != "0"]
+    return are_final and (200 in codes or bool(is_named)) and column.mostly(_parse_sip_code, coded)
+
+
+def _evident_delay_unit(column: Column) -> str:
+    """Return the only unit in which a column has plausible delays; empty if there is none."""
+    if not (delays := _positive_numbers(column)):
+        return ""
+    if POST_DIAL_MS_USUAL[0] <= median(delays) <= POST_DIAL_MS_USUAL[1]:
+        return "milliseconds"
+    has_fractions = any(delay % 1 for delay in delays)
+    return "seconds" if has_fractions and median(delays) <= POST_DIAL_S_USUAL_MAX else ""
+
+
+def _positive_numbers(column: Column) -> list[float]:
+    return [number for cell in column.filled if (number := _parse_decimal(cell))]
+
+
+def _parse_decimal(text: str) -> float | None:
+    return float(text.replace(",", ".")) if _DECIMAL.fullmatch(text) else None
+
+
+def _parse_scaled(text: str, factor: float, bounds: tuple[int, int]) -> int | None:
+    value = round((_parse_decimal(text) or 0) * factor)
+    return value if bounds[0] <= value <= bounds[1] else None
+
+
+def _parse_sip_code(text: str) -> int | None:
+    status = parse_sip_status(text.removesuffix(".0"))
+    return int(status) if status else None
+
+
+def _parse_cause(text: str) -> int | None:
+    number = _CAUSE_NUMBER.fullmatch(text)
+    cause = int(number[1] or number[2]) if number else CAUSES.get(text.upper().replace(" ", "_"))
+    return cause if cause is not None and cause <= Q850_CAUSE_MAX else None
+
+
+def _parse_text(text: str) -> str | None:
+    return None if is_no_value(text) else clean_cell(text)

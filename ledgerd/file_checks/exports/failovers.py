@@ -1,0 +1,53 @@
+"""Finds the rows of an export that are failed attempts, after which the switch tried another route.
+
+Source: docs/connect/import.md, "Failover".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain, groupby
+from operator import itemgetter
+from typing import TYPE_CHECKING, Final
+
+from ledgerd.cdr.identity.attempts import Attempt, find_failed_attempts
+from ledgerd.file_checks.calls.part_columns import last_attempt_sql
+from ledgerd.file_checks.calls.side_columns import columns_by_side, trunks_sql
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+    from ledgerd.file_checks.calls.call_file import CallFile
+    from ledgerd.file_checks.exports.detail_columns import DetailColumns
+
+BATCH_ROWS: Final = 2_000
+
+
+def failover_columns(file: CallFile) -> dict[str, str]:
+    """Return the SQL of the columns that ``failed_attempt_rows`` needs in ``ours_text``."""
+    sides = columns_by_side(file)
+    suppliers = [sides["supplier"]] if "supplier" in sides else file.roles.named_columns("trunk")[:1]
+    return {
+        "is_last_attempt": last_attempt_sql(file),
+        "customer_key": trunks_sql([sides["customer"]] if "customer" in sides else []),
+        "supplier_key": trunks_sql(suppliers) if suppliers else "NULL::UBIGINT",
+    }
+
+
+def failed_attempt_rows(db: DuckDBPyConnection, details: DetailColumns) -> Iterator[int]:
+    """Yield the failed attempts in the view ``export_call``: by their flag, or else by the rows that follow them."""
+    calls = "export_call call JOIN ours_text texts ON texts.rowid = row WHERE leg IS NULL"
+    flagged = db.execute(f"SELECT row FROM {calls} AND answer_ms IS NULL AND NOT is_last_attempt")
+    yield from (row for (row,) in chain.from_iterable(iter(lambda: flagged.fetchmany(BATCH_ROWS), [])))
+    # Each attempt may have the number as it was sent to its supplier.
+    cursor = db.execute(f"""SELECT
+            hash(customer_key, CASE WHEN call.call_id = '' THEN caller || ' ' || called ELSE call.call_id END) AS key,
+            call.call_id <> '', row, cells, setup_ms, end_ms, answer_ms IS NOT NULL, supplier_key
+        FROM {calls} AND is_last_attempt IS NULL AND supplier_key IS NOT NULL AND (call.call_id <> '' OR caller <> '')
+        QUALIFY count(*) OVER (PARTITION BY key) > 1 AND bool_or(answer_ms IS NULL) OVER (PARTITION BY key)
+        ORDER BY key, row""")
+    rows = chain.from_iterable(iter(lambda: cursor.fetchmany(BATCH_ROWS), []))
+    for (_, have_call_id), group in groupby(rows, itemgetter(0, 1)):
+        similar = list(group)
+        attempts = [Attempt(*row[4:], sip_code=details.read(row[3]).get("sip_code", 0)) for row in similar]  # type: ignore[misc]
+        yield from (similar[index][2] for index in find_failed_attempts(attempts, have_call_id=have_call_id))
