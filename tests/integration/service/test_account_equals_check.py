@@ -22,13 +22,14 @@ from tests.ledgerd.file_checks.calls.conventions import Export, Month
 
 FIRST_DAY = datetime.now(UTC).date() - timedelta(9)
 DAYS = f"{FIRST_DAY}..{FIRST_DAY + timedelta(4)}"
+SEED_WITH_LRNS = 42
 
 
 def recent_month(seed):
-    """Return calls that are new enough to be recorded. Accounts rate by the dialled number."""
+    """Return calls that are new enough to be recorded."""
     month = Month(Random(seed))
     shift = FIRST_DAY - month.first.date()
-    month.first, month.change, month.is_by_lrn = month.first + shift, month.change and month.change + shift, False
+    month.first, month.change = month.first + shift, month.change and month.change + shift
     month.ours = [replace(call, start=call.start + shift) for call in month.ours]
     return month
 
@@ -47,10 +48,11 @@ def owed(service):
     return sum(Decimal(payment["amount"]) for payment in draft["payments"])
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("LEDGERD_SEEDS", "4"))))
+@pytest.mark.parametrize("seed", [*range(int(os.environ.get("LEDGERD_SEEDS", "4"))), SEED_WITH_LRNS])
 def test_the_account_and_the_check_give_the_same_amount(seed, tmp_path, monkeypatch):
     monkeypatch.setattr("ledgerd.agent.intake.watched_files.SETTLE_S", 0)
     month, calls, deck = recent_month(seed), tmp_path / "calls.csv", tmp_path / "deck.csv"
+    assert month.is_by_lrn or seed != SEED_WITH_LRNS
     export = Export(month, "ours")
     export.write(calls, month.ours)
     month.write_deck(deck)

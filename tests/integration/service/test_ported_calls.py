@@ -196,6 +196,25 @@ def test_a_call_that_returns_to_its_partner_has_a_number_for_each_side(alpha):
     assert alpha.owed("beta") == amount([sent], "number") - amount([received], "number") > 0
 
 
+def test_each_side_of_an_exported_call_has_its_own_numbers(alpha):
+    choose, received = Random(1).choice, make_calls(20)
+    sent = [call._replace(caller=choose(CALLERS), dialled=choose(DIALLED)) for call in received]
+    header = "Call ID,Connect Time,Duration (sec),Orig IP,Term IP,Ingress ANI,Ingress DNIS,Egress ANI,Egress DNIS,LRN"
+    rows = [
+        f"call-{one.serial:08}@example,{datetime.fromtimestamp(one.end_s, UTC):%F %T},{60 * one.minutes},{CUSTOMER},"
+        f"{SUPPLIER},{one.caller},{one.dialled},1{other.caller},77001{other.dialled},{one.lrn}"
+        for one, other in zip(received, sent, strict=True)
+    ]
+    alpha.add_partners(deck("LRN"), deck("LRN"))
+    report = alpha.import_file("\n".join([header, *rows]), choices={"timezone": "UTC", "country": "1"})
+    assert report["is_imported"], report
+    # The LRN was looked up for the number that was sent.
+    sold = [
+        one if one.dialled == other.dialled else one._replace(lrn="") for one, other in zip(received, sent, strict=True)
+    ]
+    assert (alpha.owed("beta"), alpha.owed("gamma")) == (amount(sold, "lrn"), amount(sent, "lrn"))
+
+
 def test_an_erased_lrn_is_gone_and_its_calls_keep_their_prices(alpha):
     calls = [Call(serial, CALLERS[serial % 2], DIALLED[serial % 3], LRNS[0], 2) for serial in range(6)]
     alpha.add_partners(deck(), deck("LRN"))

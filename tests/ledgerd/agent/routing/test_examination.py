@@ -9,9 +9,13 @@ from harness.reference_carrier.installation import declare_trunks
 from harness.reference_carrier.partners import REGION, Shape, make_partners
 from harness.reference_carrier.traffic import Traffic
 
-from ledgerd.agent.routing.examination import ReadCall
+from ledger.cdr import Leg, Observer
+from ledgerd.agent.building.transit_calls import split_transit_call
+from ledgerd.agent.routing.examination import ReadCall, judge_calls
+from ledgerd.agent.routing.quotes import without_rates
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import trunks_of_call
+from ledgerd.cdr.platforms.parsed_calls import OutgoingSide, SourceCall, SourceQuality, SourceQualityReading
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.trunks.call_numbers import NumberReader
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
@@ -40,3 +44,32 @@ def test_trunks_and_numbers_are_the_true_ones(seed):
             assert found == [(each.name, each.direction, each.product, f"+{true.called}") for each in trunks], cdr
             assert call.is_attempt or set(read.callers.values()) == {f"+{true.caller}"}, cdr
             assert not read.route.is_open
+
+
+def test_each_side_has_its_own_numbers_cause_delay_and_quality():
+    declared = {
+        "in": {"partner": "beta", "direction": "incoming", "address": ["192.0.2.1"], "number_format": "national:GB"},
+        "out": {"partner": "gamma", "direction": "outgoing", "address": ["192.0.2.2"], "tech_prefix": "99"},
+    }
+    table = RoutingTable("alpha", {}, declared=msgspec.convert(declared, dict[str, TrunkDeclaration]))
+    good, poor = ((SourceQuality(Observer.BOTH, 1, SourceQualityReading(mos)),) for mos in (4_200, 3_100))
+    outgoing = OutgoingSide(
+        caller="+33199001234", callee="9933142685300", sip_code=503, q850_cause=34, post_dial_ms=900, qualities=poor
+    )
+    call = SourceCall(
+        call_id="a", platform="export", raw='{"dst_ip":"192.0.2.2"}', source_address="192.0.2.1", caller="02079460123",
+        callee="02071838750", sip_code=480, q850_cause=19, post_dial_ms=1_500, qualities=good, outgoing=outgoing,
+    )  # fmt: skip
+    read = ReadCall.of(call, table.route(call, trunks_of_call(call), 0, (), ()), NumberReader("GB"))
+    (verdict,) = judge_calls([read], without_rates, table, 0)
+    assert [verdict.sides[route.side] for route in read.route.routes] == [
+        ("+442079460123", "+442071838750", 1_500),
+        ("+33199001234", "+33142685300", 900),
+    ]
+    on_one_chain = split_transit_call(call, read.route.routes, Leg.TRANSIT)
+    on_two_chains = [split_transit_call(call, [route], Leg.TRANSIT)[0] for route in read.route.routes]
+    for sides in (on_one_chain, on_two_chains):
+        assert [(side.sip_code, side.q850_cause, side.qualities) for side in sides] == [
+            (480, 19, good),
+            (503, 34, poor),
+        ]
