@@ -10,9 +10,11 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.cli.verify import verify
+from tests.integration.service import billing_model
 from tests.integration.service.virtual_kit import VirtualCarrier, virtual_carrier
-from tests.integration.service.whole_way_kit import RefusedError
+from tests.integration.service.whole_way_kit import RefusedError, TwoServices, until_equal
 from tests.service_kit import kamailio_cdr
+from tests.virtual.machine import virtual_machine
 
 CUSTOMER, SUPPLIER = "198.51.100.1", "198.51.100.2"
 DAY = datetime.now(UTC).date() - timedelta(3)
@@ -257,3 +259,19 @@ def test_the_check_of_a_suppliers_file_agrees_with_the_account(alpha, prefix_col
     assert result["outcome"]["findings"]["questions"] == []
     amounts = {Decimal(result["check"][name]) for name in ("amount_ours", "amount_theirs")}
     assert amounts == {alpha.owed("gamma")} == {amount(calls, rate_by)}
+
+
+def test_carriers_on_a_private_chain_agree_although_only_one_has_the_lrn(tmp_path, monkeypatch):
+    rates = "Prefix,Rate (EUR),Increment\n1712255,0.06,1/1\n1712775,0.60,1/1\n"
+    with virtual_machine(), TwoServices(tmp_path, monkeypatch) as two:
+        for one in two.both:
+            one.set_trunks([{"field": "address", "value": SUPPLIER}])
+        with pytest.raises(RefusedError, match="rating by LRN"):
+            two.agree(f"LRN {rates}")
+        two.agree(rates, first_day=str(DAY))
+        call = billing_model.Call("ported", "alpha", NOON_S, 100, f"1{DIALLED[0]}")
+        two.alpha.send([two.alpha.cdr(call, SUPPLIER, ruri=f"sip:+{call.called};npdi;rn=+1{LRNS[0]}@{SUPPLIER}")])
+        two.beta.send([two.beta.cdr(call, SUPPLIER)])
+        for one in two.both:
+            until_equal(one.total, 10)
+        assert two.settle(two.alpha, DAY) == 10
