@@ -161,13 +161,16 @@ class PartialRecords:
 
     def _unmarked_calls(self) -> Iterator[LongCall]:
         """Yield the rows that have one Call-ID and answer time, but different durations."""
-        name, same = self._file.name, "hash(call_key, number, caller, trunks, start_ms, answer_ms)"
+        name, same = self._file.name, "call_key, number, caller, trunks, start_ms, answer_ms"
         if "call_id" not in self._file.columns:
             return
-        calls = self._db.execute(f"""WITH long AS (SELECT {same} FROM {name} WHERE talk_ms >= {UNMARKED_TALK_MS_MIN})
-            SELECT list((row, answer_ms, talk_ms) ORDER BY talk_ms, row) FROM {name}
-            WHERE call_key IS NOT NULL AND talk_ms > 0 AND {same} IN (FROM long)
-            GROUP BY {same} HAVING max(talk_ms) - min(talk_ms) > {TOLERANCE_MS} ORDER BY min(row)""").fetchall()
+        # Nearly every row has its own Call-ID, so that few rows have to be compared in full.
+        calls = self._db.execute(f"""
+            WITH shared AS (SELECT call_key FROM {name} WHERE talk_ms > 0 GROUP BY 1 HAVING count(*) > 1),
+                likely AS MATERIALIZED (FROM {name} SEMI JOIN shared USING (call_key) WHERE talk_ms > 0)
+            SELECT list((row, answer_ms, talk_ms) ORDER BY talk_ms, row) FROM likely GROUP BY {same}
+            HAVING max(talk_ms) >= {UNMARKED_TALK_MS_MIN} AND max(talk_ms) - min(talk_ms) > {TOLERANCE_MS}
+            ORDER BY min(row)""").fetchall()
         for (rows,) in calls:
             last = rows[0] if self._file.own.part_durations == INCREMENTAL else rows[-1]
             yield LongCall([row[0] for row in rows], [Part(row[1], row[2], has_more=row is not last) for row in rows])

@@ -20,20 +20,25 @@ def number_similar_rows(db: DuckDBPyConnection) -> None:
     """Create the table ``export_occurrence``, with the ``occurrence`` of each ``row`` in the view ``export_call``.
 
     A row shares the number of another only if it repeats every cell, and these include an identifier or fractions of
-    a second. Without either, two equal rows may be two calls in the same second. Unnumbered partial records, which
-    the table ``export_part`` lists, may be equal too.
+    a second. Even then, equal rows are successive ones if ``export_part`` lists them as unnumbered, or if
+    ``export_attempt`` lists them and the file repeats no other row: a supplier can fail twice in one second.
     """
     query = "SELECT bool_or(coalesce(start_ms, answer_ms) % 1000 <> 0) FROM ours"
     is_precise = "TRUE" if db.execute(query).fetchone() == (True,) else "call_key IS NOT NULL"
     db.execute(f"""CREATE OR REPLACE TEMP TABLE export_occurrence AS
-        WITH compared AS (
-            SELECT call.*,
+        WITH copies AS MATERIALIZED (
+            SELECT call.*, row IN (FROM export_attempt) AS is_attempt,
                 CASE WHEN {is_precise} AND row NOT IN (SELECT row FROM export_part WHERE is_unnumbered)
-                    THEN min(row) OVER (PARTITION BY cells_hash, call.setup_ms, number) ELSE row END AS original,
+                    THEN min(row) OVER (PARTITION BY cells_hash, call.setup_ms, number) ELSE row END AS first_copy,
                 {is_precise} AND row_number() OVER (PARTITION BY {_START_IN_1_3} ORDER BY talk_ms DESC, row) > 1
                     AS was_dropped
             FROM export_call call JOIN ours USING (row)
                 JOIN (SELECT rowid AS row, hash(cells) AS cells_hash FROM ours_text) USING (row)
+        ),
+        compared AS (
+            SELECT *, CASE WHEN is_attempt AND NOT EXISTS (FROM copies WHERE row <> first_copy AND NOT is_attempt)
+                THEN row ELSE first_copy END AS original
+            FROM copies
         ),
         originals AS (
             SELECT *, row_number() OVER (PARTITION BY {_IDENTITY}, answer_ms, leg, was_dropped ORDER BY row) AS in_1_3
@@ -49,4 +54,4 @@ def number_similar_rows(db: DuckDBPyConnection) -> None:
                 row_number() OVER (PARTITION BY {_IDENTITY}, leg ORDER BY is_new, in_1_3, row) AS occurrence
             FROM claimed
         )
-        SELECT row, occurrence FROM compared JOIN numbered USING (original)""")
+        SELECT row, occurrence, is_attempt FROM compared JOIN numbered USING (original)""")

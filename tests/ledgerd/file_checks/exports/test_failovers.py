@@ -39,6 +39,14 @@ def test_customer_has_one_call_and_each_supplier_its_attempts(tmp_path, missing)
     assert not any(call.group for call in calls)
 
 
+@pytest.mark.parametrize("flag", [0, None])
+def test_equal_attempts_count_twice_unless_the_file_repeats_its_calls(tmp_path, flag):
+    failed = attempt(0, SUPPLIERS[0], 503, 0, last_cdr=flag)
+    answered = attempt(0, SUPPLIERS[1], 200, 0, last_cdr=None if flag is None else 1)
+    for rows, distinct in (([failed, failed, answered], 3), ([failed, answered] * 2, 2)):
+        assert len({call.from_tag for call in calls_of(write(tmp_path / "calls.csv", rows))}) == distinct
+
+
 def test_second_pass_and_redial_are_calls_of_their_own(tmp_path):
     passes = [attempt(0, SUPPLIERS[0], 503, 0), attempt(0, SUPPLIERS[1], 503, 0, **{"Orig IP": "192.0.2.9"})]
     redials = [attempt(1, SUPPLIERS[0], 486, 0), attempt(1, SUPPLIERS[1], 503, 1), attempt(1, SUPPLIERS[0], 200, 30)]
