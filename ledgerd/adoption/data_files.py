@@ -129,7 +129,10 @@ def _has_records(vault: Path) -> bool:
         return False
     try:
         with closing(sqlite3.connect(file)) as db:
-            return db.execute("SELECT 1 FROM record").fetchone() is not None
+            tables = {name for (name,) in db.execute("SELECT name FROM sqlite_master")}.intersection(
+                ("record", "record_block")
+            )
+            return not tables or any(db.execute(f"SELECT 1 FROM {table}").fetchone() for table in tables)  # noqa: S608 - names only
     except sqlite3.Error:
         return True
 

@@ -7,40 +7,21 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Sequence
-from typing import Final, NamedTuple, cast
+from typing import Final
 
-from ledger.commitment import PRIVATE_FIELDS, PrivateField, PrivateName, PrivatePart
 from ledger.errors import ConfigError
 from ledgerd.vault import void_transactions
+from ledgerd.vault.entries import encode_erased_entry
 from ledgerd.vault.key_files import end_of_month_ms
-from ledgerd.vault.private_parts import BY_REQUEST
-from ledgerd.vault.vault import NumberedRecord, RecordPosition, Vault, VaultEntry
+from ledgerd.vault.vault import AnyEntry, NumberedRecord, RecordPosition, Vault, VaultEntry
 
 BATCH_RECORDS: Final = 2_000
-_NO_SALT: Final = bytes(32)
 _COPIED_COLUMNS: Final = {
     "erased": "day_ms, rule, month, records, tx_id",
     "erasure_receipt": "tx_id, raw, expires_ms, is_final",
     "hold": "reason, who, since_ms, released_ms, released_by",
     "void_transaction": "tx_id, setups",
 }
-_ERASE_AGAIN: Final = """UPDATE record SET
-    caller = CASE WHEN :has_caller THEN caller ELSE x'' END, caller_body = CASE WHEN :has_caller THEN caller_body END,
-    callee = CASE WHEN :has_callee THEN callee ELSE x'' END, callee_body = CASE WHEN :has_callee THEN callee_body END,
-    rest_body = NULL, content = x'', leaves = :leaves,
-    caller_shredding = :caller, callee_shredding = :callee, rest_shredding = :rest
-    WHERE number = :number"""
-
-
-class _Remains(NamedTuple):
-    """What an erasure has left of a record, and the erasure that took each group of fields."""
-
-    has_caller: bool
-    has_callee: bool
-    leaves: bytes | None
-    caller: int | None
-    callee: int | None
-    rest: int | None
 
 
 def merge_vaults(target: Vault, source: Vault) -> None:
@@ -56,12 +37,8 @@ def merge_vaults(target: Vault, source: Vault) -> None:
         raise ConfigError("the two vaults have different retention policies", hint=hint)
     with source.read_connection() as old, target.transaction() as new:
         offset = _copy_logs(old, new)
-    query, last = "SELECT number, record_key, period FROM record WHERE number > ? ORDER BY number LIMIT ?", 0
-    while True:
-        with source.read_connection() as old:
-            records = [NumberedRecord(*row) for row in old.execute(query, (last, BATCH_RECORDS))]
-        if not records:
-            return
+    last = 0
+    while records := source.records_after(last, BATCH_RECORDS):
         known = target.find([record.record_key for record in records])
         kept = {key for key, row in known.items() if not row.content or target.erasure.holds.is_held(key)}
         _copy_records(target, source, [record for record in records if record.record_key not in kept], offset)
@@ -85,26 +62,12 @@ def _copy_logs(old: sqlite3.Connection, new: sqlite3.Connection) -> int:
 
 def _copy_records(target: Vault, source: Vault, records: Sequence[NumberedRecord], offset: int) -> None:
     rows, routes = source.find_by_number(records), source.routes_of([record.record_key for record in records])
-    entries, erased = list[VaultEntry](), dict[bytes, _Remains]()
+    entries = list[AnyEntry]()
     for number, key, period in records:
         view = source.private_view(key, number)
-        private = None if view is None else view.part
-        if view is not None and private is None:
-            erased[key] = _remains_of(source, number, offset, "caller" in view.fields, "callee" in view.fields)
-            # Empty fields take the place of the erased ones until the row is stored.
-            blanks = {name: PrivateField(cast("PrivateName", name), _NO_SALT, b"") for name in PRIVATE_FIELDS}
-            private = PrivatePart(list((blanks | view.fields).values())) if view.fields else None
-        entries.append(VaultEntry(key, end_of_month_ms(period) - 1, rows[key].content, private, routes[key]))
+        entry = VaultEntry(
+            key, end_of_month_ms(period) - 1, rows[key].content, view.part if view else None, routes[key]
+        )
+        entries.append(encode_erased_entry(entry, view, offset) if view and view.erased else entry)
     positions = [RecordPosition(key, row.tx_id, row.index) for key, row in rows.items() if row.tx_id is not None]
-    with target.transaction(entries, positions) as db:
-        newest = db.execute("SELECT number, record_key FROM record ORDER BY number DESC LIMIT ?", (len(entries),))
-        changes = [{"number": number, **erased[key]._asdict()} for number, key in newest if key in erased]
-        db.executemany(_ERASE_AGAIN, changes)
-
-
-def _remains_of(source: Vault, number: int, offset: int, has_caller: bool, has_callee: bool) -> _Remains:
-    query = "SELECT leaves, caller_shredding, callee_shredding, rest_shredding FROM record WHERE number = ?"
-    with source.read_connection() as db:
-        leaves, *erasures = db.execute(query, (number,)).fetchone()
-    caller, callee, rest = (each if each in {None, BY_REQUEST} else each + offset for each in erasures)
-    return _Remains(has_caller, has_callee, leaves, caller, callee, rest)
+    target.store(entries, positions)

@@ -53,7 +53,7 @@ from ledgerd.cdr.sensitive_calls import is_reduced
 from ledgerd.runtime.batch_turns import batch_turn
 from ledgerd.runtime.clock import LedgerClock
 from ledgerd.runtime.spool_files import SpoolPosition
-from ledgerd.vault.record_rows import EncodedEntry
+from ledgerd.vault.entries import EncodedEntry
 
 AHEAD_RECORDS_MAX: Final = 2_000_000
 """The most records that are signed and not final: those of almost three hours of a large wholesale carrier, or twelve
@@ -183,7 +183,6 @@ class SpoolProcessor:
         self._add_dead_letters = add_dead_letters
         self._times = times
         self._position = spool.cursor
-        self._nobody = self._vault.erasure.party_hash("")
         self._hurried: set[bytes] = set()
         """The keys of records of emergency calls that were built before it was their documents' turn."""
         self._log = structlog.get_logger().bind(part="builder")
@@ -437,9 +436,7 @@ class SpoolProcessor:
                     results.warnings.append(made.warning)
                 results.flags += made.flags
             elif is_same or (
-                isinstance(first, PendingDocument)
-                and self._nobody in {entry.caller_subject, entry.callee_subject}
-                and not is_reduced(first.document)
+                isinstance(first, PendingDocument) and entry.lacks_party and not is_reduced(first.document)
             ):
                 # The record exists with the same content, was erased, or supersedes this failed attempt. Or this
                 # document lacks caller or callee, and the record was made from a corrected one that arrived meanwhile.

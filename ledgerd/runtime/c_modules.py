@@ -17,7 +17,7 @@ C_MODULES: Final[Mapping[str, str]] = {
     "ledger._signatures": "libssl-dev",
     "ledger._streaming": "",
     "ledgerd.cdr._usual_records": "",
-    "ledgerd.vault._sealing": "libssl-dev",
+    "ledgerd.vault._reading": "",
 }
 """Each C module, with the Debian packages needed to build it, besides a compiler and the headers of Python."""
 

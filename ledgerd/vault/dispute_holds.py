@@ -11,32 +11,16 @@ from typing import Final
 
 from ledger.errors import ConfigError
 from ledgerd.vault.key_files import end_of_month_ms
-from ledgerd.vault.stored_record import COLUMNS_SQL, StoredRecord, party_hashes_in
+from ledgerd.vault.old_rows import holds as row_holds
+from ledgerd.vault.private_parts import UnreadableBody
+from ledgerd.vault.segments.holds import HeldRecords
+from ledgerd.vault.segments.pieces import SegmentRecord
+from ledgerd.vault.segments.reader import SegmentReader
 from ledgerd.vault.vault_files import VaultFiles
 
 TARGETS_MAX: Final = 10_000
 """Maximum number of records, parties and months in one hold. For a dispute over more records, hold their months."""
 TEXT_CHARACTERS_MAX: Final = 200
-
-IS_HELD_SQL: Final = """(EXISTS (SELECT 1 FROM hold_target AS t WHERE
-    (t.what = r.record_key AND t.kind IN ('record', 'pinned')) OR (t.what = r.period AND t.kind = 'period'))
-    OR EXISTS (SELECT 1 FROM held_name AS h WHERE h.name IN (r.caller, r.callee) AND h.period = r.period))"""
-"""An SQL condition: whether the record ``r`` is under a hold. ``fill_held_key_names`` must be called first."""
-
-
-def fill_held_key_names(files: VaultFiles, *, is_exact: bool = True) -> None:
-    """Fill the table ``held_name`` with the names of the encryption keys of all callers and callees under a hold.
-
-    Records contain these names instead of phone numbers. Needs the vault's lock.
-
-    is_exact: as in ``VaultFiles.key_names_of``.
-    """
-    db = files.db
-    db.execute("CREATE TEMP TABLE IF NOT EXISTS held_name (name BLOB, period TEXT, hold INTEGER)")
-    db.execute("DELETE FROM held_name")
-    for hold, subject in db.execute("SELECT hold, what FROM hold_target WHERE kind = 'subject'").fetchall():
-        names = [(name, period, hold) for period, name in files.key_names_of(subject, is_exact=is_exact)]
-        db.executemany("INSERT INTO held_name VALUES (?, ?, ?)", names)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,9 +51,10 @@ class ActiveHoldTargets:
 class DisputeHolds:
     """Places and releases the dispute holds of one vault; see ``VaultEraser.holds``."""
 
-    def __init__(self, files: VaultFiles, finish_erasures: Callable[[], None]) -> None:
+    def __init__(self, files: VaultFiles, reader: SegmentReader, finish_erasures: Callable[[], None]) -> None:
         """finish_erasures: carries out the erasures that a released hold had delayed. It is called under the lock."""
         self._files = files
+        self._reader = reader
         self._finish_erasures = finish_erasures
 
     def place(
@@ -113,7 +98,9 @@ class DisputeHolds:
             with self._files.transaction() as db:
                 values = (reason, who, now_ms)
                 number = db.execute("INSERT INTO hold (reason, who, since_ms) VALUES (?, ?, ?)", values).lastrowid
-                targets += [("pinned", key) for key in self._held_record_keys(hashed)] if hashed else []
+                targets += (
+                    [("pinned", key) for key in row_holds.deferred_record_keys(self._files, hashed)] if hashed else []
+                )
                 db.executemany("INSERT INTO hold_target VALUES (?, ?, ?)", [(number, *target) for target in targets])
             assert number is not None
             return self._hold(number)
@@ -133,6 +120,12 @@ class DisputeHolds:
                 values = (now_ms, who, number)
                 db.execute("UPDATE hold SET released_ms = ?, released_by = ? WHERE number = ?", values)
                 db.execute("DELETE FROM hold_target WHERE hold = ?", (number,))
+                # Each deferred erasure is tried again, and counts from now, not from its request.
+                db.execute(
+                    """UPDATE due_erasure SET due_ms = max(?, (SELECT time_ms FROM shredding WHERE number = shredding))
+                    WHERE due_ms IS NULL""",
+                    (now_ms,),
+                )
             self._finish_erasures()
             return self._hold(number)
 
@@ -146,35 +139,36 @@ class DisputeHolds:
         """Return the callers, callees, months and calls that are under a hold."""
         with self._files.lock, self._files.converted_errors():
             targets = self._files.db.execute("SELECT kind, what FROM hold_target").fetchall()
-            query = f"SELECT {COLUMNS_SQL} FROM record AS r WHERE number = ?"  # noqa: S608 - names only
             numbers = [self._files.record_number(what) for kind, what in targets if kind == "record"]
-            rows = [row for number in numbers for row in self._files.db.execute(query, (number,))]
-            calls = [party_hashes_in(self._files, StoredRecord(*row)) for row in rows]
+            calls = [self._party_hashes_of(number) for number in sorted(filter(None, numbers))]
         return ActiveHoldTargets(
             frozenset(what for kind, what in targets if kind == "subject"),
             frozenset(what for kind, what in targets if kind == "period"),
-            frozenset((caller, callee) for caller, callee in calls if caller and callee),
+            frozenset((parties[0], parties[1]) for parties in calls if len(parties) == 2),
         )
 
     def is_held(self, record_key: bytes) -> bool:
         """Return whether a record is under a hold."""
-        query = f"SELECT {IS_HELD_SQL} FROM record AS r WHERE r.number = ?"  # noqa: S608 - names only
         with self._files.lock, self._files.converted_errors():
-            fill_held_key_names(self._files)
-            row = self._files.db.execute(query, (self._files.record_number(record_key),)).fetchone()
-            return bool(row and row[0])
+            if (number := self._files.record_number(record_key)) is None:
+                return False
+            if (segment := self._reader.segment_of(number)) is None:
+                return row_holds.is_held(self._files, number)
+            record = self._readable_record(segment.number, number)
+            return HeldRecords(self._files, self._reader).covers(number, segment.period, record)
 
-    def _held_record_keys(self, subjects: Sequence[bytes]) -> list[bytes]:
-        """Return the record keys of these parties' calls that should be erased, but are still under an earlier hold.
+    def _party_hashes_of(self, number: int) -> list[bytes]:
+        """Return the keyed hashes of a record's caller and callee, unless they were erased."""
+        if (segment := self._reader.segment_of(number)) is None:
+            return row_holds.party_hashes_of(self._files, number)
+        record = self._readable_record(segment.number, number)
+        return self._files.names.party_hashes(record.parties() if record else [])
 
-        subjects: the keyed hashes of callers and callees.
-
-        The erasure has removed the link between such records and their parties, so all of them are decrypted and
-        compared.
-        """
-        query = f"SELECT {COLUMNS_SQL} FROM record AS r WHERE number IN (SELECT number FROM kept_back)"  # noqa: S608 - names only
-        records = [StoredRecord(*row) for row in self._files.db.execute(query).fetchall()]
-        return [one.record_key for one in records if not set(subjects).isdisjoint(party_hashes_in(self._files, one))]
+    def _readable_record(self, segment: int, number: int) -> SegmentRecord | None:
+        try:
+            return self._reader.records([(segment, number)]).get(number)
+        except UnreadableBody:
+            return None
 
     def _hold(self, number: int) -> DisputeHold:
         query = """SELECT number, reason, who, since_ms, released_ms, released_by,

@@ -1,7 +1,6 @@
 """Checks that erased data is gone: the private fields, and the keys that could decrypt them.
 
-A key of an erased party may still exist, because later calls of the party use it. It is only reported if no record
-needs it. The check changes nothing.
+A key is reported if no segment or row needs it. The check changes nothing.
 
 Source: docs/operate/privacy.md, "Verify an erasure".
 """
@@ -19,14 +18,19 @@ from typing import Final
 from ledger import merkle
 from ledger.errors import StoreDamaged
 from ledgerd.cdr.mentions import Mention, MentionFinder
-from ledgerd.vault.erasure import HAS_PRIVATE_DATA_SQL
-from ledgerd.vault.private_parts import UnreadableBody
-from ledgerd.vault.stored_record import COLUMNS_SQL, SIDES, TX_ID_SQL, StoredRecord, decrypt_record
+from ledgerd.vault.encoding.record_blocks import read_rows, rows_after
+from ledgerd.vault.old_rows.stored_record import HAS_PRIVATE_DATA_SQL, SIDES, decrypt_record, read_row
+from ledgerd.vault.private_parts import GROUPS, UnreadableBody
+from ledgerd.vault.schema import TX_ID_SQL
+from ledgerd.vault.segments.reader import SegmentReader
 from ledgerd.vault.vault_files import VaultFiles
 
 SEARCH_RECORDS: Final = 200
 """Number of records that a search reads at once, while no call can be recorded."""
 SEARCH_PAUSE_S: Final = 0.002
+
+_Texts = dict[str, bytes]
+"""The fields of a record that were not erased, by group."""
 
 
 @dataclass(slots=True)
@@ -71,8 +75,9 @@ class CommitmentAfterErasure:
 class ErasureCheck:
     """Checks the erasures of one vault."""
 
-    def __init__(self, files: VaultFiles) -> None:
+    def __init__(self, files: VaultFiles, segments: SegmentReader) -> None:
         self._files = files
+        self._segments = segments
 
     def remaining_data(self) -> list[MonthRemains]:
         """Return the data that should be erased but is not, for each month with erasures, the oldest first.
@@ -91,13 +96,18 @@ class ErasureCheck:
             AND r.number <= (SELECT coalesce(max(up_to), 0) FROM shredding WHERE what = ? AND state = 'done')
             AND r.number NOT IN (SELECT number FROM kept_back)"""  # noqa: S608 - names only
         (records,) = db.execute(query, (period,)).fetchone()
+        query = """SELECT coalesce(sum(p.records), 0) FROM segment AS s JOIN piece AS p ON p.segment = s.number
+            WHERE s.period = ? AND s.key_name IS NULL"""
+        records += db.execute(query, (period,)).fetchone()[0]
         # A temporary table, because a month may have more keys than fit into memory.
         db.execute("CREATE TEMP TABLE IF NOT EXISTS key_name (name BLOB)")
         with self._files.transaction():
             db.execute("DELETE FROM key_name")
             db.executemany("INSERT INTO key_name VALUES (?)", zip(self._files.key_file(period).names()))
         used = [f"EXCEPT SELECT {side} FROM record WHERE number IN (SELECT number FROM chosen)" for side in SIDES]  # noqa: S608 - names only
-        (keys,) = db.execute(f"SELECT COUNT(*) FROM (SELECT name FROM key_name {' '.join(used)})").fetchone()  # noqa: S608 - names only
+        used.append("EXCEPT SELECT key_name FROM segment WHERE key_file = ?")
+        query = f"SELECT COUNT(*) FROM (SELECT name FROM key_name {' '.join(used)})"  # noqa: S608 - names only
+        (keys,) = db.execute(query, (period,)).fetchone()
         return MonthRemains(period, records, keys)
 
     def find_mentions(self, finder: MentionFinder, earlier: MentionSearch | None = None) -> MentionSearch:
@@ -106,34 +116,79 @@ class ErasureCheck:
         earlier: a search for the same party; only its findings and newer records are read. Raises StoreError.
         """
         search = MentionSearch(last=earlier.last if earlier else 0)
-        for number in earlier.found if earlier else ():
-            self._search(finder, search, "= ?", number)
-        while finder.is_searchable and (last := self._search(finder, search, "> ?", search.last)):
-            search.last = last
+        found = earlier.found if earlier else []
+        for start in range(0, len(found), SEARCH_RECORDS):
+            self._search(finder, search, found[start : start + SEARCH_RECORDS])
+        while finder.is_searchable and (numbers := self._numbers_after(search.last)):
+            self._search(finder, search, numbers)
+            search.last = numbers[-1]
             time.sleep(SEARCH_PAUSE_S)
         return search
 
-    def _search(self, finder: MentionFinder, search: MentionSearch, comparison: str, number: int) -> int:
-        """Add the next records to a search; return the number of the last one, 0 if there is none."""
-        query = f"""SELECT {COLUMNS_SQL}, r.number IN (SELECT number FROM kept_back) FROM record AS r
-            WHERE r.number {comparison} AND {HAS_PRIVATE_DATA_SQL} ORDER BY r.number LIMIT {SEARCH_RECORDS}"""  # noqa: S608 - names only
+    def _numbers_after(self, number: int) -> list[int]:
+        """Return the numbers of the next records that may have private data."""
+        query = f"SELECT number FROM record AS r WHERE number > ? AND {HAS_PRIVATE_DATA_SQL} ORDER BY number LIMIT ?"  # noqa: S608 - names only
+        db = self._files.db
         with self._files.lock, self._files.converted_errors():
-            records = [(StoredRecord(*row[:-1]), row[-1]) for row in self._files.db.execute(query, (number,))]
-            for record, is_deferred in records:
-                try:
-                    groups = decrypt_record(self._files, record).groups
-                except (UnreadableBody, StoreDamaged):
-                    search.unreadable += 1
-                    search.found.append(record.number)
-                    continue
-                texts = {name: b"\n".join(each.value for each in group) for name, group in groups.items()}
-                _add_to_search(search, record.number, texts, finder, is_deferred=is_deferred)
-        return records[-1][0].number if records else 0
+            old = [own for (own,) in db.execute(query, (number, SEARCH_RECORDS))]
+            # Retention erases the oldest months, whose records need not be read.
+            (first,) = db.execute("SELECT min(first) FROM piece").fetchone()
+            new = [row.number for row in rows_after(db, max(number, first - 1), SEARCH_RECORDS)] if first else []
+        return sorted(old + new)[:SEARCH_RECORDS]
+
+    def _search(self, finder: MentionFinder, search: MentionSearch, numbers: list[int]) -> None:
+        """Add those of some records to a search that contain the party."""
+        db, among = self._files.db, "number IN (SELECT value FROM json_each(?))"
+        with self._files.lock, self._files.converted_errors():
+            query = f"SELECT number, number IN (SELECT number FROM kept_back) FROM record WHERE {among}"  # noqa: S608 - names only
+            old = dict(db.execute(query, (str(numbers),)))
+            texts = {number: self._texts_of_row(number) for number in old}
+            deferred = {number for number, is_deferred in old.items() if is_deferred}
+            rows = read_rows(db, numbers)
+            for segment in {row.segment for row in rows}:
+                if self._segments.segment(segment).key_name is not None:
+                    texts |= self._texts_in_segments([(segment, row.number) for row in rows if row.segment == segment])
+                    query = "SELECT number FROM due_erasure WHERE segment = ? AND number BETWEEN ? AND ?"
+                    deferred.update(own for (own,) in db.execute(query, (segment, rows[0].number, rows[-1].number)))
+        for number, by_group in sorted(texts.items()):
+            if by_group is None:
+                search.unreadable += 1
+                search.found.append(number)
+            else:
+                _add_to_search(search, number, by_group, finder, is_deferred=number in deferred)
+
+    def _texts_of_row(self, number: int) -> _Texts | None:
+        try:
+            groups = decrypt_record(self._files, read_row(self._files, number)).groups
+        except (UnreadableBody, StoreDamaged):
+            return None
+        return {name: b"\n".join(field.value for field in group) for name, group in groups.items()}
+
+    def _texts_in_segments(self, places: list[tuple[int, int]]) -> dict[int, _Texts | None]:
+        """Return the fields of records, given as segment and number; None for an unreadable one."""
+        try:
+            records = self._segments.records(places)
+        except (UnreadableBody, StoreDamaged):
+            if len(places) == 1:
+                return {places[0][1]: None}
+            return {number: self._texts_in_segments([(segment, number)])[number] for segment, number in places}
+        texts: dict[int, _Texts | None] = {}
+        for _, number in places:
+            if (record := records.get(number)) is not None:
+                caller, callee, *rest = record.fields.values
+                groups = zip(GROUPS.items(), (caller, callee, b"\n".join(rest)), strict=True)
+                texts[number] = {name: text for (name, group), text in groups if not record.fields.erased & group}
+            else:
+                # Its key is missing, unless it was erased entirely or never had a private part.
+                remains = self._segments.remains_of(number)
+                texts[number] = {} if remains and (all(remains.erasures) or not any(remains.erasures)) else None
+        return texts
 
     def count_erased_mentions_in(self, database: Path) -> int:
-        """Return how many records that were erased for mentioning a party are whole in a copy of the database.
+        """Return how many rows that were erased for mentioning a party are whole in a copy of the database.
 
-        Their keys are those of other persons, and still exist. Raises StoreError, sqlite3.Error.
+        Their keys are those of other persons, and still exist. A segment's key does not; see
+        ``count_erased_keys_in``. Raises StoreError, sqlite3.Error.
         """
         erased = """SELECT number, record_key FROM record WHERE rest_body IS NULL AND rest_shredding IS NOT NULL
             AND caller_body IS NOT NULL AND callee_body IS NOT NULL"""
@@ -169,11 +224,17 @@ class ErasureCheck:
 
         They are computed from the hashes that the vault still has. limit: the greatest number of records.
         """
-        query = f"""SELECT {TX_ID_SQL}, tx_index, leaves FROM record AS r
+        query = f"""SELECT number, {TX_ID_SQL}, tx_index, leaves FROM record AS r
             WHERE leaves IS NOT NULL AND tx_id IS NOT NULL ORDER BY number DESC LIMIT ?"""  # noqa: S608 - names only
+        db = self._files.db
         with self._files.lock, self._files.converted_errors():
-            rows = self._files.db.execute(query, (limit,)).fetchall()
-        for tx_id, index, leaves in rows:
+            rows = db.execute(query, (limit,)).fetchall()
+            query = "SELECT number, leaves FROM record_remains WHERE leaves IS NOT NULL ORDER BY number DESC LIMIT ?"
+            remains = dict(db.execute(query, (limit,)))
+            for row in read_rows(db, remains):
+                tx_ids = db.execute("SELECT id FROM tx WHERE number = ?", (row.tx_id,))
+                rows += [(row.number, tx_id, row.tx_index, remains[row.number]) for (tx_id,) in tx_ids]
+        for _, tx_id, index, leaves in sorted(rows, reverse=True)[:limit]:
             yield CommitmentAfterErasure(
                 tx_id, index, merkle.root([leaves[at : at + 32] for at in range(0, len(leaves), 32)])
             )

@@ -31,8 +31,8 @@ MARK_BYTES: Final = 6
 """With ten billion entries, one lookup in 28,000 finds the position of another key."""
 POSITION_BYTES: Final = 5
 PAGE_BYTES: Final = 512
-ENTRIES_PER_HOME_PAGE: Final = 32
-"""The average; one page in 130 then overflows."""
+ENTRIES_PER_HOME_PAGE: Final = 38
+"""The average; one page in nine then overflows."""
 CHUNK_PAGES: Final = 256
 """Number of pages that are read at once when a whole run is read."""
 

@@ -1,17 +1,18 @@
-"""The key files of the party vault: a file for each month, with a key for each caller or callee (*subject*).
+"""The key files of the party vault: a file for each month, with a key for each segment.
 
 A file has one JSON value on each line. A new key is synced to disk before anything is encrypted with it. To erase
 keys, the file is rewritten without them and replaced, so that no copy remains. Reading a key also needs
 the member's secret, so the file alone is useless.
 
-A record does not contain its subjects, but the names of their keys. Such a name identifies a line of this file, and
-only that line has the subject, as a keyed hash. A ``HashIndex`` finds the line of a subject; its entry there is erased
-before the line. Erasures and holds do not rely on the index: they search the file itself.
+The database has only the names of keys, each of which identifies a line. A line also has a *subject*: for a segment, a
+random value that begins with SEGMENT_PREFIX. For the rows of formats before 10, it is the keyed hash of a caller or
+callee. A ``HashIndex`` finds the line of a subject; its entry there is erased before the line. Erasures and holds do
+not rely on the index: they search the file itself.
 
 The file ``length-MONTH`` has a length that the key file has reached. If the key file is shorter, keys were lost, and
 none are added until it is restored: they would take the lines of the lost ones.
 
-Records under a dispute hold have separate keys, one for each record and party, in the file named ``held``.
+Records that a dispute hold keeps after their keys were erased have new keys, in the file named ``held``.
 
 Source: docs/operate/privacy.md, "The vault".
 """
@@ -21,6 +22,7 @@ from __future__ import annotations
 import errno
 import os
 import re
+import secrets
 from binascii import hexlify, unhexlify
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
@@ -41,8 +43,10 @@ from ledgerd.vault.hash_index import HashIndex, Notify
 from ledgerd.vault.index_runs import MARK_BYTES
 from ledgerd.vault.key_lines import (
     CHUNK_LINES,
+    DATA_KEY_BYTES,
     ERASED_SUBJECT,
     RESTORE_HINT,
+    SUBJECT_BYTES,
     KeyChunk,
     LineLayout,
     chunks_in,
@@ -55,8 +59,7 @@ from ledgerd.vault.scattered_reads import read_each
 
 KEY_FILES_OPEN_MAX: Final = 4
 """Maximum number of open key files. New records are of this month or the last; files of other months are only read."""
-KEYS_CACHED_MAX: Final = 16_384
-"""Number of decrypted keys after which the older half of a file's cache is dropped. Each takes 170 bytes."""
+SEGMENT_PREFIX: Final = b"segment/"
 SEARCHED_SUBJECTS_MAX: Final = 4
 """For more subjects, comparing each line of a key file is faster than searching its text for each subject."""
 HELD_FILE: Final = "held"
@@ -79,8 +82,6 @@ class KeyFile:
         self.path = key_file_path(directory, period)
         self._bound = period.encode() + b"/"
         self._wrapping = derive_key(secret, f"wrap/{period}")
-        self._ready: dict[bytes, bytes] = {}
-        self._ready_before: dict[bytes, bytes] = {}
         self._lines = _KeyLines(self.path)
         self._index = HashIndex(directory, period, self._lines, notify)
 
@@ -125,7 +126,15 @@ class KeyFile:
 
         Damaged lines of other subjects are ignored, because they must not prevent an erasure.
         """
-        wanted, names, first = {hexlify(subject) for subject in subjects}, [], 0
+        return self._scan({hexlify(subject) for subject in subjects}, 2 * SUBJECT_BYTES)
+
+    def segment_key_names(self) -> list[bytes]:
+        """Return the names of the keys of all segments, by reading the whole file. Raises StoreError."""
+        return self._scan({hexlify(SEGMENT_PREFIX)}, 2 * len(SEGMENT_PREFIX))
+
+    def _scan(self, wanted: set[bytes], digits: int) -> list[bytes]:
+        """Return the names of the keys whose subjects begin with one of ``wanted``, each of that many hex digits."""
+        names, first = [], 0
         layout = self._lines.layout
         try:
             with self.path.open("rb") as file:
@@ -133,7 +142,9 @@ class KeyFile:
                     if len(wanted) > SEARCHED_SUBJECTS_MAX or any(subject in data for subject in wanted):
                         starts = range(0, len(data) - layout.size + 1, layout.size)
                         lines = enumerate((data[at : at + layout.size] for at in starts), first)
-                        names += [self._name_of(at, line) for at, line in lines if line[layout.subject] in wanted]
+                        names += [
+                            self._name_of(at, line) for at, line in lines if line[layout.subject][:digits] in wanted
+                        ]
                     first += CHUNK_LINES
         except FileNotFoundError:
             return []
@@ -149,19 +160,17 @@ class KeyFile:
         If a crash interrupts this, the file may end with an incomplete line. Nothing was encrypted with the key in that
         line yet, so the next new key overwrites the line.
         """
-        keys = {subject: self._ready[subject] for subject in self._ready.keys() & subjects}
-        uncached = subjects.difference(keys)
-        others = {subject: self._ready_before[subject] for subject in self._ready_before.keys() & uncached}
-        lines = self._find_lines(uncached.difference(others))
+        lines = self._find_lines(subjects)
         stored = self._read_keys([line for _, _, line in lines])
-        others |= {subject: key + name for (subject, name, _), key in zip(lines, stored, strict=True)}
-        if new := list(uncached.difference(others)):
-            others |= self._create_keys(new)
-        if len(self._ready) + len(others) > KEYS_CACHED_MAX:
-            # The keys of parties who call again move to the new dictionary; others are read again when needed.
-            self._ready_before, self._ready = self._ready, {}
-        self._ready |= others
-        return keys | others
+        keys = {subject: key + name for (subject, name, _), key in zip(lines, stored, strict=True)}
+        new = list(subjects.difference(keys))
+        return keys | self._create_keys(new) if new else keys
+
+    def create_segment_key(self) -> tuple[bytes, bytes]:
+        """Return a new key and its name. Durable on return. Raises StoreDamaged if keys were lost, StoreError."""
+        subject = SEGMENT_PREFIX + secrets.token_bytes(SUBJECT_BYTES - len(SEGMENT_PREFIX))
+        key = self._create_keys([subject])[subject]
+        return key[:DATA_KEY_BYTES], key[DATA_KEY_BYTES:]
 
     def _create_keys(self, subjects: list[bytes]) -> dict[bytes, bytes]:
         """Create keys for subjects without one, and write them to disk."""
@@ -260,8 +269,6 @@ class KeyFile:
             yield bytes(data)
 
     def _replace(self, parts: Iterable[bytes]) -> None:
-        self._ready.clear()
-        self._ready_before.clear()
         try:
             replace_key_file(self.path, parts)
         finally:

@@ -9,11 +9,11 @@ from typing import Final
 
 from ledger.batch_crypto import hmac_each
 from ledger.crypto import hmac_function, hmac_sha256
-from ledgerd.vault.call_id_index import MARK_BYTES
 from ledgerd.vault.key_files import derive_key
 from ledgerd.vault.key_lines import SUBJECT_BYTES
 
 CONTENT_BYTES: Final = 32
+CALL_ID_BYTES: Final = 4
 _PARTY: Final = b"party/"
 _CALL: Final = b"call/"
 
@@ -35,9 +35,9 @@ class KeyedHashes:
         """Return the 32-byte keyed hash of a document."""
         return self._hash_of_content(data)
 
-    def content_hashes(self, values: list[bytes], begin: bytes = b"") -> list[bytes]:
-        """Return the 32-byte keyed hash of each document, with ``begin`` before it."""
-        return hmac_each(self._content_key, begin, values, CONTENT_BYTES)
+    def content_hashes(self, values: list[bytes]) -> list[bytes]:
+        """Return the 32-byte keyed hash of each document."""
+        return hmac_each(self._content_key, b"", values, CONTENT_BYTES)
 
     def party_hashes(self, parties: list[bytes]) -> list[bytes]:
         """Return the 16-byte keyed hash of each caller or callee."""
@@ -49,7 +49,7 @@ class KeyedHashes:
 
     def short_call_id_hashes(self, call_ids: list[bytes]) -> list[bytes]:
         """Return the 4-byte keyed hash of each Call-ID."""
-        return hmac_each(self._subject_key, _CALL, call_ids, MARK_BYTES)
+        return hmac_each(self._subject_key, _CALL, call_ids, CALL_ID_BYTES)
 
     def short_call_id_hash(self, call_id: bytes) -> bytes:
         """Return the 4-byte keyed hash of a Call-ID, which the index by Call-ID contains."""

@@ -1,6 +1,6 @@
 """Converts a vault of an older format to the present one.
 
-Format 7 only loses two index tables, in one commit. The records and keys of formats 7 and 8 stay as they are.
+Format 7 only loses two index tables, in one commit. The records and keys of formats 7 to 9 stay as they are.
 
 Formats before 7 identify callers and callees by hashes with a key derived from the member's secret, so anyone who has
 the secret can test a number. Overwriting them is not enough, because SQLite leaves copies of moved rows in its pages.
@@ -21,7 +21,6 @@ from typing import Final
 
 from ledger.errors import StoreDamaged, StoreFull
 from ledger.storage.durable_files import store_error_of, sync_directory
-from ledgerd.vault import party_index
 from ledgerd.vault.damaged_tables import is_damage, rename_tables
 from ledgerd.vault.hash_index import Notify
 from ledgerd.vault.key_files import (
@@ -32,6 +31,7 @@ from ledgerd.vault.key_files import (
     replace_key_file,
 )
 from ledgerd.vault.key_lines import chunks_in, lines_with_keys
+from ledgerd.vault.old_tables import party_index
 from ledgerd.vault.private_parts import BY_REQUEST
 from ledgerd.vault.schema import FORMAT_VERSION, create_tables
 
@@ -103,7 +103,7 @@ def delete_old_key_indexes(directory: Path) -> None:
 
 
 def migrate_in_place(db: sqlite3.Connection) -> None:
-    """Convert a database of format 7 or 8, in an open transaction. ``drop_renamed_tables`` then frees the space."""
+    """Convert a database of format 7, 8 or 9, in an open transaction. ``drop_renamed_tables`` then frees the space."""
     rename_tables(db, _OBSOLETE_TABLES)
     db.execute(f"PRAGMA user_version = {FORMAT_VERSION}")
 

@@ -14,11 +14,12 @@ from itertools import chain
 from pathlib import Path
 
 from ledgerd.vault.damaged_tables import is_damage
+from ledgerd.vault.encoding.record_blocks import BLOCK_RECORDS, read_rows
 from ledgerd.vault.hash_index import HashIndex, Notify
 
 
 class RecordKeyIndex(HashIndex):
-    """The index of the table ``record`` by record key."""
+    """The index of all records by record key."""
 
     def __init__(self, directory: Path, db: sqlite3.Connection, notify: Notify) -> None:
         super().__init__(directory, "records", _RecordTable(db), notify)
@@ -46,8 +47,16 @@ def last_record_number(db: sqlite3.Connection) -> int:
     return int(db.execute("SELECT coalesce(max(seq), 0) FROM sqlite_sequence WHERE name = 'record'").fetchone()[0])
 
 
+def take_record_numbers(db: sqlite3.Connection, count: int) -> range:
+    """Return the next record numbers, which are used up when the open transaction is committed."""
+    last = last_record_number(db)
+    if not db.execute("UPDATE sqlite_sequence SET seq = ? WHERE name = 'record'", (last + count,)).rowcount:
+        db.execute("INSERT INTO sqlite_sequence VALUES ('record', ?)", (last + count,))
+    return range(last + 1, last + count + 1)
+
+
 class _RecordTable:
-    """The table ``record`` as an ``IndexSource``."""
+    """The tables of records as an ``IndexSource``."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
         self._db = db
@@ -57,6 +66,16 @@ class _RecordTable:
 
     def keys_between(self, first: int, last: int) -> Iterator[tuple[int, bytes]]:
         """Skip records in damaged pages, so that the others stay usable. ``check_vault`` reports the damage."""
+        for start in range(first - first % BLOCK_RECORDS, last + 1, BLOCK_RECORDS):
+            numbers = range(max(first, start), min(last + 1, start + BLOCK_RECORDS))
+            try:
+                yield from [row[:2] for row in read_rows(self._db, numbers)]
+            except sqlite3.DatabaseError as error:
+                if not is_damage(error):
+                    raise
+        yield from self._keys_of_old_rows(first, last)
+
+    def _keys_of_old_rows(self, first: int, last: int) -> Iterator[tuple[int, bytes]]:
         # The LIMIT keeps SQLite from reading one row beyond the range, which may be in a damaged page.
         query = "SELECT number, record_key FROM record WHERE number BETWEEN ?1 AND ?2 LIMIT ?2 + 1 - ?1"
         try:
@@ -66,7 +85,7 @@ class _RecordTable:
                 raise
             if first < last:
                 middle = (first + last) // 2
-                yield from chain(self.keys_between(first, middle), self.keys_between(middle + 1, last))
+                yield from chain(self._keys_of_old_rows(first, middle), self._keys_of_old_rows(middle + 1, last))
 
     def anchor_at(self, position: int) -> bytes:
         return next((key for _, key in self.keys_between(position, position)), b"")

@@ -19,7 +19,7 @@ def read_each_in_python(handle: int, size: int, numbers: list[int], /) -> list[b
 
 
 try:
-    from ledgerd.vault._sealing import read_each
+    from ledgerd.vault._reading import read_each
 except ImportError:
     read_each = read_each_in_python
 

@@ -10,6 +10,7 @@ Formats:
     7: records refer to lines of the key files, and contain no keyed hashes of callers, callees and documents.
     8: index files beside the database replace the tables ``key_recent`` and ``key_bucket`` and the ``.places`` files.
     9: new records use ``seeded_fields``, ``shared_bodies`` and the table ``tx``; new key files have shorter lines.
+    10: new records are in the tables of ``segment_tables``. The rows of ``record`` stay, see ``old_rows``.
 
 ``migration`` converts older formats to the present one.
 
@@ -21,14 +22,16 @@ from __future__ import annotations
 import sqlite3
 from typing import Final
 
-from ledgerd.vault import party_index
+from ledgerd.vault.old_tables import party_index
 
-FORMAT_VERSION: Final = 9
+FORMAT_VERSION: Final = 10
 """Version of the database's tables. Other versions are refused, except for CONVERTIBLE_VERSIONS."""
-CONVERTIBLE_VERSIONS: Final = (2, 3, 4, 5, 6, 7, 8)
+CONVERTIBLE_VERSIONS: Final = (2, 3, 4, 5, 6, 7, 8, 9)
 """Versions that are converted when a vault is opened."""
 KEY_NAMES_SINCE: Final = 7
 """The first version whose database has no keyed hashes of callers and callees."""
+TX_ID_SQL: Final = "iif(typeof(r.tx_id) = 'integer', (SELECT id FROM tx WHERE number = r.tx_id), r.tx_id)"
+"""The id of the transaction of the record ``r``. Before format 9, records had the id itself."""
 
 _SCHEMA: Final = """
 CREATE TABLE vault (name TEXT PRIMARY KEY, value BLOB NOT NULL);

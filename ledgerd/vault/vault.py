@@ -1,8 +1,8 @@
 """The party vault: the private parts of a carrier's own records, encrypted at rest.
 
 Beside each private part, the vault stores the record key and the record's position on the chain, so that the node
-accepts each record only once. All other data is encrypted with AES-256-GCM, with keys for each subject (caller or
-callee) and month. Only a line of a key file connects a subject with its records; ``erasure`` erases that line.
+accepts each record only once. All other data is in ``segments`` of about 1,000 calls of one month, each compressed and
+encrypted with a key of its own. ``erasure`` rewrites a segment under a new key, and destroys the old one.
 
 Encrypted data is in SQLite (write-ahead log, every commit synced), and keys are in separate files
 (``ledgerd.vault.key_files``). Only one process can open a vault. Calls block; they may come from any thread, one at a
@@ -15,50 +15,41 @@ from __future__ import annotations
 
 import secrets
 import sqlite3
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
-from itertools import chain, compress, count, repeat
+from itertools import count, repeat
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from ledger.commitment import PrivateField, PrivatePart
+from ledger.commitment import PRIVATE_FIELDS, PrivateField, PrivatePart
 from ledgerd.runtime.written_pages import PageMark
-from ledgerd.vault.call_id_index import last_unindexed_record
-from ledgerd.vault.encoding.route_lists import ROUTES_SQL, store_route_lists
-from ledgerd.vault.encoding.seeded_fields import REST_FIELDS
-from ledgerd.vault.erasure import VaultEraser
+from ledgerd.vault.encoding.record_blocks import (
+    RecordRow,
+    find_rows,
+    read_rows,
+    rows_after,
+    rows_before,
+    rows_without_position,
+    write_rows,
+)
+from ledgerd.vault.encoding.route_lists import store_route_lists
+from ledgerd.vault.entries import EncodedEntry, VaultEntry, encode_entry
+from ledgerd.vault.erasure import VaultEraser, encode_party
 from ledgerd.vault.erasure_check import ErasureCheck
 from ledgerd.vault.erasure_reports import ErasureReports
 from ledgerd.vault.hash_index import Notify
-from ledgerd.vault.key_files import derive_key, month_of
+from ledgerd.vault.key_files import derive_key
 from ledgerd.vault.key_lines import NONCE_BYTES
-from ledgerd.vault.private_parts import PrivateView, UnreadableBody, leaf_hashes_of
-from ledgerd.vault.record_rows import (
-    NONCES_BYTES,
-    EncodedEntry,
-    Row,
-    RowPosition,
-    VaultEntry,
-    encode_entry,
-    seal_rows,
-)
-from ledgerd.vault.shared_bodies import find_sharing, make_sharing_row
-from ledgerd.vault.stored_record import (
-    COLUMNS_SQL,
-    PARTY_ROWS_SQL,
-    TX_ID_SQL,
-    PartyRow,
-    RecentCallees,
-    StoredRecord,
-    decrypt_record,
-    decrypt_side,
-    document_hash_of,
-)
+from ledgerd.vault.old_tables.call_id_index import last_unindexed_record
+from ledgerd.vault.private_parts import GROUP_OF_FIELD, GROUPS, HASH_BYTES, PrivateView, leaf_hashes_of
+from ledgerd.vault.record_lookup import RecordLookup
+from ledgerd.vault.segments.reader import SegmentReader
+from ledgerd.vault.segments.writer import RowPosition, SegmentWriter
 from ledgerd.vault.vault_files import ALL_MONTHS, MonthRange, VaultFiles, freeze
 
 __all__ = ["AnyEntry", "RecordPosition", "Vault", "VaultEntry", "VaultRow"]
@@ -66,14 +57,7 @@ __all__ = ["AnyEntry", "RecordPosition", "Vault", "VaultEntry", "VaultRow"]
 NUMBER_MAX: Final = (1 << 63) - 1
 """Largest integer of SQLite."""
 
-_INSERT: Final = """
-INSERT INTO record
-    (record_key, content, period, caller, callee, caller_body, callee_body, rest_body, tx_id, tx_index,
-    route_list, post_dial_ms)
-VALUES """
-_INSERT_VALUES: Final = "(?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
-INSERT_ROWS: Final = 50
-"""Number of rows in one INSERT. Each statement updates ``sqlite_sequence`` and releases the interpreter lock."""
+_OLD_ROWS: Final = "SELECT number, record_key, period FROM record"
 _BY_NUMBER_AND_KEY: Final = "number = ? AND record_key = ?"
 """Selects a record by number and key. ``RecordKeyIndex.find`` may return pairs without a record."""
 
@@ -132,11 +116,13 @@ class Vault:
         self._db, self._lock, self._translated = self._files.db, self._files.lock, self._files.converted_errors
         self.content_hash = self._files.names.content_hash
         self._sealing = AESGCM(derive_key(secret, "sealed"))
-        self._recent = RecentCallees(self._files)
-        self.erasure = VaultEraser(self._files)
-        self.erasure_check = ErasureCheck(self._files)
+        self._segments = SegmentReader(self._files)
+        self._writer = SegmentWriter(self._files, self._segments)
+        self._lookup = RecordLookup(self._files, self._segments)
+        self.erasure_check = ErasureCheck(self._files, self._segments)
         self.erasure_reports = ErasureReports(self._files)
         try:
+            self.erasure = VaultEraser(self._files, self._segments, self._writer)
             self.erasure.finish_interrupted()
         except BaseException:
             self._files.close()
@@ -179,27 +165,23 @@ class Vault:
             # If several entries have the same record key, the last one counts.
             latest = {entry.record_key: entry for entry in entries}
             # New records are inserted with their positions, because updating them later would double the time.
-            names = self._files.names
-            new = [one if isinstance(one, EncodedEntry) else encode_entry(one, names) for one in latest.values()]
-            rows = self._make_rows(new, [at.pop(key, _NO_POSITION) for key in latest])
+            new = [one if isinstance(one, EncodedEntry) else encode_entry(one) for one in latest.values()]
+            new_positions = [at.pop(key, _NO_POSITION) for key in latest]
             numbers = self._files.numbers
             replaced, placed, last = numbers.find([*latest, *discarded]), numbers.find(at), 0
             if entries:
                 numbers.prepare_to_add()
                 self._files.choose_journal_mode(len(entries))
-            with self._files.transaction(keeps_recent=True) as db:
+            with self._files.transaction() as db:
                 # Replaced, not changed: it gets a new number, so that no earlier erasure affects it.
                 db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", replaced)  # noqa: S608 - names only
                 db.executemany("INSERT INTO tx (id, number) VALUES (?, ?)", tx_ids.items())
-                lists = store_route_lists(db, [entry.routes for entry in new])
-                _insert_rows(db, [row + lists[entry.routes] for row, entry in zip(rows, new, strict=True)])
-                update = f"UPDATE record SET tx_id = ?, tx_index = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
-                db.executemany(update, [(*at[key], number, key) for number, key in placed])
-                if rows:
-                    last = self._files.index_records([row[2:5] for row in rows], [entry.call for entry in new])
+                self._writer.delete(find_rows(db, replaced))
+                self._update(("tx_id", "tx_index"), {(number, key): at[key] for number, key in placed})
+                if new:
+                    last = self._writer.add(new, new_positions)
                 yield db
-            self._recent.update(new, discarded)
-            if rows:
+            if new:
                 numbers.add(list(latest), last)
 
     @contextmanager
@@ -233,35 +215,22 @@ class Vault:
         with self._lock, self._translated():
             return self._read_rows([(one.number, one.record_key) for one in records])
 
-    def _read_rows(self, records: Iterable[tuple[int, bytes]]) -> dict[bytes, VaultRow]:
-        found: dict[bytes, VaultRow] = {}
-        query = f"SELECT {COLUMNS_SQL}, {TX_ID_SQL}, tx_index FROM record AS r WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
-        for one in records:
-            row = self._db.execute(query, one).fetchone()
-            if row is not None:
-                *columns, tx_id, index = row
-                found[one[1]] = VaultRow(self._document_hash_of(StoredRecord(*columns)), tx_id, index or 0)
-        return found
-
-    def _document_hash_of(self, record: StoredRecord) -> bytes:
-        try:
-            return document_hash_of(self._files, record)
-        except UnreadableBody:
-            raise self._files.damage_error(f"the private part of record {record.record_key.hex()}") from None
+    def _read_rows(self, records: Sequence[tuple[int, bytes]]) -> dict[bytes, VaultRow]:
+        rows = self._lookup.locate(records)
+        contents = self._lookup.document_hashes(rows)
+        return {key: VaultRow(contents[key], tx_id, index or 0) for _, key, _, tx_id, index in rows}
 
     def routes_of(self, record_keys: Sequence[bytes]) -> dict[bytes, str]:
         """Return the routes of each record that the vault has, as in ``VaultEntry``."""
-        query = f"SELECT {ROUTES_SQL} FROM record AS r WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
         with self._lock, self._translated():
-            numbered = self._files.numbers.find(record_keys)
-            return {key: routes for number, key in numbered for (routes,) in self._db.execute(query, (number, key))}
+            return {row[1]: row[3] for row in self._lookup.locate_with_routes(self._files.numbers.find(record_keys))}
 
     def routes_and_callees(self, record_keys: Sequence[bytes]) -> tuple[dict[bytes, str], dict[bytes, bytes]]:
-        """Return the result of ``routes_of``, and each callee that was not erased. No other field is decrypted."""
+        """Return the result of ``routes_of``, and each callee that was not erased."""
         with self._lock, self._translated():
-            routes, callees = self._recent.take(record_keys)
-            rows = self._read_party_rows(self._files.numbers.find([key for key in record_keys if key not in routes]))
-            return routes | {row[1]: row[2] for row in rows}, callees | self._decrypt_side(rows, "callee")
+            rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
+            (callees,) = self._lookup.parties(rows, ["callee"])
+            return {row[1]: row[3] for row in rows}, callees
 
     def routes_and_parties(
         self, records: Sequence[RecordPosition]
@@ -272,33 +241,22 @@ class Vault:
             samples = {record.record_key: record for record in {record.tx_id: record for record in records}.values()}
             numbered = self._files.numbers.find(samples)
             starts = {samples[key].tx_id: number - samples[key].index for number, key in numbered}
-            rows = self._read_party_rows([(starts.get(at.tx_id, 0) + at.index, at.record_key) for at in records])
+            rows = self._lookup.locate_with_routes(
+                [(starts.get(at.tx_id, 0) + at.index, at.record_key) for at in records]
+            )
             others = {record.record_key for record in records}.difference([row[1] for row in rows])
-            rows += self._read_party_rows(self._files.numbers.find(others))
-            routes = {row[1]: row[2] for row in rows}
-            return routes, self._decrypt_side(rows, "caller"), self._decrypt_side(rows, "callee")
-
-    def _read_party_rows(self, records: Sequence[tuple[int, bytes]]) -> list[PartyRow]:
-        """Return the rows that have one of these pairs of number and record key."""
-        if not records:
-            return []
-        wanted, numbers = set(records), str(sorted({number for number, _ in records}))
-        return [row for row in self._db.execute(PARTY_ROWS_SQL, (numbers,)).fetchall() if row[:2] in wanted]
-
-    def _decrypt_side(self, rows: Sequence[PartyRow], side: str) -> dict[bytes, bytes]:
-        try:
-            return decrypt_side(self._files, rows, side)
-        except UnreadableBody as error:
-            raise self._files.damage_error(f"the private part of record {error.where}") from None
+            rows += self._lookup.locate_with_routes(self._files.numbers.find(others))
+            callers, callees = self._lookup.parties(rows, ["caller", "callee"])
+            return {row[1]: row[3] for row in rows}, callers, callees
 
     def store_routes(self, routes: Mapping[bytes, str]) -> None:
         """Replace the routes of records, by record key, durably."""
-        update = f"UPDATE record SET route_list = ?, post_dial_ms = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
         with self._lock, self._translated():
             numbered = self._files.numbers.find(list(routes))
             with self._files.transaction() as db:
                 lists = store_route_lists(db, routes.values())
-                db.executemany(update, [(*lists[routes[key]], number, key) for number, key in numbered])
+                values = {(number, key): lists[routes[key]] for number, key in numbered}
+                self._update(("route_list", "post_dial_ms"), values)
 
     def private_part(self, record_key: bytes) -> PrivatePart | None:
         """Return the private part of a record; None if the record has none, or if any field of it was erased.
@@ -314,37 +272,20 @@ class Vault:
         number: the record's number, if a search has found it. Raises as ``private_part`` does.
         """
         with self._lock, self._translated():
-            if number is None:
-                number = self._files.record_number(record_key)
-            query = f"""SELECT {COLUMNS_SQL}, leaves, caller_shredding, callee_shredding, rest_shredding
-                FROM record AS r WHERE {_BY_NUMBER_AND_KEY}"""  # noqa: S608 - names only
-            row = self._db.execute(query, (number, record_key)).fetchone()
-            if row is None:
+            candidates = self._files.numbers.find([record_key]) if number is None else [(number, record_key)]
+            stored = next(map(self._lookup.fields_of, self._lookup.locate(candidates)), None)
+            if stored is None:
                 return None
-            *columns, leaves, caller_shredding, callee_shredding, rest_shredding = row
-            record, numbers = StoredRecord(*columns), (caller_shredding, callee_shredding, rest_shredding)
-            if not any((record.caller_body, record.callee_body, record.rest_body, *numbers)):
-                return None
-            try:
-                groups = decrypt_record(self._files, record).groups
-            except UnreadableBody:
-                raise self._files.damage_error(f"the private part of record {record_key.hex()}") from None
-            reasons = self.erasure.erasures_by_number(numbers)
-            if len(groups) < len(numbers) and (
-                running := self.erasure.month_erasure_in_progress(record.period, record.number)
-            ):
-                reasons[None] = running
-        fields: dict[str, PrivateField] = {field.name: field for group in groups.values() for field in group}
-        erased = {
-            name: reasons.get(number)
-            for group, number in zip(("caller", "callee", "rest"), numbers, strict=True)
-            if group not in groups
-            for name in (REST_FIELDS if group == "rest" else (group,))
-        }
-        if not erased:
-            return PrivateView(fields, {}, leaf_hashes_of(list(fields.values())))
-        kept = [leaves[i : i + 32] for i in range(0, len(leaves), 32)] if leaves else None
-        return PrivateView(fields, erased, kept)
+            reasons = self.erasure.erasures_by_number(stored.erasures)
+        fields: dict[str, PrivateField] = {field.name: field for field in stored.fields}
+        if len(fields) == len(PRIVATE_FIELDS):
+            return PrivateView(fields, {}, leaf_hashes_of(stored.fields))
+        by_group = dict(zip(GROUPS, stored.erasures, strict=True))
+        erased = {name: reasons.get(by_group[group]) for name, group in GROUP_OF_FIELD.items() if name not in fields}
+        leaves = stored.leaves or b""
+        return PrivateView(
+            fields, erased, [leaves[at : at + HASH_BYTES] for at in range(0, len(leaves), HASH_BYTES)] or None
+        )
 
     def records_of(self, party: str) -> list[tuple[bytes, str]]:
         """Return record key and month of every record of a caller or callee, in order of arrival."""
@@ -353,10 +294,13 @@ class Vault:
     def calls_of(self, party: str, months: MonthRange = ALL_MONTHS) -> list[NumberedRecord]:
         """Return the records of a caller or callee in these months, in order of arrival, without erased ones."""
         subject = self.erasure.party_hash(party)
-        query = "SELECT number, record_key, period FROM record WHERE number IN (SELECT number FROM chosen)"
         with self._lock, self._translated():
             self._files.fill_chosen_table(self._files.key_names_of(subject, months))
-            return [NumberedRecord(*row) for row in self._db.execute(f"{query} ORDER BY number")]
+            numbers = [number for (number,) in self._db.execute("SELECT number FROM chosen")]
+            for segment in self._segments.segments_with("parties", [subject], months):
+                numbers += self._segments.numbers_of_party(segment, encode_party(party))
+                self._files.pause()
+            return self._numbered(numbers)
 
     def records_with_call_id(self, call_id: bytes) -> list[NumberedRecord] | None:
         """Return the records with this Call-ID, the last one first; very rarely, also a record with another Call-ID.
@@ -365,25 +309,33 @@ class Vault:
         releases are not in the index.
         """
         mark = self._files.names.short_call_id_hash(call_id)
-        query = "SELECT number, record_key, period FROM record WHERE number = ?"
         with self._lock, self._translated():
-            rows = [
-                self._db.execute(query, (number,)).fetchone() for number in self._files.record_numbers_by_call_id(mark)
-            ]
-            found = [NumberedRecord(*row) for row in rows if row is not None]
+            numbers = self._files.record_numbers_by_call_id(mark)
+            for segment in self._segments.segments_with("call_ids", [mark]):
+                numbers += self._segments.numbers_of_call_id(segment, call_id)
+            found = self._numbered(numbers)[::-1]
             return found if found or not last_unindexed_record(self._db) else None
 
     def records_before(self, number: int | None, limit: int) -> list[NumberedRecord]:
         """Return the ``limit`` newest records, newest first; with ``number``, only those before that record."""
-        query = "SELECT number, record_key, period FROM record WHERE number < ? ORDER BY number DESC LIMIT ?"
+        number, query = number or NUMBER_MAX, f"{_OLD_ROWS} WHERE number < ? ORDER BY number DESC LIMIT ?"
         with self._lock, self._translated():
-            return [NumberedRecord(*row) for row in self._db.execute(query, (number or NUMBER_MAX, limit))]
+            old = self._db.execute(query, (number, limit)).fetchall()
+            return self._merged(old, rows_before(self._db, number, limit))[::-1][:limit]
+
+    def records_after(self, number: int, limit: int) -> list[NumberedRecord]:
+        """Return the ``limit`` oldest records after the one with this number, oldest first."""
+        with self._lock, self._translated():
+            old = self._db.execute(f"{_OLD_ROWS} WHERE number > ? ORDER BY number LIMIT ?", (number, limit)).fetchall()
+            return self._merged(old, rows_after(self._db, number, limit))[:limit]
 
     def records_without_position(self, limit: int) -> list[bytes]:
         """Return at most ``limit`` record keys whose position on the chain is not stored yet, as after a crash."""
         with self._lock, self._translated():
-            rows = self._db.execute("SELECT record_key FROM record WHERE tx_id IS NULL LIMIT ?", (limit,))
-            return [row[0] for row in rows]
+            old = self._db.execute("SELECT record_key FROM record WHERE tx_id IS NULL LIMIT ?", (limit,)).fetchall()
+            return [key for (key,) in old] + [
+                row.record_key for row in rows_without_position(self._db, limit - len(old))
+            ]
 
     def freeze(self) -> AbstractContextManager[Callable[[], None]]:
         """Keep the database file unchanged for a backup, see ``ledgerd.vault.vault_files.freeze``."""
@@ -400,47 +352,28 @@ class Vault:
     def close(self) -> None:
         """Close the files. May be called twice."""
         self._files.close()
+        self._segments.forget()
 
     def _number_transactions(self, tx_ids: Sequence[bytes]) -> dict[bytes, int]:
         """Return an unused number of the table ``tx`` for each id."""
         (last,) = self._db.execute("SELECT coalesce(max(number), 0) FROM tx").fetchone() if tx_ids else (0,)
         return dict(zip(dict.fromkeys(tx_ids), count(last + 1)))
 
-    def _make_rows(self, entries: list[EncodedEntry], positions: list[RowPosition]) -> list[Row]:
-        """Return the rows of ``entries``, which must get consecutive numbers. Shared fields are encrypted once."""
-        are_sharing = find_sharing(entries)
-        if not any(are_sharing):
-            return self._encrypt(entries, positions)
-        are_owners = [not is_sharing for is_sharing in are_sharing]
-        encrypted = iter(self._encrypt(list(compress(entries, are_owners)), list(compress(positions, are_owners))))
-        rows: list[Row] = []
-        for entry, position, is_sharing in zip(entries, positions, are_sharing, strict=True):
-            rows.append(make_sharing_row(entry.record_key, rows[-1], position) if is_sharing else next(encrypted))
-        return rows
+    def _numbered(self, numbers: list[int]) -> list[NumberedRecord]:
+        """Return those of some records that exist, in order of arrival."""
+        query = f"{_OLD_ROWS} WHERE number IN (SELECT value FROM json_each(?))"  # noqa: S608 - names only
+        return self._merged(self._db.execute(query, (str(numbers),)).fetchall(), read_rows(self._db, numbers))
 
-    def _encrypt(self, entries: list[EncodedEntry], positions: list[RowPosition]) -> list[Row]:
-        """Return the encrypted rows of ``entries``, which are at ``positions``. Their keys are already durable."""
-        periods = [month_of(entry.setup_ms) for entry in entries]
-        if len(set(periods)) == 1:
-            return self._encrypt_month(periods[0], entries, positions)
-        made: dict[str, Iterator[Row]] = {}
-        for period in dict.fromkeys(periods):
-            is_own = [its_period == period for its_period in periods]
-            own, own_positions = list(compress(entries, is_own)), list(compress(positions, is_own))
-            made[period] = iter(self._encrypt_month(period, own, own_positions))
-        return [next(made[period]) for period in periods]
+    def _merged(self, old: list[tuple[int, bytes, str]], rows: list[RecordRow]) -> list[NumberedRecord]:
+        """Return old rows and records in segments together, in order of arrival."""
+        periods = {segment: self._segments.segment(segment).period for segment in {row.segment for row in rows}}
+        new = [(row.number, row.record_key, periods[row.segment]) for row in rows]
+        return sorted(map(NumberedRecord._make, old + new))
 
-    def _encrypt_month(self, period: str, entries: list[EncodedEntry], positions: list[RowPosition]) -> list[Row]:
-        subjects = {entry.caller_subject for entry in entries if entry.rest}
-        subjects.update([entry.callee_subject for entry in entries if entry.rest])
-        # A crash after this leaves keys that open nothing yet.
-        keys = self._files.key_file(period).ensure_keys(subjects) if subjects else {}
-        return seal_rows(entries, keys, period, positions, secrets.token_bytes(NONCES_BYTES * len(entries)))
-
-
-def _insert_rows(db: sqlite3.Connection, rows: list[Row]) -> None:
-    grouped = len(rows) - len(rows) % INSERT_ROWS
-    groups = (list(chain.from_iterable(rows[at : at + INSERT_ROWS])) for at in range(0, grouped, INSERT_ROWS))
-    if grouped:
-        db.executemany(_INSERT + ", ".join([_INSERT_VALUES] * INSERT_ROWS), groups)
-    db.executemany(_INSERT + _INSERT_VALUES, rows[grouped:])
+    def _update(self, columns: tuple[str, str], values: Mapping[tuple[int, bytes], tuple[Any, Any]]) -> None:
+        """Change two columns of records, given by number and record key, in an open transaction."""
+        rows = find_rows(self._db, values)
+        write_rows(self._db, [row._replace(**dict(zip(columns, values[row[:2]], strict=True))) for row in rows])
+        if len(rows) < len(values):
+            update = f"UPDATE record SET {columns[0]} = ?, {columns[1]} = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
+            self._db.executemany(update, [(*own, *record) for record, own in values.items()])

@@ -1,4 +1,4 @@
-"""Opens the files of the party vault: a database of encrypted bodies, and a key file for each month.
+"""Opens the files of the party vault: a database of encrypted segments, and a key file for each month.
 
 ``vault`` and ``erasure`` share the lock, the connection and the key files. Only one process can open a vault.
 
@@ -19,15 +19,17 @@ from typing import Final, Literal, TypeVar
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError, StoreFull, StoreLocked, StoreVersion
 from ledgerd.runtime.written_pages import PageMark, WrittenPages
-from ledgerd.vault import call_id_index, erasure_log, party_index, shared_bodies
+from ledgerd.vault import erasure_log, segment_tables
 from ledgerd.vault.damaged_tables import drop_renamed_tables, is_damage
 from ledgerd.vault.encoding import route_lists
+from ledgerd.vault.encoding.record_blocks import find_rows
 from ledgerd.vault.hash_index import Notify
 from ledgerd.vault.key_files import KEY_FILES_OPEN_MAX, KeyFile, fingerprint, months_with_keys, save_missing_lengths
 from ledgerd.vault.keyed_hashes import KeyedHashes
 from ledgerd.vault.migration import delete_old_key_indexes, migrate, migrate_in_place
-from ledgerd.vault.party_index import Parties, PartyName, add_parties, fill_chosen_table
-from ledgerd.vault.record_key_index import RecordKeyIndex, last_record_number
+from ledgerd.vault.old_tables import call_id_index, party_index, shared_bodies
+from ledgerd.vault.old_tables.party_index import PartyName, fill_chosen_table
+from ledgerd.vault.record_key_index import RecordKeyIndex
 from ledgerd.vault.schema import (
     CONVERTIBLE_VERSIONS,
     FORMAT_VERSION,
@@ -70,7 +72,6 @@ class VaultFiles:
         lock: lets one thread at a time use the vault.
         erasure_lock: is taken before ``lock`` to erase or to change holds, because erasures ``pause``.
         numbers: finds the database numbers of records by their record keys.
-        recent: routes and encoded callee of some new records, by record key; see ``RecentCallees``.
         is_copied: a backup is copying the database file, so all changes stay in the write-ahead log.
         copy_lock: lets one thread at a time copy the database file. It is taken before the other locks.
     """
@@ -94,7 +95,6 @@ class VaultFiles:
         self.copy_lock = threading.RLock()
         self._written: WrittenPages | None = None
         self.names = KeyedHashes(secret)
-        self.recent: dict[bytes, tuple[str, bytes]] = {}
         self._keys: OrderedDict[str, KeyFile] = OrderedDict()
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -120,7 +120,7 @@ class VaultFiles:
             self.db.close()
 
     def pause(self) -> None:
-        """Let other threads use the vault, between two transactions of long work. Needs both locks."""
+        """Let other threads use the vault, between two transactions of long work. Needs ``lock``."""
         self.lock.release()
         try:
             time.sleep(PAUSE_S)
@@ -157,13 +157,8 @@ class VaultFiles:
             self._journal = journal
 
     @contextmanager
-    def transaction(self, *, keeps_recent: bool = False) -> Iterator[sqlite3.Connection]:
-        """Run statements in a transaction, which is durable after the block, or rolled back if anything raises.
-
-        keeps_recent: ``recent`` stays valid. Otherwise it is emptied, so that it never outlasts an erasure.
-        """
-        if not keeps_recent:
-            self.recent.clear()
+    def transaction(self) -> Iterator[sqlite3.Connection]:
+        """Run statements in a transaction, which is durable after the block, or rolled back if anything raises."""
         self.db.execute("BEGIN IMMEDIATE")
         try:
             yield self.db
@@ -194,21 +189,11 @@ class VaultFiles:
                 raise self.damage_error("the vault's database") from None
             raise StoreError(f"cannot access the vault: {error}", where=str(self._path)) from None
 
-    def index_records(self, parties: Sequence[Parties], short_call_id_hashes: Sequence[bytes]) -> int:
-        """Add the records inserted last to the indexes by party and Call-ID, in the same transaction.
-
-        Returns the number of the last record. After the commit, pass it to ``numbers.add``.
-        """
-        last = last_record_number(self.db)
-        add_parties(self.db, parties, last)
-        call_id_index.add_call_ids(self.db, short_call_id_hashes, last)
-        return last
-
     def record_number(self, record_key: bytes) -> int | None:
         """Return the number of a record, None if it is not in the vault."""
         for number, key in self.numbers.find([record_key]):
             query = "SELECT 1 FROM record WHERE number = ? AND record_key = ?"
-            if self.db.execute(query, (number, key)).fetchone() is not None:
+            if find_rows(self.db, [(number, key)]) or self.db.execute(query, (number, key)).fetchone():
                 return number
         return None
 
@@ -302,6 +287,7 @@ class VaultFiles:
             route_lists.create_table(self.db)
             add_transaction_table(self.db)
             shared_bodies.create_triggers(self.db)
+            segment_tables.create_tables(self.db)
         drop_renamed_tables(self.db, self.transaction)
         self._read_or_rebuild(
             partial(party_index.index_missing_records, self.db, self.transaction), party_index.recreate_tables

@@ -19,12 +19,10 @@ from benchmarks.ingest_load import CALLER_MIN, numbers_of, template_of
 from benchmarks.processes import cpu_s
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
-from ledger.codec import encode
+from benchmarks.vault_entries import make_entries
 from ledgerd.agent.spool.frames import HEADER_BYTES
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
-from ledgerd.vault.keyed_hashes import KeyedHashes
-from ledgerd.vault.record_rows import EncodedEntry
 from ledgerd.vault.vault import Vault
 
 NUMBERS: Final = scaled(10_000_000, 2_000)
@@ -33,7 +31,6 @@ COMMIT_CALLS: Final = scaled(20_000, 500)
 POST_CDRS: Final = scaled(1_000, 50)
 POSTS: Final = scaled(200, 2)
 """Enough to write and merge several runs of each index."""
-NO_FIELDS: Final = encode([])
 FINAL: Final = "ledger_agent_final_records_total"
 
 
@@ -67,16 +64,14 @@ def run() -> list[Figure]:
 
 
 def _fill(directory: Path, secret: bytes) -> None:
-    """Store calls between NUMBERS numbers. Their private fields are empty, which saves only time and disk space."""
-    names, setup_ms = KeyedHashes(secret), now_ms() - CALL_AGE_S * 1_000
+    """Store calls between NUMBERS numbers. Their other fields are empty, which saves only time and disk space."""
+    setup_ms = now_ms() - CALL_AGE_S * 1_000
     with contextlib.closing(Vault(directory, secret)) as vault:
         for first in range(CALLER_MIN, CALLER_MIN + NUMBERS, 2 * COMMIT_CALLS):
-            subjects = names.party_hashes([b"+883%d" % number for number in range(first, first + 2 * COMMIT_CALLS)])
-            keys = [os.urandom(16) for _ in range(COMMIT_CALLS)]
-            entries = [
-                EncodedEntry(key, setup_ms, b"", caller, callee, NO_FIELDS, NO_FIELDS, NO_FIELDS)
-                for key, caller, callee in zip(keys, subjects[::2], subjects[1::2], strict=True)
-            ]
+            callers = range(first, first + 2 * COMMIT_CALLS, 2)
+            values = [[b"+883%d" % caller, b"+883%d" % (caller + 1), *[b""] * 5] for caller in callers]
+            entries = make_entries(secret, values, setup_ms)
+            keys = [entry.record_key for entry in entries]
             with vault.transaction(entries, record_keys_by_transaction=[(os.urandom(32), keys)]):
                 pass
 

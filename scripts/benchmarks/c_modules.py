@@ -110,7 +110,6 @@ JOBS: Final[dict[str, Callable[[], float]]] = {
 """Whole jobs; each returns microseconds of CPU time for one record."""
 MODULES: Final = {
     "ledgerd.cdr._usual_records": "CDRs",
-    "ledgerd.vault._sealing": "CDRs",
     "ledger._native": "CDRs",
     "ledger._records": "transactions",
     "ledger._signatures": "single records",

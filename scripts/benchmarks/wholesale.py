@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import time
+from operator import sub
 from typing import Final
 
 from harness.reference_carrier.partners import make_partners
@@ -21,13 +22,16 @@ def run() -> list[Figure]:
     """Post calls in a burst and at a steady rate, and then to a standalone agent and node."""
     with installed(SHAPE, make_partners(SHAPE)) as service:
         empty_bytes, calls = service.stored_bytes(), service.recent_calls(CALLS)
+        empty_vaults = service.vault_bytes()
         with service.running():
             began_s = time.monotonic()
             burst_us = service.measure_call_us([calls])
             took_s, megabytes, threads = time.monotonic() - began_s, rss_bytes(service.pid) / 1e6, service.threads()
             seconds = [service.recent_calls(CALLS_PER_S) for _ in range(STEADY_S)]
             steady_us = service.measure_call_us(seconds, interval_s=1)
-        call_bytes = (service.stored_bytes() - empty_bytes) / (CALLS + CALLS_PER_S * STEADY_S)
+        count = CALLS + CALLS_PER_S * STEADY_S
+        call_bytes = (service.stored_bytes() - empty_bytes) / count
+        vault_bytes, router_bytes = (growth / count for growth in map(sub, service.vault_bytes(), empty_vaults))
     standalone_us = _standalone_us(service)
     label, ratio = f"the reference carrier with {SHAPE.partners} partners", "over that of a standalone agent and node"
     return [
@@ -37,6 +41,8 @@ def run() -> list[Figure]:
         Figure("wholesale_steady_us", f"its CPU time for a call at {CALLS_PER_S} a second", steady_us, "us"),
         Figure("wholesale_steady_ratio", ratio, steady_us / standalone_us, "", target=3, at_most=True),
         Figure("wholesale_call_bytes", "what it stores for a call", call_bytes, "bytes", target=800, at_most=True),
+        Figure("wholesale_vault_bytes", "of which in the vault", vault_bytes, "bytes", target=220, at_most=True),
+        Figure("wholesale_router_bytes", "and to recognise repeated CDRs", router_bytes, "bytes"),
         Figure("wholesale_rss_mb", "its memory", megabytes, "MB"),
         Figure("wholesale_threads", "its threads", threads, ""),
         Figure("wholesale_start_s", "its CPU time to start", service.start_s, "s", target=5.4, at_most=True),

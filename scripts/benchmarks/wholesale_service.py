@@ -97,6 +97,11 @@ class WholesaleService:
         files = (file for file in self.carrier.path.rglob("*") if file.is_file())
         return sum(file.stat().st_size for file in files if "agent" not in file.parts or "vault" in file.parts)
 
+    def vault_bytes(self) -> tuple[int, int]:
+        """Return the size of the chains' vaults, and of the router's, which has only what recognises repeated CDRs."""
+        chains, router = (self.carrier.path.glob(f"{folder}/vault/*") for folder in ("chains/*/data", "agent"))
+        return sum(file.stat().st_size for file in chains), sum(file.stat().st_size for file in router)
+
     def request(self, method: str, path: str, body: object) -> Any:
         """Send a request to the API, and return its response."""
         if method == "GET":

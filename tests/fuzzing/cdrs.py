@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import io
 import random
-import secrets
 from collections.abc import Iterator
 from functools import cache, partial
 from itertools import chain
@@ -28,6 +27,7 @@ from ledgerd.cdr.platforms.hep_cdrs import make_hep
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from tests.fuzzing.target import Target
 from tests.ledgerd.agent.building.builder_kit import PROFILES, made, makers
+from tests.ledgerd.agent.building.kit import same_salts
 from tests.ledgerd.agent.intake.kit import FORMS, PLACE
 from tests.ledgerd.cdr.builder_kit import KEY, SALTS, energy_profile
 from tests.ledgerd.cdr.captures.capture_kit import call_with_audio, capture_of, over_tcp, over_udp, write_capture
@@ -100,7 +100,7 @@ def check_usual_record(data: bytes) -> None:
     quick, careful = both_makers()
     with pytest.MonkeyPatch.context() as patch:
         # Salts are the same each time.
-        patch.setattr(secrets, "token_bytes", bytes)
+        patch.setattr("ledgerd.vault.entries.new_salts", same_salts)
         assert made(quick, [data], NOW_MS) == made(careful, [data], NOW_MS)
 
 

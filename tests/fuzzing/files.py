@@ -54,8 +54,8 @@ from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.settlement.disputes.arbitration import decode_award, encode_award
 from ledgerd.settlement.messages.claims import Award, SignedAward
 from ledgerd.tables.table_file import open_table
-from ledgerd.vault.encoding.compression import compress, decompress
 from ledgerd.vault.key_lines import DERIVED, WRAPPED_BYTES, chunks_in, encode_wrapped_line
+from ledgerd.vault.old_rows.compression import decompress
 from tests.fuzzing.target import Target
 from tests.ledger.ledger_samples import GENESIS
 from tests.ledger.storage.kit import IDS, place_of
@@ -98,6 +98,9 @@ def segment_files() -> list[bytes]:
         files.append(list(zip(IDS, (b"", b"one", bytes(range(200)) * 20, b"x" * 5_000), strict=False)))
         files.close()
         return [files.path(0).read_bytes()]
+
+
+COMPRESSED_PART = "0128b52ffd232404076b0c61000092a46e616d65a576616c7565"
 
 
 def check_segment(data: bytes) -> None:
@@ -149,8 +152,7 @@ def check_keys(data: bytes) -> None:
 
 def check_packed(data: bytes) -> None:
     """Unpack a private part, and pack any."""
-    assert decompress(compress(data)) == data if data[:1] >= b"\x80" else True
-    decompress(data)
+    assert decompress(data) == data or data[:1] < b"\x80"
 
 
 # -- what auditors are given -------------------------------------------------------------------------------------------
@@ -342,7 +344,10 @@ TARGETS: Final = (
     ),
     Target(
         "vault-packed",
-        lambda: [compress(b"\x91\xa1x"), bytes.fromhex(WHOLE_CDR["packed"])],
+        lambda: [
+            bytes.fromhex(COMPRESSED_PART),
+            bytes.fromhex(WHOLE_CDR["packed"]),
+        ],
         check_packed,
         (ValueError,),
     ),

@@ -10,7 +10,7 @@ import msgspec
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.identity.export_ids import without_export_id
 from ledgerd.cdr.numbers import is_national_number
-from ledgerd.vault.record_rows import EncodedEntry
+from ledgerd.vault.entries import EncodedEntry
 
 UNREAD_NUMBER: Final = "a number is in national format, but no region is set"
 """The warning for a record with a national number of an unknown country. A search finds such a record only by the

@@ -32,8 +32,8 @@ from ledgerd.cdr.platforms.kamailio.extra_fields import add_extra_fields
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.ported_numbers import may_have_lrn
 from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.vault.entries import encode_new_entries
 from ledgerd.vault.keyed_hashes import KeyedHashes
-from ledgerd.vault.record_rows import encode_new_entries
 
 _COMMITMENT: Final = b"\xc4\x10"
 """The MessagePack header that precedes the 16 bytes of a call's commitment in an encoded record."""
@@ -97,7 +97,7 @@ class KamailioRecordBuilder:
             values=private,
             record_keys=keys,
             setups_ms=setups_ms,
-            contents=names.content_hashes(raws, self._known_by),
+            documents=[self._known_by + raw for raw in raws],
             routes=list(map(self._stored_route, routes, private)) or [""] * len(found),
         )
         datas = list(

@@ -48,8 +48,8 @@ from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourcePart, decode_call, merge_key
 from ledgerd.cdr.record_checks import EndsInFuture, TooLate, are_encoded_records_valid, are_valid, check_valid
 from ledgerd.cdr.sensitive_calls import parse_stored, round_times
+from ledgerd.vault.entries import encode_new_entries
 from ledgerd.vault.keyed_hashes import KeyedHashes
-from ledgerd.vault.record_rows import encode_new_entries
 
 CHUNK_DOCUMENTS: Final = 250
 """The number of documents that are built together. Their data fits into a core's cache from one step to the next."""
@@ -316,12 +316,10 @@ class RecordBuilder:
             for (call, _), profile, name in zip(calls, profiles, known_as, strict=True)
         ]
         records = [fit_protocol_version(record, self._chain.rules.version) for record, _ in drafts]
-        contents = names.content_hashes(
-            [content_hash_input(bare.platform, bare.raw).encode("utf-8", "surrogatepass") for _, bare in calls]
-        )
+        documents = [content_hash_input(bare.platform, bare.raw).encode("utf-8", "surrogatepass") for _, bare in calls]
         keys, setups_ms = record_keys(self._member_id, records), [record.setup_ms for record in records]
         entries, commitments = encode_new_entries(
-            names, values=values, record_keys=keys, setups_ms=setups_ms, contents=contents, routes=routes
+            names, values=values, record_keys=keys, setups_ms=setups_ms, documents=documents, routes=routes
         )
         records = [
             msgspec.structs.replace(record, party_commitment=commitment)

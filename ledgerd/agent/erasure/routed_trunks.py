@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from ledgerd.cdr.call_routes import decode_routes, encode_routes
 from ledgerd.cdr.mentions import MentionFinder
+from ledgerd.vault.encoding.record_blocks import replace_route_lists
 from ledgerd.vault.vault import Vault
 
 
@@ -29,17 +30,17 @@ def erase_routed_trunks(vault: Vault, trunks: Collection[str]) -> None:
     with vault.transaction() as db:
         if _has_table(db, "matched_trunk"):
             db.executemany("DELETE FROM matched_trunk WHERE trunk = ?", zip(trunks))
+        replacements = {}
         for number, text in _read_route_lists(db):
             routes = decode_routes(text)
             erased = tuple(replace(route, trunk="") if route.trunk in trunks else route for route in routes)
             if erased != routes:
                 db.execute("INSERT OR IGNORE INTO route_list (routes) VALUES (?)", (encode_routes(erased),))
-                db.execute(
-                    "UPDATE record SET route_list = (SELECT number FROM route_list WHERE routes = ?) "
-                    "WHERE route_list = ?",
-                    (encode_routes(erased), number),
-                )
-                db.execute("DELETE FROM route_list WHERE number = ?", (number,))
+                query = "SELECT number FROM route_list WHERE routes = ?"
+                (replacements[number],) = db.execute(query, (encode_routes(erased),)).fetchone()
+        replace_route_lists(db, replacements)
+        db.executemany("UPDATE record SET route_list = ?2 WHERE route_list = ?1", replacements.items())
+        db.executemany("DELETE FROM route_list WHERE number = ?", zip(replacements))
 
 
 def _read_route_lists(db: sqlite3.Connection) -> list[tuple[int, str]]:

@@ -1,6 +1,6 @@
 """Finds and erases all records of a person in a vault, and the trunks that are named after the person.
 
-The vault's keys lead only to records whose caller or callee was read correctly. So every record is also searched.
+The vault's indexes lead only to records whose caller or callee was read correctly. So every record is also searched.
 
 Source: docs/operate/privacy.md, "Erase personal data".
 """

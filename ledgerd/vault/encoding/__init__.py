@@ -1,1 +1,1 @@
-"""Encodes and compresses private fields before they are encrypted."""
+"""Compact encodings of what a vault stores beside the private fields: salts, positions and routes."""

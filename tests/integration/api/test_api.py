@@ -39,6 +39,7 @@ from ledgerd.audit.chain.export import export_chain
 from ledgerd.audit.receipts.receipt import verify_receipt
 from ledgerd.node.monitoring.node_status import SyncState
 from ledgerd.node.record_packer import LIFETIME_MS, Overloaded
+from ledgerd.vault.encoding.record_blocks import rows_after, write_rows
 from ledgerd.vault.key_files import month_of
 from ledgerd.vault.vault import Vault, VaultEntry
 from tests.integration.api.api_kit import (
@@ -366,7 +367,7 @@ async def test_record_with_a_lost_vault_position_is_not_stored_twice(tmp_path):
         _, first = await api.post("/v1/records", [document(1), document(2)])
     kept = first["results"][1]
     vault = Vault(tmp_path / "vault", SECRET)
-    vault._db.execute("UPDATE record SET tx_id = NULL, tx_index = NULL")
+    write_rows(vault._db, [row._replace(tx_id=None, tx_index=None) for row in rows_after(vault._db, 0, 1_000)])
     vault.store([VaultEntry(b"k" * 16, NOW_MS, b"c" * 32, None)])
     vault.close()
     async with serving(tmp_path, node) as api:
@@ -762,10 +763,10 @@ async def test_calls_refused_on_a_full_disk_take_no_vault_space(api, monkeypatch
 async def test_a_full_vault_is_507_and_keeps_nothing_half(api):
     (pages,) = api.vault._db.execute("PRAGMA page_count").fetchone()
     api.vault._db.execute(f"PRAGMA max_page_count = {pages}")
-    assert (await api.post("/v1/records", [with_private(number) for number in range(200)]))[0] == 507
+    assert (await api.post("/v1/records", [with_private(number) for number in range(800)]))[0] == 507
     assert api.node.submissions == 0
     api.vault._db.execute("PRAGMA max_page_count = 100000")
-    assert (await api.post("/v1/records", [with_private(number) for number in range(200)]))[0] == 201
+    assert (await api.post("/v1/records", [with_private(number) for number in range(800)]))[0] == 201
 
 
 async def test_overloaded_node_gives_503_with_retry_after(api, monkeypatch):

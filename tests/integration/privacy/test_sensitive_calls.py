@@ -122,7 +122,7 @@ def test_no_file_has_the_parties_of_a_sensitive_call(tmp_path: Path) -> None:
     assert sorted(record["setup_ms"] % 60_000 == 0 for record in records) == [False, True, True, True]
     data = tmp_path / "data"
     secrets = secrets_of(data)
-    assert found_in(tmp_path, USUAL, secrets) == {"usual-calls", next(data.glob("vault/keys-*.jsonl")).name}
+    assert found_in(tmp_path, USUAL, secrets) == {"usual-calls"}
     assert [found_in(tmp_path, number, secrets) for number in SECRETLY] == [set()] * 4
     # Nor is anything of them in what the member can decrypt.
     vault = Vault(data / "vault", secrets[0])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import runpy
 import subprocess
 import sys
 from importlib import import_module
@@ -101,16 +100,6 @@ def test_a_simulation_runs(environment):
     assert "every invariant held" in run(environment, SCRIPTS / "simulate", "--seed", "1", "--slots", "2")
 
 
-def test_make_packing_writes_a_dictionary(tmp_path, monkeypatch):
-    main = runpy.run_path(str(SCRIPTS / "make-packing"))["main"]
-    (tmp_path / "ledgerd" / "vault" / "encoding").mkdir(parents=True)
-    (tmp_path / "tests").symlink_to(ROOT / "tests")
-    main.__globals__.update(ROOT=tmp_path, DOCUMENTS=20, TIMES=1, BYTES=2_048)
-    monkeypatch.setattr(sys, "argv", ["make-packing", "9"])
-    main()
-    assert (tmp_path / "ledgerd" / "vault" / "encoding" / "packing_9.dict").stat().st_size > 1_000
-
-
 @pytest.mark.parametrize("name", ["bundle-jssip", "check-lowest", "docs", "lock", "package", "release", "sanitize"])
 def test_a_script_that_downloads_or_compiles_has_valid_syntax(environment, name):
     run(environment, "bash", "-n", SCRIPTS / name)
@@ -123,7 +112,6 @@ def test_a_script_that_downloads_or_compiles_has_valid_syntax(environment, name)
         ("sh", "bundle-jssip", "Makes ledgerd/explorer/vendor/jssip.js"),
         ("bash", "check-javascript", "Check the JavaScript"),
         ("bash", "lock", "Regenerate requirements.lock"),
-        ("python", "make-packing", "Train a dictionary"),
         ("python", "make-tables", "Compute the G.107"),
     ],
 )

@@ -14,7 +14,8 @@ from tests.ledgerd.vault.vault_kit import SECRET, entry
 
 async def test_vault_damage_is_found_and_remembered_after_a_restart(tmp_path: Path) -> None:
     vault = Vault(tmp_path / "vault", SECRET)
-    vault.store([entry(vault, number) for number in range(1, 60)])
+    for first in (1, 21, 41):
+        vault.store([entry(vault, number) for number in range(first, first + 20)])
     vault.close()
     damage(tmp_path / "vault", 3, 44)
     for is_first in (True, False):

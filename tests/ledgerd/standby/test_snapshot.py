@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 from contextlib import closing
+from random import Random
 
 import pytest
 
@@ -24,7 +25,8 @@ from ledgerd.standby.changes import (
 from ledgerd.standby.file_changes import FileOpener
 from ledgerd.standby.snapshot import stream_snapshot
 from ledgerd.vault.vault import Vault
-from tests.ledgerd.vault.vault_kit import SECRET, entry, key, private_part
+from tests.ledgerd.vault.segments.kit import PARTIES, proven_fields, store
+from tests.ledgerd.vault.vault_kit import SECRET, entry, forget, key, private_part
 
 DATA = "chains/a/data"
 
@@ -97,7 +99,8 @@ def test_only_the_written_parts_of_vault_and_segment_are_read(pair, vault, monke
     (segment := pair.home / DATA / "1.seg").write_bytes(bytes(100 * BLOCK_BYTES))
     pair.update()
     for first in range(0, 20_000, 2_000):
-        vault.store([entry(vault, number) for number in range(first, first + 2_000)])
+        callers = {number: Random(number).randbytes(200).hex() for number in range(first, first + 2_000)}
+        vault.store([entry(vault, number, caller=caller) for number, caller in callers.items()])
     pair.update()
     vault.store([entry(vault, 20_000)])
     with segment.open("ab") as file:
@@ -111,6 +114,26 @@ def test_only_the_written_parts_of_vault_and_segment_are_read(pair, vault, monke
     assert take_inventory(pair.home)[database] == take_inventory(pair.copy)[database]
     with closing(Vault(pair.copy / DATA / "vault", SECRET)) as copied:
         assert copied.private_part(key(20_000)) == private_part()
+
+
+def test_an_erasure_removes_the_old_keys_and_segments_from_the_copy(pair, vault, monkeypatch):
+    monkeypatch.setattr("ledgerd.vault.segments.writer.SEGMENT_RECORDS", 20)
+    commitments, copy = store(vault, range(50)), pair.copy / DATA / "vault"
+    pair.update()
+    traces = [line[41:73] for line in (copy / "keys-2026-11.jsonl").read_bytes().splitlines()]
+    traces += [body[:40] for (body,) in vault._db.execute("SELECT body FROM piece")]
+
+    def count_traces():
+        copied = b"".join(path.read_bytes() for path in copy.iterdir())
+        return sum(trace in copied for trace in traces)
+
+    assert count_traces() == 6
+    forget(vault, PARTIES[0])
+    pair.update()
+    assert count_traces() == 0
+    with closing(Vault(copy, SECRET)) as copied:
+        assert copied.calls_of(PARTIES[0]) == []
+        assert proven_fields(copied, commitments) == proven_fields(vault, commitments)
 
 
 def test_books_and_chain_are_of_one_moment(pair, vault, monkeypatch):

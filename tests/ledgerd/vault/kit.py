@@ -6,6 +6,7 @@ import json
 import sqlite3
 from pathlib import Path
 
+from ledgerd.vault.encoding.record_blocks import rows_after
 from ledgerd.vault.vault import Vault
 from tests.ledgerd.vault.vault_kit import key
 
@@ -20,11 +21,11 @@ WHOLE_CDR = json.loads((Path(__file__).parents[1] / "fixtures" / "packed-kamaili
 
 
 def damage(directory: Path, *numbers: int) -> None:
-    """Change a byte in the private parts of some records."""
+    """Change a byte in the pieces of segments that contain some records."""
     db = sqlite3.connect(directory / "vault.sqlite")
-    for number in numbers:
-        (body,) = db.execute("SELECT callee_body FROM record WHERE record_key = ?", (key(number),)).fetchone()
-        altered = body[:-1] + bytes([body[-1] ^ 1])
-        db.execute("UPDATE record SET callee_body = ? WHERE record_key = ?", (altered, key(number)))
+    rows = [row for row in rows_after(db, 0, 100_000) if row.record_key in map(key, numbers)]
+    query = "SELECT number, body FROM piece WHERE segment = ? AND ? BETWEEN first AND last"
+    for piece, body in dict(db.execute(query, (row.segment, row.number)).fetchone() for row in rows).items():
+        db.execute("UPDATE piece SET body = ? WHERE number = ?", (body[:-1] + bytes([body[-1] ^ 1]), piece))
     db.commit()
     db.close()

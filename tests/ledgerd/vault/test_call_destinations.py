@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
@@ -24,7 +23,6 @@ from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.vault.call_destinations import find_destinations, find_parties, parse_query
 from ledgerd.vault.key_files import month_of
-from ledgerd.vault.private_parts import decrypt_parties
 from ledgerd.vault.vault import Vault
 from tests.ledgerd.agent.agent_kit import GENESIS, NOW_MS, SECRET, cdr
 from tests.ledgerd.cdr.kit import linking
@@ -134,15 +132,13 @@ def test_a_call_keeps_its_route_when_its_trunk_is_removed_or_its_number_erased(t
 
 
 @pytest.mark.parametrize("change", ["none", "party erased", "month erased", "discarded", "replaced", "rerouted"])
-@pytest.mark.parametrize("room", [10, 2], ids=["room", "full"])
-def test_callees_in_memory_equal_those_in_the_database(tmp_path, monkeypatch, change, room) -> None:
-    monkeypatch.setattr("ledgerd.vault.stored_record.RECENT_RECORDS_MAX", room)
+def test_callees_in_memory_follow_changes_in_the_database(tmp_path, change) -> None:
     own, vault = linking("bora", {"address": "192.0.2.1"}), Vault(tmp_path / "vault", SECRET)
     assert vault.routes_and_callees([]) == ({}, {})
     numbers: list[str | None] = [f"+3312345678{n}" for n in range(3)]
     calls = [keep_calls(vault, own, cdr(n, to=f"sip:{to}@b", src_ip="192.0.2.1"))[0] for n, to in enumerate(numbers)]
     keys = [bytes.fromhex(key) for key, _ in calls]
-    assert not vault.erasure_reports.create_report(Mock())
+    assert len(vault.routes_and_callees(keys)[1]) == 3
     match change:
         case "party erased":
             vault.erasure.erase_party(numbers[0], reason="asked", now_ms=NOW_MS)
@@ -159,12 +155,5 @@ def test_callees_in_memory_equal_those_in_the_database(tmp_path, monkeypatch, ch
         case "rerouted":
             vault.store_routes({keys[0]: '[["cora"]]'})
     expected = vault.routes_of(keys), {key: to.encode() for key, to in zip(keys, numbers, strict=True) if to}
-    decrypt = Mock(wraps=decrypt_parties)
-    monkeypatch.setattr("ledgerd.vault.stored_record.decrypt_parties", decrypt)
     assert vault.routes_and_callees(keys) == expected
-    if change == "none":
-        assert sum(len(call.args[1]) for call in decrypt.call_args_list) == max(3 - room, 0)
-    decrypt.reset_mock()
-    assert vault.routes_and_callees(keys) == expected
-    assert sum(len(call.args[1]) for call in decrypt.call_args_list) == len(expected[1])
     vault.close()

@@ -20,11 +20,12 @@ from hypothesis import strategies as st
 
 from ledger.commitment import PRIVATE_FIELDS, make_private_part
 from ledger.errors import ConfigError, FieldError, StoreDamaged
-from ledgerd.vault import erasure as erasure_module
 from ledgerd.vault import key_files as vault_keys
-from ledgerd.vault import party_index, party_index_merging, vault_files
+from ledgerd.vault import vault_files
 from ledgerd.vault.erasure import VaultEraser
 from ledgerd.vault.key_files import end_of_month_ms, month_of
+from ledgerd.vault.old_rows import erasure as erasure_module
+from ledgerd.vault.old_tables import party_index, party_index_merging
 from ledgerd.vault.private_parts import LoggedErasure
 from ledgerd.vault.retention import Retention
 from ledgerd.vault.vault import Vault, VaultEntry
@@ -44,9 +45,11 @@ from tests.ledgerd.vault.erasure_kit import (
 ALL = set(PRIVATE_FIELDS)
 NONE: set[str] = set()
 
+only_rows = pytest.mark.parametrize("layout", ["rows"], indirect=True)
+
 
 @pytest.fixture
-def keeper(tmp_path: Path) -> Iterator[Keeper]:
+def keeper(tmp_path: Path, layout: str) -> Iterator[Keeper]:
     """Return an empty vault."""
     made = Keeper(tmp_path / "vault")
     yield made
@@ -91,6 +94,7 @@ def test_both_may_be_forgotten_one_after_the_other(keeper: Keeper) -> None:
     assert keeper.vault.erasure.logged_erasures() == [first, second]
 
 
+@only_rows
 def test_erased_data_leaves_no_trace_on_disk(keeper: Keeper) -> None:
     keeper.put(1)
     keeper.put(2, setup_ms=DECEMBER_MS)
@@ -105,6 +109,7 @@ def test_erased_data_leaves_no_trace_on_disk(keeper: Keeper) -> None:
     assert not any(text.encode() in written for text in (ANNA, ANNA[1:], BEN, "call-1"))
 
 
+@only_rows
 def test_restored_database_does_not_reveal_erased_fields(keeper: Keeper) -> None:
     """What a backup of the database holds is lost with the keys, and is shown as shredded, not as damaged."""
     keeper.put(1)
@@ -155,7 +160,7 @@ def test_impossible_shredding_is_refused_before_any_change(keeper: Keeper, party
     assert keeper.shown(1) == ALL
 
 
-def test_erasing_a_month_leaves_other_months_intact(keeper: Keeper) -> None:
+def test_erasing_a_month_leaves_other_months_intact(keeper: Keeper, layout: str) -> None:
     keeper.put(1)
     keeper.put(2, setup_ms=DECEMBER_MS)
     done = keeper.vault.erasure.erase_month("2026-11", reason="asked to", now_ms=NOW_MS)
@@ -164,7 +169,7 @@ def test_erasing_a_month_leaves_other_months_intact(keeper: Keeper) -> None:
     keeper.reopen()
     assert keeper.all_shown() == [NONE, ALL, ALL]
     # What is there of the month are the keys of the call that came in since.
-    assert len((keeper.folder / "keys-2026-11.jsonl").read_text().splitlines()) == 2
+    assert len((keeper.folder / "keys-2026-11.jsonl").read_text().splitlines()) == (2 if layout == "rows" else 1)
     for wrong in ("2026-13", "2026-1", "1969-12", "2026-11-01", "held", ""):
         with pytest.raises(ConfigError, match="invalid month"):
             keeper.vault.erasure.erase_month(wrong, reason="asked to", now_ms=NOW_MS)
@@ -172,9 +177,10 @@ def test_erasing_a_month_leaves_other_months_intact(keeper: Keeper) -> None:
 
 def test_new_records_reuse_the_space_of_an_erased_month(keeper: Keeper) -> None:
     def pages_after_month(first: int, setup_ms: int) -> int:
-        values = {"caller": ANNA, "callee": BEN, "raw": Random(first).randbytes(900).hex()}
-        part = make_private_part(values, [bytes(32)] * 7)
-        keeper.vault.store([VaultEntry(key(first + number), setup_ms, b"c", part) for number in range(2_000)])
+        values = {"caller": ANNA, "callee": BEN}
+        raws = [Random(first + number).randbytes(900).hex() for number in range(2_000)]
+        parts = [make_private_part(values | {"raw": raw}, [bytes(32)] * 7) for raw in raws]
+        keeper.vault.store([VaultEntry(key(number), setup_ms, b"c", part) for number, part in enumerate(parts, first)])
         return int(keeper.vault._db.execute("PRAGMA page_count").fetchone()[0])
 
     one_month = pages_after_month(0, NOVEMBER_MS)
@@ -182,6 +188,7 @@ def test_new_records_reuse_the_space_of_an_erased_month(keeper: Keeper) -> None:
     assert pages_after_month(2_000, DECEMBER_MS) < 1.2 * one_month
 
 
+@only_rows
 def test_calls_are_stored_and_read_while_a_month_is_erased(keeper: Keeper, monkeypatch: pytest.MonkeyPatch) -> None:
     """Late calls of the same month too. Records whose keys are gone already count as erased, not as damaged."""
     monkeypatch.setattr(erasure_module, "BATCH_RECORDS", 5)
@@ -209,6 +216,7 @@ def test_calls_are_stored_and_read_while_a_month_is_erased(keeper: Keeper, monke
     assert indexed <= 2 * len(late) * party_index_merging.ENTRY_BYTES
 
 
+@only_rows
 def test_a_damaged_record_does_not_keep_a_subject_from_being_forgotten(keeper: Keeper) -> None:
     keeper.put(1)
     keeper.put(2)
@@ -313,6 +321,7 @@ def test_concurrent_retention_runs_erase_each_month_once(keeper: Keeper, monkeyp
     assert [one.what for one in erasure.logged_erasures()] == ["2026-11", "2026-12"]
 
 
+@only_rows
 def test_a_damaged_record_under_a_hold_stops_the_shredding_that_would_lose_it(keeper: Keeper) -> None:
     keeper.put(1)
     keeper.vault.erasure.holds.place(reason="dispute", who="billing", now_ms=NOW_MS, records=[key(1)])
@@ -395,7 +404,7 @@ def crashing_at(monkeypatch: pytest.MonkeyPatch, step: int, *, before: bool) -> 
 
     with monkeypatch.context() as patch:
         patch.setattr(vault_files.VaultFiles, "transaction", transaction)
-        patch.setattr(vault_keys.KeyFile, "ensure_keys", durable(vault_keys.KeyFile.ensure_keys))
+        patch.setattr(vault_keys.KeyFile, "_append", durable(vault_keys.KeyFile._append))
         patch.setattr(vault_keys.KeyFile, "_replace", durable(vault_keys.KeyFile._replace))
         yield
 
@@ -436,6 +445,7 @@ WAYS = {
 
 @pytest.mark.parametrize("before", [True, False])
 @pytest.mark.parametrize("way", WAYS)
+@pytest.mark.usefixtures("old_rows")
 def test_erasure_operations_are_atomic_across_a_crash_at_any_step(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: str, before: bool
 ) -> None:

@@ -20,6 +20,8 @@ NOVEMBER_MS = 1_795_231_128_494
 ANNA, CLEO, BEN = "+442071838750", "+12025550123", "sip:ben@host.test"
 TX_ID = b"t" * 32
 
+only_rows = pytest.mark.parametrize("layout", ["rows"], indirect=True)
+
 
 def part(number: int, caller: str) -> PrivatePart:
     """Return a private part."""
@@ -38,7 +40,7 @@ def left(vault: Vault) -> list[tuple[int, int]]:
 
 
 @pytest.fixture
-def vault(tmp_path: Path):
+def vault(tmp_path: Path, layout: str):
     """Return a vault with a call of Anna's and one of Cleo's, and a copy of it in ``backup``."""
     opened = Vault(tmp_path / "vault", SECRET)
     put(opened, 1, ANNA)
@@ -90,6 +92,7 @@ def test_later_hold_keeps_a_record_after_the_first_hold_is_released(vault):
     assert sorted(vault.private_view(key).fields) == ["callee"]
 
 
+@only_rows
 def test_restored_erased_key_is_detected(vault, tmp_path):
     vault.erasure.erase_party(ANNA, reason="asked to", now_ms=NOVEMBER_MS)
     vault.close()
@@ -106,6 +109,7 @@ def test_restored_erased_key_is_detected(vault, tmp_path):
     again.close()
 
 
+@only_rows
 def test_restored_erased_fields_are_detected(vault):
     (body,) = vault._db.execute("SELECT caller_body FROM record WHERE number = 1").fetchone()
     vault.erasure.erase_month("2026-11", reason="over", now_ms=NOVEMBER_MS)
@@ -113,7 +117,7 @@ def test_restored_erased_fields_are_detected(vault):
     assert left(vault) == [(1, 0)]
 
 
-def test_backup_that_can_decrypt_erased_data_is_named(vault, tmp_path):
+def test_backup_that_can_decrypt_erased_data_is_named(vault, tmp_path, layout):
     inspection, copy = vault.erasure_check, tmp_path / "backup" / "monday" / "keys-2026-11.jsonl"
     assert inspection.count_erased_keys_in(tmp_path / "backup") == {}
     vault.erasure.erase_party(ANNA, reason="asked to", now_ms=NOVEMBER_MS)
@@ -122,7 +126,7 @@ def test_backup_that_can_decrypt_erased_data_is_named(vault, tmp_path):
     put(vault, 3, ANNA)
     assert inspection.count_erased_keys_in(tmp_path / "backup") == {copy: 1}
     vault.erasure.erase_month("2026-11", reason="over", now_ms=NOVEMBER_MS)
-    assert inspection.count_erased_keys_in(tmp_path / "backup") == {copy: 3}
+    assert inspection.count_erased_keys_in(tmp_path / "backup") == {copy: 3 if layout == "rows" else 1}
     assert inspection.count_erased_keys_in(tmp_path / "vault") == {}
     copy.write_text("no line of keys\n")
     with pytest.raises(StoreDamaged, match="monday"):
@@ -136,7 +140,7 @@ def test_keys_of_another_vault_in_a_backup_are_not_erased_ones(vault, tmp_path):
     assert vault.erasure_check.count_erased_keys_in(tmp_path / "backup") == {}
 
 
-def test_record_that_mentions_a_party_is_erased_when_its_hold_ends(vault, tmp_path):
+def test_record_that_mentions_a_party_is_erased_when_its_hold_ends(vault, tmp_path, layout):
     key, finder = (3).to_bytes(16), MentionFinder(ANNA)
     fields = {"caller": "trunk", "callee": BEN, "raw": f'{{"rpid": "<sip:{ANNA}@host.test>"}}'}
     vault.store([VaultEntry(key, NOVEMBER_MS, b"d", make_private_part(fields, [bytes([i]) * 32 for i in range(7)]))])
@@ -150,7 +154,8 @@ def test_record_that_mentions_a_party_is_erased_when_its_hold_ends(vault, tmp_pa
     vault.erasure.holds.release(hold.number, who="legal", now_ms=NOVEMBER_MS)
     assert set(vault.private_view(key).fields) == {"caller", "callee"}
     assert vault.erasure_check.find_mentions(finder).found == []
-    assert vault.erasure_check.count_erased_mentions_in(tmp_path / "copy") == 1
+    # The copy of a segment is useless without its old key.
+    assert vault.erasure_check.count_erased_mentions_in(tmp_path / "copy") == (layout == "rows")
 
 
 def test_remaining_data_matches_the_commitments(vault):

@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import StoreFull
-from ledgerd.vault import hash_index, index_runs, key_lines, migration, party_index, schema
+from ledgerd.vault import hash_index, index_runs, key_lines, migration, schema
 from ledgerd.vault.keyed_hashes import KeyedHashes
+from ledgerd.vault.old_tables import party_index
 from ledgerd.vault.vault import Vault, VaultEntry, VaultRow
 from ledgerd.vault.vault_files import VaultFiles
 from tests.ledgerd.vault.vault_kit import entry, forget, private_part
@@ -24,7 +25,9 @@ CALLERS = [f"+44207183875{number}" for number in range(4)]
 RINGER, RUNG = b"r" * 16, b"e" * 16
 CALLEE = "sip:anna.example@host.test"
 
-olds = pytest.mark.parametrize("version", schema.CONVERTIBLE_VERSIONS)
+VERSIONS = [version for version in schema.CONVERTIBLE_VERSIONS if version < 9]
+"""Those with a fixture. A vault of format 9 is written by its release, in ``old_rows``."""
+olds = pytest.mark.parametrize("version", VERSIONS)
 
 
 def key(number: int) -> bytes:
@@ -96,7 +99,8 @@ def test_older_vault_works_like_a_new_one(tmp_path, version):
     content = vault.content_hash(b"new")
     vault.store([VaultEntry(key(3), NOVEMBER_MS, content, None), VaultEntry(key(9), NOVEMBER_MS, content, None)])
     assert vault.find([key(3), key(9)]) == dict.fromkeys([key(3), key(9)], VaultRow(content, None, 0))
-    assert vault._db.execute("SELECT count(*), max(number) FROM record").fetchone() == (6, 8)
+    assert [record.number for record in vault.records_before(None, 9)][::5] == [8, 1]
+    assert len(vault.records_after(0, 9)) == 6
     vault.erasure.holds.release(1, who="legal", now_ms=NOVEMBER_MS)
     assert sorted(vault.private_view(key(0)).fields) == ["callee"]
     vault.close()
@@ -120,9 +124,7 @@ def test_older_key_file_keeps_its_layout_until_its_month_is_erased(tmp_path):
 
 def test_migrated_vault_has_the_same_schema_as_a_new_one(tmp_path):
     tables = []
-    for number, folder in enumerate(
-        [tmp_path / "new", *(vault_of(tmp_path / f"{v}", v) for v in schema.CONVERTIBLE_VERSIONS)]
-    ):
+    for number, folder in enumerate([tmp_path / "new", *(vault_of(tmp_path / f"{v}", v) for v in VERSIONS)]):
         vault = Vault(folder, SECRET)
         found = vault._db.execute("SELECT name, sql FROM sqlite_master WHERE name <> 'sqlite_sequence' ORDER BY name")
         # Comments aside, which are for who reads the database.
@@ -240,7 +242,7 @@ def test_migration_is_reported_and_announced_in_advance_if_long(tmp_path, versio
     monkeypatch.setattr(migration, "NOTIFY_RECORDS_MIN", 100)
     told: list[str] = []
     Vault(vault_of(tmp_path / "few", version, more=10), SECRET, told.append).close()
-    converted = f"vault converted from format {version} to 9: earlier releases cannot open it any more"
+    converted = f"vault converted from format {version} to 10: earlier releases cannot open it any more"
     assert told == [converted]
     folder = vault_of(tmp_path / "many", version, more=100)
     Vault(folder, SECRET, told.append).close()

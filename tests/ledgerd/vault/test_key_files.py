@@ -70,8 +70,7 @@ def test_a_damaged_line_does_not_hide_other_subjects_from_a_scan(tmp_path: Path)
             again.ensure_keys({b"s" * 16})
 
 
-def test_keys_evicted_from_the_cache_are_reloaded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(vault_keys, "KEYS_CACHED_MAX", 3)
+def test_existing_keys_are_read_again(tmp_path: Path) -> None:
     subjects = [bytes([number]) * 16 for number in range(1, 21)]
     file, there = KeyFile(tmp_path, "2026-11", SECRET), dict[bytes, bytes]()
     for start in range(0, 20, 2):
@@ -79,7 +78,6 @@ def test_keys_evicted_from_the_cache_are_reloaded(tmp_path: Path, monkeypatch: p
     assert len(set(there.values())) == len(file) == 20
     assert {one: file.ensure_keys({one})[one] for one in subjects[::-1]} == there
     assert KeyFile(tmp_path, "2026-11", SECRET).ensure_keys(set(subjects)) == there
-    assert len(file._ready) + len(file._ready_before) <= 6
 
 
 def test_subject_gets_a_new_key_on_a_new_line_after_erasure(tmp_path: Path) -> None:

@@ -69,7 +69,7 @@ def test_vault_lookups_agree_with_a_dict(tmp_path_factory, steps, tail_records):
                 vault.close()
                 vault = Vault(folder, SECRET)
             assert vault.find([key(number) for number in range(31)]) == known
-        assert vault._db.execute("SELECT count(*) FROM record").fetchone() == (len(known),)
+        assert len(vault.records_after(0, 1_000)) == len(known)
         vault.close()
 
 
@@ -100,16 +100,18 @@ def test_an_index_of_another_database_is_rebuilt(tmp_path, monkeypatch, records)
     again.close()
 
 
-def test_index_rebuild_skips_only_the_records_on_a_damaged_page(tmp_path):
-    keys = [sha256(b"%d" % number).digest()[:16] for number in range(200)]
+def test_index_rebuild_skips_only_the_records_on_a_damaged_page(tmp_path, layout):
+    keys = [sha256(b"%d" % number).digest()[:16] for number in range(2_000)]
     vault = Vault(tmp_path, SECRET)
     vault.store(
-        [VaultEntry(one, NOVEMBER_MS, bytes(1_000), None) for one in keys],
+        [VaultEntry(one, NOVEMBER_MS, bytes(32), None) for one in keys],
         [RecordPosition(one, b"t", 0) for one in keys],
     )
     vault.close()
+    for index in tmp_path.glob("index-*"):
+        index.unlink()
     data = bytearray((tmp_path / "vault.sqlite").read_bytes())
-    page = data.index(keys[100]) // PAGE_BYTES * PAGE_BYTES
+    page = data.index(keys[1_000]) // PAGE_BYTES * PAGE_BYTES
     intact = {one for one in keys if one not in data[page : page + PAGE_BYTES]}
     data[page : page + 100] = b"\xff" * 100
     (tmp_path / "vault.sqlite").write_bytes(data)

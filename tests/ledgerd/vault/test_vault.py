@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError, StoreFull, StoreLocked, StoreVersion
 from ledgerd.vault import key_files as vault_keys
-from ledgerd.vault import party_index
 from ledgerd.vault.key_files import KeyFile, month_of
+from ledgerd.vault.old_tables import party_index
 from ledgerd.vault.vault import RecordPosition, Vault, VaultEntry, VaultRow
 from tests.ledgerd.vault.vault_kit import (
     CALL_ID,
@@ -106,6 +106,7 @@ def test_only_the_owner_can_open_the_files(tmp_path, vault):
     assert (tmp_path / "vault").stat().st_mode & 0o777 == 0o700
 
 
+@pytest.mark.usefixtures("old_rows")
 def test_one_key_for_each_subject_and_month(tmp_path, vault):
     other = "+12025550123"
     vault.store(
@@ -133,9 +134,9 @@ def test_open_vault_cannot_be_opened_a_second_time(tmp_path, vault):
 
 
 def test_another_format_is_refused(tmp_path, vault):
-    vault._db.execute("PRAGMA user_version = 10")
+    vault._db.execute("PRAGMA user_version = 11")
     vault.close()
-    with pytest.raises(StoreVersion, match="expected 9, found 10"):
+    with pytest.raises(StoreVersion, match="expected 10, found 11"):
         Vault(tmp_path / "vault", SECRET)
 
 
@@ -162,6 +163,7 @@ BODIES = ("caller_body", "callee_body", "rest_body")
 
 
 @pytest.mark.parametrize("column", BODIES)
+@pytest.mark.usefixtures("old_rows")
 def test_a_flipped_byte_of_a_body_is_found(vault, column):
     vault.store([entry(vault, 1), entry(vault, 2)])
     (body,) = vault._db.execute(f"SELECT {column} FROM record WHERE record_key = ?", (key(1),)).fetchone()
@@ -173,6 +175,7 @@ def test_a_flipped_byte_of_a_body_is_found(vault, column):
 
 
 @pytest.mark.parametrize("column", BODIES)
+@pytest.mark.usefixtures("old_rows")
 def test_a_body_moved_to_another_record_is_found(vault, column):
     """The record key is associated data: a body proves which record it belongs to."""
     vault.store([entry(vault, 1), entry(vault, 2)])
@@ -182,6 +185,7 @@ def test_a_body_moved_to_another_record_is_found(vault, column):
         vault.private_part(key(2))
 
 
+@pytest.mark.usefixtures("old_rows")
 def test_bodies_of_caller_and_callee_cannot_be_exchanged(vault):
     """Somebody who calls himself has one key for both sides."""
     vault.store([VaultEntry(key(1), NOVEMBER_MS, b"c" * 32, private_part(CALLEE))])
@@ -234,7 +238,7 @@ def test_full_disk_keeps_existing_data(vault):
     (pages,) = vault._db.execute("PRAGMA page_count").fetchone()
     vault._db.execute(f"PRAGMA max_page_count = {pages}")
     with pytest.raises(StoreFull):
-        vault.store([entry(vault, number) for number in range(2, 500)])
+        vault.store([entry(vault, number) for number in range(2, 5_000)])
     assert vault.private_part(key(1)) == private_part()
     assert vault.find([key(2)]) == {}
     vault._db.execute("PRAGMA max_page_count = 100000")

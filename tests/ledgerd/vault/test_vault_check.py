@@ -19,8 +19,11 @@ COUNT = 3 * PORTION_RECORDS + 5
 def directory(tmp_path: Path) -> Path:
     """A vault with the calls of one number forgotten."""
     vault = Vault(tmp_path / "vault", SECRET)
-    vault.store([entry(vault, number, caller=f"+1202555{number % 7:04d}") for number in range(1, COUNT + 1)])
+    entries = [entry(vault, number, caller=f"+1202555{number % 7:04d}") for number in range(1, COUNT + 1)]
+    vault.store(entries[:-5])
     forget(vault, "+12025550003")
+    for piece in (entries[-5:-3], entries[-3:-1], entries[-1:]):
+        vault.store(piece)
     vault.close()
     return tmp_path / "vault"
 
@@ -38,11 +41,10 @@ def test_erased_data_is_not_reported_as_damage(directory: Path) -> None:
     vault.close()
 
 
-def test_every_damaged_record_is_named(directory: Path) -> None:
-    damage(directory, 2, PORTION_RECORDS + 4, PORTION_RECORDS + 5)
+def test_a_record_of_every_damaged_piece_is_named(directory: Path) -> None:
+    damage(directory, COUNT - 3, COUNT)
     vault = Vault(directory, SECRET)
-    assert [key(number).hex() in error.what for number, error in zip((2, 24, 25), found(vault), strict=True)] == [
-        True,
+    assert [key(number).hex() in error.what for number, error in zip((61, 65), found(vault), strict=True)] == [
         True,
         True,
     ]

@@ -16,8 +16,11 @@ from typing import NamedTuple
 import pytest
 
 from ledger.commitment import make_private_part
-from ledgerd.vault import erasure, hash_index, index_runs, key_files
+from ledgerd.vault import hash_index, index_runs
 from ledgerd.vault.index_runs import MARK_BYTES
+from ledgerd.vault.old_rows import erasure
+from ledgerd.vault.segments import erasure as segment_erasure
+from ledgerd.vault.segments import writer
 from ledgerd.vault.vault import Vault, VaultEntry
 from ledgerd.vault.vault_files import VaultFiles
 
@@ -106,6 +109,7 @@ def run_and_copy(operation: Callable[[], object], directory: Path, copy: Path, s
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
+@pytest.mark.usefixtures("layout")
 def test_a_killed_vault_shows_the_state_before_or_after_the_operation(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(hash_index, "TAIL_POSITIONS_MAX", 4)
     monkeypatch.setattr(hash_index, "CLOSING_POSITIONS_MIN", 3)
@@ -113,7 +117,9 @@ def test_a_killed_vault_shows_the_state_before_or_after_the_operation(tmp_path, 
     monkeypatch.setattr(hash_index, "MERGED_PER_ADDED", 2)
     monkeypatch.setattr(index_runs, "ENTRIES_PER_HOME_PAGE", 4)
     monkeypatch.setattr(index_runs, "CHUNK_PAGES", 1)
-    monkeypatch.setattr(key_files, "KEYS_CACHED_MAX", 2)
+    monkeypatch.setattr(writer, "SEGMENT_RECORDS", 12)
+    monkeypatch.setattr(writer, "PIECES_MAX", 3)
+    monkeypatch.setattr(segment_erasure, "BATCH_SEGMENTS", 2)
     monkeypatch.setattr(erasure, "BATCH_RECORDS", 4)
     monkeypatch.setattr(os, "fsync", lambda _: None)
     random, notices, kills = Random(seed), [], 0

@@ -21,9 +21,9 @@ from ledger.partner_references import (
     read_references,
 )
 from ledger.util.time_units import DAY_MS, MINUTE_MS
-from ledgerd.vault import party_index, party_index_merging
 from ledgerd.vault.key_lines import DERIVED, make_key_name
 from ledgerd.vault.keyed_hashes import KeyedHashes
+from ledgerd.vault.old_tables import party_index, party_index_merging
 from ledgerd.vault.reference_secrets import read_reference_secrets, write_reference_secrets
 from ledgerd.vault.vault import Vault, VaultEntry
 
@@ -91,8 +91,8 @@ class Guesser:
 
 
 @pytest.fixture
-def vault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Vault]:
-    """Return a vault with all calls, in spans and runs of its index."""
+def vault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, old_rows: None) -> Iterator[Vault]:
+    """Return a vault with all calls as old rows, in spans and runs of its index."""
     monkeypatch.setattr(party_index, "SPAN_RECORDS", 90)
     monkeypatch.setattr(party_index_merging, "SPANS_PER_RUN", 2)
     opened = Vault(tmp_path / "vault", SECRET)

@@ -18,6 +18,7 @@ from ledgerd.cli.ctl import own_calls
 from tests.integration.api.api_kit import AUTH, OWNER, PRIVATE, serving, with_private
 from tests.integration.api_node import NOW_MS
 from tests.ledgerd.vault.kit import forget_marks
+from tests.ledgerd.vault.old_rows.kit import store_rows
 
 DAY_MS = 86_400_000
 CALLER, OTHER = "+442071838750", "+442071838751"
@@ -95,7 +96,7 @@ async def test_remaining_data_is_compared_with_the_chain(api):
 
     api.vault.erasure.erase_party(CALLER, reason="letter 5", now_ms=NOW_MS)
     assert await ask() == vault_verify.VerificationResult(good=["chain: the remaining fields of 6 records match"])
-    api.vault._db.execute("UPDATE record SET leaves = zeroblob(224) WHERE number = 2")
+    api.vault._db.execute("UPDATE record_remains SET leaves = zeroblob(224) WHERE number = 2")
     wrong = ["chain: the remaining fields of 1 record do not match"]
     assert await ask() == vault_verify.VerificationResult(wrong=wrong)
 
@@ -110,7 +111,12 @@ async def test_result_limit_sets_has_more_and_scan_limit_gives_an_error(api, mon
     )
 
 
-async def test_call_id_stored_by_an_older_release_is_found_by_paging(api, monkeypatch):
+@pytest.fixture
+def old_rows(monkeypatch):
+    store_rows(monkeypatch)
+
+
+async def test_call_id_stored_by_an_older_release_is_found_by_paging(old_rows, api, monkeypatch):
     """Call by call is looked through, some at a time; the command and the client go on until it is found."""
     forget_marks(api.vault)
     monkeypatch.setattr(module, "CALLS_MAX", 2)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from ledger.cdr import CallRecord
 from ledger.codec import decode
 from ledgerd.agent.building.build_results import BuildResult, BuiltRecord
+from ledgerd.vault.encoding.salt_trees import Leaf, salts_of
 
 FIXTURES = Path(__file__).parents[2] / "fixtures"
 LAB = json.loads((FIXTURES / "sip-lab-run.json").read_text())
@@ -21,10 +22,16 @@ PHONE = (FIXTURES / "vq-reports" / "rfc6035-session.txt").read_bytes().replace(b
 LINES = (FIXTURES / "kamailio-5.6.3-acc_json-transactions.jsonl").read_bytes().splitlines()
 
 
+def same_salts(count: int) -> tuple[list[Leaf], bytes]:
+    """Stand in for ``new_salts``, so that a record does not depend on chance or on the others in its batch."""
+    leaf = bytes(16), 1
+    return [leaf] * count, salts_of(leaf) * count
+
+
 def comparable(outcome: BuildResult) -> BuildResult:
     """Return an outcome without what comes of chance: salts, and the commitment to them."""
     if not isinstance(outcome, BuiltRecord):
         return outcome
     record = replace(decode(outcome.data, CallRecord), party_commitment=bytes(32))
-    entry = replace(outcome.entry, caller=b"", callee=b"", rest=b"")
+    entry = replace(outcome.entry, leaf=None)
     return BuiltRecord(repr(record).encode(), entry, outcome.warning, outcome.flags)

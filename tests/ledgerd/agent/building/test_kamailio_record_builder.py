@@ -26,6 +26,7 @@ from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.vault.keyed_hashes import KeyedHashes
 from tests.ledgerd.agent.agent_kit import GENESIS, MEMBER, SECRET, cdr
 from tests.ledgerd.agent.building.builder_kit import PROFILES, RULES, made, makers
+from tests.ledgerd.agent.building.kit import same_salts
 
 sys.path.insert(0, str(Path(__file__).parents[4] / "scripts"))
 
@@ -67,8 +68,9 @@ def documents() -> list[bytes]:
 
 @pytest.fixture(autouse=True)
 def _without_chance(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Salts are the same each time."""
+    """Salts and the filling of links are the same each time."""
     monkeypatch.setattr("secrets.token_bytes", bytes)
+    monkeypatch.setattr("ledgerd.vault.entries.new_salts", same_salts)
 
 
 def drafted(profile: CarrierProfile, documents: list[bytes]) -> list[BuiltRecord | None]:

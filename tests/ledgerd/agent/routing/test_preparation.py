@@ -61,7 +61,7 @@ class Carrier(Installation):
             self.from_workers += self.builder.is_mostly_prepared
             # The salts of the private fields are random.
             record = msgspec.structs.replace(*read_records([built.data]), party_commitment=b"")
-            self.records.append((document, slip, record, built.entry.record_key, built.entry.callee_subject))
+            self.records.append((document, slip, record, built.entry.record_key, built.entry.fields.values[1]))
 
     def new_worker(self):
         plan = deserialize_settings(serialize_settings(self.router.plans.current(self.router.table)))

@@ -24,8 +24,8 @@ from contextlib import AbstractContextManager
 from functools import partial
 from typing import Final, NamedTuple
 
-from ledgerd.vault import party_index_merging
 from ledgerd.vault.damaged_tables import rename_tables
+from ledgerd.vault.old_tables import party_index_merging
 
 SPAN_RECORDS: Final = 65_536
 """Minimum number of records in a span. Sorting them takes 30 ms."""

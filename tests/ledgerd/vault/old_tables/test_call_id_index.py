@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledgerd.vault import call_id_index
-from ledgerd.vault.call_id_index import add_call_ids, find_record_numbers
+from ledgerd.vault.old_tables import call_id_index
+from ledgerd.vault.old_tables.call_id_index import find_record_numbers
 from ledgerd.vault.vault import Vault
+from tests.ledgerd.vault.old_rows.kit import add_call_ids
 from tests.ledgerd.vault.vault_kit import CALL_ID, SECRET, entry, key
 
 
@@ -32,6 +33,7 @@ def test_marks_are_where_their_records_are(commits: list[list[bytes]]) -> None:
             assert list(find_record_numbers(db, mark)) == expected[::-1]
 
 
+@pytest.mark.usefixtures("layout")
 def test_a_call_is_found_by_its_call_id(tmp_path):
     vault = Vault(tmp_path / "vault", SECRET)
     vault.store([entry(vault, 1), entry(vault, 2)])
@@ -41,6 +43,7 @@ def test_a_call_is_found_by_its_call_id(tmp_path):
     vault.close()
 
 
+@pytest.mark.usefixtures("old_rows")
 def test_records_of_an_older_release_are_not_indexed_by_call_id(tmp_path):
     vault = Vault(tmp_path / "vault", SECRET)
     vault.store([entry(vault, 1)])

@@ -1,4 +1,4 @@
-"""Reads and decrypts a record of the vault's database.
+"""Reads and decrypts a row of the table ``record``.
 
 Source: docs/operate/privacy.md, "The vault".
 """
@@ -6,24 +6,21 @@ Source: docs/operate/privacy.md, "The vault".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from itertools import compress
 from typing import Final, NamedTuple
 
-from ledgerd.vault.encoding.route_lists import ROUTES_SQL
-from ledgerd.vault.encoding.seeded_fields import decode_party
 from ledgerd.vault.key_files import HELD_FILE
-from ledgerd.vault.private_parts import (
+from ledgerd.vault.old_rows.encryption import (
     DecryptedFields,
     EncryptedBodies,
     PartyKeys,
-    UnreadableBody,
     decrypt_fields,
     decrypt_fields_under_both_keys,
     decrypt_parties,
 )
-from ledgerd.vault.record_rows import EncodedEntry
-from ledgerd.vault.shared_bodies import JOIN_PREVIOUS_SQL, body_sql, sealed_for_sql
+from ledgerd.vault.old_tables.shared_bodies import JOIN_PREVIOUS_SQL, body_sql, sealed_for_sql
+from ledgerd.vault.private_parts import RecordFields, UnreadableBody
 from ledgerd.vault.vault_files import VaultFiles
 
 COLUMNS_SQL: Final = (
@@ -31,15 +28,13 @@ COLUMNS_SQL: Final = (
     f"{body_sql('caller_body')}, {body_sql('callee_body')}, {body_sql('rest_body')}, r.content, {sealed_for_sql()}"
 )
 """The columns of a StoredRecord, from the table ``record``, which must be called ``r``."""
-PARTY_ROWS_SQL: Final = f"""
-    SELECT r.number, r.record_key, {ROUTES_SQL}, r.period, r.has_own_keys, {sealed_for_sql(is_joined=True)},
+_PARTY_ROWS_SQL: Final = f"""
+    SELECT r.number, r.record_key, r.period, r.has_own_keys, {sealed_for_sql(is_joined=True)},
         r.caller, {body_sql("caller_body", is_joined=True)}, r.callee, {body_sql("callee_body", is_joined=True)}
     FROM json_each(?) CROSS JOIN record AS r ON r.number = value {JOIN_PREVIOUS_SQL}"""  # noqa: S608 - names only
 """Takes a JSON array of record numbers."""
-TX_ID_SQL: Final = "iif(typeof(r.tx_id) = 'integer', (SELECT id FROM tx WHERE number = r.tx_id), r.tx_id)"
-"""The id of the transaction of the record ``r``. Before format 9, records had the id itself."""
-RECENT_RECORDS_MAX: Final = 50_000
-"""The most records in ``RecentCallees``. Each takes about 300 bytes."""
+HAS_PRIVATE_DATA_SQL: Final = "(r.caller_body IS NOT NULL OR r.callee_body IS NOT NULL OR r.rest_body IS NOT NULL)"
+"""An SQL condition: whether the record ``r`` still has any encrypted field."""
 
 
 class StoredRecord(NamedTuple):
@@ -73,15 +68,15 @@ def decrypt_record(files: VaultFiles, record: StoredRecord) -> DecryptedFields:
     return decrypt_fields(record.bodies, record.record_key, _keys_of(files, record), record.sealed_for)
 
 
-PartyRow = tuple[int, bytes, str, str, int, bytes, bytes, bytes | None, bytes, bytes | None]
-"""The result of PARTY_ROWS_SQL. A plain tuple, because a check of an invoice reads millions."""
+PartyRow = tuple[int, bytes, str, int, bytes, bytes, bytes | None, bytes, bytes | None]
+"""The result of _PARTY_ROWS_SQL. A plain tuple, because a check of an invoice reads millions."""
 
 
-def decrypt_side(files: VaultFiles, rows: Sequence[PartyRow], side: str) -> dict[bytes, bytes]:
+def _decrypt_side(files: VaultFiles, rows: Sequence[PartyRow], side: str) -> dict[bytes, bytes]:
     """Return the ``caller`` or ``callee`` of the records that still have one. Raises as ``decrypt_record`` does."""
     months = defaultdict[str, list[tuple[bytes, bytes, bytes, bytes]]](list)
     label, parties = side.encode(), dict[bytes, bytes]()
-    for _, record_key, _, period, has_own_keys, sealed_for, caller, caller_body, callee, callee_body in rows:
+    for _, record_key, period, has_own_keys, sealed_for, caller, caller_body, callee, callee_body in rows:
         name, body = (caller, caller_body) if side == "caller" else (callee, callee_body)
         if has_own_keys:
             name = _held_key_name(files, side, record_key) or b""
@@ -101,43 +96,34 @@ def _held_key_name(files: VaultFiles, side: str, record_key: bytes) -> bytes | N
     return files.key_file(HELD_FILE).key_name_of(files.names.party_hash_under_hold(side, record_key))
 
 
-class RecentCallees:
-    """Keeps the routes and callees of new records until settlement asks for them, which saves decrypting them.
+def read_row(files: VaultFiles, number: int) -> StoredRecord:
+    """Return a row that exists."""
+    query = f"SELECT {COLUMNS_SQL} FROM record AS r WHERE number = ?"  # noqa: S608 - names only
+    return StoredRecord(*files.db.execute(query, (number,)).fetchone())
 
-    Its methods need the vault's lock.
+
+def fields_of_row(files: VaultFiles, number: int) -> RecordFields | None:
+    """Return what is left of a row's private part; None if it never had one. Raises as ``decrypt_record`` does."""
+    query = "SELECT leaves, caller_shredding, callee_shredding, rest_shredding FROM record WHERE number = ?"
+    record, (leaves, *erasures) = read_row(files, number), files.db.execute(query, (number,)).fetchone()
+    if not any((record.caller_body, record.callee_body, record.rest_body, *erasures)):
+        return None
+    groups = decrypt_record(files, record).groups
+    if len(groups) < len(erasures):
+        # The erasure of a month deletes the keys long before it reaches the last row.
+        query = "SELECT number FROM shredding WHERE state = 'asked' AND what = ? AND up_to >= ?"
+        (running,) = files.db.execute(query, (record.period, number)).fetchone() or (None,)
+        erasures = [erasure or running for erasure in erasures]
+    return RecordFields([field for group in groups.values() for field in group], leaves, erasures)
+
+
+def parties_of_rows(files: VaultFiles, numbers: Sequence[int], sides: Sequence[str]) -> list[dict[bytes, bytes]]:
+    """Return for each of some SIDES the party of each row that still has one, by record key.
+
+    Raises as ``decrypt_record`` does.
     """
-
-    def __init__(self, files: VaultFiles) -> None:
-        self._records = files.recent
-        self._is_wanted = False
-        self._skipped = 0
-
-    def update(self, stored: Sequence[EncodedEntry], discarded: Iterable[bytes]) -> None:
-        """Note a commit. Nothing is kept before the first request, because a vault may have no settlement."""
-        if not self._is_wanted:
-            return
-        for key in (*discarded, *(entry.record_key for entry in stored)) if self._records else ():
-            self._records.pop(key, None)
-        if len(self._records) + len(stored) <= RECENT_RECORDS_MAX:
-            self._records |= {one.record_key: (one.routes, one.callee) for one in stored if one.routes and one.rest}
-            self._skipped = 0
-            return
-        # The oldest records are requested first, so they stay, unless nobody seems to want them.
-        self._skipped += len(stored)
-        if self._skipped > RECENT_RECORDS_MAX:
-            self._records.clear()
-
-    def take(self, record_keys: Iterable[bytes]) -> tuple[dict[bytes, str], dict[bytes, bytes]]:
-        """Return the routes and the callees of those records that are kept, and forget them."""
-        self._is_wanted = True
-        routes, callees = dict[bytes, str](), dict[bytes, bytes]()
-        for key in record_keys:
-            if (found := self._records.pop(key, None)) is not None:
-                routes[key], callees[key] = found[0], decode_party(found[1])
-        if not self._records:
-            # A dictionary does not shrink otherwise.
-            self._records.clear()
-        return routes, callees
+    rows = files.db.execute(_PARTY_ROWS_SQL, (str(sorted(numbers)),)).fetchall() if numbers else []
+    return [_decrypt_side(files, rows, side) for side in sides]
 
 
 def document_hash_of(files: VaultFiles, record: StoredRecord) -> bytes:

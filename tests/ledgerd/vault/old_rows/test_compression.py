@@ -1,4 +1,4 @@
-"""Private parts are packed, and what was packed once can always be read."""
+"""What earlier releases compressed can always be read."""
 
 from __future__ import annotations
 
@@ -6,17 +6,14 @@ from hashlib import sha256
 from pathlib import Path
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from ledger.codec import encode
 from ledger.commitment import make_private_part
 from ledgerd.cdr.builder import fresh_salts
-from ledgerd.vault.encoding import compression
-from ledgerd.vault.encoding.compression import compress, decompress
-from ledgerd.vault.encoding.seeded_fields import decode_fields
+from ledgerd.vault.old_rows import compression
+from ledgerd.vault.old_rows.compression import decompress
+from ledgerd.vault.old_rows.seeded_fields import decode_fields
 
-CDR = Path(__file__).parents[2] / "fixtures" / "kamailio-5.6.3-expired-dialog.json"
 DICTIONARY = "d7882a1c7b2425d0f58917d72749877518d8a940ee65cbdefad05b69f3d9605d"
 PACKED = "0128b52ffd232404076b0c61000092a46e616d65a576616c7565"
 
@@ -26,21 +23,9 @@ def part(raw: str) -> bytes:
     return encode(make_private_part(values, fresh_salts()).fields[2:])
 
 
-@given(st.text(max_size=300))
-def test_any_part_comes_back(raw: str) -> None:
-    data = part(raw)
-    assert decompress(compress(data)) == data
-
-
 def test_uncompressed_data_is_read_unchanged() -> None:
     data = part("{}")
     assert decompress(data) == data
-
-
-def test_cdr_compresses_to_less_than_a_third() -> None:
-    data = part(CDR.read_text())
-    salts = 5 * 32
-    assert len(compress(data)) - salts < (len(data) - salts) / 3
 
 
 def test_the_dictionary_never_changes() -> None:
@@ -50,7 +35,7 @@ def test_the_dictionary_never_changes() -> None:
     assert decompress(bytes.fromhex(PACKED)) == b"\x92\xa4name\xa5value"
 
 
-@pytest.mark.parametrize("data", [b"\x01nonsense", b"\x7f(\xb5/\xfd", compress(b"\x92\xa4name\xa5value")[:-1]])
+@pytest.mark.parametrize("data", [b"\x01nonsense", b"\x7f(\xb5/\xfd", bytes.fromhex(PACKED)[:-1]])
 def test_unreadable_data_is_an_error(data: bytes) -> None:
     with pytest.raises(ValueError):
         decompress(data)
@@ -66,6 +51,6 @@ def test_the_format_of_seeded_fields_never_changes() -> None:
     assert fields[0].salt == sha256(b"salt/call_id" + head + record_key).digest()
 
 
-def test_the_present_dictionary_never_changes() -> None:
+def test_the_last_dictionary_never_changes() -> None:
     content = (Path(compression.__file__).parent / "packing_5.dict").read_bytes()
     assert sha256(content).hexdigest() == "453a273cf9595e0b257b2faf5df2e6c3b1ac4e81f4078b4e008d71e1bbf18816"

@@ -1,4 +1,4 @@
-"""An index of the vault's records by Call-ID.
+"""An index of the rows by Call-ID.
 
 For each record, the index has a *mark*: four bytes of the Call-ID's keyed hash. The marks are not sorted, so a search
 reads all of them: 40 MB for ten million records. Very rarely, two Call-IDs have the same mark, so the calling code must
@@ -19,8 +19,7 @@ from ledgerd.vault.damaged_tables import rename_tables
 MARK_BYTES: Final = 4
 _NONE: Final = bytes(MARK_BYTES)
 _ROW_RECORDS: Final = 2_048
-"""Number of records whose marks are in one row. The row fits into a page, because each commit writes it again until it
-is full."""
+"""Number of records whose marks are in one row."""
 
 _SCHEMA: Final = """CREATE TABLE call_mark (
     block INTEGER PRIMARY KEY,  -- of 2,048 numbers of records
@@ -47,23 +46,6 @@ def recreate_table(db: sqlite3.Connection) -> None:
 def last_unindexed_record(db: sqlite3.Connection) -> int:
     """Return the number of the last record that is not in the index, 0 if all are."""
     return int(db.execute("SELECT value FROM vault WHERE name = 'unmarked'").fetchone()[0])
-
-
-def add_call_ids(db: sqlite3.Connection, marks: Sequence[bytes], last: int) -> None:
-    """Add new records to the index, in the transaction that stores them.
-
-    marks: the 4-byte keyed hash of each record's Call-ID; empty for a record without a private part. last: the number
-    of the last record; the records have consecutive numbers.
-    """
-    number = last + 1 - len(marks)
-    data = b"".join([mark or _NONE for mark in marks])
-    while data:
-        block, place = divmod(number, _ROW_RECORDS)
-        room = (_ROW_RECORDS - place) * MARK_BYTES
-        (before,) = db.execute("SELECT marks FROM call_mark WHERE block = ?", (block,)).fetchone() or (b"",)
-        row = before.ljust(place * MARK_BYTES, b"\0") + data[:room]
-        db.execute("INSERT OR REPLACE INTO call_mark VALUES (?, ?)", (block, row))
-        data, number = data[room:], (block + 1) * _ROW_RECORDS
 
 
 def delete_call_ids(db: sqlite3.Connection, numbers: Sequence[int]) -> None:

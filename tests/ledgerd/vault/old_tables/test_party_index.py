@@ -7,18 +7,22 @@ from contextlib import closing
 from hashlib import sha256
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from ledger.commitment import make_private_part
 from ledger.errors import StoreDamaged, StoreError
-from ledgerd.vault import key_lines, party_index, party_index_merging, vault_files
-from ledgerd.vault.record_rows import EncodedEntry
-from ledgerd.vault.vault import Vault
+from ledgerd.vault import key_lines, vault_files
+from ledgerd.vault.entries import EncodedEntry
+from ledgerd.vault.old_tables import party_index, party_index_merging
+from ledgerd.vault.vault import Vault, VaultEntry
 
 SECRET = bytes(range(32))
 MONTHS_MS = [1_795_231_128_494, 1_795_231_128_494 + 31 * 86_400_000]
 """2026-11-21 and 2026-12-22."""
 CALLERS = [f"+44207183875{number}" for number in range(6)]
+
+pytestmark = pytest.mark.usefixtures("old_rows")
 
 
 def key(number: int) -> bytes:
@@ -26,19 +30,17 @@ def key(number: int) -> bytes:
     return sha256(b"%d" % number).digest()[:16]
 
 
-def entry(vault: Vault, number: int, caller: int, callee: int, month: int) -> EncodedEntry:
+def entry(vault: Vault, number: int, caller: int, callee: int, month: int) -> VaultEntry:
     """Return a record of two of CALLERS."""
-    of = vault.erasure.party_hash
-    return EncodedEntry(
-        key(number), MONTHS_MS[month], b"c", of(CALLERS[caller]), of(CALLERS[callee]), b"", b"", b"rest"
-    )
+    part = make_private_part({"caller": CALLERS[caller], "callee": CALLERS[callee]}, [bytes(32)] * 7)
+    return VaultEntry(key(number), MONTHS_MS[month], vault.content_hash(b"c"), part)
 
 
 calls = st.tuples(st.integers(0, 40), st.integers(0, 5), st.integers(0, 5), st.integers(0, 1))
 
 
 @pytest.mark.slow
-@settings(deadline=None, max_examples=60)
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None, max_examples=60)
 @given(
     commits=st.lists(st.lists(calls, max_size=10), max_size=12),
     span_records=st.sampled_from([1, 5, 12, 1_000]),

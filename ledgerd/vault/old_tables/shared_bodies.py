@@ -1,4 +1,4 @@
-"""Stores the encrypted fields (*bodies*) of a transit call once, although each of its sides has a record.
+"""Reads the encrypted fields (*bodies*) that format 9 stored once for both records of a transit call.
 
 In the second record, an empty body stands for that of the record before it. Triggers give it a copy when that record is
 erased, encrypted again or deleted, so all other code can treat the two as independent. The encryption authenticates
@@ -10,14 +10,9 @@ Source: docs/operate/privacy.md, "The vault".
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Sequence
 from typing import Final
 
-from ledgerd.vault.encoding.seeded_fields import SEEDED
-from ledgerd.vault.record_rows import EncodedEntry, Row, RowPosition, blob
-
 _BODIES: Final = ("caller_body", "callee_body", "rest_body")
-_SHARED: Final = blob()
 _COPY_TO_NEXT: Final = f"""UPDATE record SET sealed_for = old.record_key,
     {", ".join(f"{body} = iif({body} = x'', old.{body}, {body})" for body in _BODIES)}
     WHERE number = old.number + 1 AND x'' IN ({", ".join(_BODIES)})"""  # noqa: S608 - names only
@@ -48,24 +43,3 @@ def create_triggers(db: sqlite3.Connection) -> None:
         db.execute("ALTER TABLE record ADD COLUMN sealed_for BLOB")
     for name, event in (("record_changed", f"UPDATE OF {', '.join(_BODIES)}"), ("record_deleted", "DELETE")):
         db.execute(f"CREATE TRIGGER IF NOT EXISTS {name} AFTER {event} ON record BEGIN {_COPY_TO_NEXT}; END")
-
-
-def find_sharing(entries: Sequence[EncodedEntry]) -> list[bool]:
-    """Return for each entry whether it can use the bodies of the one before it, which then has its own."""
-    are_sharing, owner = list[bool](), None
-    for entry in entries:
-        is_sharing = (
-            owner is not None
-            and entry.rest == owner.rest
-            and entry.rest.startswith(SEEDED)
-            and (entry.caller, entry.callee) == (owner.caller, owner.callee)
-            and (entry.content, entry.setup_ms) == (owner.content, owner.setup_ms)
-        )
-        are_sharing.append(is_sharing)
-        owner = None if is_sharing else entry
-    return are_sharing
-
-
-def make_sharing_row(record_key: bytes, previous: Row, position: RowPosition) -> Row:
-    """Return the row of a record that has the month, parties and bodies of the row before it."""
-    return (blob(record_key), *previous[1:5], _SHARED, _SHARED, _SHARED, *position)

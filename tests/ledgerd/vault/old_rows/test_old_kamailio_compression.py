@@ -8,7 +8,7 @@ import pytest
 
 from ledger.codec import encode
 from ledger.commitment import PRIVATE_FIELDS, PrivateField
-from ledgerd.vault.encoding.compression import decompress
+from ledgerd.vault.old_rows.compression import decompress
 from tests.ledgerd.vault.kit import WHOLE_CDR
 
 FROZEN = "02" + "07" * 160 + "24080000000000008005" + "000b" + "ef102f1fbb1f0a1b2c3fff" + "026162"

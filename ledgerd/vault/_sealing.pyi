@@ -1,6 +1,0 @@
-from ledgerd.vault.record_rows import EncodedEntry, Row, RowPosition
-
-def seal_rows(
-    entries: list[EncodedEntry], keys: dict[bytes, bytes], period: str, places: list[RowPosition], nonces: bytes, /
-) -> list[Row]: ...
-def read_each(handle: int, size: int, numbers: list[int], /) -> list[bytes]: ...
