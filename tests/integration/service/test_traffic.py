@@ -18,7 +18,6 @@ from harness.reference_carrier.traffic import CARRIER_ADDRESS, Traffic
 
 from ledgerd.carrier_service import traffic_upkeep
 from ledgerd.traffic import updates
-from tests.integration.service.test_reference_carrier import send
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, speed_up, until_equal
 
 TODAY = datetime.now(UTC).date()
@@ -66,12 +65,12 @@ def carrier(tmp_path_factory):
             for partner in without_ledgerd:
                 add_partner(alpha.request, SHAPE, partner)
             # One side of these calls is recorded long before the other.
-            send(alpha, map(with_delay, traffic.arrivals(calls[:300])))
+            alpha.post_cdrs(map(with_delay, traffic.arrivals(calls[:300])))
             two.agree_on(first_terms(SHAPE, joined))
             declare_trunks(alpha.request, joined)
             two.beta.set_trunks([{"field": "address", "value": CARRIER_ADDRESS}])
-            send(alpha, map(with_delay, traffic.arrivals(calls[300:])))
-            send(two.beta, filter(None, (call.partners_cdr(joined) for call in calls[::2])))
+            alpha.post_cdrs(map(with_delay, traffic.arrivals(calls[300:])))
+            two.beta.post_cdrs(filter(None, (call.partners_cdr(joined) for call in calls[::2])))
             check_counts(alpha, calls)
             unconverted = read(alpha, currency="EUR")
             days, codes = [TODAY - timedelta(back) for back in range(20)], list(PER_EURO)[1:]

@@ -31,7 +31,7 @@ from ledgerd.workers.connection import ask_service
 from ledgerd.workers.enrolment import read_service_link
 from ledgerd.workers.messages import Heartbeat, News, OffsetReport, StoredOffsets
 from tests.integration.documented_commands import blocks_of
-from tests.integration.service.test_reference_carrier import TODAY, check_accounts, send
+from tests.integration.service.test_reference_carrier import TODAY, check_accounts
 from tests.integration.service.whole_way_kit import (
     RefusedError,
     TwoServices,
@@ -116,10 +116,10 @@ def test_held_calls_and_a_private_chain_equal_the_model(tmp_path, monkeypatch, b
         declare_trunks(alpha.request, joined)
         two.beta.set_trunks([{"field": "address", "value": CARRIER_ADDRESS}])
         workers.produce(traffic.arrivals(calls[100:400]))
-        send(two.beta, filter(None, (call.partners_cdr(joined) for call in calls[:400])))
+        two.beta.post_cdrs(filter(None, (call.partners_cdr(joined) for call in calls[:400])))
         check_accounts(alpha, partners, Model(calls[:400]))
         workers.produce(traffic.arrivals(calls[400:]))
-        send(two.beta, filter(None, (call.partners_cdr(joined) for call in calls[400:])))
+        two.beta.post_cdrs(filter(None, (call.partners_cdr(joined) for call in calls[400:])))
         check_accounts(alpha, partners, model := Model(calls))
         owed = model.balance(joined, shape.first_day, LAST_DAY)
         assert two.settle(alpha, f"{shape.first_day}..{LAST_DAY}") == -100 * owed
