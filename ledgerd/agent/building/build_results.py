@@ -59,7 +59,7 @@ class PreparedRecord(msgspec.Struct, array_like=True, gc=False):
 
 
 class SkippedAttempt(msgspec.Struct, array_like=True, tag=4, gc=False):
-    """A failed attempt that went to no partner. It gets no record, which would count as a further call."""
+    """A failed attempt that went to no partner, or a repeated row. A record would count as a further call."""
 
 
 BuildResult = RejectedDocument | PostponedDocument | BuiltRecord | SkippedAttempt

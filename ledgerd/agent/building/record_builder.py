@@ -222,10 +222,14 @@ class RecordBuilder:
 
     def build_records(self, calls: Sequence[CallToBuild], now_ms: int) -> list[BuildResult]:
         """Return the build results of calls."""
-        are_wanted = [not call.is_attempt or bool(slip) or self._has_partner(call) for call, _, slip in calls]
+        are_wanted = [bool(slip) or self._needs_record(call) for call, _, slip in calls]
         wanted = [call for call, is_wanted in zip(calls, are_wanted, strict=True) if is_wanted]
         made = iter(self._build_together(wanted, now_ms))
         return [next(made) if is_wanted else SkippedAttempt() for is_wanted in are_wanted]
+
+    def _needs_record(self, call: SourceCall) -> bool:
+        """Return whether a call that no router has sent gets a record."""
+        return not call.is_repeat and (not call.is_attempt or self._has_partner(call))
 
     def _has_partner(self, call: SourceCall) -> bool:
         linking = self._profile.linking

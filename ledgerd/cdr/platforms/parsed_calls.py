@@ -197,6 +197,9 @@ class SourceCall(msgspec.Struct, array_like=True, gc=False, kw_only=True):
     """The CDR is a partial record, and states that it is not the first, even if it has no number."""
     part_durations: str = ""
     """INCREMENTAL or CUMULATIVE, if the source of a partial record states which its durations are."""
+    is_repeat: bool = False
+    """Another row of its export has the same Call-ID, numbers, start and trunk columns. Only an agent without a router
+    acts on this, because a router also knows the trunks that were declared on other columns."""
 
 
 PARTIAL: Final = "\0partial"

@@ -143,7 +143,8 @@ class ExportFile(PricedFiles):
         insert_integers(self.db, "export_attempt", ("row",), attempts)
         self._create_part_table()
         number_similar_rows(self.db)
-        cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.called_text, occurrence, is_attempt,
+        cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.called_text, occurrence,
+                is_attempt, is_repeat,
                 CASE WHEN part.row IS NOT NULL THEN (part.number, has_more, has_earlier) END, {fields}
             FROM ours_text texts LEFT JOIN export_call call ON call.row = texts.rowid
                 LEFT JOIN export_occurrence USING (row) LEFT JOIN export_part part ON part.row = texts.rowid
@@ -151,7 +152,7 @@ class ExportFile(PricedFiles):
             WHERE call.row IS NOT NULL OR (kind = '{UNREADABLE}' AND why <> '{NOT_A_CALL}')
             ORDER BY coalesce(sent_after, texts.rowid), sent_after IS NOT NULL AND NOT has_more::BOOLEAN, 1""")
         while batch := cursor.fetchmany(BATCH_ROWS):
-            for number, why, cells, called_text, occurrence, is_attempt, part, *values in batch:
+            for number, why, cells, called_text, occurrence, is_attempt, is_repeat, part, *values in batch:
                 document: dict[str, Any] = {name: cell.strip() for name, cell in zip(names, cells, strict=True) if cell}
                 sides = {field: document[name] for name, field in self.side_columns.values() if name in document}
                 if not any(map(document.get, trunk_fields)) and (needs_trunk or trunk_column or not sides):
@@ -171,7 +172,7 @@ class ExportFile(PricedFiles):
                 if details.outgoing_callee == document["called_as_written"]:
                     details.outgoing_callee = ""
                 if part is None:
-                    details.is_attempt = is_attempt
+                    details.is_attempt, details.is_repeat = is_attempt, is_repeat
                 else:
                     details.may_be_part, details.part_durations = True, self.parts.durations
                     details.part_number, details.has_more_parts, details.has_earlier_parts = (

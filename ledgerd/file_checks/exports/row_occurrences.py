@@ -22,6 +22,7 @@ def number_similar_rows(db: DuckDBPyConnection) -> None:
     A row shares the number of another only if it repeats every cell, and these include an identifier or fractions of
     a second. Even then, equal rows are successive ones if ``export_part`` lists them as unnumbered, or if
     ``export_attempt`` lists them and the file repeats no other row: a supplier can fail twice in one second.
+    ``is_repeat`` marks the rows that the file checks take for repeats, whatever their other cells.
     """
     query = "SELECT bool_or(coalesce(start_ms, answer_ms) % 1000 <> 0) FROM ours"
     is_precise = "TRUE" if db.execute(query).fetchone() == (True,) else "call_key IS NOT NULL"
@@ -31,7 +32,10 @@ def number_similar_rows(db: DuckDBPyConnection) -> None:
                 CASE WHEN {is_precise} AND row NOT IN (SELECT row FROM export_part WHERE is_unnumbered)
                     THEN min(row) OVER (PARTITION BY cells_hash, call.setup_ms, number) ELSE row END AS first_copy,
                 {is_precise} AND row_number() OVER (PARTITION BY {_START_IN_1_3} ORDER BY talk_ms DESC, row) > 1
-                    AS was_dropped
+                    AS was_dropped,
+                was_dropped AND row NOT IN (FROM export_attempt) AND row_number() OVER (
+                    PARTITION BY {_START_IN_1_3}, trunks, row IN (FROM export_attempt) ORDER BY talk_ms DESC, row
+                ) > 1 AS is_repeat
             FROM export_call call JOIN ours USING (row)
                 JOIN (SELECT rowid AS row, hash(cells) AS cells_hash FROM ours_text) USING (row)
         ),
@@ -54,4 +58,4 @@ def number_similar_rows(db: DuckDBPyConnection) -> None:
                 row_number() OVER (PARTITION BY {_IDENTITY}, leg ORDER BY is_new, in_1_3, row) AS occurrence
             FROM claimed
         )
-        SELECT row, occurrence, is_attempt FROM compared JOIN numbered USING (original)""")
+        SELECT row, occurrence, is_attempt, is_repeat FROM compared JOIN numbered USING (original)""")

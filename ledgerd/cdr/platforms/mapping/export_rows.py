@@ -67,6 +67,7 @@ class RowDetails(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
     outgoing_post_dial_ms: int | None = None
     outgoing_mos_milli: int = 0
     is_attempt: bool = False
+    is_repeat: bool = False
     may_be_part: bool = False
     part_number: int = 0
     has_more_parts: bool = False
@@ -130,6 +131,7 @@ def make_export_call(reading: RowReading, details: RowDetails, address: str, raw
         has_more_parts=details.has_more_parts,
         has_earlier_parts=details.has_earlier_parts,
         part_durations=details.part_durations,
+        is_repeat=details.is_repeat,
     )
     # The row has an identity of its own already, under which release 1.3 may have recorded it.
     return to_supplier_side(call) if details.is_attempt and not answer_ms else call

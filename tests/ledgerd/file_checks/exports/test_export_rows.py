@@ -6,9 +6,12 @@ from hashlib import sha256
 import pytest
 
 from ledger.errors import FieldError
-from ledgerd.agent.building.build_results import content_hash_input
+from ledgerd.agent.building.build_results import BuiltRecord, content_hash_input
+from ledgerd.agent.spool.frames import Frame
+from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.mapping.adapter import export_adapter
-from tests.ledgerd.file_checks.exports.kit import START, at, calls_of, row, write
+from tests.ledgerd.agent.building.builder_kit import PROFILES, makers
+from tests.ledgerd.file_checks.exports.kit import START, at, calls_of, documents_of, row, write
 
 START_MS = int(START.timestamp()) * 1000
 
@@ -33,6 +36,15 @@ def test_second_pass_has_its_own_identity_and_a_repeated_row_does_not(tmp_path):
     calls = calls_of(write(tmp_path / "calls.csv", [row(), row(), again, again, row()]))
     assert [call.from_tag for call in calls] == [identity(n) for n in (1, 1, 2, 2, 1)]
     assert {call.call_id for call in calls} == {"call-00000000@example.com"}
+
+
+def test_agent_without_a_router_records_a_repeated_row_once_and_a_second_pass(tmp_path, monkeypatch):
+    rows = [row(Line=1), row(Line=2), row(Line=3, **{"Orig IP": "192.0.2.7"})]
+    builder, now_ms = makers(PROFILES[0], monkeypatch)[0], START_MS + 3_600_000
+    frames = [
+        Frame(1, now_ms, DocumentKind.MAPPED, each.document) for each in documents_of(write(tmp_path / "a.csv", rows))
+    ]
+    assert [isinstance(result, BuiltRecord) for result in builder.build_all(frames, now_ms)] == [True, False, True]
 
 
 def test_equal_rows_without_call_id_are_separate_calls(tmp_path):

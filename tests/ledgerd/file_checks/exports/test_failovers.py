@@ -47,6 +47,12 @@ def test_equal_attempts_count_twice_unless_the_file_repeats_its_calls(tmp_path, 
         assert len({call.from_tag for call in calls_of(write(tmp_path / "calls.csv", rows))}) == distinct
 
 
+def test_last_failure_at_the_same_supplier_is_not_a_repeat(tmp_path):
+    rows = [attempt(0, SUPPLIERS[0], 503, 0, last_cdr=flag) for flag in (0, 1)]
+    calls = calls_of(write(tmp_path / "calls.csv", rows))
+    assert [(call.is_attempt, call.is_repeat) for call in calls] == [(True, False), (False, False)]
+
+
 def test_second_pass_and_redial_are_calls_of_their_own(tmp_path):
     passes = [attempt(0, SUPPLIERS[0], 503, 0), attempt(0, SUPPLIERS[1], 503, 0, **{"Orig IP": "192.0.2.9"})]
     redials = [attempt(1, SUPPLIERS[0], 486, 0), attempt(1, SUPPLIERS[1], 503, 1), attempt(1, SUPPLIERS[0], 200, 30)]
