@@ -14,8 +14,9 @@ from typing import Any, Final, NamedTuple
 from ledgerd.cdr.platforms.freeswitch.hangup import CAUSES
 from ledgerd.cdr.platforms.hangup_causes import parse_sip_status
 from ledgerd.file_checks.calls.call_file import CallFile
-from ledgerd.file_checks.calls.column_contents import Column
+from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
 from ledgerd.file_checks.calls.column_roles import have_same_numbers
+from ledgerd.file_checks.calls.talk_sources import spans_ms
 from ledgerd.tables.cell_values import clean_cell
 from ledgerd.tables.column_names import split_column_name
 from ledgerd.tables.duration_columns import UNIT_MS, find_unit_in_name, is_no_value
@@ -85,6 +86,7 @@ class DetailColumns:
         self._add_both_sides("mos_milli", scores, self._mos_parser)
         self._add("lrn", file.columns.get("lrn"), _parse_text)
         self._add_outgoing_side()
+        self._add_stated_duration()
 
     def read(self, cells: Sequence[str | None]) -> dict[str, Any]:
         """Return the details that a row has, by field."""
@@ -126,6 +128,19 @@ class DetailColumns:
         call_ids = [column for column in others if _CALL_ID.search(self._names[column])]
         for field, columns in (("callee", called), ("caller", callers), ("call_id", call_ids)):
             self._add(f"outgoing_{field}", next(iter(columns), None), _parse_text)
+
+    def _add_stated_duration(self) -> None:
+        """Read the duration column too, if the calls last from their answer to their end, and it agrees with that."""
+        used, *others = self._file.talk_sources
+        if used.column is not None or used.begun != "answer":
+            return
+        spans = spans_ms(self._file.roles)
+        for source in others:
+            pairs = [(span, talk or 0) for span, talk in zip(spans, source.durations_ms, strict=True) if span]
+            agreeing = sum(abs(talk - span) <= 1000 for span, talk in pairs)
+            if source.format is not None and pairs and agreeing >= FITTING_SHARE * len(pairs):
+                self._add("stated_talk_ms", source.column, source.format.read)
+                return
 
     def _post_dial_parser(self, column: Column) -> Callable[[str], int | None] | None:
         unit = find_unit_in_name(column.name) or _evident_delay_unit(column)

@@ -54,6 +54,8 @@ class RowDetails(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
     """What else was read from a row, or from the rest of its file. No field may be a JSON object."""
 
     time_step_ms: int = 1000
+    stated_talk_ms: int = 0
+    """From the duration column of a file that also has answer and end times."""
     sip_code: int = 0
     q850_cause: int = 0
     post_dial_ms: int | None = None
@@ -105,6 +107,15 @@ def make_export_call(reading: RowReading, details: RowDetails, address: str, raw
     setup_ms, answer_ms, end_ms = reading.setup_ms, reading.answer_ms or 0, reading.end_ms
     if not 0 < setup_ms <= (answer_ms or setup_ms) <= end_ms <= TIME_MS_MAX:
         setup_ms, answer_ms, end_ms = _ordered_times(reading)
+    # The difference of two times in whole seconds is less exact than the duration that the switch has measured.
+    has_whole_seconds = answer_ms % 1000 == end_ms % 1000 == 0
+    if (
+        answer_ms
+        and details.stated_talk_ms
+        and has_whole_seconds
+        and abs(end_ms - answer_ms - details.stated_talk_ms) <= 1000
+    ):
+        end_ms = answer_ms + details.stated_talk_ms
     source_address = _parse_address(address)
     call = SourceCall(
         call_id=parse_identifier(reading.call_id.strip(), "call_id") or reading.identity,
