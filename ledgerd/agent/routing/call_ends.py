@@ -43,6 +43,7 @@ class CallEnds:
         self._trunk_hashes: dict[int, int] = {}
         self._holders: dict[int, tuple[Route, dict[str, list[Holder]]]] = {}
         self._passages: dict[tuple[int, tuple[End, ...]], Passage] = {}
+        self._passages_by_route: dict[tuple[int, int], Passage] = {}
 
     def direction_of(self, route: CallRoute, call: SourceCall) -> str:
         """Return the side of a call at which a route is."""
@@ -62,6 +63,11 @@ class CallEnds:
 
     def passage_of(self, delivery: Delivery, read: ReadCall) -> Passage:
         """Return a call's delivery as it is remembered."""
+        if (passage := self._passages_by_route.get((id(read.route), id(delivery)))) is None:
+            passage = self._passages_by_route[id(read.route), id(delivery)] = self._make_passage(delivery, read)
+        return passage
+
+    def _make_passage(self, delivery: Delivery, read: ReadCall) -> Passage:
         holders, ends = self.holders_of(read.route), list[End]()
         for route in delivery.routes:
             direction = self.direction_of(route, read.call)

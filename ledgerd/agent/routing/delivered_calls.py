@@ -200,6 +200,12 @@ class DeliveredCalls:
         with self._vault.read_connection() as db:
             return {partner for (partner,) in db.execute(query, (setup_ms, seconds))}
 
+    def has_withdrawn(self, first_ms: int, last_ms: int) -> bool:
+        """Return whether any call that was set up within a span was withdrawn from a partner."""
+        query = "SELECT 1 FROM withdrawn_side WHERE setup_ms BETWEEN ? AND ?"
+        with self._vault.read_connection() as db:
+            return db.execute(query, (first_ms, last_ms)).fetchone() is not None
+
     def prune(self, now_ms: int) -> None:
         """Forget the calls that are too old to be recorded."""
         before_ms = now_ms - KEEP_MS

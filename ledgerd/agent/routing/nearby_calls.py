@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from msgspec.structs import replace
@@ -57,7 +58,8 @@ class NearbyCalls:
         self._by_key: dict[int, list[Sighting]] = {}
         self._copies = defaultdict[tuple[CdrName, str], list[Sighting]](list)
         self._sources = self._read_sources(delivered)
-        keys = {key for cdr in cdrs for key in keys_of_copies(cdr)}
+        self._keys_of_copies = list(map(keys_of_copies, cdrs))
+        keys = set(chain.from_iterable(self._keys_of_copies))
         if self._sources:
             keys.update(self._keys_in_other_zones())
         for sighting in delivered.find(keys, self._wanted_by_slot() if self._sources else {}).values():
@@ -122,7 +124,10 @@ class NearbyCalls:
 
     def with_call_id(self, index: int) -> list[Sighting]:
         """Return the CDRs with the Call-ID of one, and about its start."""
-        return [each for key in keys_of_copies(self._cdrs[index]) for each in self._by_key.get(key, ())]
+        keys = self._keys_of_copies[index]
+        if self._by_key.keys().isdisjoint(keys):
+            return []
+        return [each for key in keys for each in self._by_key.get(key, ())]
 
     def similar_in_other_sources(self, source: int, indexes: Sequence[int]) -> dict[int, list[Sighting]]:
         """Return, for those CDRs of a source that have any, the other sources' CDRs with their Call-ID or numbers."""

@@ -13,9 +13,11 @@ import sqlite3
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 
 from msgspec.structs import replace
 
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.call_ends import CallEnds
 from ledgerd.agent.routing.call_matcher import CallMatcher, Finding
 from ledgerd.agent.routing.chain_vaults import ChainVaults
@@ -132,7 +134,7 @@ class RepeatFinder:
                     deliveries.append(delivery)
                 elif routes:
                     seconds = -(-max(earlier.cdr.talk_ms, 0) // 1000)
-                    withdrawn = self._earlier.delivered.withdrawn_from(earlier.cdr.setup_ms, seconds)
+                    withdrawn = self._withdrawn_from(earlier.cdr.setup_ms, seconds)
                     recorded += [route for route in routes if route.partner not in withdrawn]
         if not own.is_attempt and any(earlier.cdr.is_attempt for earlier in finding.cdrs):
             # The row does not show that another attempt followed. The customer's call has a CDR of its own.
@@ -153,7 +155,7 @@ class RepeatFinder:
         }
         if not distinct and not recorded:
             return None
-        withdrawn = self._earlier.delivered.withdrawn_from(read.call.setup_ms, talk_seconds(read.call))
+        withdrawn = self._withdrawn_from(read.call.setup_ms, talk_seconds(read.call))
         recorded = [route for route in recorded if route.partner not in withdrawn]
         kept = sorted((each for each in distinct if set(each.partners) - withdrawn), key=lambda each: len(each.routes))
         earlier = [*recorded, *(route for each in kept for route in each.routes if route.partner not in withdrawn)]
@@ -162,7 +164,9 @@ class RepeatFinder:
             return None
         by_direction = {self._ends.direction_of(route, read.call): route for route in earlier}
         ends = [by_direction[side] for side in sorted(by_direction, key=lambda side: side != INCOMING)]
-        route = table.route(read.call, read.trunks, self._now_ms, served | routed.sent, ends)
+        route = read.route
+        if len(ends) < 2 or [end.partner for end in ends] != [each.partner for each in route.routes]:
+            route = table.route(read.call, read.trunks, self._now_ms, served | routed.sent, ends)
         if len(ends) == 2:
             route = route._replace(deliveries=(), waits_for=frozenset())
         again, covered = list[Delivery](), routed.sent | {each.partner for each in recorded}
@@ -203,6 +207,15 @@ class RepeatFinder:
             for delivery in planned.deliveries
         )
         return route if deliveries == planned.deliveries else planned._replace(deliveries=deliveries)
+
+    def _withdrawn_from(self, setup_ms: int, seconds: int) -> set[str]:
+        return self._earlier.delivered.withdrawn_from(setup_ms, seconds) if self._has_withdrawals else set()
+
+    @cached_property
+    def _has_withdrawals(self) -> bool:
+        """Whether any call around the step's was withdrawn. A copy may have been read in another time zone."""
+        setups_ms = [cdr.setup_ms for cdr in self._fingerprints]
+        return self._earlier.delivered.has_withdrawn(min(setups_ms) - DAY_MS, max(setups_ms) + DAY_MS)
 
     def _is_retired(self, chain: str) -> bool:
         return chain not in self._running and self._earlier.vaults.is_retired(chain)

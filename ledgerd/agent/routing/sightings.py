@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from ledgerd.agent.routing.fingerprints import CALLER_BITS, IDENTITY_BITS, RING_BITS, TRUNKS_BITS
 from ledgerd.agent.routing.table import Delivery
-from ledgerd.cdr.identity.fingerprint import PLATFORM, UNNAMED_EXPORT, CallIdForm, Fingerprint
+from ledgerd.cdr.identity.fingerprint import PLATFORM, UNKNOWN_SOURCE, UNNAMED_EXPORT, CallIdForm, Fingerprint
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
 # From the lowest bit, the column ``identity`` has that hash, whether the CDR is an export's, and these three.
@@ -23,6 +23,7 @@ _RING_SHIFT: Final = IDENTITY_BITS + 1
 _CALLER_SHIFT: Final = _RING_SHIFT + RING_BITS
 CALLED_SHIFT: Final = _CALLER_SHIFT + CALLER_BITS
 # The column ``origin`` has the form of the Call-ID in two bits, two flags, and the source.
+_FORMS: Final = tuple(CallIdForm)
 _ATTEMPT_FLAG: Final = 4
 _MINUTES_FLAG: Final = 8
 SOURCE_SHIFT: Final = 4
@@ -56,11 +57,10 @@ class Sighting:
     passages: list[Passage] = field(default_factory=list)
     originals: dict[str, CdrName] = field(default_factory=dict)
     """By direction, the earlier CDR that has each side which this one repeats."""
+    name: CdrName = field(init=False)
 
-    @property
-    def name(self) -> CdrName:
-        """What identifies the CDR."""
-        return name_of(self.cdr)
+    def __post_init__(self) -> None:
+        self.name = name_of(self.cdr)
 
 
 def name_of(cdr: Fingerprint) -> CdrName:
@@ -85,8 +85,10 @@ def pack_fingerprint(cdr: Fingerprint) -> tuple[int, ...]:
 def unpack_fingerprint(columns: list[int]) -> Fingerprint:
     """Return the fingerprint in a row. A row of release 1.3 has no origin, and no numbers unless it was answered."""
     key, offset_ms, talk_ms, identity, outcome, content, trunks, origin = columns
-    parties = max(identity, 0)
-    source = origin >> SOURCE_SHIFT or (UNNAMED_EXPORT if parties >> IDENTITY_BITS & 1 else PLATFORM)
+    parties, source = identity if identity >> CALLED_SHIFT > 0 else 0, origin >> SOURCE_SHIFT
+    if not origin:
+        is_export = parties >> IDENTITY_BITS & 1
+        source = UNKNOWN_SOURCE if not parties else UNNAMED_EXPORT if is_export else PLATFORM
     return Fingerprint(
         key=key,
         offset_ms=offset_ms,
@@ -99,7 +101,7 @@ def unpack_fingerprint(columns: list[int]) -> Fingerprint:
         caller=(parties >> _CALLER_SHIFT) % (1 << CALLER_BITS),
         ring_s=(parties >> _RING_SHIFT) % (1 << RING_BITS),
         source=source,
-        call_id_form=CallIdForm(origin % _ATTEMPT_FLAG),
+        call_id_form=_FORMS[origin % len(_FORMS)],
         is_attempt=bool(origin & _ATTEMPT_FLAG),
         has_whole_minutes=bool(origin & _MINUTES_FLAG),
     )

@@ -19,6 +19,8 @@ UNNAMED_EXPORT: Final = 1
 """The source of an export's rows that do not name their file, such as those of release 1.3."""
 UNDONE: Final = -1
 """The source of the rows of an import that was undone."""
+UNKNOWN_SOURCE: Final = -2
+"""The source of the CDRs for which release 1.3 stored none: mostly unanswered ones."""
 
 KEY_SLOT_BITS: Final = 16
 """A key begins with the setup time in slots of about a minute."""
