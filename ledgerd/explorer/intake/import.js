@@ -76,8 +76,8 @@ const rereadText = ({ reread }, request) => (reread
     (request.includes_reread ? "Such calls are billed twice, unless you have discarded or withdrawn the earlier ones." : "Such calls are skipped, and stay as they were first read.") : "");
 
 const overlapText = ({ platform, calls, reread, repeated, already_received: received }) => (received && !platform && reread + repeated < calls
-  ? "The service already has answered calls from these days. If this file contains any of them, and they came from another source or " +
-    "a differing export, they may be billed twice. To leave them out, set “Only calls before”." : "");
+  ? "The service already has answered calls from these days. Any that this file repeats are billed once, provided that its time zone " +
+    "is right. Check the times below." : "");
 
 function figures(report, { own, partners }) {
   const owner = (name) => (!name ? "on unassigned trunks (held until you assign them)" : name === own ? "without a partner"

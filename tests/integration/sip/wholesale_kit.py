@@ -6,6 +6,7 @@ import asyncio
 import re
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 
 from siplab.places import Place
@@ -21,16 +22,20 @@ TO_INTERNATIONAL = "$(rU{s.numeric}{re.subst,/^770[12]//}{re.subst,/^(00|011)//}
 
 
 class Supplier(Endpoint):
-    """Responds to each call as the model plans it."""
+    """Responds to each call as the model plans it, and writes a row for each attempt, as a switch would."""
 
     def __init__(self, proxy: tuple[str, int], address: str) -> None:
         super().__init__(proxy, Place(address))
         self._branches: set[str] = set()
         self._to_refresh: dict[str, Dialog] = {}
+        self.rows: list[dict[str, object]] = []
+        self._answered: dict[str, dict[str, object]] = {}
 
     def handle_request(self, request: Message, _addr: tuple[str, int]) -> None:
         if request.method == "BYE":
             self.send(reply(request, 200, "OK"))
+            if row := self._answered.pop(request.one("Call-ID"), None):
+                row["Disconnect Time"] = _now()
         elif request.method == "INVITE" and request.one("Via") not in self._branches:
             self._branches.add(request.one("Via"))
             self._tasks.add(asyncio.create_task(self._respond(request)))
@@ -43,9 +48,24 @@ class Supplier(Endpoint):
         position = [(trunk.address, trunk.dial(call.number)) for trunk in GATEWAYS].index((self.host, called))
         code, tag = call.responses[position], f"gateway-{position}"
         final = reply(invite, code, "Status", tag=tag, contact=self.contact)
+        self.rows.append(
+            row := {
+                "Call-ID": invite.one("Call-ID"),
+                "Setup Time": _now(),
+                "Answer Time": "",
+                "Disconnect Time": _now(),
+                "Calling Number": caller,
+                "Called Number In": call.customer.dial(call.number),
+                "Called Number Out": called,
+                "SIP Code": code or 408,
+                "Orig IP": call.customer.address,
+                "Term IP": self.host,
+            }
+        )
         if code == 200:
             self.send(reply(invite, 180, "Ringing", tag=tag, contact=self.contact))
             await asyncio.sleep(RING_MS / 1000)
+            row["Answer Time"], self._answered[invite.one("Call-ID")] = _now(), row
             if call.customer.partner == WITH_REINVITE:
                 self._to_refresh[invite.one("Call-ID")] = Dialog(
                     call_id=invite.one("Call-ID"),
@@ -61,6 +81,10 @@ class Supplier(Endpoint):
         branch = new_branch()
         await self.final(self.request("INVITE", dialog, branch), branch)
         self.send(self.request("ACK", dialog, new_branch()))
+
+
+def _now() -> str:
+    return f"{datetime.now(UTC):%F %T}"
 
 
 def write_config(folder: Path, suppliers: list[Supplier]) -> Path:
@@ -139,8 +163,11 @@ async def call_as(customer: Trunk, folder: Path, proxy_port: int) -> None:
 
 
 @asynccontextmanager
-async def calls_placed(folder: Path, ingest_url: str, token: str) -> AsyncIterator[None]:
-    """Place all calls, and keep the proxy running while it delivers their CDRs. They have no media."""
+async def calls_placed(folder: Path, ingest_url: str, token: str) -> AsyncIterator[list[dict[str, object]]]:
+    """Place all calls, and keep the proxy running while it delivers their CDRs. They have no media.
+
+    Yields the rows that the gateways have written.
+    """
     port = free_udp_port()
     suppliers = [Supplier(("127.0.0.1", port), address) for address in sorted({trunk.address for trunk in GATEWAYS})]
     settings = {"LISTEN_ON": f"udp:127.0.0.1:{port}", "INGEST_URL": f'"{ingest_url}"', "INGEST_TOKEN": f'"{token}"'}
@@ -154,4 +181,4 @@ async def calls_placed(folder: Path, ingest_url: str, token: str) -> AsyncIterat
         ping, branch = Dialog("ping", "<sip:lab.test>;tag=a", "<sip:lab.test>", "sip:lab.test", []), new_branch()
         await suppliers[0].final(suppliers[0].request("OPTIONS", ping, branch), branch)
         await asyncio.gather(*(call_as(customer, folder, port) for customer in CUSTOMERS))
-        yield
+        yield [row for supplier in suppliers for row in supplier.rows]
