@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from datetime import UTC, datetime
 from typing import Final
 
 import msgspec
@@ -18,6 +17,7 @@ from ledgerd.carrier_service.json_requests import as_invalid_input
 from ledgerd.carrier_service.service import SERVICE
 from ledgerd.http.routes import Parameter, Route
 from ledgerd.rating.periods import format_period, parse_period_days
+from ledgerd.runtime.clock import now_utc
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.overview import read_recent_months
 from ledgerd.settlement.calls.transit_margin import MONTHS_MAX, TransitRoute, read_transit_routes
@@ -39,7 +39,7 @@ def _read_margin(chains: Sequence[DatabaseReader], period: str, missing: list[st
 
     try:
         months = sorted({month for tables in chains for month in read_recent_months(tables, MONTHS_MAX)}, reverse=True)
-        days = parse_period_days(period or next(iter(months), f"{datetime.now(UTC):%Y-%m}"))
+        days = parse_period_days(period or next(iter(months), f"{now_utc():%Y-%m}"))
         return TransitMargin(format_period(days), months[:MONTHS_MAX], read_transit_routes(chains, days), missing)
     except duckdb.Error as error:
         raise StoreError(f"cannot read the settlement databases: {str(error).splitlines()[0]}") from None

@@ -26,6 +26,11 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
+def now_utc() -> datetime:
+    """Return ``now_ms`` as a date and time. Unlike ``datetime.now``, this follows the virtual time of tests."""
+    return EPOCH + timedelta(milliseconds=now_ms())
+
+
 def format_time(time_ms: int) -> str:
     """Return a time as text, such as ``2026-11-21T18:30:00Z``."""
     return datetime.fromtimestamp(time_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -27,10 +27,13 @@ _local = threading.local()
 
 
 class VirtualClock:
-    """Begins at the present time."""
+    """Begins at the next whole second, so that slots and regular checks coincide alike in each run."""
 
     def __init__(self):
-        self.wall_ns, self.steady_ns = _real_time_ns(), _real_monotonic_ns()
+        self.wall_ns, self.steady_ns = (
+            (_real_time_ns() // NS + 1) * NS,
+            (_real_monotonic_ns() // NS // 10 + 1) * 10 * NS,
+        )
         self.is_running = True
         self._working = 1
         self._deadlines, self._order = [], itertools.count()

@@ -1,4 +1,7 @@
-"""Virtual time and a network in memory, for whole services in the test's process."""
+"""Virtual time and a network in memory, for whole services in the test's process.
+
+Other programs cannot reach such a service: a test that starts them needs real time.
+"""
 
 from contextlib import contextmanager
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from datetime import UTC, date, datetime, timedelta
+from datetime import date, timedelta
 from threading import Lock
 from typing import Final
 
@@ -17,6 +17,7 @@ from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.service import SERVICE
 from ledgerd.http.routes import Content, Parameter, Route
+from ledgerd.runtime.clock import now_utc
 from ledgerd.settlement.service.page_requests import Upload
 from ledgerd.traffic.exchange_rate_files import TEXT_BYTES_MAX, parse_currency, parse_rate, read_reference_rates
 from ledgerd.traffic.exchange_rates import ExchangeRate, ExchangeRates
@@ -76,7 +77,7 @@ async def post_file(request: web.Request) -> SavedExchangeRates:
     service = request.app[SERVICE]
     service.tokens.require(request, "settle")
     file = await read_json(request, Upload, bytes_max=TEXT_BYTES_MAX)
-    since = datetime.now(UTC).date() - timedelta(IMPORTED_DAYS)
+    since = now_utc().date() - timedelta(IMPORTED_DAYS)
     with as_invalid_input():
         rates = await asyncio.to_thread(read_reference_rates, file.name, file.data, since)
     return await asyncio.to_thread(_save, service.carrier, rates)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Collection
-from datetime import UTC, date, datetime, timedelta
+from datetime import date, timedelta
 from functools import partial
 from typing import Annotated, Final, Literal
 
@@ -27,6 +27,7 @@ from ledgerd.carrier_service.traffic.number_search import search_number
 from ledgerd.carrier_service.traffic.omissions import find_omissions
 from ledgerd.http.routes import Binary, Content, Parameter, Route
 from ledgerd.rating.periods import EPOCH
+from ledgerd.runtime.clock import now_utc
 from ledgerd.runtime.spelling import suggest_name
 from ledgerd.traffic.call_list import PAGE_CALLS, TrafficCall, TrafficSide, list_calls
 from ledgerd.traffic.exchange_rate_files import parse_currency
@@ -63,7 +64,7 @@ class _Selected(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         for name, day in (("first_day", self.first_day), ("last_day", self.last_day)):
             if day is not None and not EPOCH.year < day.year <= _LAST_YEAR:
                 raise FieldError("the date is out of range", where=Setting(name), actual=str(day))
-        last = self.last_day or datetime.now(UTC).date()
+        last = self.last_day or now_utc().date()
         first = self.first_day or last - timedelta(DEFAULT_DAYS - 1)
         check_range(first, last)
         filters = {name: value for name in FILTERS if (value := getattr(self, name))}

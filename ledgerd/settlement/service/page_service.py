@@ -11,7 +11,6 @@ import time
 from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -25,6 +24,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.seen_trunks import TrunkList
 from ledgerd.carrier.own_chains import read_own_partner
 from ledgerd.rating.periods import Days, format_period, parse_period_days
+from ledgerd.runtime.clock import now_utc
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.accounts.lines import UNREAD_GAP
 from ledgerd.settlement.accounts.views import Account, StatementReview
@@ -345,7 +345,7 @@ class PageService:
     def _days_or_latest_month(self, days: Days) -> Days:
         if days != NO_DAYS:
             return days
-        return parse_period_days(read_latest_month(self._tables) or f"{datetime.now(UTC):%Y-%m}")
+        return parse_period_days(read_latest_month(self._tables) or f"{now_utc():%Y-%m}")
 
     def _list_disputes(self) -> responses.Disputes:
         known, found = self._dispute_cache.calls, self._dispute_cache.read_all()

@@ -13,6 +13,8 @@ from tests.integration.service.billing_model import Call
 from tests.integration.service.history_kit import DECK, NOON, day, export, newcomer
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, WAIT_S, RefusedError, until, until_equal
 
+pytestmark = pytest.mark.usefixtures("virtual_machine")
+
 AGE, TRUNK, CUSTOMER, LONDON = 70, "192.0.2.1", "192.0.2.9", "442079460123"
 SUPPLIERS = ("beta", "gamma", "delta")
 IN_UTC = {"timezone": "UTC"}

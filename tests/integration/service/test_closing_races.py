@@ -17,9 +17,10 @@ from tests.integration.service.whole_way_kit import (
     RefusedError,
     Service,
     cents_from_alpha,
-    speed_up,
     until_equal,
 )
+
+pytestmark = pytest.mark.usefixtures("virtual_machine")
 
 DAY, ZONE = datetime.now(UTC).date() - timedelta(3), "America/New_York"
 END_S = int(datetime.combine(DAY + timedelta(1), time(), ZoneInfo(ZONE)).timestamp())
@@ -27,9 +28,8 @@ END_S = int(datetime.combine(DAY + timedelta(1), time(), ZoneInfo(ZONE)).timesta
 
 
 @pytest.fixture
-def alpha(tmp_path, monkeypatch):
+def alpha(tmp_path):
     """A second costs one cent. The account has a call of 100 s."""
-    speed_up(monkeypatch)
     service = Service(tmp_path, "alpha")
     service.chain = "beta-own"
     service.start()

@@ -13,6 +13,8 @@ from tests.integration.service.billing_model import Call
 from tests.integration.service.history_kit import COST, DECK, NOON, SECONDS_BY_AGE, day, export, newcomer
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
 
+pytestmark = pytest.mark.usefixtures("virtual_machine")
+
 IN_UTC, BETA, CHECK = {"timezone": "UTC"}, "192.0.2.1", "invoice-checks/beta-own"
 
 

@@ -9,6 +9,8 @@ import pytest
 from tests.integration.service.billing_model import NUMBERS, Agreement, Call
 from tests.integration.service.whole_way_kit import TwoServices, until, until_equal
 
+pytestmark = pytest.mark.usefixtures("virtual_machine")
+
 NOON = datetime.now(UTC).replace(hour=12, minute=0, second=0, microsecond=0) - timedelta(3)
 DAY = NOON.date()
 TRUNK = "192.0.2.1"

@@ -13,6 +13,8 @@ from ledgerd.cli.settle import settle
 from tests.integration.service.billing_model import NUMBERS, Agreement, Call
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError, TwoServices, until, until_equal
 
+pytestmark = pytest.mark.usefixtures("virtual_machine")
+
 NOON = datetime.now(UTC).replace(hour=12, minute=0, second=0, microsecond=0) - timedelta(3)
 DAY = NOON.date()
 BETA, GAMMA, DELTA, UNASSIGNED = "192.0.2.1", "192.0.2.2", "192.0.2.3", "198.51.100.9"

@@ -10,6 +10,8 @@ from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError, until, until_equal
 from tests.integration.service.wholesaler_kit import BETA, DANISH, FRENCH, GAMMA, NOON, UNKNOWN, running_wholesaler
 
+pytestmark = pytest.mark.usefixtures("virtual_machine")
+
 
 @pytest.fixture
 def alpha(tmp_path, monkeypatch):

@@ -20,6 +20,8 @@ from tests.integration.service.billing_model import NAMES, NUMBERS, Agreement, C
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, until, until_equal
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.usefixtures("virtual_machine")
+
 MIDNIGHT = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
 DAYS = [MIDNIGHT.date() - timedelta(ago) for ago in range(8, 2, -1)]
 LAST_DAYS = DAYS[-1] + timedelta(1)

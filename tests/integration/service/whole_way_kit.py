@@ -1,6 +1,6 @@
 """Two carriers' whole services in this process, driven only through their ports, files and commands.
 
-Blocks and polls are ten times as frequent as usual. Calls are of past days, so their periods have ended.
+In real time, blocks and polls are ten times as frequent as usual. Calls are of past days, so their periods have ended.
 """
 
 import asyncio
@@ -51,7 +51,12 @@ INTERVALS = {
 
 
 def speed_up(monkeypatch):
-    """Shorten the services' intervals, and the slots of the chains for partners without ledgerd."""
+    """Shorten the services' intervals, and the slots of the chains for partners without ledgerd.
+
+    This is for tests that need real time, such as those with a browser. On a virtual machine, it changes nothing.
+    """
+    if current_clock() is not None:
+        return
     for name, value in INTERVALS.items():
         monkeypatch.setattr(name, value)
     parameters = msgspec.structs.replace(PARAMETERS, heartbeat_slots=20, epoch_slots=30)
@@ -71,7 +76,7 @@ def until(read, is_so=bool, expected="another"):
                 return result
         except RefusedError as error:
             result = error
-        time.sleep(pause_s := min(0.2, 1.5 * pause_s))
+        time.sleep(pause_s := min(0.2, 1.5 * pause_s) if current_clock() is None else min(3, 3 * pause_s))
     raise AssertionError(f"expected {expected}, but the last result was {result}")
 
 

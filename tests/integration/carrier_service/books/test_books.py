@@ -13,6 +13,8 @@ from ledgerd.cli import ledgerctl
 from tests.integration.service.books_kit import FIRST, LAST_MONTH, SECOND, carrier_with_open_periods
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
 
+pytestmark = pytest.mark.usefixtures("virtual_machine")
+
 
 @pytest.fixture
 def alpha(tmp_path, monkeypatch):
