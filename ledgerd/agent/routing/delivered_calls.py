@@ -31,6 +31,7 @@ from ledgerd.agent.routing.sightings import (
 )
 from ledgerd.agent.routing.withdrawn_calls import WithdrawnCall
 from ledgerd.cdr.identity.fingerprint import CALL_ID_MASK, NUMBER_SLOT_BITS, UNDONE, first_key_at
+from ledgerd.cdr.identity.same_call import LONG_CALL_MS
 from ledgerd.vault.vault import Vault
 
 KEEP_MS: Final = 400 * DAY_MS
@@ -43,6 +44,7 @@ _SCHEMA: Final = (
         first INTEGER, second INTEGER,  -- the numbers of its deliveries in one step; 0 for none
         PRIMARY KEY (key, content, first, second)
     ) WITHOUT ROWID""",
+    f"CREATE INDEX IF NOT EXISTS long_call ON delivered_call (key & {CALL_ID_MASK}) WHERE talk_ms > {LONG_CALL_MS}",
     "CREATE TABLE IF NOT EXISTS delivery (number INTEGER PRIMARY KEY, encoded TEXT NOT NULL UNIQUE)",
     """CREATE TABLE IF NOT EXISTS withdrawn_side (
         setup_ms INTEGER, seconds INTEGER, partner TEXT, PRIMARY KEY (setup_ms, seconds, partner)
@@ -112,6 +114,13 @@ class DeliveredCalls:
             if missing := {key for key, _ in originals - sightings.keys()}:
                 _add_rows(sightings, db.execute(by_key, (str(sorted(missing)),)))
         return sightings
+
+    def keys_of_long_calls(self, call_ids: Collection[int]) -> list[int]:
+        """Return the keys of the long calls that have one of some hashes of a Call-ID."""
+        query = f"""SELECT key FROM delivered_call INDEXED BY long_call
+            WHERE key & {CALL_ID_MASK} IN (SELECT value FROM json_each(?)) AND talk_ms > {LONG_CALL_MS}"""  # noqa: S608 - as in its index
+        with self._vault.read_connection() as db:
+            return [key for (key,) in db.execute(query, (str([*call_ids]),))]
 
     def sources_between(self, first_slot: int, last_slot: int, other_than: int | None) -> list[tuple[int, int]]:
         """Return each slot of a span with each source that has calls in it."""

@@ -15,6 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls, Wanted
 from ledgerd.agent.routing.fingerprints import Numbers, hash_numbers
 from ledgerd.agent.routing.sightings import CdrName, Sighting
@@ -26,11 +27,12 @@ from ledgerd.cdr.identity.fingerprint import (
     first_key_at,
     layout_of,
 )
-from ledgerd.cdr.identity.same_call import START_TOLERANCE_MS, ZONE_SHIFTS_MS
+from ledgerd.cdr.identity.same_call import LONG_CALL_MS, START_TOLERANCE_MS, ZONE_SHIFTS_MS
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 _ZONE_SLOTS: Final = (max(ZONE_SHIFTS_MS) >> NUMBER_SLOT_BITS) + 2
-_ZONE_MARGIN_MS: Final = 1 << KEY_SLOT_BITS - 1
+_KEY_SLOT_MS: Final = 1 << KEY_SLOT_BITS
+_ZONE_MARGIN_MS: Final = _KEY_SLOT_MS // 2
 """How far from the shifted time a call in another time zone is looked for."""
 
 
@@ -38,7 +40,7 @@ def keys_of_copies(cdr: Fingerprint) -> tuple[int, ...]:
     """Return the keys that another CDR with the same Call-ID and start may have."""
     if cdr.offset_ms < START_TOLERANCE_MS:
         return cdr.key, cdr.key - (1 << CALL_ID_BITS)
-    if cdr.offset_ms >= (1 << KEY_SLOT_BITS) - START_TOLERANCE_MS:
+    if cdr.offset_ms >= _KEY_SLOT_MS - START_TOLERANCE_MS:
         return cdr.key, cdr.key + (1 << CALL_ID_BITS)
     return (cdr.key,)
 
@@ -61,7 +63,10 @@ class NearbyCalls:
         self._keys_of_copies = list(map(keys_of_copies, cdrs))
         keys = set(chain.from_iterable(self._keys_of_copies))
         if self._sources:
-            keys.update(self._keys_in_other_zones())
+            keys.update(self._keys_in_other_zones(), self._keys_of_parts())
+            keys.update(
+                delivered.keys_of_long_calls({cdr.call_id for cdr in cdrs if cdr.is_answered and cdr.call_id_form})
+            )
         for sighting in delivered.find(keys, self._wanted_by_slot() if self._sources else {}).values():
             self.add(sighting)
         self.has_several_sources = (
@@ -109,6 +114,15 @@ class NearbyCalls:
                         for time_ms in (setup_ms + shift_ms - _ZONE_MARGIN_MS, setup_ms + shift_ms + _ZONE_MARGIN_MS):
                             if time_ms >> NUMBER_SLOT_BITS in slots:
                                 yield first_key_at(time_ms) + call_id
+
+    def _keys_of_parts(self) -> Iterator[int]:
+        """Yield the keys that the later parts of long calls would have in another source."""
+        for cdr in self._cdrs:
+            if cdr.talk_ms > LONG_CALL_MS and cdr.call_id_form:
+                end_ms = cdr.setup_ms + 1000 * cdr.ring_s + min(cdr.talk_ms, DAY_MS)
+                for time_ms in range(cdr.setup_ms, end_ms + _KEY_SLOT_MS, _KEY_SLOT_MS):
+                    if time_ms >> NUMBER_SLOT_BITS in self._sources:
+                        yield first_key_at(time_ms) + cdr.call_id
 
     def add(self, sighting: Sighting) -> None:
         """Let the step's later CDRs find one, or what has been added to it."""

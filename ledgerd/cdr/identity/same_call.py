@@ -23,6 +23,8 @@ NEAR_MS: Final = 3 * MINUTE_MS
 """Longer than a call rings. One source may have only the setup time, and another only the answer time."""
 ZONE_SHIFTS_MS: Final = tuple(halves * HOUR_MS // 2 for halves in range(-28, 29) if halves)
 """By how much an export is off if it was read in the wrong time zone."""
+LONG_CALL_MS: Final = NEAR_MS
+"""A longer call is also compared with CDRs that have its Call-ID and begin while it lasts, such as its last part."""
 DOUBT: Final = "possible duplicate"
 """Begins the reason why a doubtful CDR is a dead letter."""
 
@@ -156,8 +158,11 @@ def _compare_by_call_id(new: Fingerprint, earlier: Fingerprint, sides: Sides) ->
         return Verdict.SAME if sides.agree and apart_ms <= NEAR_MS else Verdict.DIFFERENT
     is_forwarded = _differ(new.called, earlier.called) and not _are_simultaneous(new, earlier)
     is_in_other_zone = any(abs(apart_ms - shift_ms) <= NEAR_MS for shift_ms in ZONE_SHIFTS_MS)
-    if is_forwarded or not (apart_ms <= NEAR_MS or is_in_other_zone):
+    if is_forwarded:
         return Verdict.DIFFERENT
+    if not (apart_ms <= NEAR_MS or (is_in_other_zone and _are_equally_long(new, earlier))):
+        may_be_part = sides.agree and (is_in_other_zone or _overlap(new, earlier))
+        return Verdict.OTHER_DURATION if may_be_part else Verdict.DIFFERENT
     if not _are_equally_long(new, earlier):
         return Verdict.OTHER_DURATION if sides.agree else Verdict.DIFFERENT
     return Verdict.SAME if sides.agree else Verdict.OTHER_PARTNER
@@ -191,6 +196,11 @@ def _are_answered_together(new: Fingerprint, earlier: Fingerprint) -> bool:
     are_answered = new.is_answered and earlier.is_answered
     is_same_start = abs(new.setup_ms - earlier.setup_ms) <= START_TOLERANCE_MS
     return are_answered and is_same_start and not _differ(new.called, earlier.called)
+
+
+def _overlap(new: Fingerprint, earlier: Fingerprint) -> bool:
+    ends_ms = (cdr.setup_ms + 1000 * cdr.ring_s + cdr.talk_ms for cdr in (new, earlier))
+    return max(new.setup_ms, earlier.setup_ms) < min(ends_ms)
 
 
 def _are_simultaneous(new: Fingerprint, earlier: Fingerprint) -> bool:

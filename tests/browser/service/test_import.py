@@ -157,5 +157,5 @@ async def test_only_new_rows_of_known_days_warn_of_double_billing(alpha, page, f
         await form.get_by_label("Time zone").select_option("UTC")
         await form.get_by_role("button", name="Update the preview").click()
         await expect(form).to_contain_text(f"{repeated}, which will not be billed twice")
-        await expect(form.get_by_text("may be billed twice")).to_have_count(warnings)
+        await expect(form.get_by_text("provided that its time zone is right")).to_have_count(warnings)
     await page.goto("about:blank")

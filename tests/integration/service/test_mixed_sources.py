@@ -6,13 +6,15 @@ For a long run, set LEDGERD_HISTORIES to a range of seeds, such as 1-50.
 import csv
 import io
 import os
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from math import ceil
 from random import Random
 from typing import NamedTuple
 
 import pytest
-from harness.reference_carrier.installation import add_partner, chain_path
+from harness.reference_carrier.installation import add_partner, chain_path, declare_trunks
 from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import INCOMING, REGION, Shape, make_partners
 from harness.reference_carrier.traffic import Traffic
@@ -79,6 +81,10 @@ def tech_prefixes(partners):
     return tuple(trunk.tech_prefix.rstrip("#") for trunk in trunks if trunk.tech_prefix)
 
 
+def put_instead(alpha, _method, path, body):
+    return alpha.request("PUT", path, body)
+
+
 def discard_doubts(alpha):
     """Decide that the possible duplicates are duplicates; return how many they were."""
     groups = alpha.request("GET", "/v1/rejected-calls")["groups"]
@@ -121,8 +127,10 @@ def test_amounts_and_answer_ratios_equal_the_model(tmp_path, seed):
                 alpha.post_cdrs(traffic.arrivals(source))
             alpha.advance(draw.choice([0, 15]))
         alpha.wait_until_idle()
-        # Held calls are compared again at a start, and otherwise every ten minutes.
-        alpha.restart()
+        # Some numbers are held until their trunks' formats are known.
+        for partner in partners:
+            trunks = tuple(trunk._replace(is_format_declared=trunk.number_format != "+") for trunk in partner.trunks)
+            declare_trunks(partial(put_instead, alpha), replace(partner, trunks=trunks))
         alpha.wait_until_idle()
         discard_doubts(alpha)
         check_accounts(alpha, partners, Model(calls))

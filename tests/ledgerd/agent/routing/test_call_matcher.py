@@ -108,6 +108,20 @@ async def test_a_doubtful_row_is_recorded_only_after_a_decision(tmp_path, row, w
             assert alpha.sides() == sides_of([CALL, row])
 
 
+@pytest.mark.parametrize("is_part_first", [False, True])
+@pytest.mark.parametrize("part_ms", [1_000_000, HOUR_MS])
+async def test_the_last_part_of_a_long_call_is_not_recorded_beside_the_whole_call(tmp_path, is_part_first, part_ms):
+    whole, part = (
+        CALL._replace(talk_ms=part_ms + 400_000),
+        CALL._replace(setup_ms=CALL.setup_ms + part_ms, talk_ms=400_000),
+    )
+    async with Carrier(tmp_path) as alpha:
+        steps = [lambda: alpha.send(whole), lambda: alpha.load(part)]
+        for step in steps[::-1] if is_part_first else steps:
+            await step()
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([part if is_part_first else whole]), ["another duration"])
+
+
 async def test_call_ids_tell_twins_apart_once_two_sources_are_known_to_share_them(tmp_path):
     other, twin = CALL._replace(call_id="1" * 16 + "@a", called="+442079460999"), CALL._replace(call_id="2" * 16 + "@a")
     async with Carrier(tmp_path) as alpha:

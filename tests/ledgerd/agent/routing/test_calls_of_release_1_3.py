@@ -1,5 +1,6 @@
 """The calls that the router of release 1.3 passed on are recognised in any source."""
 
+import asyncio
 import json
 import subprocess
 
@@ -51,7 +52,7 @@ async def test_earlier_calls_are_not_recorded_again(tmp_path):
         (tmp_path / "calls.csv").rename(tmp_path / f"earlier-{name}.csv")
     command = [python_of(install_release("68334170", tmp_path / "release")), "-P", "-c", ROUTE, tmp_path]
     given = json.dumps([alpha.tables, [call.cdr() for call in live]])
-    delivered = subprocess.run(command, input=given, text=True, stdout=subprocess.PIPE, check=True).stdout
+    delivered = await asyncio.to_thread(subprocess.check_output, command, input=given, text=True)
     assert delivered.split()[:2] == ["6", "6"]
 
     alpha.tables |= {"dune": {"address": ADDRESSES["elm"]}, "elm": {"address": ADDRESSES["dune"]}}
