@@ -32,23 +32,28 @@ def stored_spellings(vault: Vault, party: str, region: str, *, is_exact: bool = 
     number is not searched for in national form, because another country may have the same national number.
     is_exact: read the whole key files instead of their indexes, as for an erasure.
     """
-    forms = national_forms(party, region)
-    hosts = ["", *_hosts_in(vault)] if forms else []
-    found = (party, *(f"sip:{form}{host}" if host else form for form in forms for host in hosts))
-    return [each for each in dict.fromkeys(found) if vault.erasure.has_data_of(each, is_exact=is_exact)] or [party]
+    spellings = _possible_spellings(vault, party, region)
+    return [spelling for spelling in spellings if vault.erasure.has_data_of(spelling, is_exact=is_exact)] or [party]
 
 
 def calls_of_party(vault: Vault, party: str, region: str, months: MonthRange) -> list[NumberedRecord]:
     """Return the records of a party in these months, under all its spellings and either reading; the latest first."""
-    spellings = stored_spellings(vault, party, region)
-    calls = {record.number: record for spelling in spellings for record in vault.calls_of(spelling, months)}
-    finder = MentionFinder(party, region)
-    for record in vault.calls_of(finder.other_reading, months) if finder.other_reading else ():
+    spellings, finder = _possible_spellings(vault, party, region), MentionFinder(party, region)
+    by_party = vault.calls_of_each([*spellings, *filter(None, [finder.other_reading])], months)
+    calls = {record.number: record for spelling in spellings for record in by_party[spelling]}
+    for record in by_party[finder.other_reading] if finder.other_reading else ():
         view = vault.private_view(record.record_key, record.number)
         raw = view.fields.get("raw") if view is not None else None
         if finder.is_other_reading(finder.other_reading.encode(), raw.value if raw else b""):
             calls[record.number] = record
     return [calls[number] for number in sorted(calls, reverse=True)]
+
+
+def _possible_spellings(vault: Vault, party: str, region: str) -> list[str]:
+    forms = national_forms(party, region)
+    hosts = ["", *_hosts_in(vault)] if forms else []
+    spellings = (party, *(f"sip:{form}{host}" if host else form for form in forms for host in hosts))
+    return list(dict.fromkeys(spellings))
 
 
 def _hosts_in(vault: Vault) -> list[str]:

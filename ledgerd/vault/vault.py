@@ -54,6 +54,8 @@ from ledgerd.vault.vault_files import ALL_MONTHS, MonthRange, VaultFiles, freeze
 
 __all__ = ["AnyEntry", "RecordPosition", "Vault", "VaultEntry", "VaultRow"]
 
+SEARCHED_SEGMENTS: Final = 16
+"""Number of segments after which a search lets other threads use the vault."""
 NUMBER_MAX: Final = (1 << 63) - 1
 """Largest integer of SQLite."""
 
@@ -293,14 +295,22 @@ class Vault:
 
     def calls_of(self, party: str, months: MonthRange = ALL_MONTHS) -> list[NumberedRecord]:
         """Return the records of a caller or callee in these months, in order of arrival, without erased ones."""
-        subject = self.erasure.party_hash(party)
+        return self.calls_of_each([party], months)[party]
+
+    def calls_of_each(self, parties: Sequence[str], months: MonthRange) -> dict[str, list[NumberedRecord]]:
+        """Return the result of ``calls_of`` for each party, with one pass over the segments."""
+        by_subject, numbers = {self.erasure.party_hash(party): party for party in parties}, dict[str, list[int]]()
         with self._lock, self._translated():
-            self._files.fill_chosen_table(self._files.key_names_of(subject, months))
-            numbers = [number for (number,) in self._db.execute("SELECT number FROM chosen")]
-            for segment in self._segments.segments_with("parties", [subject], months):
-                numbers += self._segments.numbers_of_party(segment, encode_party(party))
-                self._files.pause()
-            return self._numbered(numbers)
+            for subject, party in by_subject.items():
+                self._files.fill_chosen_table(self._files.key_names_of(subject, months))
+                numbers[party] = [number for (number,) in self._db.execute("SELECT number FROM chosen")]
+            segments = self._segments.segments_with("parties", by_subject, months)
+            for turn, (segment, subjects) in enumerate(segments.items(), 1):
+                for party in map(by_subject.__getitem__, subjects):
+                    numbers[party] += self._segments.numbers_of_party(segment, encode_party(party))
+                if turn % SEARCHED_SEGMENTS == 0:
+                    self._files.pause()
+            return {party: self._numbered(own) for party, own in numbers.items()}
 
     def records_with_call_id(self, call_id: bytes) -> list[NumberedRecord] | None:
         """Return the records with this Call-ID, the last one first; very rarely, also a record with another Call-ID.

@@ -17,7 +17,9 @@ from benchmarks.scale import scaled, sized
 from benchmarks.vault_entries import make_entries
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.erasure.subject_records import SubjectRecords
+from ledgerd.vault.stored_spellings import calls_of_party
 from ledgerd.vault.vault import Vault
+from ledgerd.vault.vault_files import ALL_MONTHS
 
 COMMIT_RECORDS: Final = scaled(5_000, 500)
 RECORDS: Final = sized(10_000_000, 5_000, step=COMMIT_RECORDS)
@@ -106,9 +108,9 @@ def _store(vault: Vault, values: list[list[bytes]], setup_ms: int) -> float:
 
 
 def _find(vault: Vault, number: str) -> float:
-    """Find the records of a number, and their positions on the ledger; return the time."""
+    """Find the records of a number in any notation, and their positions on the ledger; return the time."""
     begun = time.perf_counter()
-    calls = vault.calls_of(number)
+    calls = calls_of_party(vault, number, "GB", ALL_MONTHS)
     if not calls or len(vault.find_by_number(calls)) != len(calls):
         raise RuntimeError(f"{len(calls)} records of {number}")
     return time.perf_counter() - begun

@@ -75,6 +75,15 @@ def leaves_below(nodes: Sequence[Node]) -> list[Leaf]:
     return [(seed, path) for seed, height in nodes for path in range(1 << height, 2 << height)]
 
 
+def leaf_at(nodes: Sequence[Node], index: int) -> Leaf:
+    """Return one item of ``leaves_below``. Raises IndexError."""
+    for seed, height in nodes:
+        if index < 1 << height:
+            return seed, (1 << height) + index
+        index -= 1 << height
+    raise IndexError(index)
+
+
 def _cover(seed: bytes, prefix: int, height: int, paths: list[int]) -> Iterator[Node]:
     """Yield the nodes that give exactly the sorted ``paths``, which all begin with ``prefix``, the path of ``seed``."""
     if len(paths) == 1 << height:

@@ -66,7 +66,7 @@ class SegmentEraser:
         """Yield what an erasure of a caller or callee must take. Other threads may use the vault meanwhile."""
         subject = self._files.names.party_hash(party)
         for count, segment in enumerate(self._reader.segments_with("parties", [subject]), 1):
-            for contents in list(self._reader.readable_contents(segment)):
+            for contents in self._reader.search(segment, party):
                 if contents is None or subject in contents.former_parties:
                     yield Target(segment, KEY_ONLY, 0)
                 for number, sides in listed_sides(contents.records if contents else [], party).items():

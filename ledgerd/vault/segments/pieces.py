@@ -18,7 +18,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from itertools import accumulate, compress
 from operator import ne, sub
-from typing import Final, NamedTuple, cast
+from typing import Final, Generic, NamedTuple, TypeVar, cast
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -30,7 +30,7 @@ else:
     from backports import zstd
 
 from ledger.commitment import PRIVATE_FIELDS, PrivateField, PrivateName
-from ledgerd.vault.encoding.salt_trees import SALT_BYTES, Leaf, Node, leaves_below, prune, salts_of
+from ledgerd.vault.encoding.salt_trees import SALT_BYTES, Leaf, Node, leaf_at, leaves_below, prune, salts_of
 from ledgerd.vault.entries import StoredFields
 from ledgerd.vault.key_lines import NONCE_BYTES
 from ledgerd.vault.keyed_hashes import KeyedHashes
@@ -41,11 +41,12 @@ MARK_BYTES: Final = 3
 PADDING_BYTES: Final = 256
 """A body gets up to this many bytes at random, and is then filled to a multiple of it. Its length would otherwise show
 whether a guessed number compresses as well as the real one."""
-FINAL_LEVEL: Final = 7
-"""Zstandard's level for the piece of a full segment. It is an eighth smaller than with QUICK_LEVEL."""
-QUICK_LEVEL: Final = 1
-"""The level for a piece that will be merged."""
+COMPRESSION_LEVEL: Final = 3
+"""Zstandard's level. Level 7 saves an eighth, but doubles the time of an erasure."""
 CALL_ID_INDEX: Final = PRIVATE_FIELDS.index("call_id")
+
+
+_Fields = TypeVar("_Fields")
 
 
 class SegmentRecord(msgspec.Struct, frozen=True, gc=False):
@@ -101,21 +102,23 @@ class SealedPiece(NamedTuple):
     body: bytes
 
 
-class _Body(msgspec.Struct, array_like=True, gc=False):
+class _Body(msgspec.Struct, Generic[_Fields], array_like=True):
     """Ascending numbers are stored as differences, which compress to nearly nothing."""
 
     number_steps: list[int]
     nodes: list[Node]
     leaf_steps: list[int]
-    """For each record without salts of its own, the index of its leaf below ``nodes``."""
+    """For each record, the index of its leaf below ``nodes``; 0 if it has salts of its own."""
     are_new: list[bool]
     """For each record, whether it has the next of ``fields``. The sides of a transit call usually share theirs."""
-    fields: list[StoredFields]
+    fields: list[_Fields]
     former_parties: list[bytes]
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode: Final = msgspec.msgpack.Decoder(_Body).decode
+_decode: Final = msgspec.msgpack.Decoder(_Body[StoredFields]).decode
+_decode_lazily: Final = msgspec.msgpack.Decoder(_Body[msgspec.Raw]).decode
+_decode_fields: Final = msgspec.msgpack.Decoder(StoredFields).decode
 
 
 def associated_data(column: str, segment: int, first: int) -> bytes:
@@ -123,17 +126,17 @@ def associated_data(column: str, segment: int, first: int) -> bytes:
     return f"{column}/{segment}/{first}".encode()
 
 
-def seal_piece(
-    contents: Contents, key: bytes, hashes: KeyedHashes, *, segment: int, first: int, level: int
-) -> SealedPiece:
+def seal_piece(contents: Contents, key: bytes, hashes: KeyedHashes, *, segment: int, first: int) -> SealedPiece:
     """Compress and encrypt a piece."""
     all_fields = [record.fields for record in contents.records]
     are_new = list(map(ne, all_fields, [None, *all_fields]))
     fields = list(compress(all_fields, are_new))
     nodes, indexes = prune([record.leaf for record in contents.records if record.leaf is not None])
+    own_indexes = iter(indexes)
+    indexes = [0 if record.leaf is None else next(own_indexes) for record in contents.records]
     numbers = [record.number for record in contents.records]
     body = _Body(_steps(numbers), nodes, _steps(indexes), are_new, fields, contents.former_parties)
-    packed = zstd.compress(_encode(body), level)
+    packed = zstd.compress(_encode(body), COMPRESSION_LEVEL)
     padded = packed + bytes(secrets.randbelow(PADDING_BYTES))
     padded += bytes(-len(padded) % PADDING_BYTES)
     parties = {own.values[0] for own in fields if not own.unlisted & CALLER}
@@ -150,16 +153,34 @@ def seal_piece(
 
 def open_piece(sealed: bytes, key: bytes, *, segment: int, first: int) -> Contents:
     """Decrypt the body of a piece. Raises UnreadableBody."""
+    body = _decode(_decrypt_body(sealed, key, segment, first))
+    below = leaves_below(body.nodes)
+    fields = [body.fields[count - 1] for count in accumulate(body.are_new)]
+    leaves = [None if own.salts else below[at] for own, at in zip(fields, accumulate(body.leaf_steps), strict=True)]
+    return Contents(list(map(SegmentRecord, accumulate(body.number_steps), fields, leaves)), body.former_parties)
+
+
+def search_piece(sealed: bytes, key: bytes, text: bytes, *, segment: int, first: int) -> Contents:
+    """Return the result of ``open_piece`` with only the records that contain a text, in half the time."""
+    body = _decode_lazily(_decrypt_body(sealed, key, segment, first))
+    matches = {count: _decode_fields(raw) for count, raw in enumerate(body.fields, 1) if text in bytes(raw)}
+    columns = accumulate(body.number_steps), accumulate(map(int, body.are_new)), accumulate(body.leaf_steps)
+    records = [
+        SegmentRecord(number, matches[count], None if matches[count].salts else leaf_at(body.nodes, index))
+        for number, count, index in zip(*columns, strict=True)
+        if count in matches
+    ]
+    return Contents(records, body.former_parties)
+
+
+def _decrypt_body(sealed: bytes, key: bytes, segment: int, first: int) -> bytes:
     try:
-        bound = associated_data("body", segment, first)
-        padded = AESGCM(key).decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], bound)
-        body = _decode(zstd.ZstdDecompressor().decompress(padded))
+        padded = AESGCM(key).decrypt(
+            sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], associated_data("body", segment, first)
+        )
+        return zstd.ZstdDecompressor().decompress(padded)
     except (InvalidTag, ValueError, TypeError, zstd.ZstdError):
         raise UnreadableBody("a segment cannot be decrypted", where=f"segment {segment}") from None
-    own_leaves = map(leaves_below(body.nodes).__getitem__, accumulate(body.leaf_steps))
-    fields = [body.fields[count - 1] for count in accumulate(body.are_new)]
-    leaves = [None if own.salts else next(own_leaves) for own in fields]
-    return Contents(list(map(SegmentRecord, accumulate(body.number_steps), fields, leaves)), body.former_parties)
 
 
 def has_mark(marks: bytes, keyed_hash: bytes) -> bool:

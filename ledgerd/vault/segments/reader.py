@@ -18,11 +18,21 @@ from ledger.errors import StoreDamaged
 from ledgerd.vault.encoding.record_blocks import read_rows
 from ledgerd.vault.entries import Remains
 from ledgerd.vault.private_parts import CALLEE, CALLER, RecordFields, UnreadableBody
-from ledgerd.vault.segments.pieces import CALL_ID_INDEX, Contents, SegmentRecord, associated_data, has_mark, open_piece
+from ledgerd.vault.segments.pieces import (
+    CALL_ID_INDEX,
+    Contents,
+    SegmentRecord,
+    associated_data,
+    has_mark,
+    open_piece,
+    search_piece,
+)
 from ledgerd.vault.vault_files import ALL_MONTHS, MonthRange, VaultFiles
 
 CACHED_PIECES_MAX: Final = 4
 """Records are mostly read in the order of their arrival. A decrypted piece takes up to 3 MB."""
+FOUND_RECORDS_MAX: Final = 2_000
+"""The results of searches are kept too, because they are read next, and each may be in another piece."""
 SCANNED_PIECES: Final = 256
 """Number of pieces whose marks are in memory at once."""
 
@@ -59,10 +69,12 @@ class SegmentReader:
     def __init__(self, files: VaultFiles) -> None:
         self._files = files
         self._cache: dict[int, Contents] = {}
+        self._found: dict[int, SegmentRecord] = {}
 
     def forget(self) -> None:
         """Drop all decrypted data from memory."""
         self._cache.clear()
+        self._found.clear()
 
     def segment(self, number: int) -> Segment:
         """Return a segment. Raises StoreDamaged if it does not exist."""
@@ -96,8 +108,11 @@ class SegmentReader:
 
     def decrypt(self, piece: Piece, key: bytes) -> Contents:
         """Read a piece from the database, not from the cache. Raises UnreadableBody."""
-        (body,) = self._files.db.execute("SELECT body FROM piece WHERE number = ?", (piece.number,)).fetchone()
-        return open_piece(body, key, segment=piece.segment, first=piece.first)
+        return open_piece(self._body_of(piece), key, segment=piece.segment, first=piece.first)
+
+    def _body_of(self, piece: Piece) -> bytes:
+        body: bytes = self._files.db.execute("SELECT body FROM piece WHERE number = ?", (piece.number,)).fetchone()[0]
+        return body
 
     def contents_of(self, piece: Piece) -> Contents:
         """Return what a piece contains; nothing if its key is gone. Raises UnreadableBody."""
@@ -123,6 +138,9 @@ class SegmentReader:
         for segment, group in groupby(sorted(places), itemgetter(0)):
             last, inside = 0, list[SegmentRecord]()
             for _, number in group:
+                if number in self._found:
+                    records[number] = self._found[number]
+                    continue
                 if number > last:
                     last, inside = self._records_around(segment, number)
                 at = bisect_left(inside, number, key=_number_of)
@@ -157,12 +175,12 @@ class SegmentReader:
 
     def segments_with(
         self, column: Literal["parties", "call_ids"], keyed_hashes: Collection[bytes], months: MonthRange = ALL_MONTHS
-    ) -> list[int]:
-        """Return the segments that may have one of some parties or Call-IDs, the oldest first.
+    ) -> dict[int, list[bytes]]:
+        """Return the segments that may have some of these parties or Call-IDs, and which; the oldest first.
 
         Segments that cannot be decrypted at all are left out; ``check_vault`` reports them.
         """
-        keys, matches = self._keys_of(months) if keyed_hashes else {}, set[int]()
+        keys, matches = self._keys_of(months) if keyed_hashes else {}, defaultdict[int, set[bytes]](set)
         query = f"SELECT number, segment, first, last, records, {column} FROM piece WHERE segment = ?"  # noqa: S608 - names only
         rows = (row for segment in keys for row in self._files.db.execute(query, (segment,)).fetchall())
         while some := list(islice(rows, SCANNED_PIECES)):
@@ -172,25 +190,44 @@ class SegmentReader:
                 if marks is None:
                     with suppress(UnreadableBody):
                         self.decrypt(Piece(*row[:-1]), keys[row[1]])
-                        matches.add(row[1])
-                elif any(has_mark(marks, keyed_hash) for keyed_hash in keyed_hashes):
-                    matches.add(row[1])
-        return sorted(matches)
+                        matches[row[1]].update(keyed_hashes)
+                elif own := [keyed_hash for keyed_hash in keyed_hashes if has_mark(marks, keyed_hash)]:
+                    matches[row[1]].update(own)
+        return {segment: list(own) for segment, own in sorted(matches.items())}
+
+    def search(self, segment: int, text: bytes) -> list[Contents | None]:
+        """Return the records that contain a text in each piece of a segment; None for a damaged piece."""
+        key, results = self.key_of(self.segment(segment)), list[Contents | None]()
+        for piece in self.pieces_of(segment):
+            try:
+                if key is not None:
+                    results.append(search_piece(self._body_of(piece), key, text, segment=segment, first=piece.first))
+            except UnreadableBody:
+                results.append(None)
+        return results
 
     def numbers_of_party(self, segment: int, party: bytes) -> list[int]:
         """Return the records of a caller or callee in a segment. Raises StoreDamaged."""
-        return list(listed_sides(self._all_records(segment), party))
+        records = self._records_with(segment, party)
+        sides = listed_sides(records, party)
+        return self._keep_found([record for record in records if record.number in sides])
 
     def numbers_of_call_id(self, segment: int, call_id: bytes) -> list[int]:
         """Return the records with a Call-ID in a segment. Raises StoreDamaged."""
-        whole = (record for record in self._all_records(segment) if not record.fields.erased)
-        return [record.number for record in whole if record.fields.values[CALL_ID_INDEX] == call_id]
+        whole = (record for record in self._records_with(segment, call_id) if not record.fields.erased)
+        return self._keep_found([record for record in whole if record.fields.values[CALL_ID_INDEX] == call_id])
 
-    def _all_records(self, segment: int) -> list[SegmentRecord]:
-        try:
-            return [record for piece in self.pieces_of(segment) for record in self.contents_of(piece).records]
-        except UnreadableBody:
-            raise self._files.damage_error(f"a segment of {self.segment(segment).period}") from None
+    def _records_with(self, segment: int, text: bytes) -> list[SegmentRecord]:
+        results = self.search(segment, text)
+        if None in results:
+            raise self._files.damage_error(f"a segment of {self.segment(segment).period}")
+        return [record for contents in results if contents for record in contents.records]
+
+    def _keep_found(self, records: list[SegmentRecord]) -> list[int]:
+        if len(self._found) + len(records) > FOUND_RECORDS_MAX:
+            self._found.clear()
+        self._found |= {record.number: record for record in records}
+        return [record.number for record in records]
 
     def _keys_of(self, months: MonthRange) -> dict[int, bytes]:
         """Return the key of each segment of some months, unless it is missing or damaged."""

@@ -22,7 +22,7 @@ from ledgerd.vault.entries import EncodedEntry, Remains
 from ledgerd.vault.key_files import month_of
 from ledgerd.vault.private_parts import UnreadableBody
 from ledgerd.vault.record_key_index import take_record_numbers
-from ledgerd.vault.segments.pieces import FINAL_LEVEL, PADDING_BYTES, QUICK_LEVEL, Contents, SegmentRecord, seal_piece
+from ledgerd.vault.segments.pieces import PADDING_BYTES, Contents, SegmentRecord, seal_piece
 from ledgerd.vault.segments.reader import Piece, Segment, SegmentReader
 from ledgerd.vault.vault_files import VaultFiles
 
@@ -89,8 +89,7 @@ class SegmentWriter:
         db.executemany("DELETE FROM piece WHERE number = ?", [(piece.number,) for piece in old])
         if numbers or contents.former_parties:
             first, last = (numbers[0], numbers[-1]) if numbers else (old[0].first, old[0].first)
-            level = QUICK_LEVEL if self._reader.segment(segment).is_open else FINAL_LEVEL
-            sealed = seal_piece(contents, key, self._files.names, segment=segment, first=first, level=level)
+            sealed = seal_piece(contents, key, self._files.names, segment=segment, first=first)
             db.execute(
                 "INSERT INTO piece VALUES (NULL, ?, ?, ?, ?, ?, ?, ?)", (segment, first, last, len(numbers), *sealed)
             )

@@ -69,6 +69,16 @@ def test_single_calls_are_merged_into_full_segments_of_one_month(vault):
     assert [record.record_key for record in december] == [key(n) for n in range(1, 90, 2) if n % 7 < 2]
 
 
+def test_records_that_a_search_found_are_provable_until_they_are_erased(vault):
+    commitments = store(vault, range(50))
+    forget(vault, PARTIES[1])
+    before = proven_fields(vault, commitments)
+    assert len(vault.calls_of(ERASED)) == 15
+    assert proven_fields(vault, commitments) == before
+    forget(vault, ERASED)
+    assert [proven_fields(vault, commitments)[number] for number in (0, 1, 2)] == [{"callee"}, set(), {"caller"}]
+
+
 def test_large_cdrs_fill_a_segment_sooner(vault, monkeypatch):
     monkeypatch.setattr(writer, "SEGMENT_BYTES", 10_000)
     part = make_private_part({"raw": "x" * 4_000}, [bytes(32)] * 7)
@@ -138,7 +148,7 @@ def test_the_length_of_a_piece_does_not_show_how_well_it_compresses(vault):
     entries, _ = make_entries(range(10))
     contents = pieces.Contents([pieces.SegmentRecord(n, e.fields, e.leaf) for n, e in enumerate(entries, 1)], [])
     names = vault._files.names
-    lengths = {len(pieces.seal_piece(contents, SECRET, names, segment=1, first=1, level=1).body) for _ in range(9)}
+    lengths = {len(pieces.seal_piece(contents, SECRET, names, segment=1, first=1).body) for _ in range(9)}
     assert {(length - 28) % pieces.PADDING_BYTES for length in lengths} == {0}
 
 
