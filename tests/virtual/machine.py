@@ -1,6 +1,7 @@
 """Virtual time and a network in memory, for whole services in the test's process.
 
-Other programs cannot reach such a service: a test that starts them needs real time.
+Other programs cannot reach such a service: a test that starts them needs real time. A function that was imported by
+name, as in ``from time import sleep``, stays real.
 """
 
 from contextlib import contextmanager
