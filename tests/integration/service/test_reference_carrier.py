@@ -17,6 +17,7 @@ from harness.reference_carrier.traffic import CARRIER_ADDRESS, Traffic
 from typer.testing import CliRunner
 
 from ledgerd.cli.verify import verify
+from ledgerd.runtime.program_version import program_version
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import TwoServices, until_equal
 from tests.virtual.real_resources import real_resources
@@ -43,6 +44,7 @@ def test_partners_without_ledgerd_get_statements_that_equal_the_model(tmp_path):
     partners = make_partners(shape)
     traffic, last_day = Traffic(shape, partners), TODAY - timedelta(3)
     calls = traffic.history(300)
+    program_version()  # In a checkout, the first call asks git.
     with real_resources() as used, virtual_carrier(tmp_path) as alpha:
         for partner in partners:
             add_partner(alpha.request, shape, partner)
