@@ -16,6 +16,7 @@ import msgspec
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.audit.statements.timestamp_responses import decode_response
 from ledgerd.client.blocking_http import BlockingHttp
 from ledgerd.client.errors import NoAnswer, WrongArgument
 from ledgerd.client.node_requests import Request
@@ -71,12 +72,12 @@ class TimestampAuthority:
 
         Raises LedgerError.
         """
-        from rfc3161_client import HashAlgorithm, PKIStatus, TimestampRequestBuilder, decode_timestamp_response
+        from rfc3161_client import HashAlgorithm, PKIStatus, TimestampRequestBuilder
 
         query = TimestampRequestBuilder().data(message).hash_algorithm(HashAlgorithm.SHA256).build()
         body = self._post(query.as_bytes())
         try:
-            response = decode_timestamp_response(body)
+            response = decode_response(body)
             if response.status != PKIStatus.GRANTED:
                 raise self._error("refused the request", " ".join(response.status_string))
             stamped = response.tst_info.message_imprint.message, response.tst_info.nonce

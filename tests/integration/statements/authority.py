@@ -15,6 +15,7 @@ signer_key = tsa.key
 signer_digest = sha256
 default_policy = 1.2.3.4
 digests = sha256
+certs = chain.pem
 """
 
 
@@ -29,6 +30,8 @@ def running_authority(folder):
     for name, options in ("root", ""), ("other", ""), ("tsa", signer):
         key = f"-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout {name}.key"
         openssl(folder, f"req -x509 {key} -subj /CN={name} -out {name}.pem {options}")
+    # Like many authorities, it sends further certificates after its own, and does not sort them as DER requires.
+    (folder / "chain.pem").write_text((folder / "root.pem").read_text() + (folder / "other.pem").read_text())
     (folder / "tsa.cnf").write_text(CONFIG)
     state = SimpleNamespace(queries=[], fault=None)
 
