@@ -10,6 +10,7 @@ scrape_configs:
   # The API of each node. A node accepts only loopback addresses and the host names in its allowed_hosts option.
   # The API of ledgerd serve exposes the metrics of all its chains, agents and settlement, and requires a token:
   #   authorization: {credentials_file: /etc/prometheus/ledgerd.token}
+  # The alert on price differences needs amounts, which only a token with the role settle-read gets.
   - job_name: ledgerd
     static_configs:
       - targets:

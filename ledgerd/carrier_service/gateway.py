@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection
+from contextlib import suppress
 from functools import cache, partial
 from types import SimpleNamespace
 from typing import Any, Final, Literal, cast
@@ -58,7 +59,7 @@ from ledgerd.carrier_service.transit_routes import TRANSIT_ROUTES
 from ledgerd.carrier_service.trunks.routes import TRUNK_ROUTES
 from ledgerd.carrier_service.uploads.routes import UPLOAD_ROUTES, add_uploads
 from ledgerd.http.access import BODY_MEMORY, BodyMemory, host_check_middleware, read_body
-from ledgerd.http.errors import NotFound
+from ledgerd.http.errors import NotFound, Unauthorized
 from ledgerd.http.json_responses import json_response, problem_middleware, raw_response
 from ledgerd.http.local_api import LOCAL_API
 from ledgerd.http.openapi import make_document
@@ -162,8 +163,14 @@ async def get_health(request: web.Request) -> web.Response:
 
 
 async def get_metrics(request: web.Request) -> web.Response:
-    """Return the metrics of all chains."""
-    metrics = [*await collect_metrics(request.app[SERVICE]), alarm_metric(request.app[ALARMS].alarms)]
+    """Return the metrics of all chains; those with amounts only to a user who may read amounts."""
+    service, roles = request.app[SERVICE], None
+    with suppress(Unauthorized):
+        roles = service.tokens.roles_of(request)
+    metrics = [*await collect_metrics(service), alarm_metric(request.app[ALARMS].alarms)]
+    if "settle-read" not in (roles or ()):
+        # Every amount has a currency.
+        metrics = [each for each in metrics if not any("currency" in sample.labels for sample in each.samples)]
     body = await asyncio.to_thread(generate_latest, cast("Any", SimpleNamespace(collect=lambda: metrics)))
     return web.Response(body=body, headers={hdrs.CONTENT_TYPE: CONTENT_TYPE_LATEST})
 
@@ -294,7 +301,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         get_metrics,
         "getMetrics",
         "Get Prometheus metrics",
-        responses=file_response("text/plain", "See docs/reference/metrics.md."),
+        responses=file_response("text/plain", "See docs/reference/metrics.md. Amounts need `settle-read`."),
         errors=[401],
     ),
     Route(
