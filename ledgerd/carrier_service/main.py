@@ -22,6 +22,7 @@ from aiohttp import web
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.last_run import check_clock, keep_noting_run
 from ledgerd.carrier.location import is_standby, is_worker
+from ledgerd.carrier_service.access.auth_proxy import HEADER_BYTES_MAX
 from ledgerd.carrier_service.alarms.routes import ALARMS
 from ledgerd.carrier_service.chain_settings import node_options, settlement_options
 from ledgerd.carrier_service.extensions import peer_routes
@@ -34,7 +35,8 @@ from ledgerd.carrier_service.peer_port import PeerPort
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.config.options import load_config, parse_address
 from ledgerd.http.certificates import read_certificate
-from ledgerd.programs.ledgerd import FOR_PEERS, serve_app
+from ledgerd.http.connection_limits import PortLimits
+from ledgerd.programs.ledgerd import FOR_CLIENTS, FOR_PEERS, serve_app
 from ledgerd.runtime.c_modules import log_missing_modules
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.disk_usage import warn_world_readable
@@ -179,7 +181,8 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
         stack.callback(asyncio.create_task(keep_noting_run(carrier)).cancel)
         await stack.enter_async_context(service.traffic.running())
         gateway = make_gateway(service, (*hosts, api.host))
-        service.api = await serve_app(ports, gateway, api, f"{file}: api")
+        limits = PortLimits(header_bytes=HEADER_BYTES_MAX) if carrier.settings.auth_proxy else FOR_CLIENTS
+        service.api = await serve_app(ports, gateway, api, f"{file}: api", limits=limits)
         service.listen = await serve_app(ports, peers, listen, f"{file}: listen", tls, FOR_PEERS)
         await stack.enter_async_context(sending_notifications(service, gateway[MONEY], gateway[ALARMS]))
         await stack.enter_async_context(gateway[OVERVIEW].refreshing())

@@ -103,6 +103,10 @@ class Tokens:
             raise Unauthorized("invalid header format", where="Authorization", expected="Bearer TOKEN")
         return self.find(token_digest(text))
 
+    def is_listed(self, digest: str) -> bool:
+        """Return whether there is a token with a SHA-256, even an expired one."""
+        return any(hmac.compare_digest(bearer.digest, digest) for bearer in self._tokens)
+
     def find(self, digest: str) -> Bearer:
         """Return the token with a SHA-256. Raises Unauthorized if it is unknown or has expired."""
         found: Bearer | None = None

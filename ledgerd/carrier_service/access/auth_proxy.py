@@ -6,7 +6,7 @@ Source: docs/operate/access.md, "Single sign-on".
 from __future__ import annotations
 
 from ipaddress import ip_address, ip_network
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 import msgspec
 from aiohttp import web
@@ -18,7 +18,11 @@ from ledgerd.http.access import Bearer
 from ledgerd.http.errors import Forbidden, Unauthorized
 from ledgerd.runtime.keyfile import ROLES, with_included_roles
 
-NAME_CHARACTERS_MAX: Final = 64
+NAME_CHARACTERS_MAX: Final = 512
+"""An OpenID Connect subject may have 255 characters, and a proxy may add its issuer."""
+HEADER_BYTES_MAX: Final = 32 * 1024
+"""Longest header behind a proxy, whose cookies may contain all of a user's tokens and groups."""
+_AUTHENTIK_GROUPS_HEADER: Final = "x-authentik-groups"
 
 
 class AuthProxySettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -27,6 +31,7 @@ class AuthProxySettings(msgspec.Struct, frozen=True, kw_only=True):
     addresses: Annotated[list[str], msgspec.Meta(min_length=1)]
     user_header: str = "X-Forwarded-User"
     groups_header: str = "X-Forwarded-Groups"
+    groups_separator: Literal[",", "|", ";"] | None = None
     roles: dict[str, list[str]]
     """By group."""
 
@@ -57,7 +62,13 @@ class AuthProxy:
         # A repeated header may be the client's own, which the proxy has failed to replace.
         if len(names) > 1 or len(groups) > 1 or len(names[0]) > NAME_CHARACTERS_MAX or not names[0].isprintable():
             raise Unauthorized("invalid or repeated user or groups header", where=settings.user_header)
-        roles = [role for group in groups[0].split(",") for role in settings.roles.get(group.strip(), ())]
+        roles = [role for group in self._split_groups(groups[0]) for role in settings.roles.get(group.strip(), ())]
         if not roles:
             raise Forbidden("none of your groups has access", hint="Ask your administrator")
         return Bearer(names[0], with_included_roles(roles), 0)
+
+    def _split_groups(self, text: str) -> list[str]:
+        """Split at one separator only: any other may be part of a name, which must not pass for two groups."""
+        settings = self._settings
+        is_from_authentik = settings.groups_header.lower() == _AUTHENTIK_GROUPS_HEADER and "|" in text
+        return text.split(settings.groups_separator or ("|" if is_from_authentik else ","))

@@ -88,7 +88,8 @@ async def get_session(request: web.Request) -> SignedInUser:
 async def post_session(request: web.Request) -> web.Response:
     """Exchange a token for a session cookie. A session cannot renew itself."""
     sign_in, user = request.app[SIGN_IN], request.app[SERVICE].tokens.bearer_of(request)
-    if user is None or not request.headers.get(hdrs.AUTHORIZATION, "").lower().startswith("bearer "):
+    has_bearer = request.headers.get(hdrs.AUTHORIZATION, "").lower().startswith("bearer ")
+    if user is None or not user.digest or not has_bearer:
         raise Unauthorized("a token is required", where="Authorization", expected="Bearer TOKEN")
     response, cookie = json_response(await get_session(request)), sign_in.sessions.begin(user.digest, now_ms())
     # TLS ends at a reverse proxy, so only the browser knows whether the page has it.

@@ -16,7 +16,7 @@ from ledgerd.carrier.activity import ACTOR, record_activity
 from ledgerd.carrier_service.access.auth_proxy import AuthProxy
 from ledgerd.carrier_service.access.sessions import Sessions
 from ledgerd.carrier_service.service import CarrierService
-from ledgerd.http.access import VISIT, Bearer, Visit
+from ledgerd.http.access import VISIT, Bearer, Visit, token_digest
 from ledgerd.http.errors import Forbidden, Unauthorized
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
@@ -24,6 +24,7 @@ from ledgerd.runtime.keyfile import read_secret
 _SAFE_METHODS: Final = frozenset({hdrs.METH_GET, hdrs.METH_HEAD})
 _OPEN_PATH: Final = re.compile(r"(?:/chains/[^/]+)?(?:/|/healthz|/explorer/.+)?")
 """Matches the paths that need no token: the files of web pages, and health checks."""
+_JSON_WEB_TOKEN: Final = re.compile(r"eyJ[\w-]+(?:\.[\w-]*){2,4}", re.ASCII)
 _CHAIN: Final = re.compile(r"(?:/v1)?/chains/([^/]+)/")
 _RATE_STEP: Final = re.compile(r"/chains/[^/]+/v1/settlement/(rates|agreements)(/.+)?")
 _READINGS: Final = {
@@ -73,10 +74,13 @@ class SignIn:
 
     def _browser_user(self, request: web.Request) -> Bearer | None:
         """Return the user of a request that has no token, by the proxy's headers or the session cookie."""
-        if request.headers.get(hdrs.AUTHORIZATION, "").lower().startswith("bearer "):
+        scheme, space, token = request.headers.get(hdrs.AUTHORIZATION, "").partition(" ")
+        has_bearer = scheme.lower() == "bearer" and bool(space)
+        if has_bearer and not self._is_identity_token(token):
             return None
         user = self._proxy.user_of(request) if self._proxy else None
-        if user is None and (digest := self.sessions.token_of(request.cookies.get(self.cookie, ""), now_ms())):
+        cookie = "" if has_bearer else request.cookies.get(self.cookie, "")
+        if user is None and (digest := self.sessions.token_of(cookie, now_ms())):
             user = self._service.tokens.find(digest)
         # Another site cannot add a header without a preflight request, which the service never approves.
         is_from_own_page = request.method in _SAFE_METHODS or "X-Requested-With" in request.headers
@@ -84,6 +88,10 @@ class SignIn:
         if user is not None and (is_cross_site or not is_from_own_page):
             raise Forbidden("cross-site requests are not allowed", hint="Use the service's own page, or send a token")
         return user
+
+    def _is_identity_token(self, token: str) -> bool:
+        """Return whether a token is an identity provider's, which a proxy passes on. It grants nothing here."""
+        return bool(_JSON_WEB_TOKEN.fullmatch(token)) and not self._service.tokens.is_listed(token_digest(token))
 
     async def _record(self, request: web.Request, visit: Visit) -> None:
         carrier, path = self._service.carrier, request.path

@@ -8,10 +8,15 @@ import subprocess
 from contextlib import closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from aiohttp.test_utils import make_mocked_request
 
 from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier_service.access.auth_proxy import AuthProxy
+from ledgerd.carrier_service.uploads.uploaded_files import FILE_BYTES_MAX
+from ledgerd.http.errors import Forbidden
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.service.whole_way_kit import RefusedError, Service, until
 from tests.integration.service.wholesaler_kit import BETA, FRENCH, NOON, running_wholesaler
@@ -104,6 +109,81 @@ def test_single_sign_on_behind_nginx(tmp_path):
             change = "PUT", "/v1/declared-trunks/own", {"partner": "alpha", "address": [BETA]}
             assert [as_user("clerk", *change, headers)[0] for headers in ({}, PAGE)] == [403, 200]
             assert alpha.request("GET", "/v1/activity")["activity"][0]["actor"] == "clerk"
+            assert as_user("clerk", headers={"Cookie": "_oauth2_proxy=" + "c" * 30_000})[0] == 200
+            upload = PAGE | {"Content-Type": "application/octet-stream"}
+            assert as_user("clerk", "POST", "/v1/uploads?name=calls.csv", "c" * (65 << 20), upload)[0] == 200
+            assert f"client_max_body_size {FILE_BYTES_MAX >> 30}g;" in location
         finally:
             nginx.terminate()
             alpha.stop()
+
+
+def test_metrics_have_amounts_only_for_those_who_may_read_them(tmp_path, monkeypatch):
+    with running_wholesaler(tmp_path, monkeypatch) as alpha:
+
+        def names(token):
+            status, text, _ = send(alpha.carrier.settings.api, "GET", "/metrics", {"Authorization": f"Bearer {token}"})
+            assert status == 200
+            return set(re.findall(r"^ledger_settle_\w+", text, re.MULTILINE))
+
+        reader = alpha.request("POST", "/v1/tokens", {"name": "reader", "roles": ["settle-read"], "days": 1})["token"]
+        totals = SimpleNamespace(calls={("beta", "matched"): 1}, amounts={("beta", "EUR"): (5, 1)})
+        monkeypatch.setattr("ledgerd.settlement.service.metrics.read_partner_totals", lambda *_: totals)
+        hidden = names(reader) - names(alpha.carrier.platform_token.read_text().strip())
+        assert hidden == {"ledger_settle_charged", "ledger_settle_difference"}
+
+
+@pytest.mark.parametrize(
+    ("settings", "groups", "has_access"),
+    [
+        ({}, "staff, finance", True),
+        ({}, "staff|finance", False),
+        ({"groups_separator": "|"}, "staff|finance", True),
+        ({"groups_header": "X-authentik-groups"}, "staff|finance", True),
+        ({"groups_header": "X-authentik-groups"}, "staff,finance", True),
+        ({"groups_header": "X-authentik-groups"}, "staff|sales,finance", False),
+        ({"groups_header": "X-authentik-groups", "groups_separator": "|"}, "sales,finance", False),
+    ],
+)
+def test_a_part_of_a_name_is_not_a_group(settings, groups, has_access):
+    table = {"addresses": ["127.0.0.1"], "roles": {"finance": ["settle"]}} | settings
+    proxy = AuthProxy(SimpleNamespace(settings_file="carrier.toml", settings=SimpleNamespace(auth_proxy=table)))
+    headers = {"X-Forwarded-User": "clerk", settings.get("groups_header", "X-Forwarded-Groups"): groups}
+    request = make_mocked_request("GET", "/", headers).clone(remote="127.0.0.1")
+    if has_access:
+        assert "settle" in proxy.user_of(request).roles
+    else:
+        with pytest.raises(Forbidden):
+            proxy.user_of(request)
+
+
+def test_single_sign_on_with_an_identity_token_and_a_long_name(tmp_path):
+    alpha, name = Service(tmp_path, "alpha"), "u" * 255
+    settings = '[auth_proxy]\naddresses = ["127.0.0.1"]\nroles = {finance = ["settle"]}\n'
+    alpha.carrier.settings_file.write_text(f"{alpha.carrier.settings_file.read_text()}\n{settings}")
+    alpha.carrier = Carrier.open(alpha.carrier.path)
+    api, identity = alpha.carrier.settings.api, {"Authorization": f"Bearer eyJ{'a' * 60}.{'b' * 9000}.{'c' * 342}"}
+    user = identity | {"X-Forwarded-User": name, "X-Forwarded-Groups": "finance"}
+    platform = {"Authorization": f"Bearer {alpha.carrier.platform_token.read_text().strip()}"}
+    alpha.start()
+    try:
+        for method, path, headers, status in (
+            ("GET", "/v1/money", user, 200),
+            ("GET", "/v1/money", identity, 401),
+            ("GET", "/v1/money", user | platform, 403),
+            ("GET", "/v1/money", user | {"Authorization": "Bearer lt_revoked"}, 401),
+            ("GET", "/v1/money", user | {"Sec-Fetch-Site": "cross-site"}, 403),
+            ("GET", "/v1/money", user | {"X-Forwarded-User": "u" * 513}, 401),
+            ("POST", "/v1/session", user | PAGE, 401),
+        ):
+            assert send(api, method, path, headers)[0] == status, (path, status)
+        change = "PUT", "/v1/declared-trunks/own"
+        trunk = {"partner": "alpha", "address": [BETA]}
+        assert [send(api, *change, user | headers, trunk)[0] for headers in ({}, PAGE)] == [403, 200]
+        deck = {"name": "deck.csv", "data": base64.b64encode(b"prefix,rate (EUR),increment\n33,0.1,1/1\n").decode()}
+        answer = send(api, "POST", "/v1/partners", user | PAGE, {"partner": "beta", "prices": deck})
+        assert answer[0] < 300, answer
+        activity = alpha.request("GET", "/v1/activity")["activity"]
+        assert {"trunks", "rates"} <= {each["subject"] for each in activity if each["actor"].startswith(name[:64])}
+    finally:
+        alpha.stop()
