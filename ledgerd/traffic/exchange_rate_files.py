@@ -10,13 +10,15 @@ import re
 from collections.abc import Iterator
 from datetime import date
 from decimal import Decimal
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from ledger.errors import FieldError
+from ledger.errors import FieldError, InputError
 from ledger.texts import Setting
+from ledgerd.runtime.limited_worker import read_within_limits
 from ledgerd.tables.dates import parse_date
 from ledgerd.tables.files import extract_tables
 from ledgerd.traffic.exchange_rates import ExchangeRate
@@ -47,10 +49,17 @@ def read_reference_rates(name: str, data: bytes, since: date) -> list[ExchangeRa
     suffix = Path(name).suffix if Path(name).suffix[1:].isalnum() else ""
     with TemporaryDirectory(prefix="ledgerd-rates-") as folder:
         (file := Path(folder, f"exchange-rates{suffix[:8]}")).write_bytes(data)
-        tables = [path for _, path in extract_tables(file, Path(folder))]
-        if len(tables) != 1 or tables[0].stat().st_size > TEXT_BYTES_MAX:
-            raise FieldError("the file must have one table of at most 16 MiB", where=name, expected=_EXPECTED)
-        lines = tables[0].read_text(encoding="utf-8-sig", errors="replace").splitlines()
+        try:
+            return read_within_limits(file, partial(_read_file, file, name, since))
+        except InputError as error:
+            raise InputError.from_error(error, where=name) from None
+
+
+def _read_file(file: Path, name: str, since: date) -> list[ExchangeRate]:
+    tables = [path for _, path in extract_tables(file, file.parent)]
+    if len(tables) != 1 or tables[0].stat().st_size > TEXT_BYTES_MAX:
+        raise FieldError("the file must have one table of at most 16 MiB", where=name, expected=_EXPECTED)
+    lines = tables[0].read_text(encoding="utf-8-sig", errors="replace").splitlines()
     try:
         rates = list(_read_rows(lines, name, since))
     except csv.Error as error:

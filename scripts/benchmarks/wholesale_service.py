@@ -65,7 +65,7 @@ class WholesaleService:
         self._partners, self.calls, self._cdrs = partners, list[Call](), 0
         self.send: Callable[[Sequence[bytes]], None] = self._post_cdrs
         # A worker process for each of hundreds of decks would take longer than the measurements.
-        with patch("ledgerd.rating.schedule.deck_worker.SMALL_TEXT_BYTES", 1 << 20), serving_here([self.carrier]):
+        with patch("ledgerd.runtime.limited_worker.SMALL_TEXT_BYTES", 1 << 20), serving_here([self.carrier]):
             until(lambda: self.api.get("/v1/chains"))
             for partner in partners:
                 add_partner(self.request, shape, partner)

@@ -27,7 +27,7 @@ def virtual_machine():
         machine.clock.install(patch)
         machine.network.install(patch)
         # A child process would protect the service's memory from a deck, and take a second to start.
-        patch.setattr("ledgerd.rating.schedule.deck_worker.SMALL_TEXT_BYTES", DECK_BYTES_MAX)
+        patch.setattr("ledgerd.runtime.limited_worker.SMALL_TEXT_BYTES", DECK_BYTES_MAX)
         try:
             yield machine
         finally:

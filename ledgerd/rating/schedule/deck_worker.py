@@ -1,86 +1,13 @@
-"""Reads a rate deck in a process of its own, so that no file can take the memory of the service."""
+"""Reads a rate deck for a schedule in the limited worker."""
 
 from __future__ import annotations
 
-import os
-import pickle
-import socket
-import sys
-import threading
-import time
-from contextlib import closing
-from pathlib import Path
-from typing import Final
+from functools import partial
 
-from ledger.errors import InputError, LedgerError, WorkInterrupted
 from ledgerd.rating.schedule.staging import DeckJob, StagedDeck, stage_here
-from ledgerd.runtime.memory_limit import limit_memory
-from ledgerd.runtime.process_channel import Channel, ChildProcess
-
-MEMORY_BYTES_MAX: Final = 950 * 10**6
-TIME_S_MAX: Final = 900
-SMALL_TEXT_BYTES: Final = 8_192
-"""Plain text up to this size is read without a worker, whose start would take far longer than the reading."""
-_CHECK_INTERVAL_S: Final = 0.02
-_RESERVED_FACTOR: Final = 3
-_OVER_LIMIT_STATUS: Final = 3
-_one_at_a_time: Final = threading.Lock()
+from ledgerd.runtime.limited_worker import read_within_limits
 
 
 def stage_deck(job: DeckJob) -> StagedDeck:
     """Read a deck within the limits on memory and time. Raises LedgerError."""
-    if _is_small_text(job.path):
-        return stage_here(job)
-    with _one_at_a_time, closing(ChildProcess(__name__)) as worker:
-        try:
-            worker.send(pickle.dumps((job, MEMORY_BYTES_MAX)))
-            result: StagedDeck | LedgerError = pickle.loads(worker.receive())  # noqa: S301 - from our own child
-        except (EOFError, ConnectionError):
-            if worker.process.wait() != _OVER_LIMIT_STATUS:
-                raise WorkInterrupted("the process that reads the rate deck failed", str(job.path)) from None
-            limits = f"{MEMORY_BYTES_MAX // 10**6} MB of memory and {TIME_S_MAX // 60} minutes"
-            hint = "Save it as CSV, or split it into a deck and amendments"
-            raise InputError(f"the rate deck cannot be read within {limits}", str(job.path), hint=hint) from None
-    if isinstance(result, LedgerError):
-        raise type(result).from_error(result)
-    return result
-
-
-def _is_small_text(path: Path) -> bool:
-    try:
-        return path.is_file() and path.stat().st_size <= SMALL_TEXT_BYTES and "\0" not in path.read_text("utf-8")
-    except (OSError, UnicodeDecodeError):
-        return False
-
-
-def _enforce_limits(memory_bytes_max: int) -> None:
-    """End this process when it exceeds a limit, or its parent is gone."""
-    parent, deadline_s = os.getppid(), time.monotonic() + TIME_S_MAX
-    while os.getppid() == parent and time.monotonic() < deadline_s and _resident_bytes() <= memory_bytes_max:
-        time.sleep(_CHECK_INTERVAL_S)
-    os._exit(_OVER_LIMIT_STATUS)
-
-
-def _resident_bytes() -> int:
-    return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-
-
-def main() -> None:
-    """Read the deck that the parent names, and send back the result or the refusal."""
-    channel = Channel(socket.socket(fileno=sys.stdin.fileno()))
-    job, memory_bytes_max = pickle.loads(channel.receive())  # noqa: S301 - from our own parent
-    threading.Thread(target=_enforce_limits, args=(memory_bytes_max,), daemon=True).start()
-    try:
-        # The kernel's limit stops native code that keeps the thread from running. It also counts memory that DuckDB
-        # has only reserved, and so is higher.
-        with limit_memory(_RESERVED_FACTOR * memory_bytes_max):
-            result: StagedDeck | LedgerError = stage_here(job)
-    except LedgerError as error:
-        result = error
-    except MemoryError:
-        os._exit(_OVER_LIMIT_STATUS)
-    channel.send(pickle.dumps(result))
-
-
-if __name__ == "__main__":
-    main()
+    return read_within_limits(job.path, partial(stage_here, job))

@@ -13,6 +13,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import date
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -32,6 +33,7 @@ from ledgerd.rating.decks.price_list import PriceList, load_price_list
 from ledgerd.rating.money import parse_amount
 from ledgerd.rating.periods import EPOCH, Calendar, is_known_zone, parse_holiday
 from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.limited_worker import read_within_limits
 from ledgerd.settlement.agreements.deck_terms import check_terms_apply, choose_rounding
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.messages.account_messages import (
@@ -253,12 +255,16 @@ def _currency_of(decks: Mapping[str, Deck]) -> str:
 
 
 def _read_deck(path: Path | None, currency: str, proposed: ProposedTerms) -> Deck:
-    import duckdb
-
     holidays = tuple(parse_holiday(day, Setting("holidays", option="--holiday")) for day in proposed.holidays)
     zone = str(parse_zone(proposed.timezone, Setting("timezone"))) if proposed.timezone else ""
     if path is None:
         return Deck([], None, "", [])
+    return read_within_limits(path, partial(_parse_deck, path, currency, holidays, zone))
+
+
+def _parse_deck(path: Path, currency: str, holidays: tuple[str, ...], zone: str) -> Deck:
+    import duckdb
+
     with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, duckdb.connect() as db:
         deck = load_price_list(db, path, Path(folder), DeckChoices(currency=currency))
         check_terms_apply(deck, path)

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 from datetime import date
 from decimal import Decimal
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -19,12 +20,14 @@ from msgspec.structs import asdict
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS
+from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import describe_condition
 from ledgerd.rating.decks.price_list import load_price_list
 from ledgerd.rating.money import RATE_PLACES, format_total
 from ledgerd.rating.periods import EPOCH, format_day
 from ledgerd.rating.schedule.rates import INCOMING, Rate, Tariff
 from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.limited_worker import read_within_limits
 from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
 from ledgerd.settlement.agreements.deck_terms import check_terms_apply, describe_rounding
 from ledgerd.settlement.calls.call_database import DatabaseReader
@@ -288,18 +291,26 @@ def _parse_effective_day(text: str) -> int:
 
 def _read_rates(file: Path, terms: PartnerTerms, *, is_complete: bool) -> tuple[list[PriceRow], list[str]]:
     """Return the rows of a rate deck in the form of the agreed deck, and notes on how the file was read."""
+    return read_within_limits(
+        file, partial(_parse_rates, file, terms.currency, terms.rounding, is_complete=is_complete)
+    )
+
+
+def _parse_rates(
+    file: Path, currency: str, agreed: CallRounding, *, is_complete: bool
+) -> tuple[list[PriceRow], list[str]]:
     import duckdb
 
     with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, duckdb.connect() as db:
         deck = load_price_list(db, file, Path(folder))
-        if deck.currency not in {"", terms.currency}:
-            raise ConfigError("wrong currency", where=str(file), expected=terms.currency, actual=deck.currency)
+        if deck.currency not in {"", currency}:
+            raise ConfigError("wrong currency", where=str(file), expected=currency, actual=deck.currency)
         check_terms_apply(deck, file)
-        if deck.stated_rounding is not None and deck.stated_rounding != terms.rounding:
+        if deck.stated_rounding is not None and deck.stated_rounding != agreed:
             raise ConfigError(
                 "a rate notice cannot change how calls are rounded",
                 where=str(file),
-                expected=describe_rounding(terms.rounding),
+                expected=describe_rounding(agreed),
                 actual=describe_rounding(deck.stated_rounding),
                 hint="Remove this term from the file, or propose a new agreement",
             )
@@ -310,5 +321,5 @@ def _read_rates(file: Path, terms: PartnerTerms, *, is_complete: bool) -> tuple[
         rows = price_rows_for_terms(db, str(file), has_conditions=bool(deck.conditions or deck.has_more_terms))
     if not rows:
         raise ConfigError("the file contains no rates", where=str(file))
-    rounding = f"calls are {describe_rounding(terms.rounding)} as agreed, whatever the file's rounding column says"
+    rounding = f"calls are {describe_rounding(agreed)} as agreed, whatever the file's rounding column says"
     return rows, [*(Text(note).plain() for note in deck.notes), *([rounding] if deck.has_rounding_column else [])]

@@ -9,6 +9,7 @@ import re
 import tempfile
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
+from functools import partial
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
@@ -19,6 +20,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.audit.statements.record_tree import record_id
 from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.rating.periods import Days, format_period
+from ledgerd.runtime.limited_worker import read_within_limits
 from ledgerd.settlement.accounts.views import CorrectionView
 from ledgerd.settlement.calls.account_calls import OwnRecord, find_own_records
 from ledgerd.settlement.calls.call_database import DatabaseReader
@@ -71,7 +73,7 @@ class ChangedRecord(NamedTuple):
 def read_changes(path: Path, kind: str) -> list[RecordChange]:
     """Read a table with a column ``record`` or ``call_id``, and for ``correct`` ``seconds``. Raises ConfigError."""
     with errors_about(Setting("file")):
-        return _read_changes(path, kind)
+        return read_within_limits(path, partial(_read_changes, path, kind))
 
 
 def _read_changes(path: Path, kind: str) -> list[RecordChange]:
