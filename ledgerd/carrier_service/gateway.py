@@ -44,6 +44,7 @@ from ledgerd.carrier_service.intake.rejected_calls import REJECTED_CALL_ROUTES
 from ledgerd.carrier_service.invitation_routes import INVITATION_ROUTES
 from ledgerd.carrier_service.invoices.routes import INVOICE_ROUTES
 from ledgerd.carrier_service.json_requests import read_json
+from ledgerd.carrier_service.migration.moving_routes import find_with_earlier_calls, wait_for_moving_account
 from ledgerd.carrier_service.money_routes import MONEY, MONEY_ROUTES, add_money
 from ledgerd.carrier_service.moves.release import release_calls
 from ledgerd.carrier_service.overview import OVERVIEW, OVERVIEW_ROUTE, OverviewKeeper
@@ -81,6 +82,7 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
     """Return the application of the API port. hosts: its names besides those of loopback. Raises ConfigError."""
     sign_in = SignIn(service)
     app = web.Application(middlewares=[problem_middleware, host_check_middleware(hosts), sign_in.middleware])
+    app.middlewares.append(wait_for_moving_account)
     app[SERVICE], app[BODY_MEMORY], app[SIGN_IN] = service, BodyMemory(), sign_in
     app[LOCAL_API] = service.local_api
     add_erasure_requests(app)
@@ -200,10 +202,13 @@ async def post_agent_query(request: web.Request) -> web.Response:
     if query is None:
         raise web.HTTPNotFound
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
+    runner, partner, region = _runner_of(request), _viewed_partner(request), agent.profile.region
     if request.match_info["query"] == "find":
-        partner = _viewed_partner(request)
-        return raw_response(await asyncio.to_thread(find_calls, agent.vault, agent.profile.region, body, partner))
-    runner = _runner_of(request)
+        if (former := runner.former_chain(partner)) is None:
+            return raw_response(await asyncio.to_thread(find_calls, agent.vault, region, body, partner))
+        return raw_response(
+            await asyncio.to_thread(find_with_earlier_calls, agent.vault, former, region, body, partner)
+        )
     profile = runner.with_present_trunks(agent.profile)
     ask = partial(query_vaults, runner, agent.vault, lambda vault: query(vault, profile, body), body)
     return raw_response(await asyncio.to_thread(ask))

@@ -9,7 +9,7 @@ import asyncio
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol
@@ -18,6 +18,7 @@ from ledger.errors import ConfigError, LedgerError, StoreError
 from ledgerd.agent.agent import RETAIN_S, Agent
 from ledgerd.agent.routing.router import Router
 from ledgerd.carrier.directory import Carrier, Chain, locked
+from ledgerd.carrier.own_chains import account_names, read_own_partner
 from ledgerd.carrier_service.chain_runner import ChainHost, ChainRunner
 from ledgerd.carrier_service.chain_settings import settlement_settings
 from ledgerd.carrier_service.migration.account_move import adopt_retention, finish_move, move_account
@@ -79,6 +80,7 @@ class FormerChains:
         self._open: dict[str, tuple[ChainRunner, asyncio.Task[None]]] = {}
         self._readers, self._read_s = Counter[str](), dict[str, float]()
         self._unfinished = host.carrier.former_chains()
+        self._arriving = {chain.path.name for chain in self._unfinished if _has_account(chain)}
         self.failures: dict[str, str] = {}
         self._retry_s: dict[str, float] = {}
         self._retention_s = 0.0
@@ -97,6 +99,19 @@ class FormerChains:
         if self._task is not None:
             await self._task
         await self._stop_nodes(list(self._open))
+
+    def is_arriving(self, name: str) -> bool:
+        """Return whether the account of a chain has left it, and the carrier's chain does not serve it yet."""
+        former, own = self._host.chains.get(name), self._host.chains.get(self._host.carrier.own_chain.name)
+        if former is not None:
+            return former.is_moving and former.chain.has_moved
+        if name in self._arriving and own is not None and any(move.chain == name for move in own.moves.values()):
+            self._arriving.remove(name)
+        return name in self._arriving
+
+    def lacks_checks(self, name: str) -> bool:
+        """Return whether the invoice checks of a former chain may not have followed its account yet."""
+        return any(chain.path.name == name for chain in self._unfinished)
 
     @asynccontextmanager
     async def paused(self) -> AsyncIterator[None]:
@@ -193,6 +208,7 @@ class FormerChains:
     async def _retire(self, runner: ChainRunner) -> None:
         runner.stop.set()
         self._unfinished.append(runner.chain.as_former())
+        self._arriving.add(runner.chain.name)
         self._log.info("account moved to the carrier's chain", chain=runner.chain.name)
         self._host.routes_changed.set()
         await poll_until(lambda: runner.api is None, POLL_S)
@@ -236,6 +252,13 @@ class FormerChains:
 async def _finish(chain: Chain, own_agent: Agent) -> None:
     await asyncio.to_thread(finish_move, chain)
     await own_agent.reload_dead_letters()
+
+
+def _has_account(former: Chain) -> bool:
+    """Return whether the account of a former chain is on the carrier's chain, and was not removed since."""
+    with suppress(StoreError, ValueError):
+        return read_own_partner(former.settlement) in account_names(former.carrier.own_chain.settlement)
+    return False
 
 
 def _can_move(runner: ChainRunner) -> bool:

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import traceback
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import timedelta
 from itertools import count
@@ -179,6 +180,16 @@ def fill_disk_at_each_step(monkeypatch, is_reported):
     return failures
 
 
+def read_checks_until(alpha, is_done):
+    """Return every distinct answer of the route of the invoice checks, except for requests to retry."""
+    answers = set()
+    while not is_done.wait(0.01):
+        status, body = alpha._http.request("GET", CHECKS)
+        if status != 503:
+            answers.add(" ".join(check["id"] for check in body["checks"]) if status == 200 else status)
+    return answers
+
+
 def test_accounts_of_release_1_2_0_continue_on_the_carriers_chain(alpha, tmp_path_factory, monkeypatch):
     folder = tmp_path_factory.mktemp("earlier")
     payments, checks = write_with_release(alpha, tmp_path_factory.mktemp("release"), folder)
@@ -191,9 +202,15 @@ def test_accounts_of_release_1_2_0_continue_on_the_carriers_chain(alpha, tmp_pat
     alpha.start()
     alpha.send([cdr(alpha, 1, 50, sender="alpha")])
     until(lambda: [task for task in alpha.request("GET", "/v1/chains")["tasks"] if task["kind"] == "upgrade"])
-    is_reported.set()
-    until_equal(lambda: [chain.name for chain in alpha.carrier.chains()], ["alpha-own"])
-    until_equal(lambda: alpha.request("GET", "/v1/chains")["tasks"], [])
+    with ThreadPoolExecutor(1) as beside:
+        answers = beside.submit(read_checks_until, alpha, has_moved := threading.Event())
+        try:
+            is_reported.set()
+            until_equal(lambda: [chain.name for chain in alpha.carrier.chains()], ["alpha-own"])
+            until_equal(lambda: alpha.request("GET", "/v1/chains")["tasks"], [])
+        finally:
+            has_moved.set()
+    assert answers.result() == {checks["checks"][0]["id"]}
     assert len(failures) > 10
     until_equal(lambda: [beta.total(), gamma.total()], [-333, 90])
     until_equal(alpha.outcomes, {"in_account": (7, 423), "duplicates": (1, 100), "dead_letters": (1, 7)})
@@ -264,6 +281,15 @@ def continue_account(alpha, beta, first):
     assert "should credit: 1" in result.output
 
 
+def find_in_vaults(alpha, number):
+    keys, page = [], {"has_more": True, "after": None}
+    while page["has_more"]:
+        search = {"number": f"+{number}", "after": page["after"]}
+        page = alpha.request("POST", "/chains/beta-own/agent/v1/records/find", search)
+        keys += [call["record_key"] for call in page["calls"]]
+    return keys
+
+
 def read_and_erase_former_chain(alpha, first):
     def find(number):
         return alpha.request("POST", "/chains/beta-own/v1/records/find", {"number": f"+{number}"})["records"]
@@ -278,6 +304,11 @@ def read_and_erase_former_chain(alpha, first):
     with pytest.raises(RefusedError, match="405"):
         alpha.request("POST", "/chains/beta-own.former/v1/ingest/kamailio", [cdr(alpha, 2, 1)])
     assert [len(find(number)) for number in (kit.LONDON, kit.MOBILE, ERASED)] == [5, 1, 0]
+    assert [len(find_in_vaults(alpha, number)) for number in (kit.LONDON, kit.MOBILE, ERASED)] == [5, 1, 0]
+    with pytest.MonkeyPatch.context() as patch:
+        for module in ("api.records.agent_vault_search", "carrier_service.migration.moving_routes"):
+            patch.setattr(f"ledgerd.{module}.RESPONSE_CALLS_MAX", 2)
+        assert len(set(paged := find_in_vaults(alpha, kit.LONDON))) == len(paged) == 5
     alpha.command("erase", f"+{kit.MOBILE}", "--reason", "request")
     assert find(kit.MOBILE) == []
 
