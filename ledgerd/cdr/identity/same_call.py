@@ -174,12 +174,13 @@ def _compare_by_numbers(new: Fingerprint, earlier: Fingerprint, sides: Sides) ->
     are_simultaneous, are_equally_long = _are_simultaneous(new, earlier), _are_equally_long(new, earlier)
     if are_simultaneous and are_equally_long:
         return Verdict.SAME if sides.agree else Verdict.OTHER_PARTNER if earlier.is_answered else Verdict.DIFFERENT
-    # Files with the same columns are written alike, and are often cut between two similar calls.
-    if not earlier.is_answered or not sides.agree or new.layout == earlier.layout:
+    if not earlier.is_answered or not sides.agree:
         return Verdict.DIFFERENT
     if are_simultaneous:
         return Verdict.OTHER_DURATION
-    return Verdict.OTHER_TIME if are_equally_long and _apart_ms(new, earlier) <= NEAR_MS else Verdict.DIFFERENT
+    # Files with the same columns have the same kind of time, and are often cut between a call and its redial.
+    may_be_shifted = new.layout != earlier.layout and _apart_ms(new, earlier) <= NEAR_MS
+    return Verdict.OTHER_TIME if are_equally_long and may_be_shifted else Verdict.DIFFERENT
 
 
 def _have_same_result(new: Fingerprint, earlier: Fingerprint) -> bool:

@@ -144,6 +144,20 @@ async def test_rejected_cdrs_are_retried_and_discarded_by_cause(alpha, page, fau
     await page.goto("about:blank")
 
 
+async def test_possible_duplicates_are_recorded_on_request(alpha, page, faults):
+    alpha.declare("out", "beta")
+    for seconds in (100, 300):
+        alpha.run_job(alpha.upload(export({9: seconds}, trunk="out")), "import", choices={"timezone": "UTC"})
+    until(lambda: alpha.request("GET", "/v1/rejected-calls")["groups"])
+    until_equal(lambda: alpha.owed_to("beta"), 1)
+    await sign_in(alpha, page, faults)
+    task = page.get_by_role("listitem").filter(has_text="possible duplicate")
+    await task.get_by_role("button", name="Record as further calls").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Record").click()
+    until_equal(lambda: alpha.owed_to("beta"), 4)
+    await page.goto("about:blank")
+
+
 async def test_only_new_rows_of_known_days_warn_of_double_billing(alpha, page, faults):
     alpha.declare("out", "beta")
     alpha.run_job(alpha.upload(export({9: 100, 8: 200}, trunk="out")), "import", choices={"timezone": "UTC"})

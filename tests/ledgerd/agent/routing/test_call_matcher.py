@@ -122,6 +122,13 @@ async def test_the_last_part_of_a_long_call_is_not_recorded_beside_the_whole_cal
         assert (alpha.sides(), alpha.doubts()) == (sides_of([part if is_part_first else whole]), ["another duration"])
 
 
+async def test_an_export_with_a_corrected_duration_is_asked_about(tmp_path):
+    async with Carrier(tmp_path) as alpha:
+        for call in (CALL, CALL._replace(talk_ms=30_000)):
+            await alpha.load(call, without=NO_ID)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL]), ["another duration"])
+
+
 async def test_call_ids_tell_twins_apart_once_two_sources_are_known_to_share_them(tmp_path):
     other, twin = CALL._replace(call_id="1" * 16 + "@a", called="+442079460999"), CALL._replace(call_id="2" * 16 + "@a")
     async with Carrier(tmp_path) as alpha:
