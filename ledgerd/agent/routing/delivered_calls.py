@@ -16,9 +16,10 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.routing.fingerprints import FingerprintKeys
+from ledgerd.agent.routing.fingerprints import CALLER_BITS, FingerprintKeys
 from ledgerd.agent.routing.sightings import (
     CALLED_SHIFT,
+    CALLER_SHIFT,
     SOURCE_SHIFT,
     CdrName,
     Sighting,
@@ -85,6 +86,7 @@ class Wanted(NamedTuple):
 
     called: set[int]
     call_ids: set[int]
+    answered_callers: set[int]
 
 
 class DeliveredCalls:
@@ -104,12 +106,14 @@ class DeliveredCalls:
         """Return the CDRs with one of some keys or, by slot, some hashes; and the CDRs that these are copies of."""
         by_key = f"SELECT {_SELECTED} FROM json_each(?) AS wanted CROSS JOIN {_WITH_DELIVERIES} WHERE call.key = value"  # noqa: S608 - constants
         by_hash = f"""{_IN_SLOT} AND (identity >> {CALLED_SHIFT} IN (SELECT value FROM json_each(?))
-            OR call.key & {CALL_ID_MASK} IN (SELECT value FROM json_each(?)))"""  # noqa: S608 - constants
+            OR call.key & {CALL_ID_MASK} IN (SELECT value FROM json_each(?))
+            OR talk_ms > 0 AND (identity >> {CALLER_SHIFT}) % {1 << CALLER_BITS} IN (SELECT value FROM json_each(?)))"""  # noqa: S608 - constants
         sightings: dict[CdrName, Sighting] = {}
         with self._vault.read_connection() as db:
             _add_rows(sightings, db.execute(by_key, (str(sorted(keys)),)))
-            for slot, (called, call_ids) in similar.items():
-                _add_rows(sightings, db.execute(by_hash, (*_keys_of_slot(slot), str([*called]), str([*call_ids]))))
+            for slot, wanted in similar.items():
+                hashes = (str([*each]) for each in wanted)
+                _add_rows(sightings, db.execute(by_hash, (*_keys_of_slot(slot), *hashes)))
             originals = {name for sighting in sightings.values() for name in sighting.originals.values()}
             if missing := {key for key, _ in originals - sightings.keys()}:
                 _add_rows(sightings, db.execute(by_key, (str(sorted(missing)),)))

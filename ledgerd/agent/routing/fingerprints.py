@@ -28,6 +28,7 @@ from ledgerd.cdr.identity.fingerprint import (
 from ledgerd.cdr.numbers import DIGITS_MIN
 from ledgerd.cdr.platforms.mapping.adapter import EXPORT
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.ported_numbers import find_lrn
 from ledgerd.cdr.trunks.number_formats import dial_string
 
 IDENTITY_BITS: Final = 16
@@ -85,6 +86,7 @@ def make_fingerprints(
             call_id_form=_form_of(call.call_id),
             is_attempt=call.is_attempt,
             has_whole_minutes=call.time_step_ms >= MINUTE_MS,
+            is_ported=bool(call.answer_ms and find_lrn(call, dial_string(call.callee))),
         )
         for call, call_id, identity, outcome, content, end, (called, caller) in zip(
             calls, call_ids, identities, outcomes, contents, ends, numbers, strict=True

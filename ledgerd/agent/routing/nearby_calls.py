@@ -27,7 +27,7 @@ from ledgerd.cdr.identity.fingerprint import (
     first_key_at,
     layout_of,
 )
-from ledgerd.cdr.identity.same_call import LONG_CALL_MS, START_TOLERANCE_MS, ZONE_SHIFTS_MS
+from ledgerd.cdr.identity.same_call import LONG_CALL_MS, START_TOLERANCE_MS, ZONE_SHIFTS_MS, ZONE_STEP_MS
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 _ZONE_SLOTS: Final = (max(ZONE_SHIFTS_MS) >> NUMBER_SLOT_BITS) + 2
@@ -69,6 +69,10 @@ class NearbyCalls:
             )
         for sighting in delivered.find(keys, self._wanted_by_slot() if self._sources else {}).values():
             self.add(sighting)
+        if self._sources and (shifted := set(self._keys_of_shifted_attempts())):
+            for name, sighting in delivered.find(shifted, {}).items():
+                if name not in self._by_name:
+                    self.add(sighting)
         self.has_several_sources = (
             len({each.cdr.source for each in self._by_name.values()}.union(cdr.source for cdr in cdrs)) > 1
         )
@@ -95,11 +99,13 @@ class NearbyCalls:
         ]
         hashes = hash_numbers(self._keys, [(self._calls[index], slot) for index, slot in places])
         self._numbers |= zip(places, hashes, strict=True)
-        wanted = defaultdict[int, Wanted](lambda: Wanted(set(), set()))
+        wanted = defaultdict[int, Wanted](lambda: Wanted(set(), set(), set()))
         for (index, slot), numbers in self._numbers.items():
             wanted[slot].call_ids.add(self._cdrs[index].call_id)
             if numbers.called:
                 wanted[slot].called.add(numbers.called)
+            if numbers.caller and self._cdrs[index].is_answered:
+                wanted[slot].answered_callers.add(numbers.caller)
         return wanted
 
     def _keys_in_other_zones(self) -> Iterator[int]:
@@ -114,6 +120,18 @@ class NearbyCalls:
                         for time_ms in (setup_ms + shift_ms - _ZONE_MARGIN_MS, setup_ms + shift_ms + _ZONE_MARGIN_MS):
                             if time_ms >> NUMBER_SLOT_BITS in slots:
                                 yield first_key_at(time_ms) + call_id
+
+    def _keys_of_shifted_attempts(self) -> Iterator[int]:
+        """Yield the keys that unanswered calls have in the time zones in which answered ones were found."""
+        setups_ms = {cdr.call_id: cdr.setup_ms for cdr in self._cdrs if cdr.is_answered}
+        earlier = (sighting.cdr for sighting in self._by_name.values())
+        halves = {
+            round((cdr.setup_ms - setups_ms[cdr.call_id]) / ZONE_STEP_MS) for cdr in earlier if cdr.call_id in setups_ms
+        }
+        for shift_ms in (ZONE_STEP_MS * count for count in halves - {0}):
+            for cdr in self._cdrs:
+                for margin_ms in () if cdr.is_answered else (-_ZONE_MARGIN_MS, _ZONE_MARGIN_MS):
+                    yield first_key_at(cdr.setup_ms + shift_ms + margin_ms) + cdr.call_id
 
     def _keys_of_parts(self) -> Iterator[int]:
         """Yield the keys that the later parts of long calls would have in another source."""
@@ -147,18 +165,27 @@ class NearbyCalls:
         """Return, for those CDRs of a source that have any, the other sources' CDRs with their Call-ID or numbers."""
         by_call_id = defaultdict[int, list[Sighting]](list)
         by_numbers = defaultdict[tuple[int, int], dict[int, list[Sighting]]](dict)
+        by_called_and_duration = defaultdict[tuple[int, int, int], list[Sighting]](list)
+        by_caller_and_duration = defaultdict[tuple[int, int, int], list[Sighting]](list)
         for sighting in self._by_name.values():
             if (cdr := sighting.cdr).source != source:
                 by_call_id[cdr.call_id].append(sighting)
                 by_numbers[cdr.number_slot, cdr.called].setdefault(cdr.caller, []).append(sighting)
+                by_called_and_duration[cdr.number_slot, cdr.called, cdr.talk_ms // 1000].append(sighting)
+                by_caller_and_duration[cdr.number_slot, cdr.caller, cdr.talk_ms // 1000].append(sighting)
         similar = {}
         for index in indexes if by_call_id else ():
-            sightings = list(by_call_id.get(self._cdrs[index].call_id, ()))
-            for slot in _slots_around(self._cdrs[index]):
+            cdr = self._cdrs[index]
+            sightings, seconds = list(by_call_id.get(cdr.call_id, ())), cdr.talk_ms // 1000
+            for slot in _slots_around(cdr):
                 called, caller = self._numbers.get((index, slot), (0, 0))
                 by_caller = by_numbers.get((slot, called), {}) if called else {}
                 for other in (caller, 0) if caller else by_caller:
                     sightings += by_caller.get(other, ())
+                # One of the numbers may have been rewritten.
+                for duration_s in range(seconds - 1, seconds + 2) if caller and cdr.is_answered else ():
+                    sightings += by_caller_and_duration.get((slot, caller, duration_s), ())
+                    sightings += by_called_and_duration.get((slot, called, duration_s), ())
             if sightings:
                 similar[index] = list(dict.fromkeys(sightings))
         return similar

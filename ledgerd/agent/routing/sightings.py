@@ -20,13 +20,14 @@ from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
 # From the lowest bit, the column ``identity`` has that hash, whether the CDR is an export's, and these three.
 _RING_SHIFT: Final = IDENTITY_BITS + 1
-_CALLER_SHIFT: Final = _RING_SHIFT + RING_BITS
-CALLED_SHIFT: Final = _CALLER_SHIFT + CALLER_BITS
-# The column ``origin`` has the form of the Call-ID in two bits, two flags, and the source.
+CALLER_SHIFT: Final = _RING_SHIFT + RING_BITS
+CALLED_SHIFT: Final = CALLER_SHIFT + CALLER_BITS
+# The column ``origin`` has the form of the Call-ID in two bits, three flags, and the source.
 _FORMS: Final = tuple(CallIdForm)
 _ATTEMPT_FLAG: Final = 4
 _MINUTES_FLAG: Final = 8
-SOURCE_SHIFT: Final = 4
+_PORTED_FLAG: Final = 16
+SOURCE_SHIFT: Final = 5
 _ORIGINAL: Final = struct.Struct("<?qi")
 """Whether the side is the customer's, and the name of the CDR that it was first delivered from."""
 
@@ -75,9 +76,10 @@ def _file_hash(source: int) -> int:
 def pack_fingerprint(cdr: Fingerprint) -> tuple[int, ...]:
     """Return the columns of ``delivered_call`` that ``unpack_fingerprint`` takes."""
     is_export = cdr.source != PLATFORM
-    parties = cdr.called << CALLED_SHIFT | cdr.caller << _CALLER_SHIFT | cdr.ring_s << _RING_SHIFT
+    parties = cdr.called << CALLED_SHIFT | cdr.caller << CALLER_SHIFT | cdr.ring_s << _RING_SHIFT
     identity = parties | is_export << IDENTITY_BITS | cdr.identity
     flags = cdr.call_id_form | cdr.is_attempt * _ATTEMPT_FLAG | cdr.has_whole_minutes * _MINUTES_FLAG
+    flags |= cdr.is_ported * _PORTED_FLAG
     content, origin = cdr.content ^ _file_hash(cdr.source), cdr.source << SOURCE_SHIFT | flags
     return cdr.key, cdr.offset_ms, cdr.talk_ms, identity, cdr.outcome, content, cdr.trunks, origin
 
@@ -98,12 +100,13 @@ def unpack_fingerprint(columns: list[int]) -> Fingerprint:
         content=content ^ _file_hash(source),
         trunks=trunks % (1 << TRUNKS_BITS),
         called=parties >> CALLED_SHIFT,
-        caller=(parties >> _CALLER_SHIFT) % (1 << CALLER_BITS),
+        caller=(parties >> CALLER_SHIFT) % (1 << CALLER_BITS),
         ring_s=(parties >> _RING_SHIFT) % (1 << RING_BITS),
         source=source,
         call_id_form=_FORMS[origin % len(_FORMS)],
         is_attempt=bool(origin & _ATTEMPT_FLAG),
         has_whole_minutes=bool(origin & _MINUTES_FLAG),
+        is_ported=bool(origin & _PORTED_FLAG),
     )
 
 

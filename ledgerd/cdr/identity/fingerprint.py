@@ -66,6 +66,8 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_attempt: bool = False
     has_whole_minutes: bool = False
     """Its times have no seconds."""
+    is_ported: bool = False
+    """It has an LRN that is not the called number."""
 
     @property
     def setup_ms(self) -> int:

@@ -230,6 +230,9 @@ def join_partial_records(records: Sequence[SourceCall]) -> SourceCall | str:
     used = [records[index] for index in reading.used]
     if _may_hide_equal_parts(used, reading):
         return AMBIGUOUS_REPEAT
+    # No call rings for as long as a part lasts.
+    if reading.answer_ms - used[0].setup_ms >= TIMER_STEP_MS and not used[0].part_number:
+        return MISSING_PART
     main, last = min(used, key=_identity_rank), used[-1]
     raw, is_cut = join_documents([main.raw, *(record.raw for record in used if record is not main)])
     outgoing = next((record.outgoing for record in used if record.outgoing), None)

@@ -21,7 +21,8 @@ EXPORT_DURATION_TOLERANCE_MS: Final = 1_000
 """An export has whole seconds, rounded either way."""
 NEAR_MS: Final = 3 * MINUTE_MS
 """Longer than a call rings. One source may have only the setup time, and another only the answer time."""
-ZONE_SHIFTS_MS: Final = tuple(halves * HOUR_MS // 2 for halves in range(-28, 29) if halves)
+ZONE_STEP_MS: Final = HOUR_MS // 2
+ZONE_SHIFTS_MS: Final = tuple(steps * ZONE_STEP_MS for steps in range(-28, 29) if steps)
 """By how much an export is off if it was read in the wrong time zone."""
 LONG_CALL_MS: Final = NEAR_MS
 """A longer call is also compared with CDRs that have its Call-ID and begin while it lasts, such as its last part."""
@@ -38,6 +39,8 @@ class Verdict(Enum):
     OTHER_DURATION = "another duration"
     OTHER_TIME = "another start time"
     OTHER_PARTNER = "another partner"
+    OTHER_NUMBER = "another number"
+    NO_LRN = "no LRN"
 
     @property
     def is_doubt(self) -> bool:
@@ -95,15 +98,11 @@ def compare(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, share_call_
     if is_second_pass or not (sides.agree or sides.disagree) or not _have_same_result(new, earlier):
         return Verdict.DIFFERENT
     if new.call_id == earlier.call_id:
-        return _compare_by_call_id(new, earlier, sides)
-    # A platform may write a CDR for each side, each with its own Call-ID.
-    are_ids_comparable = (
-        bool(new.call_id_form) and new.call_id_form == earlier.call_id_form and Side.IN_ONE not in sides
-    )
-    if are_ids_comparable and (share_call_ids or new.layout == earlier.layout):
-        return Verdict.DIFFERENT
-    verdict = _compare_by_numbers(new, earlier, sides)
-    return Verdict.OTHER_CALL_ID if verdict is Verdict.SAME and are_ids_comparable else verdict
+        verdict = _compare_by_call_id(new, earlier, sides)
+    else:
+        verdict = _compare_without_call_id(new, earlier, sides, share_call_ids=share_call_ids)
+    may_have_wrong_price = new.is_answered and new.is_ported and not earlier.is_ported
+    return Verdict.NO_LRN if verdict is Verdict.SAME and may_have_wrong_price else verdict
 
 
 def doubt_reason(doubt: Verdict) -> str:
@@ -154,33 +153,59 @@ def _compare_within_source(new: Fingerprint, earlier: Fingerprint, sides: Sides)
 
 def _compare_by_call_id(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
     apart_ms = _apart_ms(new, earlier)
+    is_in_other_zone = apart_ms > NEAR_MS and any(abs(apart_ms - shift_ms) <= NEAR_MS for shift_ms in ZONE_SHIFTS_MS)
+    is_at_same_time = apart_ms <= NEAR_MS or is_in_other_zone
     if not earlier.is_answered:
-        return Verdict.SAME if sides.agree and apart_ms <= NEAR_MS else Verdict.DIFFERENT
-    is_forwarded = _differ(new.called, earlier.called) and not _are_simultaneous(new, earlier)
-    is_in_other_zone = any(abs(apart_ms - shift_ms) <= NEAR_MS for shift_ms in ZONE_SHIFTS_MS)
-    if is_forwarded:
-        return Verdict.DIFFERENT
-    if not (apart_ms <= NEAR_MS or (is_in_other_zone and _are_equally_long(new, earlier))):
-        may_be_part = sides.agree and (is_in_other_zone or _overlap(new, earlier))
-        return Verdict.OTHER_DURATION if may_be_part else Verdict.DIFFERENT
-    if not _are_equally_long(new, earlier):
-        return Verdict.OTHER_DURATION if sides.agree else Verdict.DIFFERENT
-    return Verdict.SAME if sides.agree else Verdict.OTHER_PARTNER
+        return Verdict.SAME if sides.agree and is_at_same_time else Verdict.DIFFERENT
+    if _differ(new.called, earlier.called):
+        # Either the number was translated, or the call was forwarded later.
+        return Verdict.OTHER_NUMBER if _are_simultaneous(new, earlier) else Verdict.DIFFERENT
+    if is_at_same_time and _are_equally_long(new, earlier):
+        return Verdict.SAME if sides.agree else Verdict.OTHER_PARTNER
+    return Verdict.OTHER_DURATION if sides.agree and (is_at_same_time or _overlap(new, earlier)) else Verdict.DIFFERENT
 
 
-def _compare_by_numbers(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
-    if not new.called or new.called != earlier.called or _differ(new.caller, earlier.caller):
+def _compare_without_call_id(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, share_call_ids: bool) -> Verdict:
+    # A platform may write a CDR for each side, each with its own Call-ID.
+    have_same_form = bool(new.call_id_form) and new.call_id_form == earlier.call_id_form
+    are_ids_comparable = have_same_form and Side.IN_ONE not in sides
+    are_ids_reliable = are_ids_comparable and (share_call_ids or new.layout == earlier.layout)
+    compare_numbers = _compare_answered if earlier.is_answered else _compare_unanswered
+    verdict = compare_numbers(new, earlier, sides)
+    if not are_ids_reliable:
+        return Verdict.OTHER_CALL_ID if verdict is Verdict.SAME and are_ids_comparable else verdict
+    # Even so, one source may have the Call-ID of the other side for some calls.
+    is_twin = verdict is Verdict.SAME and earlier.is_answered and _agree(new.caller, earlier.caller)
+    return Verdict.OTHER_CALL_ID if is_twin else Verdict.DIFFERENT
+
+
+def _compare_unanswered(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
+    if not (sides.agree and _agree(new.called, earlier.called)) or _differ(new.caller, earlier.caller):
         return Verdict.DIFFERENT
+    # The only time of a row may be the setup in one kind of export, and the end in another.
+    have_one_time = new.layout != earlier.layout and not (new.ring_s or earlier.ring_s)
+    is_same = _are_simultaneous(new, earlier) or (have_one_time and _apart_ms(new, earlier) <= NEAR_MS)
+    return Verdict.SAME if is_same else Verdict.DIFFERENT
+
+
+def _compare_answered(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
+    has_same_called, has_same_caller = _agree(new.called, earlier.called), _agree(new.caller, earlier.caller)
+    has_same_numbers = has_same_called and not _differ(new.caller, earlier.caller)
     are_simultaneous, are_equally_long = _are_simultaneous(new, earlier), _are_equally_long(new, earlier)
-    if are_simultaneous and are_equally_long:
-        return Verdict.SAME if sides.agree else Verdict.OTHER_PARTNER if earlier.is_answered else Verdict.DIFFERENT
-    if not earlier.is_answered or not sides.agree:
+    if has_same_numbers and are_simultaneous and are_equally_long:
+        return Verdict.SAME if sides.agree else Verdict.OTHER_PARTNER
+    if not sides.agree:
         return Verdict.DIFFERENT
-    if are_simultaneous:
+    if has_same_numbers and are_simultaneous:
         return Verdict.OTHER_DURATION
-    # Files with the same columns have the same kind of time, and are often cut between a call and its redial.
-    may_be_shifted = new.layout != earlier.layout and _apart_ms(new, earlier) <= NEAR_MS
-    return Verdict.OTHER_TIME if are_equally_long and may_be_shifted else Verdict.DIFFERENT
+    # Files with the same columns are written alike, and are often cut between two similar calls.
+    if new.layout == earlier.layout or _apart_ms(new, earlier) > NEAR_MS:
+        return Verdict.DIFFERENT
+    if not has_same_numbers:
+        is_translated = (has_same_called or has_same_caller) and are_simultaneous and are_equally_long
+        return Verdict.OTHER_NUMBER if is_translated else Verdict.DIFFERENT
+    may_be_rounded = has_same_caller and abs(new.talk_ms - earlier.talk_ms) <= MINUTE_MS
+    return Verdict.OTHER_TIME if are_equally_long or may_be_rounded else Verdict.DIFFERENT
 
 
 def _have_same_result(new: Fingerprint, earlier: Fingerprint) -> bool:
@@ -218,6 +243,10 @@ def _apart_ms(new: Fingerprint, earlier: Fingerprint) -> int:
     setups_ms = new.setup_ms - earlier.setup_ms
     answers_ms = setups_ms + 1000 * (new.ring_s - earlier.ring_s)
     return min(abs(setups_ms), abs(answers_ms))
+
+
+def _agree(number: int, other: int) -> bool:
+    return number != 0 and number == other
 
 
 def _differ(number: int, other: int) -> bool:

@@ -35,7 +35,9 @@ _INCOMING: Final = re.compile(
 _OUTGOING: Final = re.compile(
     r"\b(?:out|outgoing|outbound|egress|term|terminating|termination|sent|translated|vendor|supplier|b ?leg|leg ?b)\b"
 )
-_CALLED: Final = re.compile(r"\b(?:called|callee|dial+ed|dnis|dnid|cld|dst|dest|destination|b (?:num|party)\w*)\b")
+_CALLED: Final = re.compile(
+    r"\b(?:called|callee|dial+ed|dnis|dnid|cld|dst|dest|destination|translated|b (?:num|party)\w*)\b"
+)
 _CALLER: Final = re.compile(r"\b(?:caller|calling|ani|cli|clid|src|a (?:num|party)\w*)\b")
 _NO_NUMBER: Final = re.compile(r"\b(?:lrn|rn|prefix|code|ip|name)\b")
 _CALL_ID: Final = re.compile(r"\bcall ?id\b")

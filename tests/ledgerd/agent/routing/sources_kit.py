@@ -35,6 +35,7 @@ class Call(NamedTuple):
     called: str = "+442079460123"
     customer: str = "ash"
     supplier: str = "dune"
+    lrn: str = ""
 
     def cdr(self):
         final_ms = self.setup_ms + self.ring_ms
@@ -48,6 +49,7 @@ class Call(NamedTuple):
             "to": f"sip:{self.called}@example.com",
             "src_ip": ADDRESSES.get(self.customer, self.customer),
             "dst_ip": ADDRESSES.get(self.supplier, self.supplier),
+            **({"lrn": self.lrn} if self.lrn else {}),
         }
 
     def row(self, *, has_milliseconds=False, rounding_ms=0):
@@ -64,6 +66,7 @@ class Call(NamedTuple):
             "Billsec": ceil(self.talk_ms / 1000),
             "Orig IP": self.cdr()["src_ip"],
             "Term IP": self.cdr()["dst_ip"],
+            **({"LRN": self.lrn} if self.lrn else {}),
         }
 
 

@@ -90,6 +90,10 @@ async def test_a_second_pass_is_recorded_for_its_own_partners(tmp_path, supplier
         (CALL._replace(talk_ms=120_000), [], "another duration"),
         (CALL._replace(talk_ms=120_000), NO_ID, "another duration"),
         (CALL._replace(setup_ms=CALL.setup_ms + 40_000), NO_ID, "another start time"),
+        (CALL._replace(setup_ms=CALL.setup_ms + 20_000, talk_ms=120_000), NO_ID, "another start time"),
+        (CALL._replace(called="+4930901820"), [], "another number"),
+        (CALL._replace(called="+4930901820"), NO_ID, "another number"),
+        (CALL._replace(caller="+4930901820"), NO_ID, "another number"),
         (CALL._replace(customer="birch"), [], "another partner"),
         (CALL._replace(supplier="elm"), NO_ID, "another partner"),
         (CALL._replace(call_id="0123456789abcdef@example.com"), [], "another Call-ID"),
@@ -129,13 +133,24 @@ async def test_an_export_with_a_corrected_duration_is_asked_about(tmp_path):
         assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL]), ["another duration"])
 
 
-async def test_call_ids_tell_twins_apart_once_two_sources_are_known_to_share_them(tmp_path):
-    other, twin = CALL._replace(call_id="1" * 16 + "@a", called="+442079460999"), CALL._replace(call_id="2" * 16 + "@a")
+async def test_call_ids_tell_redials_apart_once_two_sources_are_known_to_share_them(tmp_path):
+    failed = CALL._replace(talk_ms=0, called="+442079460999", call_id="1" * 16 + "@a")
+    redial, twin = failed._replace(call_id="2" * 16 + "@a"), CALL._replace(call_id="3" * 16 + "@a")
+    other = CALL._replace(call_id="4" * 16 + "@a", called="+442079460888", talk_ms=5_000)
     async with Carrier(tmp_path) as alpha:
-        await alpha.send(CALL, other)
+        await alpha.send(CALL, failed, other)
         await alpha.load(other)
-        await alpha.load(twin)
-        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL, other, twin]), [])
+        await alpha.load(redial, twin)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL, failed, other, redial]), ["another Call-ID"])
+
+
+@pytest.mark.parametrize("has_lrn", [False, True])
+async def test_a_copy_that_knows_the_lrn_of_a_recorded_call_is_asked_about(tmp_path, has_lrn):
+    ported = CALL._replace(called="+17122550100", lrn="17127759999")
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(ported if has_lrn else ported._replace(lrn=""))
+        await alpha.load(ported)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([ported]), [] if has_lrn else ["no LRN"])
 
 
 async def test_a_switchs_own_identifier_is_not_taken_for_a_call_id(tmp_path):
@@ -158,11 +173,12 @@ async def test_one_row_matches_a_cdr_for_each_side(tmp_path, is_export_first):
 @pytest.mark.parametrize("zone", ["Asia/Kolkata", "America/New_York"])
 async def test_an_export_in_the_wrong_time_zone_is_recognised_by_its_call_ids(tmp_path, zone):
     later = CALL._replace(call_id="1" * 16 + "@example.com", setup_ms=CALL.setup_ms + 4 * HOUR_MS)
+    failed = CALL._replace(call_id="2" * 16 + "@example.com", talk_ms=0)
     async with Carrier(tmp_path) as alpha:
-        await alpha.send(CALL)
-        await alpha.load(CALL, later, zone=zone)
+        await alpha.send(CALL, failed)
+        await alpha.load(CALL, failed, later, zone=zone)
         await alpha.send(later)
-        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL, later]), [])
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL, failed, later]), [])
 
 
 async def test_a_copy_stays_with_its_partners_after_their_trunks_have_moved(tmp_path):
