@@ -91,7 +91,13 @@ class CallEnds:
             customer=self._compare_side(holders.get(INCOMING, ()), earlier_holders.get(INCOMING, ())),
             supplier=self._compare_side(holders.get(OUTGOING, ()), earlier_holders.get(OUTGOING, ())),
         )
-        if not sides.agree and holders and earlier_holders and has_same_trunks(read, cdr, earlier):
+        if (
+            not sides.agree
+            and Side.OTHER not in sides
+            and holders
+            and earlier_holders
+            and has_same_trunks(read, cdr, earlier)
+        ):
             return Sides(Side.SAME, Side.SAME)
         return sides
 

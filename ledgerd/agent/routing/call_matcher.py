@@ -21,7 +21,7 @@ from ledgerd.agent.routing.sightings import CdrName, Sighting, name_of
 from ledgerd.agent.routing.table import Delivery
 from ledgerd.cdr.identity.fingerprint import Fingerprint
 from ledgerd.cdr.identity.one_to_one import Distance, match_one_to_one
-from ledgerd.cdr.identity.same_call import NEAR_MS, Sides, Verdict, compare, distance, needs_generation
+from ledgerd.cdr.identity.same_call import NEAR_MS, Doubt, Sides, Verdict, compare, distance, needs_generation
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
 _DIRECTIONS: Final = (INCOMING, OUTGOING)
@@ -37,14 +37,14 @@ class Finding:
     """As in ``Sighting``."""
     directions: set[str] = field(default_factory=set)
     """The sides at which it was delivered."""
-    doubt: Verdict | None = None
+    doubt: Doubt | None = None
     """Set if the CDR may describe a further call, or an earlier one."""
 
 
 class _Candidate(NamedTuple):
     """An earlier CDR from another source, with the CDR from which one of its sides was delivered."""
 
-    cdr: Sighting
+    earlier: Sighting
     original: Sighting
     verdict: Verdict
     distance: Distance
@@ -60,7 +60,7 @@ class CallMatcher:
         self.nearby = NearbyCalls(delivered, [read.call for read in reads], cdrs)
         self._shared_ids = delivered.layouts_with_shared_call_ids() if self.nearby.has_several_sources else set()
         self._matches = defaultdict[int, dict[str, _Candidate]](dict)
-        self._doubts: dict[int, Verdict] = {}
+        self._doubts: dict[int, Doubt] = {}
 
     def in_order(self) -> Iterator[int]:
         """Yield the CDRs source by source. Each must be passed to ``note`` before the next one is taken."""
@@ -88,7 +88,8 @@ class CallMatcher:
                 if index in matched:
                     self._matches[index][direction] = same[index][matched[index]]
                 elif doubts := [each for each in own if each.verdict.is_doubt and each.original not in taken]:
-                    self._doubts[index] = min(doubts, key=lambda each: each.distance).verdict
+                    closest = min(doubts, key=lambda each: each.distance)
+                    self._doubts[index] = Doubt(closest.verdict, self._cdrs[index], closest.earlier.cdr)
         self._doubts |= {index: self._doubts[leader] for index, leader in leaders.items() if leader in self._doubts}
 
     def _learn_shared_call_ids(self, similar: Mapping[int, Sequence[Sighting]]) -> None:
@@ -141,7 +142,7 @@ class CallMatcher:
             self._add_side(finding, direction, match.original)
             finding.originals[direction] = match.original.name
             # The earlier CDR may also have a side that this one leaves open. Another CDR may still repeat that side.
-            for other, original in self._originals_of(index, match.cdr).items():
+            for other, original in self._originals_of(index, match.earlier).items():
                 if other not in named:
                     self._add_side(finding, other, original)
         finding.doubt = self._doubts.get(index, finding.doubt) if named.keys() - finding.directions else None
@@ -155,7 +156,7 @@ class CallMatcher:
             own = self.nearby.as_in_slot_of(index, earlier.cdr)
             verdict = compare(own, earlier.cdr, self._compare_sides(index, earlier))
             if verdict.is_doubt:
-                finding.doubt = verdict
+                finding.doubt = Doubt(verdict, cdr, earlier.cdr)
             elif verdict is Verdict.SAME:
                 finding.cdrs += [] if earlier in finding.cdrs else [earlier]
                 for direction, original in self._originals_of(index, earlier).items():

@@ -11,6 +11,7 @@ import sqlite3
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain, zip_longest
+from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -20,15 +21,14 @@ from ledgerd.agent.routing.fingerprints import CALLER_BITS, FingerprintKeys
 from ledgerd.agent.routing.sightings import (
     CALLED_SHIFT,
     CALLER_SHIFT,
-    SOURCE_SHIFT,
+    SOURCE_BYTES,
     CdrName,
     Sighting,
     decode_passage,
     encode_passage,
-    pack_fingerprint,
-    pack_originals,
-    unpack_fingerprint,
-    unpack_originals,
+    pack_sighting,
+    pack_source,
+    unpack_sighting,
 )
 from ledgerd.agent.routing.withdrawn_calls import WithdrawnCall
 from ledgerd.cdr.identity.fingerprint import CALL_ID_MASK, NUMBER_SLOT_BITS, UNDONE, first_key_at
@@ -57,13 +57,12 @@ _SCHEMA: Final = (
     "CREATE TABLE IF NOT EXISTS separate_call (document BLOB PRIMARY KEY, decided_ms INTEGER) WITHOUT ROWID",
 )
 _ADDED_COLUMNS: Final = (
-    ("delivered_call", "origin", "ADD COLUMN origin INTEGER NOT NULL DEFAULT 0"),
-    ("delivered_call", "originals", "ADD COLUMN originals BLOB"),
+    ("delivered_call", "origin", "ADD COLUMN origin BLOB"),
     ("source_slot", "source", "RENAME COLUMN is_export TO source"),
 )
 """What the tables of release 1.3 lack."""
 _FINGERPRINT: Final = "offset_ms, talk_ms, identity, outcome, content, trunks, origin"
-_SELECTED: Final = f"call.key, {_FINGERPRINT}, originals, encoded"
+_SELECTED: Final = f"call.key, {_FINGERPRINT}, encoded"
 _WITH_DELIVERIES: Final = "delivered_call AS call LEFT JOIN delivery ON number IN (first, second)"
 _IN_SLOT: Final = f"SELECT {_SELECTED} FROM {_WITH_DELIVERIES} WHERE call.key >= ? AND call.key < ?"  # noqa: S608 - constants
 
@@ -150,14 +149,15 @@ class DeliveredCalls:
         rows = []
         for sighting in sightings:
             own = [numbers[encoded[id(passage)]] for passage in sighting.passages] or [0]
-            originals = pack_originals(sighting.originals) if sighting.originals else None
-            values = *pack_fingerprint(sighting.cdr), originals
+            values = pack_sighting(sighting)
             rows += [(*values, *pair) for pair in zip_longest(own[::2], own[1::2], fillvalue=0)]
-        insert = f"INSERT INTO delivered_call (key, {_FINGERPRINT}, originals, first, second) VALUES"
-        update = "ON CONFLICT DO UPDATE SET originals = excluded.originals WHERE excluded.originals IS NOT NULL"
+        rows.sort(key=itemgetter(0))
+        insert = f"INSERT INTO delivered_call (key, {_FINGERPRINT}, first, second) VALUES"
+        is_better = "length(excluded.origin) > ifnull(length(origin), 0)"
+        update = f"ON CONFLICT DO UPDATE SET origin = excluded.origin WHERE {is_better}"
         for first in range(0, len(rows), _INSERT_ROWS):
             group = rows[first : first + _INSERT_ROWS]
-            marks = ", ".join(["(?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"] * len(group))
+            marks = ", ".join(["(?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"] * len(group))
             db.execute(f"{insert} {marks} {update}", list(chain.from_iterable(group)))
         slots = {(sighting.cdr.number_slot, sighting.cdr.source) for sighting in sightings}
         db.executemany("INSERT OR IGNORE INTO source_slot VALUES (?, ?)", slots)
@@ -180,20 +180,19 @@ class DeliveredCalls:
 
         Returns, for each other source, how many of its CDRs were dropped as copies of these. They must be sent again.
         """
-        rows = f"SELECT DISTINCT key, content FROM delivered_call WHERE origin >> {SOURCE_SHIFT} = ?"  # noqa: S608 - constants
-        copies = f"""SELECT DISTINCT key, content, origin >> {SOURCE_SHIFT}, originals FROM delivered_call
-            WHERE originals IS NOT NULL"""  # noqa: S608 - constants
+        is_own = f"substr(origin, 1, {SOURCE_BYTES}) = ?"
+        own = f"SELECT DISTINCT key, content FROM delivered_call WHERE {is_own}"  # noqa: S608 - constants
+        copies = f"SELECT key, {_FINGERPRINT} FROM delivered_call WHERE length(origin) > {SOURCE_BYTES}"  # noqa: S608 - constants
         # Under another name, so that their copies lose them, and the same rows can be stored again.
-        undo = f"""UPDATE OR REPLACE delivered_call SET origin = ?, originals = NULL, content = content + (1 << 32)
-            WHERE origin >> {SOURCE_SHIFT} = ?"""  # noqa: S608 - constants
+        undo = f"UPDATE OR REPLACE delivered_call SET origin = ?, content = content + (1 << 32) WHERE {is_own}"  # noqa: S608 - constants
         with self._vault.transaction() as db:
-            released = set(db.execute(rows, (source,)))
+            released = set(db.execute(own, (pack_source(source),)))
             suppressed = {
-                (key, content): other
-                for key, content, other, originals in db.execute(copies)
-                if other != source and not released.isdisjoint(unpack_originals(originals).values())
+                copy.name: copy.cdr.source
+                for copy in map(unpack_sighting, db.execute(copies))
+                if copy.cdr.source != source and not released.isdisjoint(copy.originals.values())
             }
-            db.execute(undo, (UNDONE << SOURCE_SHIFT, source))
+            db.execute(undo, (pack_source(UNDONE), pack_source(source)))
             db.execute("DELETE FROM source_slot WHERE source = ?", (source,))
         return Counter(suppressed.values())
 
@@ -234,10 +233,9 @@ def _keys_of_slot(slot: int) -> tuple[int, int]:
 
 
 def _add_rows(sightings: dict[CdrName, Sighting], rows: Iterable[Any]) -> None:
-    for *columns, originals, encoded in rows:
-        sighting = Sighting(unpack_fingerprint(columns))
-        sighting = sightings.setdefault(sighting.name, sighting)
-        if originals:
-            sighting.originals |= unpack_originals(originals)
+    for row in rows:
+        stored, encoded = unpack_sighting(row[:-1]), row[-1]
+        sighting = sightings.setdefault(stored.name, stored)
+        sighting.originals |= stored.originals
         if encoded and (passage := decode_passage(encoded)) not in sighting.passages:
             sighting.passages.append(passage)

@@ -33,7 +33,8 @@ from ledgerd.cdr.trunks.number_formats import dial_string
 
 IDENTITY_BITS: Final = 16
 """Enough among the CDRs with one Call-ID."""
-TRUNKS_BITS: Final = 23
+TRUNKS_BITS: Final = 15
+"""Compared only among the CDRs with one Call-ID, and only after a trunk has changed."""
 CALLED_BITS: Final = 24
 CALLER_BITS: Final = 14
 RING_BITS: Final = 8

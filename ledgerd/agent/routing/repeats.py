@@ -30,7 +30,7 @@ from ledgerd.agent.routing.table import Delivery, Route, RoutingTable
 from ledgerd.agent.routing.vault_search import Recover, VaultSearch
 from ledgerd.cdr.call_routes import CallRoute, talk_seconds
 from ledgerd.cdr.identity.fingerprint import Fingerprint
-from ledgerd.cdr.identity.same_call import Verdict
+from ledgerd.cdr.identity.same_call import Doubt
 from ledgerd.cdr.platforms.leg_direction import INCOMING
 
 
@@ -94,7 +94,7 @@ class RepeatFinder:
         for chain, calls in wanted.items():
             self.vaults.search(chain, self._table, calls)
 
-    def route_of(self, index: int) -> Route | Verdict | None:
+    def route_of(self, index: int) -> Route | Doubt | None:
         """Return the route of a call that has to do with an earlier one, or the doubt about it; None for any other."""
         (routed, read), vaults = self._calls[index], self.vaults
         finding = self._matcher.find(index)

@@ -15,22 +15,33 @@ from msgspec.structs import replace
 
 from ledgerd.agent.routing.fingerprints import CALLER_BITS, IDENTITY_BITS, RING_BITS, TRUNKS_BITS
 from ledgerd.agent.routing.table import Delivery
-from ledgerd.cdr.identity.fingerprint import PLATFORM, UNKNOWN_SOURCE, UNNAMED_EXPORT, CallIdForm, Fingerprint
+from ledgerd.cdr.identity.fingerprint import (
+    KEY_SLOT_BITS,
+    PLATFORM,
+    UNKNOWN_SOURCE,
+    UNNAMED_EXPORT,
+    CallIdForm,
+    Fingerprint,
+)
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
-# From the lowest bit, the column ``identity`` has that hash, whether the CDR is an export's, and these three.
+# From the lowest bit, the column ``identity`` has that hash, release 1.3's flag for an export, and these three.
 _RING_SHIFT: Final = IDENTITY_BITS + 1
 CALLER_SHIFT: Final = _RING_SHIFT + RING_BITS
 CALLED_SHIFT: Final = CALLER_SHIFT + CALLER_BITS
-# The column ``origin`` has the form of the Call-ID in two bits, three flags, and the source.
+# Above the offset, the column ``offset_ms`` has the form of the Call-ID in two bits, and these flags.
 _FORMS: Final = tuple(CallIdForm)
 _ATTEMPT_FLAG: Final = 4
 _MINUTES_FLAG: Final = 8
 _PORTED_FLAG: Final = 16
-SOURCE_SHIFT: Final = 5
+_KNOWN_SOURCE_FLAG: Final = 32
+"""Not set by release 1.3."""
+SOURCE_BYTES: Final = 6
+"""The column ``origin`` has the source, and then the originals. It is null for a platform's CDR that is no copy."""
 _ORIGINAL: Final = struct.Struct("<?qi")
 """Whether the side is the customer's, and the name of the CDR that it was first delivered from."""
 
+Columns = tuple[int, int, int, int, int, int, int, bytes | None]
 CdrName = tuple[int, int]
 """The columns ``key`` and ``content`` of a CDR's rows."""
 
@@ -73,25 +84,35 @@ def _file_hash(source: int) -> int:
     return source & 0x7FFF_FFFF if source > UNNAMED_EXPORT else 0
 
 
-def pack_fingerprint(cdr: Fingerprint) -> tuple[int, ...]:
-    """Return the columns of ``delivered_call`` that ``unpack_fingerprint`` takes."""
-    is_export = cdr.source != PLATFORM
-    parties = cdr.called << CALLED_SHIFT | cdr.caller << CALLER_SHIFT | cdr.ring_s << _RING_SHIFT
-    identity = parties | is_export << IDENTITY_BITS | cdr.identity
-    flags = cdr.call_id_form | cdr.is_attempt * _ATTEMPT_FLAG | cdr.has_whole_minutes * _MINUTES_FLAG
-    flags |= cdr.is_ported * _PORTED_FLAG
-    content, origin = cdr.content ^ _file_hash(cdr.source), cdr.source << SOURCE_SHIFT | flags
-    return cdr.key, cdr.offset_ms, cdr.talk_ms, identity, cdr.outcome, content, cdr.trunks, origin
+def pack_source(source: int) -> bytes:
+    """Return the beginning of the column ``origin``."""
+    return source.to_bytes(SOURCE_BYTES, signed=True)
 
 
-def unpack_fingerprint(columns: list[int]) -> Fingerprint:
-    """Return the fingerprint in a row. A row of release 1.3 has no origin, and no numbers unless it was answered."""
-    key, offset_ms, talk_ms, identity, outcome, content, trunks, origin = columns
-    parties, source = identity if identity >> CALLED_SHIFT > 0 else 0, origin >> SOURCE_SHIFT
-    if not origin:
+def pack_sighting(sighting: Sighting) -> Columns:
+    """Return the columns of ``delivered_call`` that do not describe a delivery."""
+    cdr, origin = sighting.cdr, None
+    identity = cdr.called << CALLED_SHIFT | cdr.caller << CALLER_SHIFT | cdr.ring_s << _RING_SHIFT | cdr.identity
+    flags = _KNOWN_SOURCE_FLAG | cdr.call_id_form | cdr.is_attempt * _ATTEMPT_FLAG
+    flags |= cdr.has_whole_minutes * _MINUTES_FLAG | cdr.is_ported * _PORTED_FLAG
+    if cdr.source != PLATFORM or sighting.originals:
+        originals = [_ORIGINAL.pack(direction == INCOMING, *name) for direction, name in sighting.originals.items()]
+        origin = b"".join([pack_source(cdr.source), *originals])
+    offset = flags << KEY_SLOT_BITS | cdr.offset_ms
+    return cdr.key, offset, cdr.talk_ms, identity, cdr.outcome, sighting.name[1], cdr.trunks, origin
+
+
+def unpack_sighting(columns: Columns) -> Sighting:
+    """Reverse ``pack_sighting``. A row of release 1.3 has numbers and a kind of source only if it was answered."""
+    key, offset, talk_ms, identity, outcome, content, trunks, origin = columns
+    flags, offset_ms = divmod(offset, 1 << KEY_SLOT_BITS)
+    parties = identity if identity >> CALLED_SHIFT > 0 else 0
+    if origin or flags & _KNOWN_SOURCE_FLAG:
+        source = int.from_bytes(origin[:SOURCE_BYTES], signed=True) if origin else PLATFORM
+    else:
         is_export = parties >> IDENTITY_BITS & 1
         source = UNKNOWN_SOURCE if not parties else UNNAMED_EXPORT if is_export else PLATFORM
-    return Fingerprint(
+    cdr = Fingerprint(
         key=key,
         offset_ms=offset_ms,
         talk_ms=talk_ms,
@@ -103,22 +124,14 @@ def unpack_fingerprint(columns: list[int]) -> Fingerprint:
         caller=(parties >> CALLER_SHIFT) % (1 << CALLER_BITS),
         ring_s=(parties >> _RING_SHIFT) % (1 << RING_BITS),
         source=source,
-        call_id_form=_FORMS[origin % len(_FORMS)],
-        is_attempt=bool(origin & _ATTEMPT_FLAG),
-        has_whole_minutes=bool(origin & _MINUTES_FLAG),
-        is_ported=bool(origin & _PORTED_FLAG),
+        call_id_form=_FORMS[flags % len(_FORMS)],
+        is_attempt=bool(flags & _ATTEMPT_FLAG),
+        has_whole_minutes=bool(flags & _MINUTES_FLAG),
+        is_ported=bool(flags & _PORTED_FLAG),
     )
-
-
-def pack_originals(originals: dict[str, CdrName]) -> bytes:
-    """Return ``Sighting.originals`` as it is stored."""
-    return b"".join(_ORIGINAL.pack(direction == INCOMING, *name) for direction, name in originals.items())
-
-
-def unpack_originals(data: bytes) -> dict[str, CdrName]:
-    """Reverse ``pack_originals``."""
-    sides = _ORIGINAL.iter_unpack(data)
-    return {INCOMING if is_incoming else OUTGOING: (key, content) for is_incoming, key, content in sides}
+    sides = _ORIGINAL.iter_unpack(origin[SOURCE_BYTES:]) if origin else ()
+    originals = {INCOMING if is_incoming else OUTGOING: (key, content) for is_incoming, key, content in sides}
+    return Sighting(cdr, originals=originals)
 
 
 @lru_cache(maxsize=4_096)

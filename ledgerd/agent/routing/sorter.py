@@ -27,7 +27,7 @@ from ledgerd.agent.routing.table import Delivery, RoutingTable
 from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
 from ledgerd.agent.spool.spool import Batch
 from ledgerd.cdr.call_routes import CallRoute
-from ledgerd.cdr.identity import same_call
+from ledgerd.cdr.identity.same_call import Doubt
 from ledgerd.cdr.platforms.base import TIME_MS_MAX, Adapter
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, decode_call, encode_call, merge_key
 from ledgerd.cdr.sensitive_calls import parse_stored
@@ -112,8 +112,8 @@ class SortedCalls:
         for index in indexes:
             routed, read = self._read[index]
             route = self.repeats.route_of(index)
-            if isinstance(route, same_call.Verdict):
-                self.reject_call(routed, same_call.doubt_reason(route))
+            if isinstance(route, Doubt):
+                self.reject_call(routed, route.reason())
                 continue
             self.finished += routed.parts
             if route is None:

@@ -26,12 +26,13 @@ from ledgerd.carrier_service.dead_calls import calls_in
 from ledgerd.carrier_service.json_requests import read_json
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.cdr.call_routes import decode_slip
-from ledgerd.cdr.identity.same_call import DOUBT
+from ledgerd.cdr.identity.same_call import DOUBT, DOUBT_DETAILS
 from ledgerd.http.routes import Content, Route
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.schemas.types import Count
 
+EXAMPLES_MAX: Final = 3
 _CACHED_SPOOLS: Final = 256
 _UNREADABLE_ROW: Final = "a row "
 """Begins the cause of a row in a call export. Such a row is read with its file, so a retry cannot succeed."""
@@ -52,6 +53,8 @@ class RejectedGroup(msgspec.Struct, frozen=True, kw_only=True):
     """When the latest one was rejected."""
     may_be_duplicates: bool = False
     """The CDRs resemble recorded calls. Discard them if they are duplicates, and otherwise record them."""
+    examples: list[str] = []
+    """For up to three possible duplicates, their times and those of the recorded calls."""
 
 
 class RejectedCalls(msgspec.Struct, frozen=True):
@@ -90,6 +93,7 @@ def _read_groups(spool: Path, _version: tuple[int, ...]) -> list[RejectedGroup]:
                 retrying=int(letters.is_retry_wanted(letter.id)),
                 partners=[route.partner for route in decode_slip(letter.slip).routes] if letter.slip else [],
                 last_ms=letter.time_ms,
+                examples=[f"A CDR {letter.reason.partition(DOUBT_DETAILS)[2]}"] if cause.startswith(DOUBT) else [],
             )
             for letter in letters
         )
@@ -109,6 +113,7 @@ def _merge(groups: Iterable[RejectedGroup]) -> Iterator[RejectedGroup]:
             partners=sorted({partner for group in alike for partner in group.partners}),
             last_ms=max(group.last_ms for group in alike),
             may_be_duplicates=cause.startswith(DOUBT),
+            examples=[example for group in alike for example in group.examples][:EXAMPLES_MAX],
         )
 
 

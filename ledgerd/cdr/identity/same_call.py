@@ -8,6 +8,7 @@ Source: docs/operate/duplicates.md.
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
@@ -28,6 +29,8 @@ LONG_CALL_MS: Final = NEAR_MS
 """A longer call is also compared with CDRs that have its Call-ID and begin while it lasts, such as its last part."""
 DOUBT: Final = "possible duplicate"
 """Begins the reason why a doubtful CDR is a dead letter."""
+DOUBT_DETAILS: Final = ". This one "
+"""Begins the part of that reason which differs for each call."""
 
 
 class Verdict(Enum):
@@ -46,6 +49,24 @@ class Verdict(Enum):
     def is_doubt(self) -> bool:
         """Whether a person has to decide."""
         return self not in {Verdict.SAME, Verdict.DIFFERENT}
+
+
+class Doubt(NamedTuple):
+    """A CDR that may describe a recorded call."""
+
+    verdict: Verdict
+    new: Fingerprint
+    earlier: Fingerprint
+
+    def reason(self) -> str:
+        """Return why the CDR is not recorded."""
+        times = f"{DOUBT_DETAILS}{_describe(self.new)}, and the recorded call {_describe(self.earlier)}."
+        return f"{DOUBT} of a call that was recorded with {self.verdict.value}{times}"
+
+
+def _describe(cdr: Fingerprint) -> str:
+    start = f"began {datetime.fromtimestamp(cdr.setup_ms // 1000, UTC):%F %T} UTC"
+    return f"{start} and lasted {cdr.talk_ms / 1000:g} s" if cdr.is_answered else f"{start} and was not answered"
 
 
 class Side(Enum):
@@ -103,11 +124,6 @@ def compare(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, share_call_
         verdict = _compare_without_call_id(new, earlier, sides, share_call_ids=share_call_ids)
     may_have_wrong_price = new.is_answered and new.is_ported and not earlier.is_ported
     return Verdict.NO_LRN if verdict is Verdict.SAME and may_have_wrong_price else verdict
-
-
-def doubt_reason(doubt: Verdict) -> str:
-    """Return why a doubtful CDR is not recorded."""
-    return f"{DOUBT} of a call that was recorded with {doubt.value}"
 
 
 def is_copy(new: Fingerprint, earlier: Fingerprint) -> bool:

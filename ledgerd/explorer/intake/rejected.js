@@ -23,9 +23,9 @@ async function act({ target }, onChanged) {
  * @param {any[]} groups
  * @param {((groups: any[]) => void) | null} onChanged null if the user may not change anything
  */
-export const rejectedTasks = (groups, onChanged) => groups.map(({ cause, cdrs, retrying, partners, can_retry: canRetry, last_ms: lastMs, may_be_duplicates: mayBeDuplicates }) => {
+export const rejectedTasks = (groups, onChanged) => groups.map(({ cause, cdrs, retrying, partners, can_retry: canRetry, last_ms: lastMs, may_be_duplicates: mayBeDuplicates, examples }) => {
   const whose = partners.length > NAMED_PARTNERS ? f.plural(partners.length, "partner") : partners.join(", ");
-  const advice = mayBeDuplicates ? "These CDRs are not billed yet. Discard them if they describe calls that another source has already sent. Otherwise, record them."
+  const advice = mayBeDuplicates ? `${examples.join(" ")} These CDRs are not billed yet. Discard them if they describe the recorded calls. Otherwise, record them.`
     : cause.includes("too old") ? "If a retry does not help, settle these calls with a credit or debit note."
     : canRetry ? "Retry once the cause is fixed, or import corrected CDRs and discard these." : "Correct these rows, import the file again, and discard these.";
   return {

@@ -152,6 +152,7 @@ async def test_possible_duplicates_are_recorded_on_request(alpha, page, faults):
     until_equal(lambda: alpha.owed_to("beta"), 1)
     await sign_in(alpha, page, faults)
     task = page.get_by_role("listitem").filter(has_text="possible duplicate")
+    await expect(task).to_contain_text("lasted 300 s, and the recorded call began")
     await task.get_by_role("button", name="Record as further calls").click()
     await page.get_by_role("dialog").get_by_role("button", name="Record").click()
     until_equal(lambda: alpha.owed_to("beta"), 4)

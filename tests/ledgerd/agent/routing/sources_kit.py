@@ -9,6 +9,7 @@ from math import ceil
 from typing import NamedTuple
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED
@@ -127,4 +128,4 @@ class Carrier(Installation):
 
     def doubts(self):
         with closing(DeadLetterQueue(self.router.directory)) as letters:
-            return [letter.reason.partition(" recorded with ")[2] for letter in letters]
+            return [cause_of(letter.reason).partition(" recorded with ")[2] for letter in letters]

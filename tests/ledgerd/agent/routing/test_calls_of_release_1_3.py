@@ -40,7 +40,7 @@ asyncio.run(route(pathlib.Path(sys.argv[1]), *json.load(sys.stdin)))
 
 
 def make_call(number, **fields):
-    return Call(f"{number:016}@example.com", called=f"+44207946{number:04}", **fields)
+    return Call(f"{number:016}@example.com", caller=f"+3319900{number:04}", called=f"+44207946{number:04}", **fields)
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ from collections import Counter, defaultdict
 from itertools import accumulate, count, product
 
 import pytest
+from msgspec.structs import replace
 
 from ledgerd.agent.building.call_assembly import GROUP_MS, KEEP_MS, JoinTimeouts, assemble_calls, document_role
 from ledgerd.agent.building.pending_documents import PendingDocument
@@ -157,6 +158,12 @@ def test_durations_that_can_be_read_in_two_ways_are_asked_about(tmp_path, is_mar
         assert questions(path, part_durations=durations) == []
         assert Joiner().add(calls_of(path, part_durations=durations)).seconds == [expected]
         assert check(path, part_durations=durations) == ([expected], [])
+
+
+def test_setup_long_before_the_answer_shows_that_the_first_part_is_missing(tmp_path):
+    first, *later = calls_of(write(tmp_path / "calls.csv", rows_of(1, 4100, "flagged", is_consecutive=True)))
+    joiner = Joiner().add([replace(call, setup_ms=first.setup_ms) for call in later]).wait()
+    assert (joiner.seconds, set(joiner.rejected)) == ([], {MISSING_PART})
 
 
 def test_unclear_parts_from_several_files_are_rejected(tmp_path):
