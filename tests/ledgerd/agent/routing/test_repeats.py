@@ -148,11 +148,11 @@ async def test_a_call_takes_under_fifty_bytes(tmp_path):
                 return db.execute(query).fetchone()[0]
 
         # The first batch also allocates the space in which each step notes its deliveries.
-        for first in (0, 4_000):
+        for numbers in (range(4_000), range(4_000, 12_000)):
             before = size()
-            await alpha.post(*(call(str(number), later_ms=10 * number) for number in range(first, first + 4_000)))
+            await alpha.post(*(call(str(number), later_ms=10 * number) for number in numbers))
             await alpha.settle()
-        assert size() - before < 50 * 4_000
+        assert size() - before < 50 * 8_000
 
 
 async def test_a_held_call_keeps_its_unknown_side_if_its_repeat_is_delivered_first(tmp_path, monkeypatch):
