@@ -27,6 +27,7 @@ from ledgerd.carrier.own_chains import FORMER_SUFFIX
 from ledgerd.carrier.reconciliation import Reconciliation
 from ledgerd.carrier.service_status import ServiceStatus
 from ledgerd.carrier_service.access.forwarding import forward_to_former, forward_to_view, not_running
+from ledgerd.carrier_service.access.moving_accounts import find_with_earlier_calls, wait_for_moving_account
 from ledgerd.carrier_service.access.routes import ACCESS_ROUTES
 from ledgerd.carrier_service.access.sign_in import SIGN_IN, SignIn
 from ledgerd.carrier_service.alarms.routes import ALARM_ROUTES, ALARMS
@@ -44,7 +45,6 @@ from ledgerd.carrier_service.intake.rejected_calls import REJECTED_CALL_ROUTES
 from ledgerd.carrier_service.invitation_routes import INVITATION_ROUTES
 from ledgerd.carrier_service.invoices.routes import INVOICE_ROUTES
 from ledgerd.carrier_service.json_requests import read_json
-from ledgerd.carrier_service.migration.moving_routes import find_with_earlier_calls, wait_for_moving_account
 from ledgerd.carrier_service.money_routes import MONEY, MONEY_ROUTES, add_money
 from ledgerd.carrier_service.moves.release import release_calls
 from ledgerd.carrier_service.overview import OVERVIEW, OVERVIEW_ROUTE, OverviewKeeper

@@ -306,7 +306,7 @@ def read_and_erase_former_chain(alpha, first):
     assert [len(find(number)) for number in (kit.LONDON, kit.MOBILE, ERASED)] == [5, 1, 0]
     assert [len(find_in_vaults(alpha, number)) for number in (kit.LONDON, kit.MOBILE, ERASED)] == [5, 1, 0]
     with pytest.MonkeyPatch.context() as patch:
-        for module in ("api.records.agent_vault_search", "carrier_service.migration.moving_routes"):
+        for module in ("api.records.agent_vault_search", "carrier_service.access.moving_accounts"):
             patch.setattr(f"ledgerd.{module}.RESPONSE_CALLS_MAX", 2)
         assert len(set(paged := find_in_vaults(alpha, kit.LONDON))) == len(paged) == 5
     alpha.command("erase", f"+{kit.MOBILE}", "--reason", "request")
