@@ -35,7 +35,7 @@ from ledgerd.carrier_service.rate_review.rated_numbers import as_open_item, find
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
-from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.parsed_calls import PARTIAL, SourceCall
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
 from ledgerd.workers.open_items import find_missing_messages
@@ -148,7 +148,8 @@ def _find_unjoined(from_ms: int, until_ms: int, router: Router) -> list[Missing]
     """Return the calls that wait for further documents. A complete one is sure to arrive. Blocks."""
     missing = []
     for source in router.unjoined.find(from_ms, until_ms):
-        kind: ItemKind = "waiting" if isinstance(source, SourceCall) else "incomplete"
+        is_complete = isinstance(source, SourceCall) and source.group != PARTIAL
+        kind: ItemKind = "waiting" if is_complete else "incomplete"
         calls = calls_of(source, router.table, earliest_ms(source))
         missing += [Missing(kind, call.partner, call.time_ms, call.time_ms + 1, call.size) for call in calls]
     return missing

@@ -59,6 +59,7 @@ LEG_COLUMNS: Final = f"""partner, direction, start_ms, id, prefix, transit_key, 
 # Simultaneous calls to neighbouring numbers may have the same key, so their legs are paired by their other facts,
 # and then in the order of their records, which are adjacent on one chain.
 # A leg whose number is unknown has no key in common with its other side, and is paired by its times.
+# Neither has a leg whose number was translated. It is paired with the adjacent record, if that has the same times.
 _PAIRS: Final = """ranked AS MATERIALIZED (
         SELECT rowid AS leg, start_ms, seconds, transit_key, direction, prefix IS NULL AS is_unknown,
             row_number() OVER (
@@ -72,10 +73,17 @@ _PAIRS: Final = """ranked AS MATERIALIZED (
         SELECT *, row_number() OVER (PARTITION BY start_ms, seconds, direction ORDER BY is_unknown DESC, leg) AS turn
         FROM ranked SEMI JOIN (FROM ranked WHERE is_unknown) unknown_leg USING (start_ms, seconds)
         WHERE leg NOT IN (SELECT unnest([sold, bought]) FROM by_key)
-    ), paired AS MATERIALIZED (
+    ), by_times AS MATERIALIZED (
         FROM by_key UNION ALL
         SELECT a.leg, b.leg FROM single a JOIN single b USING (start_ms, seconds, turn)
         WHERE a.direction = 'incoming' AND b.direction = 'outgoing' AND (a.is_unknown OR b.is_unknown)
+    ), unpaired AS MATERIALIZED (
+        SELECT rowid AS leg, chain, tx, index, direction, start_ms, span_ms FROM leg
+        WHERE NOT is_failover AND NOT is_withdrawn AND rowid NOT IN (SELECT unnest([sold, bought]) FROM by_times)
+    ), paired AS MATERIALIZED (
+        FROM by_times UNION ALL
+        SELECT a.leg, b.leg FROM unpaired a JOIN unpaired b USING (chain, tx, start_ms, span_ms)
+        WHERE a.direction = 'incoming' AND b.direction = 'outgoing' AND b.index = a.index + 1
     ), sides AS (
         FROM paired UNION ALL
         SELECT if(direction = 'incoming', rowid, NULL), if(direction = 'incoming', NULL, rowid) FROM leg

@@ -12,7 +12,7 @@ from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls
 from ledgerd.agent.building.pending_documents import PendingDocument, PendingDocuments
 from ledgerd.agent.routing.sorter import CallSorter
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
-from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall
+from ledgerd.cdr.platforms.parsed_calls import PARTIAL, Source, SourceCall
 
 
 class UnjoinedCalls:
@@ -38,7 +38,10 @@ class UnjoinedCalls:
         for sources in by_call.values():
             assembled = assemble_calls(list(sources.items()), times=JoinTimeouts(), now_ms=TIME_MS_MAX)
             yield from (joined.call for joined in assembled.calls)
-            yield from (sources[part] for part, _ in assembled.dead)
+            lone = [sources[part] for part, _ in assembled.dead]
+            partial = [source for source in lone if isinstance(source, SourceCall) and source.group == PARTIAL]
+            # The partial records that have arrived are of one call.
+            yield from (source for source in lone if not any(source is other for other in partial[1:]))
 
     def _read(self, numbers: Sequence[int]) -> Iterator[tuple[PendingDocument, Source]]:
         for part in self._parts.read(numbers):

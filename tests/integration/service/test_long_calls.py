@@ -63,7 +63,7 @@ def test_long_call_after_a_failover_is_billed_once_when_its_last_part_has_arrive
     report = alpha.load(last, *failed, first, row(2, 60, supplier="delta"))
     assert (report["parts"], report["seconds"]) == (1, 1870)
     for partner in ("beta", "gamma"):
-        with pytest.raises(RefusedError):
+        with pytest.raises(RefusedError, match=r"1 call .* has not arrived"):
             alpha.close(partner)
 
     alpha.restart(after_s=3600)
@@ -98,3 +98,14 @@ def test_unclear_durations_are_asked_about_or_rejected(alpha):
     discard = {"action": "discard", "cause": rejected["cause"], "last_ms": rejected["last_ms"]}
     alpha.request("POST", "/v1/rejected-calls", discard)
     assert alpha.close("gamma") == Decimal("2.46")
+
+
+def test_a_call_whose_number_was_translated_is_one_call_with_a_margin(alpha):
+    header = "Setup,Billsec,CLI,Dialed Number,Translated Number,Orig IP,Term IP\n"
+    ends = f"{ADDRESSES['beta']},{ADDRESSES['gamma']}"
+    rows = [f"{NOON:%F %T},60,+33199001234,+44800123456{n},+44207946012{n},{ends}\n" for n in range(3)]
+    assert alpha.import_file(header + "".join(rows), choices={"timezone": "UTC"})["is_imported"]
+    alpha.wait_until_idle()
+    alpha.advance(JOIN_S)
+    (group,) = alpha.request("GET", f"/v1/traffic?first_day={DAY}&last_day={DAY}&by=customer,supplier")["groups"]
+    assert (group["key"], group["attempts"]) == ({"customer": "beta", "supplier": "gamma"}, 3)
