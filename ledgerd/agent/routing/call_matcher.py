@@ -192,16 +192,14 @@ class CallMatcher:
 
     def generation_for(self, index: int, delivery: Delivery, finding: Finding) -> int:
         """Return the generation that keeps a new record from being taken for that of another call."""
-        taken = [
-            passage.delivery.generation
-            for earlier in self.nearby.with_call_id(index)
-            if earlier not in finding.cdrs
-            for passage in earlier.passages
-            if (passage.delivery.chain, passage.delivery.account) == (delivery.chain, delivery.account)
-            and needs_generation(
-                self.nearby.as_in_slot_of(index, earlier.cdr), earlier.cdr, self._compare_sides(index, earlier)
-            )
-        ]
+        taken = []
+        # Calls without a partner are not matched, so only their record keys can show that they are repeats.
+        for earlier in self.nearby.with_call_id(index) if delivery.routes else ():
+            rivals = [each.delivery for each in earlier.passages if _have_one_account(each.delivery, delivery)]
+            if rivals and earlier not in finding.cdrs:
+                cdr = self.nearby.as_in_slot_of(index, earlier.cdr)
+                if needs_generation(cdr, earlier.cdr, self._compare_sides(index, earlier)):
+                    taken += [rival.generation for rival in rivals]
         return max(taken, default=-1) + 1
 
     def sighting_of(self, index: int, deliveries: Iterable[Delivery], finding: Finding | None) -> Sighting | None:
@@ -220,6 +218,10 @@ def _closest_that_are_same(candidates: Iterable[_Candidate]) -> dict[Sighting, _
     """Return the closest CDR of each earlier call that the rule takes for the same, by the call's first CDR."""
     farthest_first = sorted(candidates, key=lambda each: each.distance, reverse=True)
     return {each.original: each for each in farthest_first if each.verdict is Verdict.SAME}
+
+
+def _have_one_account(delivery: Delivery, other: Delivery) -> bool:
+    return delivery.chain == other.chain and not set(delivery.partners).isdisjoint(other.partners)
 
 
 def _pair_of_layouts(cdr: Fingerprint, other: Fingerprint) -> tuple[int, int]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Sequence
 from typing import Final, NamedTuple
+from zlib import crc32
 
 from ledger.batch_crypto import hmac_each
 from ledger.util.time_units import MINUTE_MS
@@ -19,6 +20,7 @@ from ledgerd.cdr.identity.fingerprint import (
     KEY_SLOT_BITS,
     NUMBER_SLOT_BITS,
     PLATFORM,
+    PRESETS,
     UNANSWERED,
     UNNAMED_EXPORT,
     CallIdForm,
@@ -26,7 +28,7 @@ from ledgerd.cdr.identity.fingerprint import (
     first_key_at,
 )
 from ledgerd.cdr.numbers import DIGITS_MIN
-from ledgerd.cdr.platforms.mapping.adapter import EXPORT
+from ledgerd.cdr.platforms.mapping.export_rows import EXPORT_PLATFORM
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.ported_numbers import find_lrn
 from ledgerd.cdr.trunks.number_formats import dial_string
@@ -38,7 +40,6 @@ TRUNKS_BITS: Final = 15
 CALLED_BITS: Final = 24
 CALLER_BITS: Final = 14
 RING_BITS: Final = 8
-_EXPORT_PLATFORM: Final = f"{EXPORT}@UTC"
 _UUID_CHARACTERS: Final = 36
 
 
@@ -83,7 +84,7 @@ def make_fingerprints(
             called=called,
             caller=caller,
             ring_s=min(max((call.answer_ms or call.end_ms) - call.setup_ms + 500, 0) // 1000, (1 << RING_BITS) - 1),
-            source=(export_number(call.raw) or UNNAMED_EXPORT) if call.platform == _EXPORT_PLATFORM else PLATFORM,
+            source=_source_of(call) if "@" in call.platform else PLATFORM,
             call_id_form=_form_of(call.call_id),
             is_attempt=call.is_attempt,
             has_whole_minutes=call.time_step_ms >= MINUTE_MS,
@@ -128,6 +129,13 @@ def _last_digits(party: str) -> str:
     """Return the digits of a number that no prefix or format changes; empty if it is too short."""
     digits = dial_string(party)
     return digits[-DIGITS_MIN:] if len(digits) >= DIGITS_MIN else ""
+
+
+def _source_of(call: SourceCall) -> int:
+    """Return the source of a row that a preset has read, whose platform is ``PRESET@TIMEZONE``."""
+    if call.platform == EXPORT_PLATFORM:
+        return export_number(call.raw) or UNNAMED_EXPORT
+    return PRESETS[crc32(call.platform.partition("@")[0].encode()) % len(PRESETS)]
 
 
 def _form_of(call_id: str) -> CallIdForm:

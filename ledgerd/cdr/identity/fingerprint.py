@@ -14,9 +14,11 @@ from ledgerd.cdr.identity.export_ids import FILE_BITS
 
 UNANSWERED: Final = -1
 PLATFORM: Final = 0
-"""The source of every CDR that is not a row of an export. Any higher number is an export's."""
+"""The source of the CDRs that platforms send."""
 UNNAMED_EXPORT: Final = 1
 """The source of an export's rows that do not name their file, such as those of release 1.3."""
+PRESETS: Final = range(2, 1 << 24)
+"""The sources of the files in a built-in format, one for each format. Any higher number is one export's."""
 UNDONE: Final = -1
 """The source of the rows of an import that was undone."""
 UNKNOWN_SOURCE: Final = -2
@@ -90,6 +92,11 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return self.talk_ms != UNANSWERED
 
     @property
+    def is_export(self) -> bool:
+        """Whether it is a row of an export, whose record key is made from its times and numbers."""
+        return self.source == UNNAMED_EXPORT or self.source >= PRESETS.stop
+
+    @property
     def layout(self) -> int:
         """See ``layout_of``."""
         return layout_of(self.source)
@@ -101,7 +108,7 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 def layout_of(source: int) -> int:
     """Return a number that is equal for exports with the same columns, and otherwise only for the same source."""
-    return source >> FILE_BITS << FILE_BITS if source > UNNAMED_EXPORT else source
+    return source >> FILE_BITS << FILE_BITS if source >= PRESETS.stop else source
 
 
 def first_key_at(time_ms: int) -> int:

@@ -1,7 +1,7 @@
 """The rule that decides whether two CDRs describe the same call. No I/O.
 
-A source is one exported file, or everything that platforms send. It describes each call once, so within a source only
-a Call-ID makes two CDRs the same call. Between sources, times and numbers do too.
+A source is one export, all files in one built-in format, or all that platforms send. It describes each call once, so
+within it only a Call-ID makes two CDRs the same call. Between sources, times and numbers do too.
 
 Source: docs/operate/duplicates.md.
 """
@@ -138,7 +138,7 @@ def is_copy(new: Fingerprint, earlier: Fingerprint) -> bool:
 
 def needs_generation(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> bool:
     """Return whether the records of two different calls with one Call-ID would be taken for duplicates."""
-    if new.source == earlier.source == PLATFORM and sides.customer is not Side.OTHER:
+    if new.source == earlier.source and not new.is_export and sides.customer is not Side.OTHER:
         # The second CDR may correct the first, or be another branch of a forked call. One record is right for both.
         return False
     return new.identity == earlier.identity or _are_answered_together(new, earlier)
@@ -160,7 +160,7 @@ def _compare_within_source(new: Fingerprint, earlier: Fingerprint, sides: Sides)
         return Verdict.DIFFERENT
     if sides.agree and is_copy(new, earlier):
         return Verdict.SAME
-    if new.source == PLATFORM or not _are_answered_together(new, earlier):
+    if not new.is_export or not _are_answered_together(new, earlier):
         return Verdict.DIFFERENT
     if sides.agree:
         return Verdict.SAME if _are_equally_long(new, earlier) else Verdict.OTHER_DURATION
@@ -214,9 +214,12 @@ def _compare_answered(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> V
         return Verdict.DIFFERENT
     if has_same_numbers and are_simultaneous:
         return Verdict.OTHER_DURATION
-    # Files with the same columns are written alike, and are often cut between two similar calls.
-    if new.layout == earlier.layout or _apart_ms(new, earlier) > NEAR_MS:
+    if _apart_ms(new, earlier) > NEAR_MS:
         return Verdict.DIFFERENT
+    if new.layout == earlier.layout:
+        # Such files are written alike, and are often cut between a call and its redial. But these do not overlap.
+        has_other_clock = has_same_called and has_same_caller and are_equally_long and _overlap(new, earlier)
+        return Verdict.OTHER_TIME if has_other_clock else Verdict.DIFFERENT
     if not has_same_numbers:
         is_translated = (has_same_called or has_same_caller) and are_simultaneous and are_equally_long
         return Verdict.OTHER_NUMBER if is_translated else Verdict.DIFFERENT

@@ -95,7 +95,7 @@ class Carrier(Installation):
 
             return add
 
-        table = RoutingTable("alpha", dict(self.tables), dict(self.destinations))
+        table = RoutingTable("alpha", dict(self.tables), dict(self.destinations), self.keeps_other_calls)
         self.router.set_routes(table, {name: spool_of(name) for name in self.destinations})
 
     async def __aenter__(self):

@@ -1,12 +1,16 @@
 """However calls are spread over live CDRs and exports, each side is recorded once, or a person is asked."""
 
+import io
 import random
+from datetime import UTC, datetime
 
 import pytest
 
 from ledger.util.time_units import HOUR_MS
+from ledgerd.agent.intake.document_reader import read_documents
 from ledgerd.agent.routing.fingerprints import make_fingerprints
 from ledgerd.cdr.platforms.base import DocumentKind
+from ledgerd.cdr.platforms.mapping.adapter import preset_adapter
 from tests.ledgerd.agent.routing.sources_kit import ADDRESSES, NOON_MS, Call, Carrier, sides_of
 
 CALL = Call()
@@ -126,11 +130,37 @@ async def test_the_last_part_of_a_long_call_is_not_recorded_beside_the_whole_cal
         assert (alpha.sides(), alpha.doubts()) == (sides_of([part if is_part_first else whole]), ["another duration"])
 
 
-async def test_an_export_with_a_corrected_duration_is_asked_about(tmp_path):
+@pytest.mark.parametrize(
+    ("row", "doubts"),
+    [
+        (CALL._replace(talk_ms=30_000), ["another duration"]),
+        (CALL._replace(setup_ms=CALL.setup_ms + 20_000), ["another start time"]),
+        (CALL._replace(setup_ms=CALL.setup_ms + 110_000), []),
+    ],
+    ids=["corrected", "other clock", "redialled"],
+)
+async def test_exports_with_the_same_columns_are_asked_about_unless_a_redial_explains_them(tmp_path, row, doubts):
     async with Carrier(tmp_path) as alpha:
-        for call in (CALL, CALL._replace(talk_ms=30_000)):
+        for call in (CALL, row):
             await alpha.load(call, without=NO_ID)
-        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL]), ["another duration"])
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL] if doubts else [CALL, row]), doubts)
+
+
+async def test_a_file_in_a_built_in_format_is_matched_with_live_cdrs_by_its_numbers(tmp_path):
+    call, adapter = CALL._replace(customer="alpha"), preset_adapter("avaya-ip-office@UTC")
+    begun = f"{datetime.fromtimestamp(call.setup_ms // 1000, UTC):%Y/%m/%d %T}"
+    rows = [
+        f"{begun},00:01:40,6,{call.caller},O,{call.called},{call.called},,0,100010{n},0,E201,Desk,T9001,out,0,0\n"
+        for n in (1, 2)
+    ]
+    async with Carrier(tmp_path) as alpha:
+        alpha.tables["dune"] |= {"outgoing": {"Party2Name": "out"}}
+        alpha.apply()
+        await alpha.send(call)
+        (chunk,) = read_documents(adapter, io.BytesIO("".join(rows).encode()).read)
+        await alpha.router.intake.keep(adapter, chunk.found)
+        await alpha.settle()
+        assert (alpha.sides(), alpha.counts()) == (sides_of([call, call]), {"delivered": 2, "repeated": 1})
 
 
 async def test_call_ids_tell_redials_apart_once_two_sources_are_known_to_share_them(tmp_path):
@@ -151,6 +181,16 @@ async def test_a_copy_that_knows_the_lrn_of_a_recorded_call_is_asked_about(tmp_p
         await alpha.send(ported if has_lrn else ported._replace(lrn=""))
         await alpha.load(ported)
         assert (alpha.sides(), alpha.doubts()) == (sides_of([ported]), [] if has_lrn else ["no LRN"])
+
+
+async def test_a_call_without_a_partner_keeps_its_record_key_in_an_overlapping_export(tmp_path):
+    own = CALL._replace(customer="alpha", supplier="alpha")
+    async with Carrier(tmp_path) as alpha:
+        alpha.keeps_other_calls = True
+        alpha.connect("alpha")
+        await alpha.load(own)
+        await alpha.load(own, CALL._replace(call_id="1" * 16 + "@a"))
+        assert alpha.sides() == sides_of([CALL]) | {("alpha", 100): 1}
 
 
 async def test_a_switchs_own_identifier_is_not_taken_for_a_call_id(tmp_path):
