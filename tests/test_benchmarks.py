@@ -71,6 +71,8 @@ KEYS = {
         "wholesale_calls_per_s",
         "wholesale_call_us",
         "wholesale_call_bytes",
+        "wholesale_vault_bytes",
+        "wholesale_router_bytes",
         "wholesale_rss_mb",
         "wholesale_threads",
         "wholesale_start_s",

@@ -32,6 +32,10 @@ ELSEWHERE = {
     ("docs/start/two-carriers.md", "Other commands"): (1, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/settle/own-records.md", "Add a partner"): (1, "tests/integration/service/test_own_records.py"),
     ("docs/settle/own-records.md", "Change the rates"): (1, "tests/integration/service/test_own_records.py"),
+    ("docs/settle/ported-numbers.md", "Which number a deck rates"): (
+        1,
+        "tests/integration/service/test_ported_calls.py",
+    ),
     ("docs/settle/rate-preview.md", "Preview a deck"): (
         1,
         "tests/integration/carrier_service/rate_review/test_rate_preview.py",

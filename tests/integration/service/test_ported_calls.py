@@ -10,6 +10,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.cli.verify import verify
+from tests.integration.documented_commands import blocks_of
 from tests.integration.service import billing_model
 from tests.integration.service.virtual_kit import VirtualCarrier, virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, until_equal
@@ -153,6 +154,17 @@ def test_a_deck_that_does_not_say_is_asked_about_once(alpha):
     alpha.close("beta")
     with pytest.raises(RefusedError, match="already specifies"):
         alpha.request("POST", "/v1/partners/gamma/rate-by", {"rate_by": "number"})
+
+
+def test_the_manuals_command_answers_for_a_supplier(alpha):
+    calls = make_calls()
+    alpha.add_partners(deck("LRN Prefix"), deck())
+    alpha.record(calls)
+    (block,) = (
+        each for each in blocks_of("docs/settle/ported-numbers.md") if each.section == "Which number a deck rates"
+    )
+    alpha.command(*block.commands.replace("beta", "gamma").split()[1:])
+    assert (alpha.owed("gamma"), alpha.questions()) == (amount(calls, "lrn"), [])
 
 
 def test_a_later_deck_or_answer_adjusts_a_period_that_was_closed_anyway(alpha, tmp_path):
