@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime
 from http import HTTPStatus
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
@@ -65,7 +66,7 @@ class WholesaleService:
         self._partners, self.calls, self._cdrs = partners, list[Call](), 0
         self.send: Callable[[Sequence[bytes]], None] = self._post_cdrs
         # A worker process for each of hundreds of decks would take longer than the measurements.
-        with patch("ledgerd.runtime.limited_worker.SMALL_TEXT_BYTES", 1 << 20), serving_here([self.carrier]):
+        with patch(f"{_deck_reader_module()}.SMALL_TEXT_BYTES", 1 << 20), serving_here([self.carrier]):
             until(lambda: self.api.get("/v1/chains"))
             for partner in partners:
                 add_partner(self.request, shape, partner)
@@ -175,3 +176,9 @@ def installed(shape: Shape, partners: Sequence[Partner]) -> Iterator[WholesaleSe
     """Yield a stopped service in a temporary directory."""
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
         yield WholesaleService(Path(directory), shape, partners)
+
+
+def _deck_reader_module() -> str:
+    """Return the module that decides which decks are read in the service. Release 1.3 has another."""
+    present = "ledgerd.runtime.limited_worker"
+    return present if find_spec(present) else "ledgerd.rating.schedule.deck_worker"
