@@ -36,9 +36,15 @@ from ledgerd.agent.delivery.outbox import Signer
 from ledgerd.agent.delivery.record_window import CHECK_INTERVAL_S, WaitingCallScanner
 from ledgerd.agent.delivery.rules_monitor import RulesMonitor
 from ledgerd.agent.delivery.submit_key_check import SubmitKeyCheck
-from ledgerd.agent.spool.frames import PREPARED
+from ledgerd.agent.spool.frames import PREPARED, Frame, detach_slip
 from ledgerd.agent.spool.spool import DISK_FULL_HINT, RESERVE_BYTES
-from ledgerd.agent.spool_processor import IntakePriority, SpoolProcessor
+from ledgerd.agent.spool_processor import (
+    AHEAD_RECORDS_MAX,
+    ROUTED_BATCHES,
+    IntakePriority,
+    PriceRecords,
+    SpoolProcessor,
+)
 from ledgerd.agent.spool_service import SpoolService, VaultLocation
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.energy_profile import EnergyProfile
@@ -46,6 +52,7 @@ from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
 from ledgerd.runtime.clock import LedgerClock, now_ms, steady_ms
+from ledgerd.runtime.spool_files import SpoolPosition
 from ledgerd.runtime.ticks import poll_until
 from ledgerd.vault.vault import Vault
 
@@ -83,6 +90,9 @@ class AgentSettings:
     """Returns False while the member is known to await admission, so that the chain cannot have its key yet."""
     connection: NodeConnection | None = None
     """Reaches the nodes; None: HTTP, with ``token``."""
+    price_records: PriceRecords | None = None
+    committed_batches: int = 0
+    """How many batches a router knows that this agent has committed."""
 
 
 BATCH_DELAY_S: Final = 0.05
@@ -126,8 +136,18 @@ class Agent(SpoolService):
             reserve_bytes=settings.reserve_bytes,
             on_stored=self._urgent.add_possible,
         )
+        self._batch_count = self._read_batch_count()
         self._create_builder_and_delivery()
         self._scanner = WaitingCallScanner(self._spool, self._waiting, self._outbox, self._builder.parse)
+
+    def _read_batch_count(self) -> int:
+        """Return the number of the last batch from a router. If the vault lacks some, report that it was replaced."""
+        position, expected = self._outbox.position(ROUTED_BATCHES), self._settings.committed_batches
+        if (count := 0 if position is None else position.sequence) >= expected:
+            return count
+        self._report_lost_vault()
+        self._outbox.put([], [], spool=ROUTED_BATCHES, position=SpoolPosition(0, 0, expected))
+        return expected
 
     def _create_builder_and_delivery(self) -> None:
         """Create the objects that build and deliver records, and those that check the rules and the signing key."""
@@ -164,6 +184,7 @@ class Agent(SpoolService):
             add_dead_letters=self._letter_handler.add_dead_letters,
             times=settings.times,
             make_pool=lambda maker: WorkerPool(maker, in_force),
+            price_records=settings.price_records,
         )
         self._delivery = Delivery(
             self._outbox,
@@ -260,6 +281,43 @@ class Agent(SpoolService):
         unbuilt = [document for document, reading in pairs if not reading.startswith(PREPARED)]
         for kind, group in groupby(unbuilt, itemgetter(0)):
             self._urgent.add_possible(kind, [document for _, document in group])
+
+    async def commit_documents(self, documents: Sequence[tuple[int, bytes]], readings: Sequence[bytes]) -> int:
+        """Commit the records of documents that a router has kept durably, without spooling them again.
+
+        The arguments are those of ``add_documents``. Returns the number of the batch. Raises StoreError.
+        """
+        await self._wait_until_able()
+        frames, time_ms = list[Frame](), now_ms()
+        for stored, reading in zip(documents, readings, strict=True):
+            kind, document, slip = detach_slip(*stored)
+            frames.append(Frame(0, time_ms, kind, document, b"", slip).with_reading(reading))
+
+        def commit() -> tuple[int, list[bytes]]:
+            self._check_free_space()
+            urgent = self._builder.commit_batch(frames, self._batch_count + 1)
+            self._batch_count += 1
+            return self._batch_count, urgent
+
+        number, urgent = await asyncio.get_running_loop().run_in_executor(self._build_thread, commit)
+        self.intake.counters.spooled += len(documents)
+        self._delivery.notify(urgent)
+        if self._waiting.count:
+            self._writer.grown.set()
+        return number
+
+    async def _wait_until_able(self) -> None:
+        """Wait briefly for the rules and the node's time, as just after a start. Raises StoreError."""
+        until_ms = steady_ms() + PACING_MS_MAX
+        while not self._is_stopping and not (self._rules_monitor.is_able.is_set() and self._clock.is_confirmed):
+            if steady_ms() >= until_ms:
+                raise StoreError("the agent lacks the chain's rules or its node's time", where=str(self.directory))
+            self._delivery.notify()
+            await asyncio.sleep(RESUME_POLL_S)
+        if self._is_stopping:
+            raise StoreError("the agent is stopping", where=str(self.directory))
+        if self._outbox.records >= AHEAD_RECORDS_MAX:
+            raise StoreError("too many records are not final", where=str(self.directory), actual=self._outbox.records)
 
     @property
     def builder_copy(self) -> BuilderCopy | None:
@@ -371,16 +429,19 @@ class Agent(SpoolService):
 
     def _build_batch(self) -> bool:
         """Build the records of the next batch; return whether there was one. Raises StoreError, or StoreFull."""
-        # Half of the reserve is kept free for dead letters and the cursor, however many documents the spool has.
-        free, least = shutil.disk_usage(self._settings.spool).free, self._settings.reserve_bytes // 2
-        if free < least:
-            raise StoreFull("the disk is full", where=str(self._settings.spool), actual=free, hint=DISK_FULL_HINT)
+        self._check_free_space()
         is_anything = self._builder.process_batch()
         if is_anything:
             self._busy_ms = steady_ms()
         if self._builder.failed_to_advance is not None:
             self._log.error("spool: saving the cursor failed", error=self._builder.failed_to_advance.sentence())
         return is_anything
+
+    def _check_free_space(self) -> None:
+        # Half of the reserve is kept free for dead letters and the cursor, however many documents the spool has.
+        free, least = shutil.disk_usage(self._settings.spool).free, self._settings.reserve_bytes // 2
+        if free < least:
+            raise StoreFull("the disk is full", where=str(self._settings.spool), actual=free, hint=DISK_FULL_HINT)
 
     async def _scan_waiting_calls(self) -> None:
         """Keep ``window_left_ms`` up to date, until cancelled."""

@@ -23,7 +23,7 @@ from typing import Final
 import msgspec
 import structlog
 
-from ledger.emergency_priority import is_urgent_record
+from ledger.emergency_priority import URGENT_RECORDS_MAX, is_urgent_record, may_be_urgent
 from ledger.errors import StoreError
 from ledger.rules.record_flags import FLAGS
 from ledgerd.agent.building.build_results import (
@@ -44,7 +44,7 @@ from ledgerd.agent.call_counts import DUPLICATE, REJECTED, CountChanges
 from ledgerd.agent.dead_letters.queue import AddDeadLetters, DeadLetter
 from ledgerd.agent.delivery.outbox import Outbox, SignableRecord, SignedTransaction, Signer
 from ledgerd.agent.spool.frames import Frame
-from ledgerd.agent.spool.spool import Batch, Spool
+from ledgerd.agent.spool.spool import Spool
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.call_routes import decode_slip
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
@@ -53,6 +53,7 @@ from ledgerd.cdr.sensitive_calls import is_reduced
 from ledgerd.runtime.batch_turns import batch_turn
 from ledgerd.runtime.clock import LedgerClock
 from ledgerd.runtime.spool_files import SpoolPosition
+from ledgerd.runtime.spool_gap import read_gap
 from ledgerd.vault.entries import EncodedEntry
 
 AHEAD_RECORDS_MAX: Final = 2_000_000
@@ -63,6 +64,8 @@ CALLS_DUE: Final = 1_000
 CURSOR_LAG_DOCUMENTS_MAX: Final = 50_000
 """The most documents by which the spool's cursor may lag behind during a backlog."""
 WARNINGS_SHOWN_MAX: Final = 3
+ROUTED_BATCHES: Final = b"routed batches"
+"""Stands for a spool in the outbox, whose position counts the batches that came straight from a router."""
 
 OTHER_CONTENT: Final = "HTTP 409: a record for this call and leg was already submitted with different content"
 LATE_LOG: Final = "HTTP 409: a log line arrived after its session was recorded: increase join_wait_s in sources.cmcd"
@@ -86,6 +89,10 @@ class BuildCounters:
     warned: int = 0
     unread_numbers: int = 0
     flagged: dict[str, int] = field(default_factory=lambda: dict.fromkeys(FLAGS, 0))
+
+
+PriceRecords = Callable[[Sequence[EncodedEntry], Sequence[SignedTransaction]], Callable[[sqlite3.Connection], None]]
+"""Prices new records, and returns the function that adds their legs to their commit."""
 
 
 class _CandidateRecord(msgspec.Struct, frozen=True, gc=False):
@@ -160,6 +167,7 @@ class SpoolProcessor:
         add_dead_letters: AddDeadLetters,
         times: JoinTimeouts,
         make_pool: Callable[[RecordBuilder], WorkerPool] | None = None,
+        price_records: PriceRecords | None = None,
     ) -> None:
         """Begin at the spool's cursor; call ``align_spool_with_outbox`` before.
 
@@ -179,6 +187,7 @@ class SpoolProcessor:
         self._pool = make_pool(self._maker) if make_pool is not None else None
         self._ahead = ReadAhead(spool, self._maker, self._pool)
         self._signer = signer
+        self._price_records = price_records
         self._clock = clock
         self._add_dead_letters = add_dead_letters
         self._times = times
@@ -244,7 +253,10 @@ class SpoolProcessor:
             return False
         self.oldest_ms = taken_ms
         for reading in readings:
-            candidates += self._collect_new(reading.batch, reading.made.result(), results)
+            for damage in reading.batch.damages:
+                reason = f"{damage.error.sentence()}: {damage.records} records"
+                results.dead.append(DeadLetter(damage.data, 0, "spool", reason))
+            candidates += self._collect_new(reading.batch.frames, reading.made.result(), results)
         with batch_turn(len(candidates)):
             self._select_new_records(candidates, results)
             outgoing = self._signer.pack(results.items, now_ms=results.now_ms)
@@ -255,11 +267,11 @@ class SpoolProcessor:
 
     def _commit(self, results: _BatchResults, outgoing: Sequence[SignedTransaction], end: SpoolPosition) -> None:
         """Write the results of a batch that ends at ``end``; meanwhile, start with the next one."""
+        save_results = self._prepare_commit(results, outgoing)
         with ThreadPoolExecutor(1, thread_name_prefix="ahead") as beside:
 
             def note(db: sqlite3.Connection) -> None:
-                self._save_waiting(db, results)
-                results.counts.save(db, results.now_ms)
+                save_results(db)
                 # Everything is written, and only the disk sync remains. Meanwhile, the next batches are built. If that
                 # fails, it fails again in the next turn, which reports the error.
                 if self._ahead.has_full_batch(end) and self._clock.is_confirmed:
@@ -275,6 +287,43 @@ class SpoolProcessor:
             self._position, self.oldest_ms = end, None
             self._update_counters(results)
             self._advance_spool()
+
+    def _prepare_commit(
+        self, results: _BatchResults, outgoing: Sequence[SignedTransaction]
+    ) -> Callable[[sqlite3.Connection], None]:
+        """Return the function that writes what a commit has besides its records: legs, waiting documents and counts."""
+        save_legs = self._price_records(results.entries, outgoing) if self._price_records and outgoing else None
+
+        def save(db: sqlite3.Connection) -> None:
+            if save_legs is not None:
+                save_legs(db)
+            self._save_waiting(db, results)
+            results.counts.save(db, results.now_ms)
+
+        return save
+
+    def commit_batch(self, frames: Sequence[Frame], number: int) -> list[bytes]:
+        """Build and commit documents that were in no spool of this agent; return the IDs of the urgent transactions.
+
+        number: counts such commits. If this raises StoreError, nothing was changed but for dead letters.
+        """
+        results = _BatchResults(self._clock.now_ms())
+        with batch_turn(len(frames)):
+            candidates = self._collect_new(frames, self._maker.build_all(frames, results.now_ms), results)
+            self._select_new_records(candidates, results)
+            outgoing = self._signer.pack(results.items, now_ms=results.now_ms)
+            if results.dead:
+                self._add_dead_letters(results.dead)
+            save_results = self._prepare_commit(results, outgoing)
+            self._outbox.put(
+                results.entries, outgoing, spool=ROUTED_BATCHES, position=SpoolPosition(0, 0, number), also=save_results
+            )
+        if results.waiting is not None:
+            self._waiting.count = results.waiting
+        self._update_counters(results)
+        return [
+            signed.tx_id for signed in outgoing if len(signed.keys) <= URGENT_RECORDS_MAX and may_be_urgent(signed.raw)
+        ]
 
     def build_emergency_calls(self, documents: Sequence[Frame]) -> list[bytes]:
         """Build the records of emergency calls before it is their turn, and return the ids of their transactions.
@@ -351,13 +400,12 @@ class SpoolProcessor:
 
     # -- results of documents ------------------------------------------------------------------------------------------
 
-    def _collect_new(self, batch: Batch, made: Sequence[BuildResult], results: _BatchResults) -> list[_CandidateRecord]:
+    def _collect_new(
+        self, frames: Sequence[Frame], made: Sequence[BuildResult], results: _BatchResults
+    ) -> list[_CandidateRecord]:
         """Return the records built from a batch; add postponed and rejected documents to ``results``."""
-        for damage in batch.damages:
-            reason = f"{damage.error.sentence()}: {damage.records} records"
-            results.dead.append(DeadLetter(damage.data, 0, "spool", reason))
         found = []
-        for frame, outcome in zip(batch.frames, made, strict=True):
+        for frame, outcome in zip(frames, made, strict=True):
             if isinstance(outcome, BuiltRecord):
                 found.append(_CandidateRecord(outcome, (frame,)))
             elif isinstance(outcome, RejectedDocument):
@@ -413,7 +461,7 @@ class SpoolProcessor:
         contents = {key: row.content for key, row in rows.items() if row.tx_id is not None}
         added: dict[bytes, Sequence[Frame | PendingDocument]] = {}
         rebuilt: list[_CandidateRecord] = []
-        attempts = AttemptConflicts(self._maker, self._vault)
+        attempts, has_gap = AttemptConflicts(self._maker, self._vault), read_gap(self._spool.directory) is not None
         for candidate in candidates:
             made, documents = candidate.made, candidate.documents
             entry, first = made.entry, documents[0]
@@ -435,6 +483,9 @@ class SpoolProcessor:
                 if made.warning:
                     results.warnings.append(made.warning)
                 results.flags += made.flags
+                if has_gap and _is_repeat(documents):
+                    # Its first CDR was lost with the vault, so the router has delivered the call twice.
+                    results.counts.add_slip(DUPLICATE, slip_of_call(documents))
             elif is_same or (
                 isinstance(first, PendingDocument) and entry.lacks_party and not is_reduced(first.document)
             ):

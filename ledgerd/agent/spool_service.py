@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sqlite3
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -133,9 +134,20 @@ class SpoolService(ABC):
         """Report CDRs that were lost by a restore, or with the vault's database. Raises OSError, StoreError."""
         if self._outbox.is_behind(self._spool_id, self._spool.cursor):
             open_gap(self.directory, 0, str(self.vault.directory / "vault.sqlite"))
-            self._outbox.put([], [], spool=self._spool_id, position=self._spool.cursor)
+            self._outbox.put([], [], spool=self._spool_id, position=self._spool.cursor, also=self._note_gap)
         if end_gap(self.directory, now_ms()) is not None:
             self._log.warning("CDRs may be missing: resend them", see="ledgerctl doctor")
+
+    def _note_gap(self, db: sqlite3.Connection) -> None:  # noqa: B027 - optional
+        """Note what has to be repaired after the vault was replaced, in the open transaction of ``db``."""
+
+    def _report_lost_vault(self) -> None:
+        """Report that the vault's database is older than the calls that it was given. Raises StoreError."""
+        try:
+            open_gap(self.directory, 0, str(self.vault.directory / "vault.sqlite"))
+            self._check_for_gap()
+        except OSError as error:
+            raise store_error_of(error, self.directory) from error
 
     def _start_tasks(self, work: Mapping[str, Coroutine[object, object, None]]) -> None:
         """Run each coroutine as a task with its name, and retry dead letters. If one ends, ``ended`` is set."""

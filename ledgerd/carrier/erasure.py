@@ -28,8 +28,9 @@ from ledgerd.config.options import AgentConfig
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_secret
-from ledgerd.vault.erasure import check_request
+from ledgerd.vault.erasure import check_request, encode_party
 from ledgerd.vault.vault import Vault
+from ledgerd.vault.vault_files import ALL_MONTHS
 
 NOT_COVERED: Final = (
     "Earlier backups and your platform's own CDRs, including watched files, still contain the data",
@@ -39,6 +40,17 @@ NOT_COVERED: Final = (
 EraseHeld = Callable[[Sequence[RoutedCall]], list[RoutedCall]]
 EraseTrunks = Callable[[Path, MentionFinder, bool], int]
 """Erases trunks from the database in a settlement directory, unless it is a dry run, and returns their number."""
+
+
+class ErasedCalls(NamedTuple):
+    """The records of a person, each as ``TX_ID/INDEX``."""
+
+    as_callee: list[str]
+    as_caller: list[str]
+
+
+KeepPrices = Callable[[ErasedCalls], None]
+"""Has the own accounts keep what prices some calls. Raises LedgerError."""
 
 
 class ErasureRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -124,9 +136,13 @@ class CarrierErasure:
     request: ErasureRequest
     platform: AgentConfig
     report: ErasureReport
+    own_chain: str
+    keep_prices: KeepPrices
 
     @classmethod
-    def begin(cls, carrier: Carrier, platform: AgentConfig, request: ErasureRequest) -> CarrierErasure:
+    def begin(
+        cls, carrier: Carrier, platform: AgentConfig, request: ErasureRequest, keep_prices: KeepPrices
+    ) -> CarrierErasure:
         """Check a request. Raises ConfigError."""
         party = normalize_party(request.subject.strip(), platform.region)
         if not (request.reason or request.dry_run):
@@ -143,7 +159,7 @@ class CarrierErasure:
         for file in (carrier.trunks, carrier.agent_config):
             if file.exists() and finder.find(file.read_bytes()):
                 report.notes.append(f"The settings in {file.name} contain the subject, and were not changed")
-        return cls(request, platform, report)
+        return cls(request, platform, report, carrier.own_chain.name, keep_prices)
 
     def visit_files(self, place: Place) -> None:
         """Erase from a place that nothing else has open."""
@@ -191,6 +207,23 @@ class CarrierErasure:
         problem = f"{place.name}: could not be searched: {error.sentence()}"
         self.report.left.append(f"{problem}; fix this, and {REPEAT_SHRED_HINT}")
 
+    def _keep_prices(self, vault: Vault, spellings: Sequence[str]) -> None:
+        """Keep the prices of the person's calls. The erasure goes on if that fails. Raises StoreError."""
+        records = [record for own in vault.calls_of_each(spellings, ALL_MONTHS).values() for record in own]
+        rows, (_, callees) = (
+            vault.find_by_number(records),
+            vault.routes_and_callees([each.record_key for each in records]),
+        )
+        names, calls = set(map(encode_party, spellings)), ErasedCalls([], [])
+        for record_key, row in rows.items():
+            if row.tx_id is not None:
+                places = calls.as_callee if callees.get(record_key) in names else calls.as_caller
+                places.append(f"{row.tx_id.hex()}/{row.index}")
+        try:
+            self.keep_prices(calls)
+        except LedgerError as error:
+            self.report.notes.append(f"The prices of the person's unbilled calls could not be kept: {error.sentence()}")
+
     def _erase_checks(self, place: Place) -> int:
         checks = StoredChecks(place.settlement)
         return checks.erase(self.finder, lambda: read_secret(place.secret), is_dry_run=self.request.dry_run)
@@ -210,6 +243,8 @@ class CarrierErasure:
             if letters.undecided:
                 result.open.append(f"dead letters: some are unreadable: {', '.join(letters.undecided)}")
         else:
+            if place.chain == self.own_chain and found.spellings:
+                self._keep_prices(vault, found.spellings)
             calls, letters = erase_held(calls) if calls else [], cdrs.shred(target, now_ms())
             # Also if only calls were deleted: this logs the request, and empties the write-ahead log.
             done = found.erase(self.request.reason, now_ms()) if found.exist or calls or letters.shredded else None

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 import structlog
 from aiohttp import web
@@ -22,7 +22,7 @@ from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import Genesis
 from ledger.partner_references import AgreementStarts
 from ledgerd.agent.agent import Agent
-from ledgerd.agent.routing.router import Router
+from ledgerd.agent.routing.router import AddDocuments, Router
 from ledgerd.agent.routing.table import ChainReferences, Cover, RoutingTable
 from ledgerd.api.context import CDR_INTAKE, CONTEXT
 from ledgerd.carrier.directory import Chain
@@ -56,8 +56,10 @@ from ledgerd.runtime.ticks import poll_until
 from ledgerd.settlement.messages.own_accounts import OwnAccounts
 from ledgerd.settlement.messages.own_journal import Listing, Move
 from ledgerd.settlement.service.former_vaults import find_all_destinations
+from ledgerd.settlement.service.new_legs import NewLegs
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.vault.call_destinations import CallDestinations, DestinationQuery
+from ledgerd.vault.key_files import derive_key
 from ledgerd.vault.vault import Vault
 from p2p.farewells import Farewells
 
@@ -140,6 +142,8 @@ class ChainRunner:
         self.moves: dict[str, Move] = {}
         self.is_moving = False
         self._revisions: dict[str, int] = {}
+        self._new_legs: NewLegs | None = None
+        self._call_secret = b""
         self._starts: AgreementStarts = {}
         self._url = f"{host.local_url}/chains/{chain.name}"
         self._log = get_log("service").bind(chain=chain.name)
@@ -151,6 +155,16 @@ class ChainRunner:
         """The chain's agent, while it can take calls."""
         running = self.running
         return None if running is None or self.stop.is_set() else running.agent
+
+    @property
+    def take_documents(self) -> AddDocuments | None:
+        """What gives the chain calls, while it can take them.
+
+        A private chain collects them first, because the size of a transaction would show its partner their share.
+        """
+        if (agent := self.agent) is None:
+            return None
+        return agent.commit_documents if self.chain.is_carriers_own else agent.add_documents
 
     @property
     def sole_partner(self) -> str:
@@ -252,6 +266,7 @@ class ChainRunner:
         if keeps_own_accounts(chain.settlement):
             self.partners, self._revisions = frozenset(account_names(chain.settlement)), {}
             self.accounts = OwnAccounts(chain.settlement, read_secret(chain.member_secret), chain.carrier.name)
+        self._call_secret = derive_key(read_secret(chain.carrier.secret), "call-ids")
         self._is_declared_shared = chain.read_settings().shared
         self.genesis = chain.read_genesis()
         self._set_members([member.member_id for member in self.genesis.members])
@@ -387,6 +402,7 @@ class ChainRunner:
             self.is_shared and self.platform.links_on == "all",
             everyone=everyone,
             tags_accounts=self.chain.is_carriers_own,
+            call_secret=self._call_secret,
             sole_partner=self.sole_partner,
             members=self.partners.union(self.listings),
         )
@@ -400,6 +416,13 @@ class ChainRunner:
         # No partner sees the sizes of the transactions on the carrier's chain.
         collect = None if self.chain.is_carriers_own else self._host.wait_until_routed
         settings = replace(settings, collect=collect, is_admitted=lambda: node.identity.member_id is not None)
+        if self.chain.is_carriers_own and self.genesis is not None:
+            self._new_legs = new_legs = NewLegs(vault, self.genesis, self.chain.carrier.name)
+            settings = replace(
+                settings,
+                price_records=lambda *batch: new_legs.price(cast("ChainReferences", self.linking), *batch),
+                committed_batches=self._host.router.batches.latest.get(self.chain.name, 0),
+            )
         agent = Agent(settings, vault)
         try:
             agent.start()
@@ -420,7 +443,7 @@ class ChainRunner:
             structlog.contextvars.bind_contextvars(chain=self.chain.name)
             make_private_directory(self.chain.settlement)
             settings = settlement_settings(self.chain, self.make_client(), outbox=self._host.outbox)
-            serve_settlement(replace(settings, local_agent=find_in_vault), control)
+            serve_settlement(replace(settings, local_agent=find_in_vault, new_legs=self._new_legs), control)
 
         try:
             async with self._database_lock:

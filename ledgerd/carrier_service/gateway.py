@@ -38,7 +38,7 @@ from ledgerd.carrier_service.books.entry_routes import BOOKS_ROUTES
 from ledgerd.carrier_service.books.journal_routes import JOURNAL_ROUTES
 from ledgerd.carrier_service.books.period_closing import CLOSING_ROUTE
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.erasure_requests import ERASURE_ROUTES, add_erasure_requests
+from ledgerd.carrier_service.erasure.requests import ERASURE_ROUTES, add_erasure_requests
 from ledgerd.carrier_service.extensions import api_routes
 from ledgerd.carrier_service.intake.importing import IMPORT_ROUTE
 from ledgerd.carrier_service.intake.rejected_calls import REJECTED_CALL_ROUTES

@@ -41,10 +41,15 @@ class RunningIntake(NamedTuple):
 
 def vault_of(chain: Chain, runner: ChainRunner | None = None, *, is_retired: bool = False) -> ChainVault:
     """Return a chain's vault, in which the router looks for repeated calls."""
-    opened = runner.agent.vault if runner is not None and runner.agent is not None else None
+    agent = None if runner is None else runner.agent
     accounts = runner.partners if runner is not None and chain.is_carriers_own else ()
     return ChainVault(
-        chain.data / "vault", chain.member_secret, is_retired=is_retired, opened=opened, accounts=accounts
+        chain.data / "vault",
+        chain.member_secret,
+        is_retired=is_retired,
+        opened=None if agent is None else agent.vault,
+        accounts=accounts,
+        is_spooling=lambda: agent is not None and agent.unrecorded_count > 0,
     )
 
 

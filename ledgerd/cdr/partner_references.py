@@ -88,6 +88,7 @@ class PartnerReferences:
             partners.
         carrier: the name under which ``partners`` has the carrier's own trunks; empty if it has none.
         tags_accounts: whether references begin with ``account_tag``.
+        call_secret: for ``derive_call_ids``; the same on all of a carrier's chains.
     """
 
     partners: tuple[Partner, ...]
@@ -95,6 +96,7 @@ class PartnerReferences:
     is_for_all: bool = False
     carrier: str = ""
     tags_accounts: bool = False
+    call_secret: bytes = field(default=b"", repr=False)
     matcher: TrunkMatcher = field(init=False, compare=False, repr=False)
     links_by_partner: dict[str, list[ReferenceSecret]] = field(init=False, compare=False, repr=False)
     do_trunks_decide: ClassVar[bool] = False

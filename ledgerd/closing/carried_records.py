@@ -35,7 +35,7 @@ from ledgerd.cdr.sensitive_calls import is_reduced
 from ledgerd.closing.closed_chain import ClosedChain
 from ledgerd.closing.unfinal_records import IndexedRecord, UnfinalRecords, indexed_records
 from ledgerd.settlement.accounts.books import Books
-from ledgerd.settlement.calls.live_matching import ASSUMED_MARK
+from ledgerd.settlement.calls.called_numbers import ASSUMED_MARK
 from ledgerd.settlement.statements.account_state import AccountState
 from ledgerd.vault.private_parts import PrivateView
 

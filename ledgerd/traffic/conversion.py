@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
+from ledgerd.billing.bulk_insert import create_table
 from ledgerd.rating.currencies import iso_places
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import Days
-from ledgerd.settlement.calls.bulk_insert import create_table
 from ledgerd.traffic.exchange_rates import ExchangeRates
 from ledgerd.traffic.table import TrafficTable
 

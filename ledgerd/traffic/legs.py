@@ -11,9 +11,10 @@ from __future__ import annotations
 from typing import Final
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.leg_facts import FACTS_TYPE
+from ledgerd.billing.leg_table import PAIR_KEY_SQL
 from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.leg_facts import FACTS_TYPE
-from ledgerd.settlement.calls.live_matching import ASSUMED_MARK
+from ledgerd.settlement.calls.called_numbers import ASSUMED_MARK
 
 CALL_COLUMNS: Final = {
     "start_ms": "BIGINT", "day": "INTEGER", "span_ms": "BIGINT", "destination": "VARCHAR", "prefix": "VARCHAR",
@@ -39,6 +40,7 @@ def legs_sql(tables: DatabaseReader) -> str:
     product = "product" if form >= 5 else "NULL AS product"
     facts = "id, facts" if form >= 6 else f"NULL::BIGINT AS id, NULL::{FACTS_TYPE} AS facts"
     common = f"partner, direction, start_ms, prefix, destination, currency, trunk, transit_key, {product}, {facts}"
+    common += f", {tables.call_id_sql}"
     is_waiting = "standing IS NULL" if form >= 4 else "true"
     return f"""(
         SELECT {common}, record_ours AS place, talk_ms_ours AS talk_ms, price_ours AS price, is_corrected
@@ -47,7 +49,8 @@ def legs_sql(tables: DatabaseReader) -> str:
             FROM book.record WHERE is_ours AND {is_waiting})"""
 
 
-LEG_COLUMNS: Final = f"""partner, direction, start_ms, id, prefix, transit_key, currency, product::VARCHAR AS product,
+LEG_COLUMNS: Final = f"""partner, direction, start_ms, id, prefix, transit_key, call_id, currency,
+    product::VARCHAR AS product,
     trim(replace(trunk, '{ASSUMED_MARK}', '')) AS trunk, left(place, 64) AS tx, place[66:]::INTEGER AS index,
     (talk_ms + 999) // 1000 AS seconds, (price * 10000)::BIGINT AS units,
     coalesce(nullif(destination, ''), facts.destination) AS name, '+' || left(prefix, facts.code_digits) AS code,
@@ -56,18 +59,18 @@ LEG_COLUMNS: Final = f"""partner, direction, start_ms, id, prefix, transit_key, 
     facts.mos_scale, facts.energy_mj, facts.co2_ug, facts.energy_method, is_corrected"""
 """What is copied of ``legs_sql`` into the temporary table ``leg``, besides the name of the chain."""
 
-# Simultaneous calls to neighbouring numbers may have the same key, so their legs are paired by their other facts,
-# and then in the order of their records, which are adjacent on one chain.
+# Without the call's ID, simultaneous calls to neighbouring numbers may have the same key, so their legs are paired by
+# their other facts, and then in the order of their records, which are adjacent on one chain.
 # A leg whose number is unknown has no key in common with its other side, and is paired by its times.
 # Neither has a leg whose number was translated. It is paired with the adjacent record, if that has the same times.
-_PAIRS: Final = """ranked AS MATERIALIZED (
-        SELECT rowid AS leg, start_ms, seconds, transit_key, direction, prefix IS NULL AS is_unknown,
+_PAIRS: Final = f"""ranked AS MATERIALIZED (
+        SELECT leg, start_ms, seconds, pair_key, direction, prefix IS NULL AS is_unknown,
             row_number() OVER (
-                PARTITION BY transit_key, direction ORDER BY span_ms DESC, sip_code, post_dial_ms, chain, tx, index
+                PARTITION BY pair_key, direction ORDER BY span_ms DESC, sip_code, post_dial_ms, chain, tx, index
             ) AS rank
-        FROM leg WHERE NOT is_failover AND NOT is_withdrawn
+        FROM (SELECT rowid AS leg, *, {PAIR_KEY_SQL} AS pair_key FROM leg WHERE NOT is_failover AND NOT is_withdrawn)
     ), by_key AS MATERIALIZED (
-        SELECT a.leg AS sold, b.leg AS bought FROM ranked a JOIN ranked b USING (start_ms, transit_key, rank)
+        SELECT a.leg AS sold, b.leg AS bought FROM ranked a JOIN ranked b USING (start_ms, pair_key, rank)
         WHERE a.direction = 'incoming' AND b.direction = 'outgoing'
     ), single AS MATERIALIZED (
         SELECT *, row_number() OVER (PARTITION BY start_ms, seconds, direction ORDER BY is_unknown DESC, leg) AS turn

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.settlement.calls.bulk_insert import json_rows
+from ledgerd.billing.bulk_insert import json_rows
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.traffic.legs import JOIN_LEGS, LEG_COLUMNS, legs_sql
 from ledgerd.traffic.separate_cdrs import CHANGED_COLUMNS, attach_failovers, pair_single_legs

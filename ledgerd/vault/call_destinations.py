@@ -11,7 +11,7 @@ Source: docs/connect/agent.md, "Call destinations".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from itertools import groupby
 from typing import Annotated, Final, Literal
@@ -21,6 +21,7 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
+from ledger.commitment import PRIVATE_FIELDS
 from ledger.errors import FieldError
 from ledger.partner_references import (
     ReferencedCall,
@@ -29,13 +30,15 @@ from ledger.partner_references import (
     secret_for_references,
 )
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.cdr.call_ids import derive_call_ids
 from ledgerd.cdr.call_routes import FROM_PARTNER, TO_PARTNER, CallRoute, decode_routes, encode_routes, route_over
 from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.cdr.partner_references import PartnerReferences, announcement_id
 from ledgerd.cdr.platforms.leg_direction import INCOMING
 from ledgerd.cdr.ported_numbers import read_lrn_at
 from ledgerd.cdr.trunks.call_sides import CallSides
-from ledgerd.vault.vault import Vault
+from ledgerd.vault.entries import EncodedEntry
+from ledgerd.vault.vault import RoutedRecords, Vault
 
 CALLS_MAX: Final = 1_000
 """Maximum number of calls in a request."""
@@ -46,6 +49,7 @@ PREFIX_DIGITS_MAX: Final = 15
 CLOCK_OFFSET_MS_MAX: Final = 3_900_000
 """Maximum clock offset in a request: a minute more than agreements allow."""
 TOKEN_BYTES: Final = 8
+_CALLEE, _CALL_ID, _RAW = map(PRIVATE_FIELDS.index, ("callee", "call_id", "raw"))
 
 
 class DestinationQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -114,6 +118,8 @@ class CallDestination(msgspec.Struct, frozen=True, gc=False):
     """Whether this is a failed attempt after which another route was tried."""
     lrn: str | None = None
     """With ``with_lrn``, if the number is ported: as ``prefix``, of its LRN; empty if that is unreadable or erased."""
+    call_id: int | None = None
+    """In a carrier's service: a number that the records of this call have in common on all chains."""
 
 
 class CallDestinations(msgspec.Struct, frozen=True):
@@ -196,23 +202,11 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
 
     A call that has no route with the partner yet gets one now, by the present trunks, and keeps it.
     """
-    partner = query.member_id
-    all_links = linking.links_by_partner.get(partner, ())
-    links = [link for link in all_links if not query.agreement or link.number <= query.agreement]
-
-    @cache
-    def key_of(day: int) -> bytes | None:
-        link = secret_for_references(links, partner, day)
-        return None if link is None else key_of_day(link, day)
-
+    partner, key_of = query.member_id, _day_keys(linking, query)
     keys = [bytes.fromhex(record_key) for record_key, _ in query.calls]
-    (stored, callees), decided = vault.routes_and_callees(keys), dict[bytes, str]()
-    found = list[CallDestination | None]()
-    route_in = cache(lambda text: next((each for each in decode_routes(text) if each.partner == partner), None))
-    routes = [route_in(stored.get(key, "")) for key in keys]
-    numbers = _hash_numbers(
-        list(map(_corrected_callee, [callees.get(key, b"") for key in keys], routes)), query, key_of
-    )
+    records, decided, found = vault.routed_records(keys), dict[bytes, str](), list[CallDestination | None]()
+    stored, callees, _ = records
+    routes, numbers = _read_numbers(records, keys, linking, query)
     for index, (key, (_, setup_ms)) in enumerate(zip(keys, query.calls, strict=True)):
         called, route = numbers[index], routes[index]
         if route is None and key not in callees:
@@ -230,20 +224,71 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
         if route is None:
             found.append(replace(called, is_unassigned=True, trunk_direction="" if linking.do_trunks_decide else None))
         else:
-            routed = replace(
-                called,
-                source=route.source,
-                trunk=route.trunk,
-                trunk_direction=route.trunk_direction,
-                product=route.product,
-                post_dial_ms=route.post_dial_ms,
-                is_failover=route.is_failover,
-                lrn=_lrn_digits(read_lrn(vault, key, route), query) if query.with_lrn else None,
-            )
-            found.append(routed)
+            lrn = _lrn_digits(read_lrn(vault, key, route), query) if query.with_lrn else None
+            found.append(_with_route(called, route, lrn))
     if decided:
         vault.store_routes(decided)
     return CallDestinations(found)
+
+
+def find_new_destinations(
+    entries: Mapping[bytes, EncodedEntry], linking: PartnerReferences, query: DestinationQuery
+) -> CallDestinations:
+    """Return what ``find_destinations`` will return once some entries are stored; null for a call without a route."""
+    keys = [bytes.fromhex(record_key) for record_key, _ in query.calls]
+    values = {key: entry.fields.values for key in keys if (entry := entries.get(key)) and entry.fields}
+    records = RoutedRecords(
+        routes={key: entries[key].routes for key in values},
+        callees={key: own[_CALLEE] for key, own in values.items()},
+        call_ids={key: own[_CALL_ID] for key, own in values.items()},
+    )
+    found = list[CallDestination | None]()
+    for key, route, called in zip(keys, *_read_numbers(records, keys, linking, query), strict=True):
+        if route is None:
+            found.append(None)
+        elif query.with_lrn and route.lrn_at is not None:
+            found.append(_with_route(called, route, _lrn_digits(read_lrn_at(values[key][_RAW], route.lrn_at), query)))
+        else:
+            found.append(_with_route(called, route, None))
+    return CallDestinations(found)
+
+
+def _day_keys(linking: PartnerReferences, query: DestinationQuery) -> Callable[[int], bytes | None]:
+    """Return the function that gives the key of each day's partner references."""
+    all_links = linking.links_by_partner.get(query.member_id, ())
+    links = [link for link in all_links if not query.agreement or link.number <= query.agreement]
+
+    @cache
+    def key_of(day: int) -> bytes | None:
+        link = secret_for_references(links, query.member_id, day)
+        return None if link is None else key_of_day(link, day)
+
+    return key_of
+
+
+def _read_numbers(
+    records: RoutedRecords, keys: Sequence[bytes], linking: PartnerReferences, query: DestinationQuery
+) -> tuple[list[CallRoute | None], list[CallDestination]]:
+    """Return the stored route of each call of a query, and its destination without that route."""
+    partner = query.member_id
+    route_in = cache(lambda text: next((each for each in decode_routes(text) if each.partner == partner), None))
+    routes = [route_in(records.routes.get(key, "")) for key in keys]
+    callees = list(map(_corrected_callee, [records.callees.get(key, b"") for key in keys], routes))
+    calls = [(records.call_ids.get(key, b""), setup_ms) for key, (_, setup_ms) in zip(keys, query.calls, strict=True)]
+    return routes, _hash_numbers(callees, derive_call_ids(linking.call_secret, calls), query, _day_keys(linking, query))
+
+
+def _with_route(called: CallDestination, route: CallRoute, lrn: str | None) -> CallDestination:
+    return replace(
+        called,
+        source=route.source,
+        trunk=route.trunk,
+        trunk_direction=route.trunk_direction,
+        product=route.product,
+        post_dial_ms=route.post_dial_ms,
+        is_failover=route.is_failover,
+        lrn=lrn,
+    )
 
 
 def read_lrn(vault: Vault, record_key: bytes, route: CallRoute) -> str | None:
@@ -309,7 +354,10 @@ def shown_digits(digits: str) -> int:
 
 
 def _hash_numbers(
-    numbers: Sequence[bytes], query: DestinationQuery, key_of: Callable[[int], bytes | None]
+    numbers: Sequence[bytes],
+    call_ids: Sequence[int | None],
+    query: DestinationQuery,
+    key_of: Callable[[int], bytes | None],
 ) -> list[CallDestination]:
     """Return the destination of each call of a query, without its route. numbers: the callee of each."""
     groups = defaultdict[tuple[int, int, int, bool], list[int]](list)
@@ -319,7 +367,7 @@ def _hash_numbers(
     found: dict[int, CallDestination] = {}
     for (first, last, day, is_international), indexes in groups.items():
         if not is_international or (own := key_of(day)) is None:
-            found |= dict.fromkeys(indexes, CallDestination("", "", first, "", ""))
+            found |= {index: CallDestination("", "", first, "", "", call_id=call_ids[index]) for index in indexes}
             continue
         called = [numbers[index] for index in indexes]
         # The partner's record has the key of the day by its own clock.
@@ -334,6 +382,13 @@ def _hash_numbers(
             prefix = digits[: query.digits if query.is_exact else min(query.digits, shown)]
             exact = (shown, crc32(number[1 : 1 + shown])) if query.is_exact else (None, None)
             found[index] = CallDestination(
-                prefix, token.hex(), first, b"".join(parts).hex(), "", shown=exact[0], block=exact[1]
+                prefix,
+                token.hex(),
+                first,
+                b"".join(parts).hex(),
+                "",
+                shown=exact[0],
+                block=exact[1],
+                call_id=call_ids[index],
             )
     return [found[index] for index in range(len(numbers))]

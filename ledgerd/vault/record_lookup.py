@@ -10,10 +10,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
 
+from ledger.commitment import PRIVATE_FIELDS
 from ledgerd.vault.encoding.record_blocks import RecordRow, find_rows
 from ledgerd.vault.encoding.route_lists import ROUTES_SQL
 from ledgerd.vault.old_rows.stored_record import document_hash_of, fields_of_row, parties_of_rows, read_row
-from ledgerd.vault.private_parts import GROUPS, RecordFields, UnreadableBody
+from ledgerd.vault.private_parts import GROUP_OF_FIELD, GROUPS, RecordFields, UnreadableBody
 from ledgerd.vault.schema import TX_ID_SQL
 from ledgerd.vault.segments.reader import SegmentReader
 from ledgerd.vault.vault_files import VaultFiles
@@ -21,7 +22,6 @@ from ledgerd.vault.vault_files import VaultFiles
 _ROUTES: Final = f"""SELECT r.route_list, r.post_dial_ms, {ROUTES_SQL} FROM (
     SELECT json_extract(value, '$[0]') AS route_list, json_extract(value, '$[1]') AS post_dial_ms FROM json_each(?)
 ) AS r"""  # noqa: S608 - names only
-SIDE_INDEXES: Final = {"caller": 0, "callee": 1}
 
 Located = tuple[int, bytes, int | None, Any, Any]
 """A record's number, key and segment, which is None for a row; then two values that depend on the method."""
@@ -80,13 +80,17 @@ class RecordLookup:
         return hashes
 
     def parties(self, records: Sequence[Located], sides: Sequence[str]) -> list[dict[bytes, bytes]]:
-        """Return for each side, ``caller`` or ``callee``, the parties that were not erased, by record key."""
+        """Return for each side, ``caller`` or ``callee``, the parties that were not erased, by record key.
+
+        ``call_id`` may follow as a last side. Only records in segments return it.
+        """
         with self._reported_damage(records):
-            parties = parties_of_rows(self._files, [row[0] for row in records if row[2] is None], sides)
+            numbers, people = [row[0] for row in records if row[2] is None], [side for side in sides if side in GROUPS]
+            parties = parties_of_rows(self._files, numbers, people) + [{} for _ in sides[len(people) :]]
             stored = self._reader.records([(row[2], row[0]) for row in records if row[2] is not None])
         fields = [(row[1], stored[row[0]].fields) for row in records if row[0] in stored]
         for side, by_key in zip(sides, parties, strict=True):
-            index, group = SIDE_INDEXES[side], GROUPS[side]
+            index, group = PRIVATE_FIELDS.index(side), GROUPS[GROUP_OF_FIELD[side]]
             by_key.update({record_key: own.values[index] for record_key, own in fields if not own.erased & group})
         return parties
 

@@ -32,6 +32,10 @@ KEY_NAMES_SINCE: Final = 7
 """The first version whose database has no keyed hashes of callers and callees."""
 TX_ID_SQL: Final = "iif(typeof(r.tx_id) = 'integer', (SELECT id FROM tx WHERE number = r.tx_id), r.tx_id)"
 """The id of the transaction of the record ``r``. Before format 9, records had the id itself."""
+PENDING_LEGS_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS pending_legs (
+    number INTEGER PRIMARY KEY, tx_id BLOB NOT NULL UNIQUE, batch BLOB NOT NULL
+)"""
+"""The table of ``ledgerd.billing.batches``. Erasing the name of a trunk empties it, because legs have such names."""
 
 _SCHEMA: Final = """
 CREATE TABLE vault (name TEXT PRIMARY KEY, value BLOB NOT NULL);

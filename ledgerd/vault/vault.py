@@ -87,6 +87,14 @@ class NumberedRecord(NamedTuple):
     period: str
 
 
+class RoutedRecords(NamedTuple):
+    """The routes of some records, and those of their callees and Call-IDs that were not erased, by record key."""
+
+    routes: dict[bytes, str]
+    callees: dict[bytes, bytes]
+    call_ids: dict[bytes, bytes]
+
+
 class RecordPosition(msgspec.Struct, frozen=True, gc=False):
     """The position of a record on the chain."""
 
@@ -229,10 +237,14 @@ class Vault:
 
     def routes_and_callees(self, record_keys: Sequence[bytes]) -> tuple[dict[bytes, str], dict[bytes, bytes]]:
         """Return the result of ``routes_of``, and each callee that was not erased."""
+        return self.routed_records(record_keys)[:2]
+
+    def routed_records(self, record_keys: Sequence[bytes]) -> RoutedRecords:
+        """Return what settlement needs of the records that the vault has."""
         with self._lock, self._translated():
             rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
-            (callees,) = self._lookup.parties(rows, ["callee"])
-            return {row[1]: row[3] for row in rows}, callees
+            callees, call_ids = self._lookup.parties(rows, ["callee", "call_id"])
+            return RoutedRecords({row[1]: row[3] for row in rows}, callees, call_ids)
 
     def routes_and_parties(
         self, records: Sequence[RecordPosition]

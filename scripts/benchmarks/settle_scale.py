@@ -26,6 +26,7 @@ from typing import Final, NamedTuple, TypeVar
 from benchmarks.report import Figure
 from benchmarks.scale import scaled, sized
 from benchmarks.settle_follow import PRICES, make_block, make_linked_transaction
+from benchmarks.start_page import SETTLED_COLUMNS
 from ledger.cdr import CallRecord, Leg, ReleasedBy, Service
 from ledger.codec import ZERO32
 from ledger.genesis import Genesis, chain_id_of
@@ -170,11 +171,11 @@ def _write_history(directory: Path, genesis: Genesis) -> None:
 
     with _open(directory, genesis) as tables:
         tables.db.execute(f"""SET threads = 2; SET memory_limit = '2GiB';
-            INSERT INTO book.settled SELECT '{PARTNERS[0]}', 'matched', NULL,
+            INSERT INTO book.settled ({SETTLED_COLUMNS}) SELECT '{PARTNERS[0]}', 'matched', NULL,
                 CASE h % 2 WHEN 0 THEN 'incoming' ELSE 'outgoing' END, start_ms, (3000 + h % 2000)::VARCHAR,
                 'Destination ' || h % 2000 // 10, 1 + (h >> 20) % 360000 AS talk_ms, talk_ms,
                 (talk_ms // 1000)::INTEGER * 0.0001 AS price, price, 'EUR', tx_id || 'a/' || n % 1000,
-                tx_id || 'b/' || n % 1000, 1, ms, 'trunk-1', 0, height, height, FALSE, h, NULL, NULL, NULL
+                tx_id || 'b/' || n % 1000, 1, ms, 'trunk-1', 0, height, height, FALSE, h
             FROM (SELECT *, lpad(lower(hex(hash(n // 1000))), 63, 'c') AS tx_id FROM {rows(MONTH_CALLS)});
             INSERT INTO book.seen SELECT 'partner-' || lpad((h % 20)::VARCHAR, 2, '0'), n % 2 = 0, n::VARCHAR, h,
                 hash(h) >> 1, start_ms, start_ms, 1, 0, FALSE, NULL FROM {rows(SEEN_RECORDS)};

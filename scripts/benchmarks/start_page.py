@@ -43,6 +43,9 @@ VIEWS: Final = scaled(5, 1)
 NEW_CALLS: Final = 5 * PARTNERS
 """Before each view."""
 WAIT_MS: Final = 300_000
+SETTLED_COLUMNS: Final = """partner, outcome, why, direction, start_ms, prefix, destination, talk_ms_ours,
+    talk_ms_theirs, price_ours, price_theirs, currency, record_ours, record_theirs, agreement, found_ms, trunk,
+    shift_ms, height_ours, height_theirs, is_corrected, transit_key"""
 
 
 class View(NamedTuple):
@@ -112,11 +115,10 @@ def write_month(chain: Chain) -> None:
     file = chain.settlement / FILE_NAME
     with closing(CallDatabase(file, chain_id_of(genesis), chain.carrier.name, WAIT_MS)) as tables:
         tables.db.execute(f"""
-            INSERT INTO book.settled SELECT '{chain.name}', if(kind = 1, 'differs', 'matched'),
+            INSERT INTO book.settled ({SETTLED_COLUMNS}) SELECT '{chain.name}', if(kind = 1, 'differs', 'matched'),
                 if(kind = 1, 'duration', NULL), direction, ms, prefix, 'Destination ' || prefix, talk_ms,
                 talk_ms + if(kind = 1, 9000, 0), price, price + if(kind = 1, 0.0009, 0), 'EUR',
-                tx_id || 'a/' || n % 1000, tx_id || 'b/' || n % 1000, 1, ms, 'trunk-1', (h >> 8) % 200, 1, 1, FALSE, h,
-                NULL, NULL, NULL
+                tx_id || 'a/' || n % 1000, tx_id || 'b/' || n % 1000, 1, ms, 'trunk-1', (h >> 8) % 200, 1, 1, FALSE, h
             FROM {calls} WHERE kind > 0;
             INSERT INTO book.record BY NAME SELECT -1 - n AS id, '{chain.name}' AS partner, 1 AS agreement,
                 TRUE AS is_ours, tx_id || 'a/0' AS place, ms AS start_ms, ms AS answer_ms, talk_ms, h AS call_key,

@@ -30,6 +30,8 @@ def erase_routed_trunks(vault: Vault, trunks: Collection[str]) -> None:
     with vault.transaction() as db:
         if _has_table(db, "matched_trunk"):
             db.executemany("DELETE FROM matched_trunk WHERE trunk = ?", zip(trunks))
+        if _has_table(db, "pending_legs"):
+            db.execute("DELETE FROM pending_legs")
         replacements = {}
         for number, text in _read_route_lists(db):
             routes = decode_routes(text)

@@ -41,6 +41,8 @@ class ChainVault(NamedTuple):
     """Set while the chain runs."""
     accounts: Collection[str] = ()
     """Those of the carrier's chain, where a record's key depends on its account."""
+    is_spooling: Callable[[], bool] = bool
+    """Returns whether the chain has calls that are not in its vault yet."""
 
     @property
     def exists(self) -> bool:
@@ -68,6 +70,7 @@ class ChainVaults:
 
     Attributes:
         by_chain: the present state of each.
+        unread: the chains whose calls the router has forgotten, each with the time at which it noticed that.
     """
 
     def __init__(self, own: Vault, by_chain: Mapping[str, ChainVault], *, counted_since_ms: int, now_ms: int) -> None:
@@ -81,9 +84,20 @@ class ChainVaults:
             (stored,) = db.execute("SELECT value FROM routing WHERE name = 'remembered since'").fetchone()
         self._beginning = msgspec.json.decode(stored, type=_Beginning)
         self._earlier_by_day: dict[int, frozenset[str]] = {}
+        self.unread: Mapping[str, int] = {}
 
     def earlier_chains(self, call: SourceCall) -> frozenset[str]:
         """Return the chains that may have a call although the router does not remember it. Raises StoreError."""
+        chains = self._chains_before_beginning(call)
+        if self.unread:
+            return chains.union(chain for chain, noticed_ms in self.unread.items() if call.setup_ms < noticed_ms)
+        return chains
+
+    def is_counted(self, call: SourceCall) -> bool:
+        """Return whether the router's counts of a call began together with its memory of it."""
+        return not self._beginning.chains or call.setup_ms >= self._beginning.time_ms
+
+    def _chains_before_beginning(self, call: SourceCall) -> frozenset[str]:
         chains, day = self._beginning.chains, call.setup_ms // DAY_MS
         if not chains or call.setup_ms >= self._beginning.time_ms:
             return frozenset()
@@ -103,6 +117,8 @@ class ChainVaults:
         location, sides = self.by_chain.get(chain), [list[RecordedSide]() for _ in calls]
         if location is None or not location.exists:
             return sides
+        if chain in self.unread:
+            raise StoreLocked("the chain's calls are being read again", where=str(location.directory))
         secret = read_secret(location.secret_file)
         keys = _possible_keys(table, secret, location.accounts, calls)
         with open_vault(location, secret) as vault:

@@ -10,17 +10,20 @@ import io
 from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta
 from functools import cache
-from itertools import chain
+from itertools import chain, islice
+from typing import Final
 from zoneinfo import ZoneInfo, available_timezones
 
+from ledgerd.agent.building.build_results import content_hash_input
 from ledgerd.agent.routing.held_calls import Documents
 from ledgerd.agent.routing.sorter import CallSorter
-from ledgerd.cdr.joining import split_documents
+from ledgerd.cdr.joining import has_several_documents, split_documents
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind, decode_or_none
 from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, export_adapter, preset_adapter
 from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.sensitive_calls import is_reduced
 
 
 class CdrRecovery:
@@ -44,6 +47,30 @@ class CdrRecovery:
                 return documents, call
         return None
 
+    def recover_by_hash(
+        self, raw: bytes, call_id: bytes, content: bytes, content_hash: Callable[[bytes], bytes]
+    ) -> SourceCall | None:
+        """Return the call of a record whose times are unknown; None if its raw CDR is not enough.
+
+        content: the keyed hash of its document, which includes the name of its adapter.
+        """
+        text = raw.decode("utf-8", "replace")
+
+        def has_hash(platform: str) -> bool:
+            return content_hash(content_hash_input(platform, text).encode("utf-8", "surrogatepass")) == content
+
+        def has_call_id(call: SourceCall) -> bool:
+            return call.call_id.encode("utf-8", "surrogatepass") == call_id
+
+        # The hash of a joined or a sensitive call is that of another document.
+        is_as_received = not has_several_documents(raw) and not is_reduced(raw)
+        if is_as_received and not any(has_hash(adapter.name) for adapter in self._adapters):
+            names = (f"{preset}@{zone}" for preset in _presets() for zone in ("UTC", *_city_zones()))
+            self._adapters[:0] = map(preset_adapter, islice(filter(has_hash, names), 1))
+        recovered = self.recover(raw, lambda call: has_hash(call.platform)) if is_as_received else None
+        recovered = recovered or self.recover(raw, has_call_id)
+        return None if recovered is None else recovered[1]
+
     def _presets_for(self, raw: bytes, setup_ms: int) -> Iterator[Adapter]:
         """Yield the presets that can read a CDR, each in a time zone that gives the recorded time."""
         for name in preset_names():
@@ -57,6 +84,9 @@ def _zone_with_offset(offset_ms: int, time_ms: int) -> str:
         if datetime.fromtimestamp(time_ms // 1000, ZoneInfo(name)).utcoffset() == timedelta(milliseconds=offset_ms):
             return name
     return ""
+
+
+_presets: Final = cache(preset_names)
 
 
 @cache

@@ -1,6 +1,6 @@
 """The router: accepts a carrier's CDRs once, and passes each call to the agents of its partners' chains.
 
-A step notes where its calls go, writes them to the chains' spools, and then commits its own position, the held calls
+A step notes where its calls go, has the chains commit or spool them, and then commits its own position, the held calls
 and the counts. After a crash, the calls go to the same chains again, whose agents recognise those that they have.
 
 Source: docs/operate/service.md, "Where a call goes".
@@ -25,7 +25,9 @@ from ledger.errors import LedgerError, StoreError
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
 from ledgerd.agent.routing.chain_vaults import ChainVault, ChainVaults
+from ledgerd.agent.routing.committed_batches import CommittedBatches
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
+from ledgerd.agent.routing.forgotten_calls import ForgottenCalls, mark_forgotten
 from ledgerd.agent.routing.held_calls import Documents, HeldCalls, RoutedCall
 from ledgerd.agent.routing.interrupted_steps import InterruptedSteps
 from ledgerd.agent.routing.local_workers import READ_DOCUMENTS, LocalWorkers
@@ -67,8 +69,10 @@ COLLECT_S: Final = 0.5
 COLLECT_MAX_S: Final = 10.0
 """The shortest and the longest time for which a chain's agent collects calls, see ``Router.wait_until_routed``."""
 
-AddDocuments = Callable[[Sequence[tuple[int, bytes]], Sequence[bytes]], Awaitable[None]]
-"""Stores ``(kind, document)`` pairs in a chain's spool, given the parsed form of each or b"". Raises StoreError."""
+AddDocuments = Callable[[Sequence[tuple[int, bytes]], Sequence[bytes]], Awaitable[int | None]]
+"""Gives a chain ``(kind, document)`` pairs durably, with the parsed form of each or b"". Raises StoreError.
+
+The carrier's chain commits their records at once, and returns the number of that batch. Others spool them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,10 +97,11 @@ class Router(SpoolService):
 
     Attributes:
         table: the present trunks and destinations.
-        chains: stores calls in the spool of each running chain, by name.
+        chains: gives calls to each running chain, by name.
         held: the calls that are held, and the counts of all.
         earlier: the calls that were passed on.
         moves: the calls that are between two accounts.
+        batches: how many batches each chain has committed.
         unjoined: the calls that wait for further documents.
         recent: the calls that may still be on their way to an account.
         sorter: reads documents as calls.
@@ -108,7 +113,7 @@ class Router(SpoolService):
 
     def __init__(self, settings: RouterSettings, table: RoutingTable) -> None:
         """Open spool and vault. Raises StoreError, ConfigError."""
-        self._pace, self._hurried = CommitPace(), asyncio.Event()
+        self._settings, self._pace, self._hurried = settings, CommitPace(), asyncio.Event()
         self._emergency_texts = emergency_search_texts(settings.sensitive.region)
         super().__init__(
             settings.spool,
@@ -118,19 +123,20 @@ class Router(SpoolService):
             reserve_bytes=settings.reserve_bytes,
             on_stored=self._note_stored,
         )
-        self._settings = settings
         self.held, self._seen = HeldCalls(self.vault, table.carrier), SeenTrunks(self.vault)
         self.sorter = CallSorter(settings.adapters.by_kind, self._waiting, settings.times)
         vaults = ChainVaults(
             self.vault, settings.vaults, counted_since_ms=self.held.counted_since_ms, now_ms=settings.now_ms()
         )
+        recovery = CdrRecovery(settings.adapters, self.sorter)
         self.earlier = EarlierCalls(
             delivered=DeliveredCalls(self.vault),
             interrupted=InterruptedSteps(self.vault),
             vaults=vaults,
-            recover=CdrRecovery(settings.adapters, self.sorter).recover,
+            recover=recovery.recover,
         )
-        self.moves = OpenMoves(self.vault)
+        self._forgotten = ForgottenCalls(self.vault, vaults, self.earlier.delivered, recovery)
+        self.moves, self.batches = OpenMoves(self.vault), CommittedBatches(self.vault)
         self.unjoined, self.recent = UnjoinedCalls(self._waiting, self.sorter), RecentDeliveries()
         self.numbers = NumberReader(settings.sensitive.region, self.held.read_evidence())
         self.plans = WorkPlans(
@@ -149,6 +155,11 @@ class Router(SpoolService):
         self._is_behind = self._is_waiting_for_group = False
         self.stepping = asyncio.Lock()
         self.set_routes(table, {})
+
+    def _note_gap(self, db: sqlite3.Connection) -> None:
+        mark_forgotten(
+            db, (name for name, vault in self._settings.vaults.items() if vault.exists), self._settings.now_ms()
+        )
 
     def set_routes(self, table: RoutingTable, chains: Mapping[str, AddDocuments]) -> None:
         """Route by ``table`` from now on, held calls too. chains: the running chains, by name."""
@@ -269,7 +280,7 @@ class Router(SpoolService):
             await self._clean_spool()
             if not is_busy:
                 examine_s = (self._examine_due_ms - steady_ms()) / 1000
-                has_timers = self._waiting.count or self._workers.are_running
+                has_timers = self._waiting.count or self._workers.are_running or self.earlier.vaults.unread
                 await _wait(grown, IDLE_S if has_timers else max(examine_s, IDLE_S))
             else:
                 self._pace.note_commit(clock(), self._position.sequence - first)
@@ -285,14 +296,23 @@ class Router(SpoolService):
     async def step(self) -> bool:
         """Route the next documents and held calls; return whether there was anything to do. Raises StoreError."""
         time_ms, chains = self._settings.now_ms(), self.chains
+        is_remembering = bool(self.earlier.vaults.unread) and await self._in_thread(partial(self._remember, time_ms))
         result = SortedCalls(self.table, time_ms, self.numbers, RepeatFinder(self.earlier, self.table, chains, time_ms))
         arrived = self._spool.end.sequence
         end, examined = await self._in_thread(partial(self._sort, result))
-        self._is_behind = end.sequence < arrived or examined is not None or result.has_more_due
+        self._is_behind = end.sequence < arrived or examined is not None or result.has_more_due or is_remembering
         is_busy = end != self._position or self._examine_after is not None or result.changes_parts
         if is_busy:
             await asyncio.gather(*(self._deliver(name, chains[name], result) for name in result.deliveries))
             await self._in_thread(partial(self._commit, result, end, examined))
+        return is_busy or is_remembering
+
+    def _remember(self, time_ms: int) -> bool:
+        """Remember some forgotten calls; once a chain is read, release the calls that were held for it."""
+        unread = len(self.earlier.vaults.unread)
+        is_busy = self._forgotten.take_step(self.table, time_ms)
+        if len(self.earlier.vaults.unread) < unread:
+            self._examined_table = None
         return is_busy
 
     def _sort(self, result: SortedCalls) -> tuple[SpoolPosition, int | None]:
@@ -340,13 +360,14 @@ class Router(SpoolService):
         self._examine_due_ms = steady_ms() + round(1000 * UPKEEP_S)
 
     async def _deliver(self, chain: str, add: AddDocuments, result: SortedCalls) -> None:
-        """Write a chain's calls to its spool. If that fails, they wait for the chain."""
+        """Give a chain its calls. If that fails, they wait for the chain."""
         deliveries, has_begun = result.deliveries[chain], False
         try:
             calls = [call.documents_for(delivery) for call, delivery in deliveries]
             readings = (call.reading_for(delivery) for call, delivery in deliveries for _ in call.documents)
             for group in _groups_of(calls):
-                await add(group, list(islice(readings, len(group))))
+                if (number := await add(group, list(islice(readings, len(group))))) is not None:
+                    self.batches.latest[chain] = number
                 has_begun = True
         except LedgerError as error:
             result.is_partly_delivered |= has_begun
@@ -366,6 +387,7 @@ class Router(SpoolService):
             nonlocal change
             self.held.save(db, result.calls, result.now_ms, result.ambiguous)
             result.repeats.save(db)
+            self.batches.save(db)
             if not result.is_partly_delivered:
                 self.earlier.interrupted.commit(db)
             self.held.save_evidence(db, self.numbers.evidence)

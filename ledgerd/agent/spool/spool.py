@@ -127,6 +127,7 @@ class Spool:
     """An open spool, locked against other processes until ``close``.
 
     Attributes:
+        directory: where its files are.
         notices: problems found or repaired at the start, one sentence each.
     """
 
@@ -137,7 +138,7 @@ class Spool:
         StoreError if the disk fails.
         """
         self.notices: list[str] = []
-        self._directory = directory
+        self.directory = directory
         self._reserve_bytes = reserve_bytes
         self._mutex = threading.Lock()
         self._readings = ParsedDocumentCache()
@@ -237,14 +238,14 @@ class Spool:
         if free < self._reserve_bytes + size:
             raise StoreFull(
                 "the disk is nearly full",
-                where=str(self._directory),
+                where=str(self.directory),
                 expected=f"at least {self._reserve_bytes + size} bytes free",
                 actual=free,
                 hint=DISK_FULL_HINT,
             )
 
     def _free_bytes(self) -> int:
-        disk = os.statvfs(self._directory)
+        disk = os.statvfs(self.directory)
         return disk.f_bavail * disk.f_frsize
 
     def _open_for_writing(self, segment: int, end: int) -> None:
@@ -256,7 +257,7 @@ class Spool:
         os.ftruncate(self._fd, end)
         os.fsync(self._fd)
         # Otherwise, a crash may remove the name of a new file from the directory, and with it all its bytes.
-        sync_directory(self._directory)
+        sync_directory(self.directory)
         self._fd_segment = segment
 
     def _undo_write(self, end: int) -> None:
@@ -361,12 +362,12 @@ class Spool:
             passed = [segment for segment in self._segments if segment < position.segment]
         self._cursor = position
         try:
-            write_cursor(self._directory, position)
+            write_cursor(self.directory, position)
             for segment in passed:
                 # Only after the cursor is on disk: after a crash here, the next start deletes the file.
                 self._path(segment).unlink(missing_ok=True)
         except OSError as error:
-            raise store_error_of(error, self._directory / "cursor") from error
+            raise store_error_of(error, self.directory / "cursor") from error
         with self._mutex:
             self._segments = [segment for segment in self._segments if segment >= position.segment]
 
@@ -401,18 +402,18 @@ class Spool:
     # -- start -------------------------------------------------------------------------------------------------------
 
     def _path(self, segment: int) -> Path:
-        return self._directory / f"{segment:020}.seg"
+        return self.directory / f"{segment:020}.seg"
 
     def _open(self) -> None:
-        check_or_write_format(self._directory)
-        segments = sorted(int(path.stem) for path in self._directory.glob("*.seg") if path.stem.isdecimal())
-        cursor = read_cursor(self._directory)
+        check_or_write_format(self.directory)
+        segments = sorted(int(path.stem) for path in self.directory.glob("*.seg") if path.stem.isdecimal())
+        cursor = read_cursor(self.directory)
         if cursor is None:
             first = segments[0] if segments else 1
             cursor = SpoolPosition(first, 0, first)
             if segments:
                 self.notices.append("the spool cursor is unreadable: everything in the spool will be delivered again")
-            write_cursor(self._directory, cursor)
+            write_cursor(self.directory, cursor)
         for segment in [segment for segment in segments if segment < cursor.segment]:
             self._path(segment).unlink()
             segments.remove(segment)

@@ -19,11 +19,10 @@ from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.rating.schedule.met_conditions import NUMBER_DIGITS
 from ledgerd.rating.schedule.rate_export import write_rate_table
-from ledgerd.rating.schedule.rates import Tariff, Upload
+from ledgerd.rating.schedule.rates import OUTGOING, Tariff, Upload
 from ledgerd.rating.schedule.tariff_rates import TariffRates
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.call_prices import account_rates
-from ledgerd.settlement.calls.live_matching import OUTGOING
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.vault.call_destinations import read_lrn
 from ledgerd.vault.vault import RecordPosition, Vault

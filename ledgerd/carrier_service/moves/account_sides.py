@@ -14,7 +14,7 @@ from ledgerd.agent.routing.withdrawn_calls import WithdrawnCall
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.live_matching import ASSUMED_MARK
+from ledgerd.settlement.calls.called_numbers import ASSUMED_MARK
 from ledgerd.settlement.calls.partner_records import short_token
 from ledgerd.settlement.calls.partner_terms import Amendment
 from ledgerd.settlement.calls.rereading import reread_height

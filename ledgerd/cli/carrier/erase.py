@@ -17,6 +17,7 @@ from ledger.errors import ConfigError, StoreLocked
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.erasure import CarrierErasure, ErasureReport, ErasureRequest, places_of
 from ledgerd.carrier_service.chain_settings import read_platform
+from ledgerd.carrier_service.erasure.prices import keep_prices
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
@@ -56,7 +57,7 @@ def erase(
     """
     carrier = Carrier.open(home)
     request = ErasureRequest(sys.stdin.readline().strip() if subject == "-" else subject, reason, is_dry)
-    erasure = CarrierErasure.begin(carrier, read_platform(carrier), request)
+    erasure = CarrierErasure.begin(carrier, read_platform(carrier), request, partial(keep_prices, carrier, None))
     with keep_owner(carrier.path):
         if _is_served(carrier):
             report = _erase_through_service(carrier, request)

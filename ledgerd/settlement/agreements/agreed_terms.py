@@ -19,10 +19,9 @@ from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.money import CALL_PLACES
 from ledgerd.rating.periods import is_known_zone
-from ledgerd.rating.schedule.rates import Tariff
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.iso_rounding import must_announce_iso
-from ledgerd.settlement.calls.live_matching import INCOMING, OUTGOING
 from ledgerd.settlement.calls.partner_records import Assignment, ChainEvent, Reassigned
 from ledgerd.settlement.calls.partner_terms import (
     AgreedDeck,

@@ -14,6 +14,7 @@ from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.statements.record_tree import ID_DIGITS
 from ledgerd.rating.periods import Calendar, Days, format_day, runs_of
+from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.directions import AssumedCalls, find_assumed
 from ledgerd.settlement.accounts.entries import SIDES, Side
@@ -21,8 +22,8 @@ from ledgerd.settlement.accounts.lines import make_gap
 from ledgerd.settlement.accounts.tolerated import CLOCK_OFFSET_MS_MIN
 from ledgerd.settlement.accounts.views import Gap
 from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.calls.called_numbers import ASSUMED_MARK
 from ledgerd.settlement.calls.clock_offsets import describe_offset, measure_offsets
-from ledgerd.settlement.calls.live_matching import ASSUMED_MARK, INCOMING
 from ledgerd.settlement.calls.open_records import SHIFT_MS_MAX
 from ledgerd.settlement.calls.partner_records import ChainEvent
 from ledgerd.settlement.messages.statement import StatementLine

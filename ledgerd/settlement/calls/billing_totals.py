@@ -12,9 +12,9 @@ from typing import Any, Final
 import msgspec
 
 from ledgerd.rating.money import format_total, round_to_total, to_call_units
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
 from ledgerd.settlement.calls.account_calls import billable_sql, is_answered_sql
 from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.live_matching import INCOMING, OUTGOING
 
 
 class CarrierTotals(msgspec.Struct, frozen=True):

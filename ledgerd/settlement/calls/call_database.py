@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 from ledger.errors import ConfigError, StoreError, StoreLocked
 from ledger.storage.durable_files import sync_directory
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing import leg_table
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.calls.damaged_database import DAMAGED_SUFFIX, is_damage, is_locked
 from ledgerd.settlement.calls.database_schema import (
@@ -30,11 +31,8 @@ from ledgerd.settlement.calls.database_schema import (
     PORTED_CALLS,
     PUBLIC_COLUMNS,
     SCHEMA,
-    SINCE_FORMAT_1,
-    SINCE_FORMAT_2,
-    SINCE_FORMAT_3,
-    SINCE_FORMAT_4,
-    SINCE_FORMAT_5,
+    TO_LEGS,
+    UPGRADES,
     VIEWS,
     compress_references,
 )
@@ -118,6 +116,19 @@ class DatabaseReader(ABC):
             formats = self.fetch_rows("SELECT format FROM book.about")
             self._is_current_format = any(ACCOUNTS_SINCE_FORMAT <= form <= FORMAT_VERSION for (form,) in formats)
         return self._is_current_format
+
+    @property
+    def has_legs(self) -> bool:
+        """Whether the database has own accounts, whose calls are in the table ``leg``."""
+        return bool(
+            self.fetch_cached("SELECT 1 FROM duckdb_tables() WHERE database_name = 'book' AND table_name = 'leg'")
+        )
+
+    @property
+    def call_id_sql(self) -> str:
+        """The column ``call_id``, or its substitute in a database that keeps an earlier format."""
+        ((form,),) = self.fetch_cached("SELECT format FROM book.about")
+        return "call_id" if form >= 7 else "NULL::BIGINT AS call_id"
 
     def wait_until_synced(self, height: int, timeout_s: float) -> bool:
         """Return whether the calls reflect all records and messages up to a block; wait for that if necessary."""
@@ -233,7 +244,7 @@ class LocalReader(DatabaseReader):
                 # That storage version lacks the compression of record references.
                 for (definition,) in cursor.execute(_DEFINITIONS_SQL).fetchall():
                     cursor.execute(f"USE copied; {definition.replace(COMPRESSION, '')}")
-                cursor.execute(VIEWS)
+                cursor.execute(leg_table.VIEWS + VIEWS if self.has_legs else VIEWS)
                 cursor.execute("COPY FROM DATABASE book TO copied (DATA)")
             except duckdb.Error as error:
                 raise StoreError(f"cannot write the database copy: {_first_line(error)}", where=str(path)) from None
@@ -351,9 +362,7 @@ class CallDatabase(LocalReader):
             self.db.execute("COMMIT; USE memory")
         ((form, chain, member),) = self.db.execute("SELECT format, chain_id, member FROM book.about").fetchall()
         if form < FORMAT_VERSION and (chain, member) == (chain_id, member_id):
-            changes = "".join(
-                (SINCE_FORMAT_1, SINCE_FORMAT_2, SINCE_FORMAT_3, SINCE_FORMAT_4, SINCE_FORMAT_5)[form - 1 :]
-            )
+            changes = "".join(UPGRADES[form - 1 :])
             if form <= 2:
                 # These kept matched records for some time. DuckDB cannot alter a table that it has just changed.
                 self.db.execute("DELETE FROM book.record WHERE NOT is_open")
@@ -369,6 +378,16 @@ class CallDatabase(LocalReader):
                 actual=f"{member} on chain {chain[:16]}, format {form}",
                 hint="Move the file elsewhere; the service then rebuilds it from the chain",
             )
+
+    def use_legs(self) -> None:
+        """Keep the calls in the table ``leg``, and move earlier ones there, all or none. Raises StoreError."""
+        if self.has_legs:
+            return
+        try:
+            with self.transaction():
+                self.db.execute(f"USE book; {self._for_this_file(leg_table.TABLE)} {TO_LEGS} {leg_table.VIEWS} {VIEWS}")
+        finally:
+            self.db.execute("USE memory")
 
     def _for_this_file(self, statements: str) -> str:
         """Add compression to new tables, unless the file has DuckDB's first storage version, which lacks it."""
@@ -501,7 +520,7 @@ class CallDatabase(LocalReader):
             with self.transaction():
                 self._forget_prefixes_as_names(chosen, values)
                 self.db.execute("DELETE FROM book.ported WHERE partner = ? AND start_ms < ?", values)
-                for table in ("record", "settled", "known_number"):
+                for table in ("record", "leg" if self.has_legs else "settled", "known_number"):
                     # Tokens of numbers can stay: without the deleted keys nobody can test which number they are of.
                     update = f"UPDATE book.{table} SET prefix = NULL WHERE {chosen}"
                     changed += self.db.execute(update, values).fetchall()[0][0]

@@ -8,18 +8,16 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 from itertools import groupby
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 
 import msgspec
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.bulk_insert import json_rows
 from ledgerd.cdr.platforms.quality.heard_audio import AudioFault
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.schemas.types import choices
-from ledgerd.settlement.calls.bulk_insert import json_rows
 from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.open_records import CallLeg
-from ledgerd.settlement.calls.partner_records import RecordToMatch
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -60,13 +58,23 @@ class CallQuality(msgspec.Struct, frozen=True):
     """Other calls whose audio stopped for several seconds."""
 
 
-def add_quality(db: DuckDBPyConnection, records: Iterable[tuple[RecordToMatch, CallLeg]]) -> None:
+class Score(NamedTuple):
+    """The MOS of one of our records, with what it is summed by."""
+
+    start_ms: int
+    partner: str
+    trunk: str | None
+    destination: str | None
+    scale: str
+    mos_milli: int
+
+
+def add_quality(db: DuckDBPyConnection, records: Iterable[Score]) -> None:
     """Add the MOS of our own new records to the sums in the table ``quality``."""
     scores = defaultdict[tuple[int, str, str, str, str], list[int]](list)
-    for record, leg in records:
-        if record.is_ours and record.mos_milli and not record.is_in_quality:
-            key = leg.start_ms // DAY_MS, leg.partner, leg.trunk or "", leg.destination or "", record.mos_scale
-            scores[key].append(record.mos_milli)
+    for score in records:
+        key = score.start_ms // DAY_MS, score.partner, score.trunk or "", score.destination or "", score.scale
+        scores[key].append(score.mos_milli)
     if not scores:
         return
     rows = [(*key, len(each), sum(each), sum(mos < POOR_MILLI for mos in each)) for key, each in scores.items()]

@@ -20,6 +20,9 @@ other tables are internal:
     day_tree   the Merkle roots and totals by destination of billing days that await a statement, with its secret
     call_row   all calls, with the stored times by which DuckDB skips the rest: ``start_ms`` and ``arrived_ms``
 
+A database of own accounts has the table ``leg`` (``ledgerd.billing.leg_table``), of which ``settled`` and ``seen`` are
+views, and its table ``record`` is empty.
+
 A record that waits longer than ``about.wait_ms`` is a difference, until the partner's record arrives.
 """
 
@@ -28,9 +31,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from ledgerd.settlement.calls.leg_facts import FACTS_TYPE
+from ledgerd.billing.leg_facts import FACTS_TYPE
 
-FORMAT_VERSION: Final = 6
+FORMAT_VERSION: Final = 7
 ACCOUNTS_SINCE_FORMAT: Final = 4
 """From this format on, accounts can be read without an upgrade, as those of a closed chain are."""
 RECORD_COLUMNS: Final = {
@@ -109,6 +112,24 @@ ALTER TABLE settled ADD COLUMN facts {FACTS_TYPE};
 DELETE FROM applied WHERE key = 'routes';
 """
 """Without that key the service reads all calls again, which gives them their facts."""
+SINCE_FORMAT_6: Final = """
+ALTER TABLE record ADD COLUMN call_id BIGINT;
+ALTER TABLE settled ADD COLUMN call_id BIGINT;
+"""
+UPGRADES: Final = SINCE_FORMAT_1, SINCE_FORMAT_2, SINCE_FORMAT_3, SINCE_FORMAT_4, SINCE_FORMAT_5, SINCE_FORMAT_6
+TO_LEGS: Final = """
+INSERT INTO leg BY NAME
+    SELECT id, call_id, partner, agreement, outcome, place, call_key, number_key, transit_key, height_ours AS height,
+        found_ms, calls.start_ms, answer_ms - calls.start_ms AS recorded_ring_ms,
+        coalesce(talk_ms, talk_ms_ours) AS recorded_talk_ms,
+        CASE WHEN talk_ms <> talk_ms_ours THEN talk_ms_ours END AS corrected_talk_ms,
+        is_corrected, direction, trunk, product, origin, prefix, destination, price_ours AS price, currency, facts
+    FROM (SELECT *, record_ours AS place, rowid AS position FROM settled) calls LEFT JOIN seen USING (partner, place)
+    ORDER BY position;
+DROP TABLE settled;
+DROP TABLE seen;
+"""
+"""Converts the own accounts in a database that has them in the tables of a private chain, as release 1.3 wrote it."""
 DROPPED_DAYS: Final = "CREATE TABLE IF NOT EXISTS book.dropped_day (partner VARCHAR, day BIGINT, counts BLOB)"
 PORTED_COLUMNS: Final = {
     "partner": "VARCHAR", "place": "VARCHAR", "start_ms": "BIGINT", "direction": "VARCHAR", "product": "VARCHAR",
@@ -134,7 +155,7 @@ CREATE OR REPLACE VIEW call_row AS
             CASE WHEN final_ms + wait_ms > time_ms OR standing = 'repeat' THEN final_ms ELSE final_ms + wait_ms END,
             trunk, 0,
             CASE WHEN is_ours THEN record.height END, CASE WHEN NOT is_ours THEN record.height END, is_corrected,
-            transit_key, product, final_ms
+            transit_key, product, call_id, final_ms
         FROM record, about WHERE standing IS DISTINCT FROM 'paired'
     )
     SELECT partner, outcome, why, direction, epoch_ms(start_ms) AS start, prefix, destination,
@@ -147,7 +168,7 @@ CREATE OR REPLACE VIEW call_row AS
         currency, record_ours, record_theirs, agreement, epoch_ms(found_ms) AS found, trunk, found_ms,
         -- The start by the clock of the carrier that charges. shift_ms: how much later the partner's record begins.
         start_ms + CASE WHEN direction = 'outgoing' THEN coalesce(shift_ms, 0) ELSE 0 END AS billed_ms,
-        height_ours, height_theirs, is_corrected, transit_key, start_ms, arrived_ms, product
+        height_ours, height_theirs, is_corrected, transit_key, start_ms, arrived_ms, product, call_id
     FROM every;
 CREATE OR REPLACE VIEW call AS SELECT {PUBLIC_COLUMNS} FROM call_row;
 CREATE OR REPLACE VIEW difference AS SELECT * FROM call WHERE outcome NOT IN ('matched', 'waiting');
@@ -155,7 +176,7 @@ CREATE OR REPLACE VIEW difference AS SELECT * FROM call WHERE outcome NOT IN ('m
 
 
 def compress_references(statements: str) -> str:
-    """Return statements in which ``settled`` and ``seen`` compress their record references with Zstandard.
+    """Return statements in which ``settled``, ``seen`` and ``leg`` compress their record references with Zstandard.
 
     Hundreds of references begin with the same transaction id. With DuckDB's own choice, they are half of the file.
     """

@@ -15,10 +15,10 @@ import msgspec
 from ledger.util.time_units import DAY_MS
 from ledgerd.rating.money import round_to_total, to_call_units
 from ledgerd.rating.periods import Days
+from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.settlement.calls.account_calls import HAS_CLOCK_OFFSET
 from ledgerd.settlement.calls.billing_totals import CHARGES_SQL, Balance, make_balances
 from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.live_matching import INCOMING
 
 REASON_SQL: Final = f"""CASE WHEN outcome = 'differs' THEN why WHEN outcome <> 'matched' THEN outcome
     WHEN price_ours IS NOT DISTINCT FROM price_theirs THEN ''

@@ -14,6 +14,7 @@ from ledger.state_entries import DisputeReason
 from ledger.util.time_units import DAY_MS
 from ledgerd.rating.money import to_call_units
 from ledgerd.rating.periods import Days
+from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.settlement.accounts.tolerated import Tolerated
 from ledgerd.settlement.calls.account_calls import (
     HAS_CLOCK_OFFSET,
@@ -23,7 +24,6 @@ from ledgerd.settlement.calls.account_calls import (
     billable_sql,
 )
 from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.live_matching import INCOMING
 from ledgerd.settlement.messages.claims import CallSide, DisputedCall
 
 _LONGER: Final = "greatest(coalesce(seconds_ours, 0), coalesce(seconds_theirs, 0))"

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.billing.legs import Leg
 from ledgerd.rating.call_matching import DUPLICATE_MS
 from ledgerd.settlement.calls.open_records import integers_sql, join_integers
 from ledgerd.settlement.calls.partner_records import RecordToMatch
@@ -78,7 +79,7 @@ class DuplicateFinder:
         """Close the file."""
         self._keys.close()
 
-    def find(self, records: Sequence[RecordToMatch], last_id: int, time_ms: int, *, is_reread: bool) -> Repeats:
+    def find(self, records: Sequence[RecordToMatch | Leg], last_id: int, time_ms: int, *, is_reread: bool) -> Repeats:
         """Return the records that repeat another, and remember the keys of all.
 
         Records are compared as they were made, so that the duplicate of a withdrawn call does not take its place.
@@ -118,7 +119,7 @@ class DuplicateFinder:
     def _insert(self, keys: Iterable[int]) -> None:
         self._keys.execute("INSERT OR IGNORE INTO known SELECT value FROM json_each(?)", [_json(keys)])
 
-    def _read_seen(self, records: Sequence[RecordToMatch], *, is_reread: bool) -> dict[Hashable, list[_Seen]]:
+    def _read_seen(self, records: Sequence[RecordToMatch | Leg], *, is_reread: bool) -> dict[Hashable, list[_Seen]]:
         """Return the stored records that some new ones may repeat, by carrier, hash and slot of time."""
         earlier = defaultdict[Hashable, list[_Seen]](list)
         if not records:
@@ -138,7 +139,7 @@ class DuplicateFinder:
         return earlier
 
 
-def _repeated(record: RecordToMatch, earlier: dict[Hashable, list[_Seen]]) -> list[int] | None:
+def _repeated(record: RecordToMatch | Leg, earlier: dict[Hashable, list[_Seen]]) -> list[int] | None:
     """Return a value of ``Repeats`` if a record repeats an earlier one, else None; and add it to those.
 
     It does if all is equal, or if both are answered, have the same Call-ID and called number, and start close together.
@@ -160,3 +161,8 @@ def _repeated(record: RecordToMatch, earlier: dict[Hashable, list[_Seen]]) -> li
 
 def _json(values: Iterable[int]) -> str:
     return msgspec.json.encode(values).decode()
+
+
+def is_other_number(doubts: Sequence[int], minutes: Sequence[int]) -> bool:
+    """Return whether one of our records that may be a repeat went to another number. doubts: from ``Repeats``."""
+    return bool(doubts and minutes) and set(doubts).isdisjoint(minutes)

@@ -16,7 +16,7 @@ from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS
 from ledgerd.rating.periods import Days, overlaps
 from ledgerd.settlement.calls.call_database import FOREVER_MS, DatabaseReader
-from ledgerd.settlement.calls.live_matching import ASSUMED_MARK
+from ledgerd.settlement.calls.called_numbers import ASSUMED_MARK
 from ledgerd.settlement.calls.partner_records import BlockRecords, RecordToMatch
 from ledgerd.settlement.calls.rereading import KnownNumber
 from ledgerd.settlement.messages.own_journal import Move, OwnJournal

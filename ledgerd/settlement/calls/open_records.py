@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from ledger.util.time_units import DAY_MS, MINUTE_MS
-from ledgerd.settlement.calls.bulk_insert import short_name
-from ledgerd.settlement.calls.leg_facts import LegFacts
+from ledgerd.billing.bulk_insert import short_name
+from ledgerd.billing.leg_facts import LegFacts
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -73,6 +73,8 @@ class CallLeg(msgspec.Struct, gc=False, rename=short_name):
     """None for the default product."""
     facts: LegFacts | None = None
     """A leg that was read from the table has them as a dictionary, only to be stored again."""
+    call_id: int | None = None
+    """As in ``Leg``."""
 
 
 _COLUMNS: Final = ", ".join(

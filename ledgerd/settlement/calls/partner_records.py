@@ -37,11 +37,11 @@ from ledger.state.validation import record_keys
 from ledger.transaction import Kind, Transaction, tx_id_of
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
+from ledgerd.billing.leg_facts import is_delivered
 from ledgerd.cdr.account_tags import ACCOUNT_TAG_BYTES, account_tag
 from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED
 from ledgerd.cdr.platforms.quality.heard_audio import find_audio_fault
-from ledgerd.settlement.calls.leg_facts import is_delivered
 
 TOKEN_BYTES: Final = 8
 """Number of bytes that are stored of each hash in a partner reference: enough to tell two carriers' calls apart."""
@@ -139,6 +139,7 @@ class BlockRecords(NamedTuple):
     events: Sequence[ChainEvent] = ()
     is_empty: bool = False
     """Whether the block has no transactions at all."""
+    tx_ids: Sequence[bytes] = ()
 
 
 class _DayKey(NamedTuple):
@@ -176,15 +177,14 @@ class RecordsToMatchReader:
         """Return the block's records of calls with partners, and our own that name no partner. Raises EncodingError."""
         header = decode(block.sealed, SealedHeader).header
         found, events, has_news = list[RecordToMatch](), list[ChainEvent](), False
-        for position, (item, raw) in enumerate(
-            zip(decode(block.body, list[BodyItem]), block.transactions, strict=True)
-        ):
+        items = decode(block.body, list[BodyItem])
+        for position, (item, raw) in enumerate(zip(items, block.transactions, strict=True)):
             if raw is None:
                 continue
             transaction = decode(raw, Transaction)
             kind, sender = transaction.envelope.kind, transaction.envelope.member_id
             if kind is Kind.RECORDS and (sender == self._own or sender in self._links_by_partner):
-                found += self._read_transaction(transaction, item.void_bitmap, block.height)
+                found += self.read_transaction(transaction, item.void_bitmap, block.height)
             elif kind in _ADDRESSED_TYPES:
                 addressee = decode(transaction.items[0], _ADDRESSED_TYPES[kind]).member_id
                 if self._own not in (sender, addressee):
@@ -194,9 +194,11 @@ class RecordsToMatchReader:
                     partner = addressee if sender == self._own else sender
                     events.append(ChainEvent(partner, block.height, position, sender, kind, transaction.items[0]))
         time_ms = block_time_ms(self._genesis, header.slot)
-        return BlockRecords(block.height, time_ms, found, has_news, events, is_empty=not block.transactions)
+        tx_ids = [item.tx_id for item in items]
+        return BlockRecords(block.height, time_ms, found, has_news, events, is_empty=not items, tx_ids=tx_ids)
 
-    def _read_transaction(self, transaction: Transaction, void: bytes, height: int) -> list[RecordToMatch]:
+    def read_transaction(self, transaction: Transaction, void: bytes, height: int) -> list[RecordToMatch]:
+        """Return the records of one transaction, as ``read`` does. void: the bitmap of its duplicates."""
         sender = transaction.envelope.member_id
         records = read_records(transaction.items)
         is_ours, keys, tx_id = sender == self._own, record_keys(sender, records), tx_id_of(transaction.envelope).hex()

@@ -1,4 +1,4 @@
-"""Prices calls to ported numbers, and keeps what the choice between LRN and dialled number needs later.
+"""Keeps what the choice between LRN and dialled number needs after a call to a ported number was priced.
 
 The table ``ported`` has a row for each such call that was answered, in an account with a rate schedule. The row stays
 while its call is read again, because an erasure may have taken the numbers.
@@ -8,51 +8,18 @@ Source: docs/settle/ported-numbers.md.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Final, NamedTuple
-
-import msgspec
+from collections.abc import Sequence
+from typing import NamedTuple
 
 from ledger.errors import StoreError
-from ledgerd.rating.decks.deck_choices import BY_LRN
+from ledgerd.billing.bulk_insert import create_table, json_rows
+from ledgerd.billing.legs import Leg, PortedNumber
+from ledgerd.billing.pricing import NORTH_AMERICA
 from ledgerd.rating.schedule.rates import Tariff
-from ledgerd.settlement.calls.bulk_insert import create_table, json_rows
 from ledgerd.settlement.calls.call_database import CallDatabase, DatabaseReader
 from ledgerd.settlement.calls.database_schema import PORTED_COLUMNS
-from ledgerd.settlement.calls.open_records import CallLeg
 from ledgerd.settlement.calls.partner_records import RecordToMatch
 from ledgerd.settlement.calls.rereading import join_records
-
-NORTH_AMERICA: Final = "1"
-LRN_SHOWN_DIGITS: Final = 7
-"""The digits of an LRN before its last four."""
-
-Price = tuple[int | None, str | None]
-"""In 10^-4 of the currency, with the destination."""
-
-
-class PortedNumber(NamedTuple):
-    """The first digits of a call's two numbers."""
-
-    dialled: str
-    lrn: str
-    """Empty if it is unreadable or was erased."""
-
-
-class PortedCall(msgspec.Struct, gc=False):
-    """A row of the table ``ported``."""
-
-    partner: str
-    place: str
-    start_ms: int
-    direction: str | None
-    product: str
-    seconds: int
-    currency: str | None
-    dialled: str
-    lrn: str
-    units_in_doubt: int | None
-    """By how much the two numbers' prices differ; None if they are equal, or it is known which one counts."""
 
 
 class CallsInDoubt(NamedTuple):
@@ -66,28 +33,6 @@ class CallsInDoubt(NamedTuple):
     currency: str
 
 
-def price_ported(leg: CallLeg, number: PortedNumber, rate_by: str, price: Callable[[str], Price]) -> PortedCall:
-    """Give a leg that is priced by its dialled number the prefix and price that count. price: by other digits."""
-    in_doubt = None
-    if rate_by == BY_LRN:
-        leg.prefix = number.lrn or number.dialled
-        leg.units, leg.destination = price(number.lrn)
-    elif not rate_by and (by_lrn := price(number.lrn)[0]) != leg.units:
-        in_doubt = abs((by_lrn or 0) - (leg.units or 0))
-    return PortedCall(
-        partner=leg.partner,
-        place=leg.place,
-        start_ms=leg.start_ms,
-        direction=leg.direction,
-        product=leg.product or "",
-        seconds=-(-leg.talk_ms // 1000),
-        currency=leg.currency,
-        dialled=number.dialled,
-        lrn=number.lrn,
-        units_in_doubt=in_doubt,
-    )
-
-
 def find_ported_numbers(tables: CallDatabase, records: Sequence[RecordToMatch]) -> dict[tuple[str, str], PortedNumber]:
     """Return the stored numbers of records that are read again, by partner and place."""
     if not tables.fetch_rows("SELECT 1 FROM book.ported LIMIT 1"):
@@ -96,16 +41,31 @@ def find_ported_numbers(tables: CallDatabase, records: Sequence[RecordToMatch]) 
     return {(partner, place): PortedNumber(*number) for partner, place, *number in rows}
 
 
-def store_ported_calls(tables: CallDatabase, calls: Sequence[PortedCall], replaced: Sequence[RecordToMatch]) -> None:
-    """Add calls in place of the rows of some records. The caller has begun a transaction."""
+def store_ported_calls(tables: CallDatabase, legs: Sequence[Leg], replaced: Sequence[Leg]) -> None:
+    """Add the ported ones of some legs in place of the rows of some records. The caller has begun a transaction."""
     if replaced and tables.db.execute("SELECT 1 FROM book.ported LIMIT 1").fetchall():
         rows = [{"partner": record.partner, "place": record.place} for record in replaced]
         create_table(tables.db, "replaced", {"partner": "VARCHAR", "place": "VARCHAR"}, rows)
         tables.db.execute("""DELETE FROM book.ported USING replaced
             WHERE ported.partner = replaced.partner AND ported.place = replaced.place""")
-    if calls:
+    if calls := [_row_of(leg, leg.ported) for leg in legs if leg.ported is not None]:
         with json_rows(PORTED_COLUMNS, calls) as source:
             tables.db.execute(f"INSERT INTO book.ported BY NAME FROM {source}")
+
+
+def _row_of(leg: Leg, number: PortedNumber) -> dict[str, str | int | None]:
+    return {
+        "partner": leg.partner,
+        "place": leg.place,
+        "start_ms": leg.start_ms,
+        "direction": leg.direction,
+        "product": leg.product or "",
+        "seconds": leg.billed_seconds,
+        "currency": leg.currency,
+        "dialled": number.dialled,
+        "lrn": number.lrn,
+        "units_in_doubt": leg.units_in_doubt,
+    }
 
 
 def read_calls_in_doubt(tables: DatabaseReader, partner: str, from_ms: int, until_ms: int) -> list[CallsInDoubt]:

@@ -18,10 +18,9 @@ from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import Days, format_period, period_of
 from ledgerd.rating.schedule.met_conditions import PriceError
-from ledgerd.rating.schedule.rates import Tariff
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.call_prices import CallPricer
-from ledgerd.settlement.calls.live_matching import INCOMING, OUTGOING
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.messages.rate_notices import SentNotice, product_of, rates_at
 from ledgerd.settlement.messages.terms import PriceConditions, PriceRow

@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.settlement.calls.bulk_insert import create_table
+from ledgerd.billing.bulk_insert import create_table
 from ledgerd.settlement.calls.call_database import FOREVER_MS, CallDatabase, DatabaseReader
 from ledgerd.settlement.calls.open_records import SHIFT_MS_MAX
 from ledgerd.settlement.calls.partner_records import RecordToMatch
@@ -108,7 +108,13 @@ def start_rereading(
             first, last = max(change.first_day, floor), _LAST_DAY if change.last_day is None else change.last_day
             has_read_calls = position.height > 0 and first * DAY_MS <= position.time_ms + EARLY_MS
             if first <= last and (has_read_calls or partner in moved):
-                _remove_calls(tables, partner, first, last, floor)
+                _reopen_days(tables, partner, first, last)
+                if tables.has_legs:
+                    _remove_legs(tables, partner, first, last)
+                else:
+                    _remove_calls(tables, partner, first, last, floor)
+                query = "DELETE FROM book.quality WHERE partner = ? AND day BETWEEN ? AND ?"
+                tables.db.execute(query, [partner, first, last])
                 heights.append(change.height if change.is_in_block else position.height)
         if heights:
             # A call that was shifted to a later time may be in a block before that time.
@@ -138,13 +144,22 @@ def _reopen_days(tables: CallDatabase, partner: str, first_day: int, last_day: i
     tables.reopen_days({(partner, day) for day in days})
 
 
+def _remove_legs(tables: CallDatabase, partner: str, first_day: int, last_day: int) -> None:
+    """Remove the legs of an own account that began on some days."""
+    span = [partner, first_day * DAY_MS, (last_day + 1) * DAY_MS - 1]
+    chosen = "FROM book.leg WHERE partner = ? AND start_ms BETWEEN ? AND ?"
+    known = "partner, place, start_ms, prefix, direction, trunk, transit_key, product"
+    tables.db.execute(f"INSERT INTO book.known_number SELECT {known} {chosen} AND prefix IS NOT NULL", span)
+    tables.db.execute(f"DELETE {chosen}", span)
+    tables.db.execute("INSERT INTO book.reread VALUES (?, ?, ?, ?, ?)", [*span, first_day, last_day])
+
+
 def _remove_calls(tables: CallDatabase, partner: str, first_day: int, last_day: int, floor_day: int) -> None:
     """Remove the calls with a partner of which a record began on one of some days."""
     db, named = tables.db, {"partner": partner}
     window = f"BETWEEN {first_day * DAY_MS} AND {(last_day + 1) * DAY_MS - 1}"
     theirs = "start_ms + coalesce(shift_ms, 0)"
     near = f"start_ms BETWEEN {first_day * DAY_MS - SHIFT_MS_MAX} AND {(last_day + 1) * DAY_MS + SHIFT_MS_MAX}"
-    _reopen_days(tables, partner, first_day, last_day)
     is_readable = f"least(start_ms, {theirs}) >= {floor_day * DAY_MS}"
     # Pairs of which only one record is in the window are removed whole, or kept whole if the other cannot be read.
     db.execute(
@@ -168,7 +183,6 @@ def _remove_calls(tables: CallDatabase, partner: str, first_day: int, last_day: 
         f"DELETE FROM book.settled WHERE {paired}",
         f"DELETE FROM book.record WHERE {is_removed('place')}",
         f"DELETE FROM book.seen WHERE {is_removed('place')}",
-        f"DELETE FROM book.quality WHERE partner = $partner AND day BETWEEN {first_day} AND {last_day}",
         f"""INSERT INTO book.reread SELECT $partner, least(min(record_ms), {first_day * DAY_MS}),
             greatest(max(record_ms), {(last_day + 1) * DAY_MS - 1}), {first_day}, {last_day}
             FROM edge WHERE is_removed""",

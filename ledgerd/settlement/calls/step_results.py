@@ -8,9 +8,9 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.settlement.calls.bulk_insert import Rows, create_table, json_rows, short_name
+from ledgerd.billing.bulk_insert import Rows, create_table, json_rows, price_sql, short_name
+from ledgerd.billing.leg_facts import FACTS_TYPE, LegFacts
 from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.leg_facts import FACTS_TYPE, LegFacts
 from ledgerd.settlement.calls.open_records import CallLeg, delete_records
 from ledgerd.settlement.calls.partner_records import RecordToMatch
 from ledgerd.settlement.calls.partner_terms import ReportedPrice
@@ -45,6 +45,7 @@ class SettledCall(msgspec.Struct, gc=False, rename=short_name):
     id: int | None = None
     """With ``facts``, of our record; None for the duplicate of an answered call."""
     facts: LegFacts | None = None
+    call_id: int | None = None
 
 
 class _SeenRecord(msgspec.Struct, gc=False, rename=short_name):
@@ -125,7 +126,7 @@ def _insert(tables: CallDatabase, table: str, kind: type[msgspec.Struct], rows: 
         short = short_name(name)
         columns[short] = _TYPES[annotation.removesuffix(" | None")]
         is_price = name.startswith("units")
-        values.append(f"{_price_sql(short)} AS {name.replace('units', 'price')}" if is_price else f"{short} AS {name}")
+        values.append(f"{price_sql(short)} AS {name.replace('units', 'price')}" if is_price else f"{short} AS {name}")
     with json_rows(columns, rows) as source:
         tables.db.execute(f"INSERT INTO book.{table} BY NAME SELECT {', '.join(values)} FROM {source}")
 
@@ -143,7 +144,7 @@ def store_reported_prices(
         return
     texts = dict.fromkeys(("partner", "place", "direction", "destination", "currency"), "VARCHAR")
     columns, db = texts | {"agreement": "BIGINT", "units": "BIGINT"}, tables.db
-    unmatched = _price_sql("CASE WHEN answer_ms IS NULL THEN 0 ELSE units END")
+    unmatched = price_sql("CASE WHEN answer_ms IS NULL THEN 0 ELSE units END")
     with tables.transaction():
         create_table(db, "reported", columns, [{"partner": name, **price._asdict()} for name, price in prices])
         rows = [
@@ -159,14 +160,9 @@ def store_reported_prices(
                 AND NOT is_ours AND standing IS NULL
                 AND (price IS DISTINCT FROM {unmatched} OR record.direction <> known.direction)
             RETURNING record.partner, start_ms // {DAY_MS}""").fetchall()
-        changed += db.execute(f"""UPDATE book.settled SET price_theirs = {_price_sql("units")} FROM reported
+        changed += db.execute(f"""UPDATE book.settled SET price_theirs = {price_sql("units")} FROM reported
             WHERE settled.partner = reported.partner AND record_theirs = place AND why = 'called number'
-                AND price_theirs IS DISTINCT FROM {_price_sql("units")}
+                AND price_theirs IS DISTINCT FROM {price_sql("units")}
             RETURNING settled.partner, start_ms // {DAY_MS}""").fetchall()
         tables.reopen_days(set(changed))
         db.execute("DROP TABLE reported; DROP TABLE term")
-
-
-def _price_sql(units: str) -> str:
-    """Return the SQL that converts an amount from 10^-4 of the currency to a decimal number, without floats."""
-    return f"CAST({units} * CAST(0.0001 AS DECIMAL(5, 4)) AS DECIMAL(18, 4))"

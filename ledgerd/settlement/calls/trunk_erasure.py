@@ -12,7 +12,7 @@ from typing import Final
 from ledger.errors import StoreError
 from ledgerd.cdr.mentions import MentionFinder
 from ledgerd.settlement.calls.call_database import FILE_NAME, DatabaseReader, open_read_only, open_to_erase
-from ledgerd.settlement.calls.live_matching import ASSUMED_MARK
+from ledgerd.settlement.calls.called_numbers import ASSUMED_MARK
 
 # The database of a closed chain keeps the format of the release that wrote it.
 _TABLES: Final = """SELECT table_name FROM duckdb_columns() SEMI JOIN duckdb_tables() USING (database_oid, table_oid)

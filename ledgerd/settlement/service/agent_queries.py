@@ -12,9 +12,10 @@ from typing import Any, Final
 import msgspec
 
 from ledger.errors import LedgerError
+from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.calls.live_matching import INCOMING, UNKNOWN_NUMBER, HashedCalledNumber
+from ledgerd.settlement.calls.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber
 from ledgerd.settlement.calls.partner_records import TOKEN_BYTES, RecordToMatch, short_token
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.vault.call_destinations import (
@@ -60,7 +61,7 @@ class AgentQueries:
             try:
                 for at in range(0, len(left), CALLS_MAX):
                     indexes = left[at : at + CALLS_MAX]
-                    query = self._make_query(terms, [records[index] for index in indexes])
+                    query = _make_query(terms, [records[index] for index in indexes], recognise=self._recognise)
                     answer = self._find_destinations(agent, query)
                     for index, called in zip(indexes, answer.calls, strict=True):
                         if called is not None:
@@ -77,26 +78,6 @@ class AgentQueries:
         if self._local is not None:
             return self._local(query)
         return msgspec.convert(_query_agent(agent, query), CallDestinations)
-
-    def _make_query(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> DestinationQuery:
-        apart_ms = min(terms.clock_tolerance_ms, CLOCK_OFFSET_MS_MAX)
-        return DestinationQuery(
-            member_id=terms.partner,
-            calls=[(record.record_key.hex(), record.start_ms) for record in records],
-            digits=terms.digits,
-            from_ms=-apart_ms,
-            until_ms=apart_ms,
-            agreement=records[0].key_number,
-            recognise=self._recognise,
-            is_exact=True,
-            with_lrn=terms.schedule is not None,
-            with_call=records[0].key_number not in {0, records[0].link_number},
-            settled={
-                record.record_key.hex(): "incoming" if record.settled_direction == INCOMING else "outgoing"
-                for record in records
-                if record.settled_direction
-            },
-        )
 
     def look_up_parties(self, record_key: str) -> CallParties | None:
         """Return the numbers and Call-ID of one of our records; None if no agent has it. Raises LedgerError."""
@@ -118,6 +99,35 @@ class AgentQueries:
             of_agent = msgspec.convert(response, list[CallParties | None])
             calls = [new or known for new, known in zip(of_agent, calls, strict=True)]
         return calls
+
+
+def look_up_locally(
+    find_destinations: FindDestinations, terms: PartnerTerms, records: Sequence[RecordToMatch]
+) -> list[HashedCalledNumber]:
+    """Return the same as ``AgentQueries.look_up_numbers``, from a function of this process."""
+    calls = find_destinations(_make_query(terms, records)).calls
+    return [UNKNOWN_NUMBER if called is None else _make_hashed_called_number(called) for called in calls]
+
+
+def _make_query(terms: PartnerTerms, records: Sequence[RecordToMatch], *, recognise: bool = False) -> DestinationQuery:
+    apart_ms = min(terms.clock_tolerance_ms, CLOCK_OFFSET_MS_MAX)
+    return DestinationQuery(
+        member_id=terms.partner,
+        calls=[(record.record_key.hex(), record.start_ms) for record in records],
+        digits=terms.digits,
+        from_ms=-apart_ms,
+        until_ms=apart_ms,
+        agreement=records[0].key_number,
+        recognise=recognise,
+        is_exact=True,
+        with_lrn=terms.schedule is not None,
+        with_call=records[0].key_number not in {0, records[0].link_number},
+        settled={
+            record.record_key.hex(): "incoming" if record.settled_direction == INCOMING else "outgoing"
+            for record in records
+            if record.settled_direction
+        },
+    )
 
 
 def _request_parties(agent: Client, path: str, query: PartiesQuery | AllPartiesQuery) -> Any:
@@ -175,4 +185,5 @@ def _make_hashed_called_number(called: CallDestination) -> HashedCalledNumber:
         post_dial_ms=called.post_dial_ms,
         is_failover=called.is_failover,
         lrn=called.lrn,
+        call_id=called.call_id,
     )

@@ -11,7 +11,7 @@ from collections.abc import Generator, Iterable, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
-from functools import partial
+from functools import cache, partial
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final
@@ -22,6 +22,7 @@ from ledger.genesis import Genesis
 from ledger.partner_references import AgreementStarts, ReferenceSecret
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.batches import Batch
 from ledgerd.bookkeeping.facts import AccountFacts, OpenOffer
 from ledgerd.config.options import Address
 from ledgerd.rating.periods import Days
@@ -50,6 +51,8 @@ from ledgerd.settlement.calls.rereading import (
     with_routes_fixed,
 )
 from ledgerd.settlement.disputes.time_shifts import confirm_shifts
+from ledgerd.settlement.legs.erased_calls import read_kept_numbers
+from ledgerd.settlement.legs.writer import LegWriter
 from ledgerd.settlement.messages.account_log import Step
 from ledgerd.settlement.messages.own_journal import Move
 from ledgerd.settlement.messages.settlement_client import SettlementClient
@@ -59,6 +62,7 @@ from ledgerd.settlement.service.alert_texts import AlertDelivery
 from ledgerd.settlement.service.alerts import Webhook
 from ledgerd.settlement.service.automatic_balances import BalancePeriod
 from ledgerd.settlement.service.metrics import ServiceStatus
+from ledgerd.settlement.service.new_legs import BlockLegs, NewLegs
 from ledgerd.settlement.service.restored_calls import RestoredCalls
 from ledgerd.settlement.service.timestamping import TimestampAuthority
 from ledgerd.settlement.statements.billed_prices import BilledPrices
@@ -81,6 +85,7 @@ OK: Final = 200
 """HTTP status of ``/healthz`` if a node is synchronised. With any other status, the node may lack blocks."""
 LOGGED_DIFFERENCES_MAX: Final = 20
 """Maximum number of differences that a step logs. The tables have all of them."""
+_Block = BlockRecords | BlockLegs
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +105,8 @@ class SettleSettings:
     """Whether to ask the nodes for their events. Otherwise the caller wakes the service after each final block."""
     local_agent: FindDestinations | None = field(default=None, kw_only=True)
     """Reads the vault of the only agent without a request."""
+    new_legs: NewLegs | None = field(default=None, kw_only=True)
+    """Has the legs that the agent of the carrier's chain commits with its records."""
     metrics: Address | None = None
     """Address for Prometheus."""
     alert_over: Decimal | None = None
@@ -142,12 +149,8 @@ class SettlementFollower:
             self._settlement.member_id,
             is_shared=settings.local_agent is not None and not self._settlement.is_own_records,
         )
-        self._matching = LiveMatcher(
-            self.tables,
-            self._restored.look_up_numbers,
-            find_billed=self._billed.find,
-            is_own_records=self._settlement.is_own_records,
-        )
+        self._kept = cache(lambda partner: read_kept_numbers(self._settlement.journal_of(partner)))
+        self._calls, self._new_legs = self._make_writer(), settings.new_legs
         self._revisions: dict[str, int] = {}
         self._agents = len(settings.agents)
         self._closing_from_s = None if settings.is_paced else 0.0
@@ -178,6 +181,17 @@ class SettlementFollower:
         self.progress = ServiceStatus()
         self.caught_up = threading.Event()
         """Set once all final blocks have been read for the first time."""
+
+    def _make_writer(self) -> LegWriter | LiveMatcher:
+        """Return what adds calls: as legs to own accounts, or by matching them with a partner's records."""
+        look_up = self._restored.look_up_numbers
+        if not self._settlement.is_own_records:
+            return LiveMatcher(self.tables, look_up)
+        try:
+            return LegWriter(self.tables, look_up, find_billed=self._billed.find, find_kept=self._kept)
+        except StoreError:
+            self.tables.close()
+            raise
 
     @property
     def settlement(self) -> SettlementClient:
@@ -266,6 +280,10 @@ class SettlementFollower:
             return self._settlement.key_store.read_reference_keys() == self._links
         return False
 
+    @property
+    def _has_unreadable_account(self) -> bool:
+        return isinstance(self._calls, LegWriter) and bool(self._calls.unreadable)
+
     def _is_overdue(self, time_ms: int) -> bool:
         return self._overdue_ms is not None and self._overdue_ms <= time_ms
 
@@ -331,10 +349,10 @@ class SettlementFollower:
     def _read_new_blocks(self, client: Client, position: ReadPosition) -> None:
         """Read the blocks after a finished step. Empty ones, such as heartbeats, cost a single statement."""
         height, time_ms = position.height, position.time_ms + 1
-        with closing(self._open_blocks(client, height + 1)) as blocks:
+        with closing(self._open_blocks(client, height + 1, are_new=True)) as blocks:
             for block in blocks:
                 height, time_ms = block.height, max(time_ms, block.time_ms)
-                if not block.is_empty or self._is_overdue(time_ms):
+                if isinstance(block, BlockLegs) or not block.is_empty or self._is_overdue(time_ms):
                     self.quiet_since = None
                     self._add_blocks(chain([block], blocks), height)
                     break
@@ -360,6 +378,7 @@ class SettlementFollower:
 
     def _finish_step(self) -> None:
         self._billed.release()
+        self._kept.cache_clear()
         position, self._overdue_ms = self.tables.read_position(), self.tables.partner_record_due_ms()
         # Reading blocks again may have shown which offer was accepted.
         if self._links and not self._is_stale:
@@ -375,22 +394,23 @@ class SettlementFollower:
             self._update_terms(client)
         if (first_height := reread_height(self.tables)) is not None and self._links:
             self._log.info("reading calls again", from_height=first_height)
-            self._read_moved_calls()
+            if isinstance(self._calls, LegWriter):
+                self._read_moved_calls(self._calls)
             self._read_blocks(client, first_height, self.tables.read_position().height)
             finish_rereading(self.tables)
-            self.is_incomplete |= bool(self._matching.unreadable)
+            self.is_incomplete |= self._has_unreadable_account
 
-    def _read_moved_calls(self) -> None:
+    def _read_moved_calls(self, writer: LegWriter) -> None:
         for partner, days in days_to_reread(self.tables).items():
             try:
                 if (move := self._moves.get(partner)) is not None:
                     for calls in read_moved_calls(self._settlement.journal_of(partner), days):
-                        self._matching.add_moved_calls(calls, move.time_ms)
+                        writer.add_moved_calls(calls, move.time_ms)
             except StoreError:
                 if self._settlement.find_damage(partner) is None:
                     raise
-                self._matching.unreadable.add(partner)
-            if partner in self._matching.unreadable:
+                writer.unreadable.add(partner)
+            if partner in writer.unreadable:
                 # Its journal may have moved calls, so the account is read again once it is repaired.
                 with self.tables.transaction():
                     self.tables.db.execute("DELETE FROM book.applied WHERE partner = ?", [partner])
@@ -414,8 +434,11 @@ class SettlementFollower:
             self._log.warning(
                 "no agreement found", hint="The service starts settling as soon as an agreement is accepted"
             )
-        self._matching.set_terms(agreed.terms)
-        self._matching.unreadable = set(agreed.unreadable)
+        self._calls.set_terms(agreed.terms)
+        if isinstance(self._calls, LegWriter):
+            self._calls.unreadable = set(agreed.unreadable)
+            if self._new_legs is not None:
+                self._new_legs.set_terms(self._calls.maker, agreed, links)
         added_ms = self._earliest_record_ms(agreed.terms)
         node = (lambda time_ms: height_since(client, max(time_ms, added_ms))), partial(self._check_block, client)
         readable = {each.partner for each in agreed.terms}.difference(agreed.unreadable)
@@ -460,7 +483,7 @@ class SettlementFollower:
         """Read final blocks. again_until: they were read before, and are read again up to this one."""
         if again_until is not None and again_until < first_height:
             return
-        with closing(self._open_blocks(client, first_height)) as blocks:
+        with closing(self._open_blocks(client, first_height, are_new=again_until is None)) as blocks:
             self._add_blocks(blocks, first_height, again_until)
         if again_until is not None and (reread_height(self.tables) or 0) <= again_until:
             raise StoreDamaged(
@@ -469,25 +492,58 @@ class SettlementFollower:
                 expected=f"blocks up to height {again_until}",
             )
 
-    def _add_blocks(self, blocks: Iterable[BlockRecords], first_height: int, again_until: int | None = None) -> None:
-        add = self._add_records if again_until is None else self._matching.add_records_again
-        first_ms = min(self.starts.values()) // DAY_MS * DAY_MS
-        records, events, began, last = list[RecordToMatch](), list[ChainEvent](), first_height, None
+    def _add_blocks(self, blocks: Iterable[_Block], first_height: int, again_until: int | None = None) -> None:
+        """Add blocks in steps. A step has either blocks that came with their legs, or others."""
+        step, size, began = list[_Block](), 0, first_height
         for block in blocks:
-            records += [record for record in block.records if record.start_ms >= first_ms]
-            events += block.events
-            last = block
-            self._is_stale |= block.has_news and (again_until is None or self.is_incomplete)
+            if size and _size_of(block) and isinstance(block, BlockLegs) != _has_legs(step):
+                self._add_step(step, is_again=again_until is not None)
+                step, size = [], 0
+            step.append(block)
+            size += _size_of(block)
+            if isinstance(block, BlockRecords):
+                self._is_stale |= block.has_news and (again_until is None or self.is_incomplete)
             if block.height == again_until:
                 break
-            if len(records) >= STEP_RECORDS or block.height - began >= STEP_BLOCKS:
-                add(records, block.height, block.time_ms, events)
-                records, events, began, last = [], [], block.height, None
-        if last is not None:
-            add(records, last.height, last.time_ms, events)
+            if size >= STEP_RECORDS or block.height - began >= STEP_BLOCKS:
+                self._add_step(step, is_again=again_until is not None)
+                step, size, began = [], 0, block.height
+        if step:
+            self._add_step(step, is_again=again_until is not None)
 
-    def _open_blocks(self, client: Client, first_height: int) -> Generator[BlockRecords]:
-        """Yield the records with partners of each final block."""
+    def _add_step(self, blocks: Sequence[_Block], *, is_again: bool) -> None:
+        height, time_ms = blocks[-1].height, blocks[-1].time_ms
+        if _has_legs(blocks):
+            self._add_legs([block for block in blocks if isinstance(block, BlockLegs)], height, time_ms)
+            return
+        read = [block for block in blocks if isinstance(block, BlockRecords)]
+        first_ms = min(self.starts.values()) // DAY_MS * DAY_MS
+        records = [record for block in read for record in block.records if record.start_ms >= first_ms]
+        add = self._calls.add_records_again if is_again else self._add_records
+        add(records, height, time_ms, [event for block in read for event in block.events])
+        self._complete(blocks)
+
+    def _add_legs(self, blocks: Sequence[BlockLegs], height: int, time_ms: int) -> None:
+        assert isinstance(self._calls, LegWriter)
+        legs = [leg for block in blocks for leg in block.batch.legs]
+        left_out = [record for block in blocks for record in block.batch.left_out]
+        self._calls.add_batch(Batch(legs, left_out), height, time_ms)
+        self._note_commit(len(legs) + len(left_out))
+        self._complete(blocks)
+
+    def _complete(self, blocks: Sequence[_Block]) -> None:
+        if self._new_legs is not None and (tx_ids := {tx_id for block in blocks for tx_id in block.tx_ids}):
+            self._new_legs.complete(tx_ids)
+
+    def _note_commit(self, records: int) -> None:
+        self.is_incomplete |= self._has_unreadable_account
+        if records:
+            self._release_ms = now_ms() + IDLE_MS
+            self.pace.note_commit(time.monotonic(), records)
+
+    def _open_blocks(self, client: Client, first_height: int, *, are_new: bool = False) -> Generator[_Block]:
+        """Yield the records with partners of each final block or, if it is new and has them, its legs."""
+        new_legs = self._new_legs if are_new else None
         with open_export(client, first_height) as source:
             if self._genesis is None:
                 self._genesis = decode(source.genesis() or b"", Genesis)
@@ -497,21 +553,30 @@ class SettlementFollower:
             for height, block in enumerate(source.blocks(), first_height):
                 if block.height != height:
                     raise StoreDamaged("the node returned the wrong block", where=client.url, expected=height)
-                yield with_account_heights(reader.read(block), self._moves)
+                legs = None if new_legs is None else new_legs.find(block, self._moves)
+                yield legs or with_account_heights(reader.read(block), self._moves)
 
     def _add_records(
         self, records: Sequence[RecordToMatch], height: int, time_ms: int, events: Sequence[ChainEvent] = ()
     ) -> None:
-        differences = list(filter(_is_billable, self._matching.add_records(records, height, time_ms, events)))
+        differences = list(filter(_is_billable, self._calls.add_records(records, height, time_ms, events) or ()))
         self._events_read += len(events)
-        self.is_incomplete |= bool(self._matching.unreadable)
-        if records:
-            self._release_ms = now_ms() + IDLE_MS
-            self.pace.note_commit(time.monotonic(), len(records))
+        self._note_commit(len(records))
         for one in differences[:LOGGED_DIFFERENCES_MAX]:
             self._log.info("billing difference found", **_log_fields_of(one))
         if len(differences) > LOGGED_DIFFERENCES_MAX:
             self._log.info("further billing differences", count=len(differences) - LOGGED_DIFFERENCES_MAX)
+
+
+def _size_of(block: _Block) -> int:
+    """Return how much a block adds to a step."""
+    if isinstance(block, BlockLegs):
+        return max(len(block.batch.legs) + len(block.batch.left_out), 1)
+    return len(block.records) + len(block.events)
+
+
+def _has_legs(step: Sequence[_Block]) -> bool:
+    return any(isinstance(block, BlockLegs) for block in step)
 
 
 def _open_tables(settings: SettleSettings, chain_id: bytes, member_id: str) -> CallDatabase:

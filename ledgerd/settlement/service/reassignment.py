@@ -21,7 +21,7 @@ from ledgerd.rating.periods import Days, format_period
 from ledgerd.remote.exported_chain import height_since, open_export
 from ledgerd.settlement.accounts.views import CorrectionView
 from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
-from ledgerd.settlement.calls.live_matching import UNKNOWN_NUMBER, HashedCalledNumber, LookUpNumbers
+from ledgerd.settlement.calls.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber, LookUpNumbers
 from ledgerd.settlement.calls.moved_calls import read_moved_records
 from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch
 from ledgerd.settlement.calls.partner_terms import PartnerTerms

@@ -25,7 +25,7 @@ from ledgerd.settlement.accounts.views import ReroutingView, StrandedCalls
 from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
 from ledgerd.settlement.calls.account_calls import read_calendar
 from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.live_matching import UNKNOWN_NUMBER, HashedCalledNumber
+from ledgerd.settlement.calls.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber
 from ledgerd.settlement.calls.partner_records import RecordToMatch
 from ledgerd.settlement.calls.partner_terms import Amendment, PartnerTerms
 from ledgerd.settlement.disputes.corrections import ChangedRecord, check_size, normalize_reason, send_changed_records

@@ -20,7 +20,7 @@ from ledgerd.backup.installation import read_restore_time
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.live_matching import UNKNOWN_NUMBER, HashedCalledNumber, LookUpNumbers
+from ledgerd.settlement.calls.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber, LookUpNumbers
 from ledgerd.settlement.calls.partner_records import RecordToMatch
 from ledgerd.settlement.calls.partner_terms import PartnerTerms, TermsChange
 

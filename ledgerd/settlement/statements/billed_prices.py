@@ -15,13 +15,13 @@ from typing import Final
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.statements.amounts import compute_price
 from ledgerd.audit.statements.files import Row
+from ledgerd.billing.bulk_insert import create_table
+from ledgerd.billing.legs import Leg
 from ledgerd.rating.money import to_call_units
 from ledgerd.rating.periods import format_period, overlaps
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
-from ledgerd.settlement.calls.bulk_insert import create_table
 from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.live_matching import BilledCall
-from ledgerd.settlement.calls.open_records import CallLeg
+from ledgerd.settlement.legs.making import BilledCall
 from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.closed_files import (
@@ -48,7 +48,7 @@ class BilledPrices:
         self._loaded = dict[str, dict[str, Row]]()
         """The rates of each loaded statement."""
 
-    def find(self, partner: str, legs: Sequence[CallLeg]) -> dict[str, BilledCall]:
+    def find(self, partner: str, legs: Sequence[Leg]) -> dict[str, BilledCall]:
         """Return by record how calls were last billed, with present durations. Raises StoreError, duckdb.Error."""
         if (journal := self._settlement.journal_of(partner)) is None:
             return {}
@@ -74,7 +74,7 @@ class BilledPrices:
                 if rate_ids:
                     rates[place] = [self._loaded[digest][rate_id] for rate_id in rate_ids.split()]
         return {
-            leg.place: _with_duration(billed[leg.place][1], -(-leg.talk_ms // 1000), rates.get(leg.place, ()))
+            leg.place: _with_duration(billed[leg.place][1], leg.billed_seconds, rates.get(leg.place, ()))
             for leg in legs
             if leg.place in billed
         }

@@ -88,5 +88,5 @@ class DayDropper:
         db, calls = self._tables.db, [partner, day * DAY_MS, (day + 1) * DAY_MS]
         with self._tables.transaction():
             db.execute("INSERT INTO book.dropped_day VALUES (?, ?, ?)", [partner, day, msgspec.msgpack.encode(counts)])
-            for table in ("settled", "seen", "ported"):
+            for table in ("leg", "ported"):
                 db.execute(f"DELETE FROM book.{table} WHERE partner = ? AND start_ms >= ? AND start_ms < ?", calls)

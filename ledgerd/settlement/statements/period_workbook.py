@@ -12,12 +12,12 @@ from io import BytesIO
 from typing import Any, Final
 
 from ledgerd.rating.periods import Days
+from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.settlement.accounts.lines import count_calls
 from ledgerd.settlement.accounts.views import DOUBT_KINDS, StatementReview
 from ledgerd.settlement.calls.billing_totals import line_amounts, read_destination_lines
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.difference_totals import PeriodBalance, read_balances_by_partner
-from ledgerd.settlement.calls.live_matching import INCOMING
 from ledgerd.settlement.calls.overview import CallQuery, read_differences
 from ledgerd.settlement.statements.statement_rows import (
     SignedRow,

@@ -20,6 +20,7 @@ from ledger.state.statements import DAYS_KEPT, DAYS_KEPT_OF_MONTHS, StatementDig
 from ledger.util.time_units import DAY_MS
 from ledgerd.rating.currencies import has_unusual_places
 from ledgerd.rating.periods import Days, format_period, overlaps
+from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.entries import SIDES, other_side
@@ -31,7 +32,6 @@ from ledgerd.settlement.agreements.iso_rounding import is_iso_agreed
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.day_trees import sum_calls
 from ledgerd.settlement.calls.disputed_calls import iter_calls_unknown_to_partner
-from ledgerd.settlement.calls.live_matching import INCOMING
 from ledgerd.settlement.history.dispute_history import member_index
 from ledgerd.settlement.history.statement_history import SentStatement, chain_days
 from ledgerd.settlement.messages.account_log import Step

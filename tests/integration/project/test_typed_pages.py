@@ -48,7 +48,10 @@ ELSEWHERE = {
     ("docs/start/join.md", "Share a chain"): (2, "tests/integration/carrier/test_invite_and_join.py"),
     ("docs/operate/trunks.md", "Declare a trunk"): (1, "tests/integration/service/test_trunks.py"),
     ("docs/operate/service.md", "Assign trunks"): (1, "tests/integration/service/test_three_carriers.py"),
-    ("docs/operate/privacy.md", "Erase personal data"): (1, "tests/integration/service/test_erasure.py"),
+    ("docs/operate/privacy.md", "Erase personal data"): (
+        1,
+        "tests/integration/carrier_service/erasure/test_erasure.py",
+    ),
     ("docs/operate/service.md", "Check it"): (1, "tests/integration/service/test_three_carriers.py"),
     ("docs/operate/leaving.md", "Close the chain"): (2, "tests/integration/carrier/test_losing_and_leaving.py"),
     ("docs/operate/leaving.md", "Continue on a successor"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),

@@ -1,6 +1,5 @@
 """Each side of a call is billed once, with its corrected duration, or its period cannot be closed."""
 
-import asyncio
 import base64
 import threading
 from functools import partial
@@ -219,23 +218,20 @@ def test_a_call_that_follows_its_trunk_stops_the_closing_until_it_has_its_correc
 
 
 def test_a_call_on_its_way_to_another_account_is_not_restored(alpha, monkeypatch):
-    async def stall(agent):
-        if agent.backlog:
+    def stall(delivery):
+        if delivery.oldest_ms is not None:
             is_delivered.set()
-            await asyncio.to_thread(may_record.wait)
+        return []
 
-    is_delivered, may_record = threading.Event(), threading.Event()
+    is_delivered = threading.Event()
     withdraw_held_call(alpha)
     with monkeypatch.context() as patch:
         patch.setattr("ledgerd.carrier_service.moves.release.SEARCH_S", 0)
-        patch.setattr("ledgerd.agent.agent.Agent._pause_for_intake", stall)
-        try:
-            give_trunk(alpha, "delta")
-            until(is_delivered.is_set)
-            give_trunk(alpha, "beta")
-            assert [calls["reason"] for calls in apply_trunks(alpha, "beta")["stranded"]] == ["untraced"]
-        finally:
-            may_record.set()
+        patch.setattr("ledgerd.agent.delivery.delivery.Delivery._take_unsent", stall)
+        give_trunk(alpha, "delta")
+        until(is_delivered.is_set)
+        give_trunk(alpha, "beta")
+        assert [calls["reason"] for calls in apply_trunks(alpha, "beta")["stranded"]] == ["untraced"]
     assert apply_trunks(alpha, "beta")["restored"] == 1
     expect(alpha, beta=30)
 

@@ -250,6 +250,10 @@ def test_a_call_whose_lrn_is_unknown_gets_no_price_by_its_dialled_number(alpha):
     alpha.record([erased, kept])
     alpha.command("erase", f"+1{erased.caller}", "--reason", "request")
     alpha.rebuild()
+    assert alpha.owed("gamma") == amount([erased, kept], "lrn")
+    for file in alpha.carrier.own_chain.settlement.rglob("erased-calls-*"):
+        file.write_bytes(b"damaged")
+    alpha.rebuild()
     assert alpha.owed("gamma") == amount([kept], "lrn")
     assert [(each["code"], each["value"]) for each in alpha.statement("gamma")["obstacles"]] == [("unpriced", "2")]
 

@@ -46,6 +46,7 @@ from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.messages.terms import PriceRow, Rounding, Terms, price_list_digest
 from ledgerd.settlement.service import follower, reassignment
 from ledgerd.vault.call_destinations import find_destinations, parse_query
+from ledgerd.vault.vault import RoutedRecords
 from tests.ledger.ledger_samples import CHAIN_ID, GENESIS, GENESIS_MS, make_record
 
 NAMES = ("alpha", "beta")
@@ -211,9 +212,9 @@ class Carrier:
         fields["call_id"] = self.call_ids.get(record_key, "")
         return SimpleNamespace(fields={name: SimpleNamespace(value=text.encode()) for name, text in fields.items()})
 
-    def routes_and_callees(self, record_keys: Sequence[bytes]) -> tuple[dict[bytes, str], dict[bytes, bytes]]:
+    def routed_records(self, record_keys: Sequence[bytes]) -> RoutedRecords:
         callees = {key: self.vault[key].encode() for key in record_keys if key in self.vault}
-        return dict.fromkeys(callees, "") | self.routes, callees
+        return RoutedRecords(dict.fromkeys(callees, "") | self.routes, callees, {})
 
     def store_routes(self, routes: dict[bytes, str]) -> None:
         self.routes |= routes

@@ -9,7 +9,8 @@ from hashlib import sha256
 
 from ledger.cdr import Leg
 from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
+from ledgerd.settlement.calls.called_numbers import HashedCalledNumber
+from ledgerd.settlement.calls.live_matching import LiveMatcher
 from ledgerd.settlement.calls.partner_records import RecordToMatch
 from ledgerd.settlement.calls.partner_terms import PartnerTerms, ReportedPrice
 from ledgerd.settlement.messages.terms import PriceRow

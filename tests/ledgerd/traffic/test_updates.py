@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.leg_facts import LegFacts
 from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.leg_facts import LegFacts
 from ledgerd.settlement.calls.step_results import SettledCall, StepResults
 from ledgerd.traffic import updates
 from ledgerd.traffic.exchange_rates import ExchangeRates

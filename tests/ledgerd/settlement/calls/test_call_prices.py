@@ -9,12 +9,12 @@ import msgspec
 import pytest
 
 from ledger.partner_references import NO_CALLER_NUMBER, UNKNOWN_ORIGIN
+from ledgerd.billing.bulk_insert import create_table
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import HOURS, JURISDICTION, ORIGIN, condition_name_sql
 from ledgerd.rating.decks.price_list import PriceList
 from ledgerd.rating.decks.price_list_reader import FOREVER_MS
 from ledgerd.rating.decks.sql_rating import price_calls
-from ledgerd.settlement.calls.bulk_insert import create_table
 from ledgerd.settlement.calls.call_prices import CallPricer
 from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceConditions, PriceRow, conditions_from_terms
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from ledgerd.settlement.calls.call_database import FILE_NAME, KEYS_SUFFIX, CallDatabase
-from ledgerd.settlement.calls.live_matching import UNKNOWN_NUMBER, LiveMatcher
+from ledgerd.settlement.calls.called_numbers import UNKNOWN_NUMBER
+from ledgerd.settlement.calls.live_matching import LiveMatcher
 from ledgerd.settlement.calls.partner_records import RecordToMatch
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS
 

@@ -20,7 +20,8 @@ from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.sensitive_calls import round_times
 from ledgerd.rating.decks.price_conditions import HOURS
 from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.live_matching import UNKNOWN_NUMBER, HashedCalledNumber, LiveMatcher
+from ledgerd.settlement.calls.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber
+from ledgerd.settlement.calls.live_matching import LiveMatcher
 from ledgerd.settlement.calls.partner_records import RecordToMatch
 from ledgerd.settlement.calls.partner_terms import PartnerTerms, ReportedPrice, TermsChange
 from ledgerd.settlement.calls.rereading import start_rereading

@@ -9,9 +9,9 @@ import duckdb
 import pytest
 
 from ledger.cdr import Leg
+from ledgerd.billing.bulk_insert import create_table
 from ledgerd.rating.call_matching import match_calls
 from ledgerd.rating.clock_offset import measure_clock_offset
-from ledgerd.settlement.calls.bulk_insert import create_table
 from ledgerd.settlement.calls.live_matching import LiveMatcher
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, Call, make_day
 from tests.ledgerd.settlement.live_days import Carrier, token

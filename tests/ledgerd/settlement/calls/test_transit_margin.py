@@ -51,3 +51,17 @@ def test_command_says_what_the_margin_excludes(tmp_path: Path) -> None:
         "Excluded revenue: 5.00 EUR. Excluded cost: 0.25 EUR.",
         "The called number of 3 calls is erased, sensitive or not in international form.",
     ]
+
+
+def test_simultaneous_calls_across_chains_are_paired_by_their_ids() -> None:
+    insert = """INSERT INTO book.settled (partner, direction, call_id, start_ms, transit_key, price_ours, prefix,
+        outcome, currency, talk_ms_ours) VALUES (?, ?, ?, 1, 10, 1, '44', 'matched', 'EUR', 60000)"""
+    with closing(CallDatabase(None, b"1", "alpha", 0)) as one, closing(CallDatabase(None, b"2", "alpha", 0)) as two:
+        one.db.executemany(insert, [["ash", "incoming", 1], ["cedar", "outgoing", 2], ["fir", "incoming", None]])
+        two.db.executemany(insert, [["birch", "incoming", 2], ["dune", "outgoing", 1], ["elm", "outgoing", 3]])
+        routes = read_transit_routes([one, two], (0, 0))
+    assert sorted((each.source, each.target) for each in routes) == [
+        ("ash", "dune"),
+        ("birch", "cedar"),
+        ("fir", "elm"),
+    ]

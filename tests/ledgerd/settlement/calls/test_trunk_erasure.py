@@ -8,7 +8,7 @@ from pathlib import Path
 
 from ledgerd.cdr.mentions import MentionFinder
 from ledgerd.settlement.calls.call_database import FILE_NAME, CallDatabase
-from ledgerd.settlement.calls.live_matching import ASSUMED_MARK
+from ledgerd.settlement.calls.called_numbers import ASSUMED_MARK
 from ledgerd.settlement.calls.trunk_erasure import erase_trunks
 
 TRUNK, OTHER = "PJSIP/442079460777-*", "PJSIP/442079460100-*"

@@ -19,6 +19,7 @@ from ledger.errors import ConfigError, FieldError, StoreError
 from ledgerd.agent.routing.held_calls import RoutedCall
 from ledgerd.agent.spool_service import SpoolService
 from ledgerd.carrier.erasure import CarrierErasure, ErasureReport, ErasureRequest, Place, places_of
+from ledgerd.carrier_service.erasure.prices import keep_prices
 from ledgerd.carrier_service.overview import OVERVIEW
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.carrier_service.uploads.routes import UPLOADS
@@ -131,9 +132,10 @@ async def post_erasure(request: web.Request) -> ErasureProgress:
     service, erasures = request.app[SERVICE], request.app[_ERASURES]
     bearer, _ = (service.tokens.require(request, role) for role in ROLES)
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
+    keep = partial(keep_prices, service.carrier, service.chains.get(service.carrier.own_chain.name))
     try:
         asked = msgspec.json.decode(body, type=ErasureRequest)
-        erasure = await asyncio.to_thread(CarrierErasure.begin, service.carrier, service.platform, asked)
+        erasure = await asyncio.to_thread(CarrierErasure.begin, service.carrier, service.platform, asked, keep)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise FieldError(f"invalid request: {error}", where="body") from None
     except ConfigError as error:

@@ -36,3 +36,8 @@ def create_table(db: DuckDBPyConnection, table: str, columns: Mapping[str, str],
     """Create a temporary table with some rows."""
     with json_rows(columns, rows) as source:
         db.execute(f"CREATE OR REPLACE TEMP TABLE {table} AS FROM {source}")
+
+
+def price_sql(units: str) -> str:
+    """Return the SQL that converts an amount from 10^-4 of the currency to a decimal number, without floats."""
+    return f"CAST({units} * CAST(0.0001 AS DECIMAL(5, 4)) AS DECIMAL(18, 4))"

@@ -1,0 +1,122 @@
+"""A carrier that sells to beta and buys from gamma, and calls whose amounts are easy to compute."""
+
+import base64
+import math
+import random
+import shutil
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from typing import NamedTuple
+
+from typer.testing import CliRunner
+
+from ledgerd.cli import ledgerctl
+from tests.integration.service.virtual_kit import VirtualCarrier
+
+ADDRESSES = {"beta": "198.51.100.1", "gamma": "198.51.100.2"}
+CENTS_A_MINUTE = {"beta": {"44": 6, "447": 18}, "gamma": {"44": 3, "447": 12}}
+DAY = datetime.now(UTC).date() - timedelta(3)
+MIDNIGHT_S = datetime.fromisoformat(f"{DAY}T00:00:00Z").timestamp()
+
+
+class Call(NamedTuple):
+    serial: int
+    setup_s: float
+    talk_s: int
+    called: str
+
+    def cdr(self):
+        return {
+            "call_id": f"call-{self.serial}@example.com",
+            "from_tag": "a",
+            "setup_time": f"{self.setup_s:.3f}",
+            "start_time": f"{self.setup_s + 5:.3f}",
+            "end_time": f"{self.setup_s + 5 + self.talk_s:.3f}",
+            "sip_code": "200",
+            "from": f"sip:+3319900{self.serial:04}@example.com",
+            "to": f"sip:{self.called}@example.com",
+            "src_ip": ADDRESSES["beta"],
+            "dst_ip": ADDRESSES["gamma"],
+        }
+
+    def row(self):
+        setup, answer = (f"{datetime.fromtimestamp(int(self.setup_s) + ring, UTC):%F %T}" for ring in (0, 5))
+        return f"{setup},{answer},+3319900{self.serial:04},{self.called},{self.talk_s},{','.join(ADDRESSES.values())}\n"
+
+
+def make_calls(count):
+    dice = random.Random(count)
+    return [
+        Call(serial, MIDNIGHT_S + 900 * serial + dice.uniform(1, 99), dice.randint(20, 600), f"+{block}{serial:03}")
+        for serial in range(count)
+        for block in [dice.choice(["442079460", "447700900"])]
+    ]
+
+
+def amounts_of(calls, rates=CENTS_A_MINUTE):
+    return {
+        partner: Decimal(
+            sum(own["447" if "+447" in call.called else "44"] * math.ceil(call.talk_s / 60) for call in calls)
+        )
+        / 100
+        for partner, own in rates.items()
+    }
+
+
+def deck(cents):
+    rows = "".join(f"{prefix},{rate / 100},60/60\n" for prefix, rate in cents.items())
+    return {"name": "deck.csv", "data": base64.b64encode(f"Prefix,Rate (EUR),Increment\n{rows}".encode()).decode()}
+
+
+class Carrier(VirtualCarrier):
+    def add_partners(self):
+        terms = {"first_day": str(DAY - timedelta(5)), "cycle": "day"}
+        for name, address in ADDRESSES.items():
+            side, direction = ("prices", "incoming") if name == "beta" else ("their_prices", "outgoing")
+            self.request("POST", "/v1/partners", {"partner": name, side: deck(CENTS_A_MINUTE[name]), "terms": terms})
+            trunk = {"partner": name, "direction": direction, "address": [address], "number_format": "international"}
+            self.request("PUT", f"/v1/declared-trunks/{name}", trunk)
+
+    def deliver(self, calls, source):
+        if source == "live":
+            self.post_cdrs(call.cdr() for call in calls)
+        else:
+            header = "Setup Time,Answer Time,Calling Number,Called Number,Billsec,Orig IP,Term IP\n"
+            self.import_file(header + "".join(call.row() for call in calls), choices={"timezone": "UTC"})
+        self.wait_until_idle()
+
+    def back_up(self):
+        folder = self.carrier.path.parent
+        self.command("backup", folder / "carrier.backup")
+        return folder / "carrier.backup"
+
+    def put_back(self, backup, part):
+        """Stop, restore a backup into a new directory, copy a part of it, and start again."""
+        self.stop()
+        restored = backup.with_name("restored")
+        self.run("restore", backup, restored)
+        shutil.rmtree(self.carrier.path / part)
+        shutil.copytree(restored / part, self.carrier.path / part)
+        self.restart()
+
+    def run(self, *words):
+        return (
+            CliRunner()
+            .invoke(ledgerctl.app, list(map(str, words)), env={"LEDGERD_HOME": str(self.carrier.path)})
+            .output
+        )
+
+    def rebuild_database(self):
+        self.stop()
+        (self.carrier.own_chain.settlement / "calls.duckdb").unlink()
+        self.restart()
+        self.wait_until_idle()
+
+    def close_day(self):
+        amounts = {}
+        for partner in ADDRESSES:
+            account = f"/chains/{partner}-own/v1/settlement"
+            self.request("POST", f"{account}/balances", {"partner": partner, "period": str(DAY), "step": "send"})
+            (payment,) = self.request("GET", f"{account}/statements/{partner}/{DAY}")["payments"]
+            amounts[partner] = Decimal(payment["amount"])
+        return amounts
