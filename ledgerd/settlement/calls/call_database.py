@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from threading import Event, Lock
+from threading import Event, Lock, get_ident
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from ledger.errors import ConfigError, StoreError, StoreLocked
@@ -325,6 +325,8 @@ class CallDatabase(LocalReader):
         self._closed: defaultdict[str, set[int]] | None = None
         """By partner, the days in the table ``closed_day``, once they have been read."""
         self._cursors, self._cursors_lock = 0, Lock()
+        self._writer: int | None = None
+        """The thread that has begun a transaction."""
         self._is_used = True
         """Whether a query or transaction may have filled DuckDB's cache since it was last released."""
         self._deleted = None if path is None else path.with_name(f"{path.name}.deleted")
@@ -411,7 +413,10 @@ class CallDatabase(LocalReader):
 
     @contextmanager
     def cursor(self) -> Iterator[DuckDBPyConnection]:
-        """Yield a connection for one query."""
+        """Yield a connection for one query. During a transaction, its thread sees what that has written."""
+        if self._writer == get_ident():
+            yield self.db
+            return
         with self._cursors_lock:
             self._cursors += 1
             self._is_used = True
@@ -555,11 +560,17 @@ class CallDatabase(LocalReader):
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
-        """Write all changes of a ``with`` block, or none. Raises StoreError."""
+        """Write all changes of a ``with`` block, or none. Raises StoreError.
+
+        Within another transaction, it is a part of that one, and an error in it must end both.
+        """
         import duckdb
 
+        if self._writer == get_ident():
+            yield
+            return
         self.db.execute("BEGIN")
-        self._is_used = True
+        self._is_used, self._writer = True, get_ident()
         try:
             yield
             self.db.execute("COMMIT")
@@ -571,8 +582,21 @@ class CallDatabase(LocalReader):
             with suppress(Exception):
                 self.db.execute("ROLLBACK")
             if isinstance(error, duckdb.Error):
+                self.damage = error if is_damage(error) else self.damage
                 raise StoreError(f"cannot write to the settlement database: {_first_line(error)}") from None
             raise
+        finally:
+            self._writer = None
+
+    def fetch_cached(self, query: str, *values: str | int) -> Sequence[Any]:
+        """Return a small result. That of an open transaction is not shared with other threads."""
+        return self.fetch_rows(query, values) if self._writer == get_ident() else super().fetch_cached(query, *values)
+
+    def fetch_by_partner(self, query: str) -> Mapping[str, Sequence[Any]]:
+        """Return the rows of a small result by its first column, the partner."""
+        if self._writer == get_ident():
+            return _Snapshot(self.db, is_current_format=True).fetch_by_partner(query)
+        return super().fetch_by_partner(query)
 
     def partner_record_due_ms(self) -> int | None:
         """Return when the next waiting record becomes a difference, None if none is waiting."""

@@ -1,7 +1,8 @@
 """Reads calls from the chain again when an agreement, a rate notice or a correction changes them.
 
 The calls of the affected days are removed, and added again by the same steps as new ones. So the result is that of a
-new database. The progress is stored, so that the work continues after a restart.
+new database. On a private chain, the progress is stored, so that the work continues after a restart. The
+legs of own accounts are replaced in one transaction.
 
 Source: docs/settle/partners.md, "Follow the calls".
 """
@@ -35,6 +36,18 @@ class KnownNumber(NamedTuple):
     trunk: str
     transit_key: int | None
     product: str
+
+
+class _Window(NamedTuple):
+    """The days whose calls with a partner a change affects."""
+
+    partner: str
+    first_day: int
+    last_day: int
+    floor_day: int
+    """The first day whose records can be read."""
+    height: int
+    """Reading begins with this block, or an earlier one."""
 
 
 def find_unapplied(tables: DatabaseReader, terms: Sequence[PartnerTerms]) -> list[tuple[str, TermsChange]]:
@@ -99,27 +112,47 @@ def start_rereading(
     changes, position = find_unapplied(tables, terms), tables.read_position()
     if not changes:
         return
+    windows = []
+    for partner, change in changes:
+        floor = first_key_days.get(partner, _LAST_DAY)
+        first, last = max(change.first_day, floor), _LAST_DAY if change.last_day is None else change.last_day
+        has_read_calls = position.height > 0 and first * DAY_MS <= position.time_ms + EARLY_MS
+        if first <= last and (has_read_calls or partner in moved):
+            windows.append(
+                _Window(partner, first, last, floor, change.height if change.is_in_block else position.height)
+            )
+    heights = [window.height for window in windows]
+    if windows and tables.has_legs:
+        # Before anything is written, because this may be a part of a longer transaction.
+        first_ms = min(window.first_day for window in windows) * DAY_MS
+        check_block(max(min(height_since(first_ms - EARLY_MS), *heights), 1))
     with tables.transaction():
         _store_calendars(tables, [one for one in terms if any(partner == one.partner for partner, _ in changes)])
-        heights = []
         for partner, change in changes:
             tables.db.execute("INSERT INTO book.applied VALUES (?, ?)", [partner, change.key])
-            floor = first_key_days.get(partner, _LAST_DAY)
-            first, last = max(change.first_day, floor), _LAST_DAY if change.last_day is None else change.last_day
-            has_read_calls = position.height > 0 and first * DAY_MS <= position.time_ms + EARLY_MS
-            if first <= last and (has_read_calls or partner in moved):
-                _reopen_days(tables, partner, first, last)
-                if tables.has_legs:
-                    _remove_legs(tables, partner, first, last)
-                else:
-                    _remove_calls(tables, partner, first, last, floor)
-                query = "DELETE FROM book.quality WHERE partner = ? AND day BETWEEN ? AND ?"
-                tables.db.execute(query, [partner, first, last])
-                heights.append(change.height if change.is_in_block else position.height)
-        if heights:
+        for window in windows:
+            _remove_window(tables, window)
+        if windows:
             # A call that was shifted to a later time may be in a block before that time.
             shift_ms = max([0, *(shift.shift_ms for one in terms for shift in one.shifts)])
             check_block(_restart(tables, heights, lambda time_ms: height_since(time_ms - shift_ms)))
+
+
+def _remove_window(tables: CallDatabase, window: _Window) -> None:
+    partner, first_day, last_day, floor_day, _ = window
+    _reopen_days(tables, partner, first_day, last_day)
+    if tables.has_legs:
+        _remove_legs(tables, partner, first_day, last_day)
+    else:
+        _remove_calls(tables, partner, first_day, last_day, floor_day)
+    query = "DELETE FROM book.quality WHERE partner = ? AND day BETWEEN ? AND ?"
+    tables.db.execute(query, [partner, first_day, last_day])
+
+
+def mark_outdated(tables: CallDatabase) -> None:
+    """Have readers wait, as they do while calls are read again, until ``finish_rereading``."""
+    with tables.transaction():
+        tables.db.execute("UPDATE book.about SET reread_height = coalesce(reread_height, height + 1)")
 
 
 def _store_calendars(tables: CallDatabase, terms: Sequence[PartnerTerms]) -> None:

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Generator, Iterable, Sequence
-from contextlib import closing, suppress
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
 from functools import cache, partial
@@ -45,6 +45,7 @@ from ledgerd.settlement.calls.rereading import (
     days_to_reread,
     find_unapplied,
     finish_rereading,
+    mark_outdated,
     reread_height,
     start_rereading,
     with_added_agents,
@@ -387,11 +388,37 @@ class SettlementFollower:
 
     def _apply_terms(self, client: Client) -> None:
         """Read the agreements and messages if they may have changed, and then the calls that they affect."""
-        if self._is_stale or self._settlement.key_store.read_reference_keys() != self._links:
-            self._update_terms(client)
-        while self.tables.needs_dropped_calls:
+        self._is_stale |= self._settlement.key_store.read_reference_keys() != self._links
+        if self._is_stale or self.tables.needs_dropped_calls:
             self._is_stale, self.tables.needs_dropped_calls = True, False
-            self._update_terms(client)
+            links, agreed = self._read_terms()
+            with self._superseding(self._restored.with_changes(agreed.terms)) if links else nullcontext():
+                self._update_terms(client, links, agreed)
+                while self.tables.needs_dropped_calls:
+                    self._is_stale, self.tables.needs_dropped_calls = True, False
+                    self._update_terms(client, *self._read_terms())
+                self._read_again(client)
+        else:
+            self._read_again(client)
+
+    @contextmanager
+    def _superseding(self, terms: Sequence[PartnerTerms]) -> Iterator[None]:
+        """Keep the legs of own accounts as they are until all that changed terms affect have been replaced."""
+        if not self.tables.has_legs or not find_unapplied(self.tables, terms):
+            yield
+            return
+        mark_outdated(self.tables)
+        try:
+            with self.tables.transaction():
+                yield
+        except BaseException:
+            self._is_stale = True
+            self._billed.release()
+            raise
+        # Readers may have stored what they saw before the commit.
+        self._terms_reads += 1
+
+    def _read_again(self, client: Client) -> None:
         if (first_height := reread_height(self.tables)) is not None and self._links:
             self._log.info("reading calls again", from_height=first_height)
             if isinstance(self._calls, LegWriter):
@@ -423,11 +450,11 @@ class SettlementFollower:
         if client.get_response("/healthz", bytes_max=HEALTH_BYTES)[0] == OK:
             self._add_records([], height, time_ms)
 
-    def _update_terms(self, client: Client) -> None:
+    def _read_terms(self) -> tuple[list[ReferenceSecret], AgreedTerms]:
+        """Read the keys and terms of all agreements, and price further calls by them."""
         links, agreed = update_keys_and_read_terms(self._settlement, read_events(self.tables))
-        first_days = agreed.first_days(links)
         if (not links or links != self._links) and self._settlement.key_store.links.exists():
-            self.tables.delete_prefixes_without_key(first_days)
+            self.tables.delete_prefixes_without_key(agreed.first_days(links))
         for problem in agreed.problems:
             self._log.warning("agreement incomplete", why=problem)
         if not links and not self.is_incomplete:
@@ -439,7 +466,11 @@ class SettlementFollower:
             self._calls.unreadable = set(agreed.unreadable)
             if self._new_legs is not None:
                 self._new_legs.set_terms(self._calls.maker, agreed, links)
-        added_ms = self._earliest_record_ms(agreed.terms)
+        return links, agreed
+
+    def _update_terms(self, client: Client, links: list[ReferenceSecret], agreed: AgreedTerms) -> None:
+        """Remove the calls that changed terms affect, so that they are read again."""
+        first_days, added_ms = agreed.first_days(links), self._earliest_record_ms(agreed.terms)
         node = (lambda time_ms: height_since(client, max(time_ms, added_ms))), partial(self._check_block, client)
         readable = {each.partner for each in agreed.terms}.difference(agreed.unreadable)
         journals = {partner: self._settlement.journal_of(partner) for partner in readable}

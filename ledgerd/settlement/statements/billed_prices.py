@@ -82,7 +82,7 @@ class BilledPrices:
     def release(self) -> None:
         """Drop what was loaded."""
         while self._loaded:
-            self._db.execute(f"DROP TABLE billed_{self._loaded.popitem()[0]}")
+            self._db.execute(f"DROP TABLE IF EXISTS billed_{self._loaded.popitem()[0]}")
 
     def _load(self, journal: OwnJournal, digest: str) -> None:
         if digest in self._loaded:

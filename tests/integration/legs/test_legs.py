@@ -20,7 +20,7 @@ from ledgerd.settlement.legs.writer import LegWriter
 from ledgerd.vault.vault import Vault
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
-from tests.integration.service.whole_way_kit import speed_up, until, until_equal
+from tests.integration.service.whole_way_kit import RefusedError, speed_up, until, until_equal
 from tests.integration.statements.forgeries import rows_of
 from tests.integration.statements.kit import get
 from tests.unpacking import install_release
@@ -107,6 +107,33 @@ def test_a_deck_that_arrives_between_the_commit_and_finality_applies(alpha, monk
         alpha.advance(30)
         alpha.request("POST", "/v1/partners/beta/rates", {"prices": deck(rates["beta"]), "first_day": str(DAY)})
         alpha.advance(30)
+    alpha.wait_until_idle()
+    assert alpha.close_day() == amounts_of(calls, rates)
+
+
+def test_a_backdated_deck_replaces_all_legs_or_none(alpha, monkeypatch):
+    def fail_at_second_step(writer, records, *rest):
+        if records:
+            steps.append(len(records))
+        if len(steps) > 1:
+            raise StoreError("the disk is full")
+        add_again(writer, records, *rest)
+
+    calls, rates = make_calls(10), CENTS_A_MINUTE | {"beta": {"44": 7, "447": 20}}
+    steps, add_again, total = [], LegWriter.add_records_again, "SELECT sum(price) FROM book.leg WHERE partner = 'beta'"
+    alpha.add_partners()
+    alpha.deliver(calls[:5], "live")
+    alpha.deliver(calls[5:], "live")
+    with monkeypatch.context() as patch:
+        patch.setattr("ledgerd.settlement.service.follower.STEP_RECORDS", 1)
+        patch.setattr(LegWriter, "add_records_again", fail_at_second_step)
+        alpha.request("POST", "/v1/partners/beta/rates", {"prices": deck(rates["beta"]), "first_day": str(DAY)})
+        until(lambda: len(steps) > 1)
+        with pytest.raises(RefusedError, match="409"):
+            alpha.close_day()
+        alpha.stop()
+    assert read_rows(alpha, total) == [(amounts_of(calls)["beta"],)]
+    alpha.restart()
     alpha.wait_until_idle()
     assert alpha.close_day() == amounts_of(calls, rates)
 

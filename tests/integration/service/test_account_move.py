@@ -313,6 +313,13 @@ def read_and_erase_former_chain(alpha, first):
     assert find(kit.MOBILE) == []
 
 
+def erase_without_keeping_digits(alpha):
+    """Erase as release 1.3 did. Retention leaves the same."""
+    alpha.command("erase", f"+{ERASED}", "--reason", "request")
+    (kept,) = alpha.carrier.own_chain.settlement.rglob("erased-calls-*")
+    kept.unlink()
+
+
 def test_erased_calls_keep_their_billed_prices_after_a_rebuild(alpha):
     beta = OwnAccount(alpha, "beta")
     alpha.start()
@@ -323,7 +330,7 @@ def test_erased_calls_keep_their_billed_prices_after_a_rebuild(alpha):
     change_rates(alpha, deck(2))
     until_equal(beta.total, -2222)
     beta.close(1, 1)
-    alpha.command("erase", f"+{ERASED}", "--reason", "request")
+    erase_without_keeping_digits(alpha)
     alpha.rebuild()
     until_equal(beta.total, -2222)
     correct(alpha, 0, 100, 50)
@@ -346,7 +353,7 @@ def test_a_corrected_call_keeps_its_billed_rate_after_an_erasure_and_a_rebuild(a
     beta.close(1, 1)
     correct(alpha, 0, 1000, 300)
     correct(alpha, 1, 10, 4)
-    alpha.command("erase", f"+{ERASED}", "--reason", "request")
+    erase_without_keeping_digits(alpha)
     alpha.rebuild()
     until_equal(beta.total, -608)
     assert billed(beta.close(2, 2)) == {300: 600, 4: 8}
