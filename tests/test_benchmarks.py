@@ -76,7 +76,7 @@ KEYS = {
         "wholesale_rss_mb",
         "wholesale_threads",
         "wholesale_start_s",
-        *("wholesale_cpu_ratio", "wholesale_steady_us", "wholesale_steady_ratio"),
+        *("wholesale_cpu_ratio", "wholesale_steady_us", "wholesale_steady_ratio", "wholesale_import_us"),
         *("wholesale_partners_cpu_ratio", "wholesale_partners_rss_mb", "wholesale_partners_threads"),
         *("wholesale_partners_idle_percent", "wholesale_partners_start_s", "wholesale_partners_page_ms"),
         *("wholesale_file_s", "wholesale_file_ratio"),

@@ -19,7 +19,7 @@ STEADY_S: Final = sized(60, 1)
 
 
 def run() -> list[Figure]:
-    """Post calls in a burst and at a steady rate, and then to a standalone agent and node."""
+    """Post calls in a burst and at a steady rate, import others, and then post some to a standalone agent and node."""
     with installed(SHAPE, make_partners(SHAPE)) as service:
         empty_bytes, calls = service.stored_bytes(), service.recent_calls(CALLS)
         empty_vaults = service.vault_bytes()
@@ -32,6 +32,8 @@ def run() -> list[Figure]:
         count = CALLS + CALLS_PER_S * STEADY_S
         call_bytes = (service.stored_bytes() - empty_bytes) / count
         vault_bytes, router_bytes = (growth / count for growth in map(sub, service.vault_bytes(), empty_vaults))
+        with service.running():
+            import_us = service.measure_import_us(CALLS // 2)
     standalone_us = _standalone_us(service)
     label, ratio = f"the reference carrier with {SHAPE.partners} partners", "over that of a standalone agent and node"
     return [
@@ -40,7 +42,8 @@ def run() -> list[Figure]:
         Figure("wholesale_cpu_ratio", ratio, burst_us / standalone_us, "", target=2, at_most=True),
         Figure("wholesale_steady_us", f"its CPU time for a call at {CALLS_PER_S} a second", steady_us, "us"),
         Figure("wholesale_steady_ratio", ratio, steady_us / standalone_us, "", target=3, at_most=True),
-        Figure("wholesale_call_bytes", "what it stores for a call", call_bytes, "bytes", target=800, at_most=True),
+        Figure("wholesale_import_us", "its CPU time for a call of an imported export", import_us, "us"),
+        Figure("wholesale_call_bytes", "what it stores for a call", call_bytes, "bytes", target=700, at_most=True),
         Figure("wholesale_vault_bytes", "of which in the vault", vault_bytes, "bytes", target=220, at_most=True),
         Figure("wholesale_router_bytes", "and to recognise repeated CDRs", router_bytes, "bytes"),
         Figure("wholesale_rss_mb", "its memory", megabytes, "MB"),

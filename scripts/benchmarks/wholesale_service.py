@@ -10,6 +10,8 @@ from contextlib import closing, contextmanager
 from datetime import UTC, datetime
 from http import HTTPStatus
 from importlib.util import find_spec
+from itertools import islice
+from math import ceil
 from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
@@ -35,7 +37,7 @@ WARM_UP_CALLS: Final = scaled(2_000, 10)
 """They create the files and tables, and load the code, which is not a cost of further calls."""
 SHAPE: Final = Shape(
     today=datetime.now(UTC).date(),
-    partners=scaled(20, 2),
+    partners=scaled(20, 3),
     with_ledgerd=0,
     days=scaled(11, 1),
     prefixes=sized(50_000, 300),
@@ -45,6 +47,9 @@ DAYS_WITH_ONE_DECK: Final = scaled(4, 1)
 POLL_S: Final = scaled(3.0, 0.2)
 QUIET_S: Final = scaled(20.0, 0.2)
 QUIET_SHARE: Final = 0.1
+IMPORT_DRAWS: Final = 50
+"""The most calls that are drawn for each row of an export."""
+EXPORT_HEADER: Final = "Call-ID,Setup Time,Answer Time,Calling Number,Called Number,Billsec,Orig IP,Term IP\n"
 
 
 class WholesaleService:
@@ -126,6 +131,22 @@ class WholesaleService:
         self.wait_until_priced()
         return max(1e6 * (self.cpu_s() - before_s) / sum(map(len, batches)), 1.0)
 
+    def measure_import_us(self, count: int) -> float:
+        """Import an export of earlier calls; return the CPU time for a call, until all are priced.
+
+        The export has one number for each call, so it has no failovers, and no trunks that need a prefix or a port.
+        """
+        last_ms = now_ms() - 2 * HOUR_MS
+        drawn = (self.traffic.call_at(last_ms - 1_000 * back // CALLS_PER_S) for back in range(IMPORT_DRAWS * count))
+        calls = [call._replace(refused_by=None) for call in islice(filter(_has_plain_trunks, drawn), count)][::-1]
+        export, before_s = EXPORT_HEADER + "".join(map(_export_row, calls)), self.cpu_s()
+        upload = self.api.post("/v1/uploads?name=calls.csv", export.encode(), content_type="application/octet-stream")
+        self.request("POST", f"/v1/uploads/{upload['id']}/import", {"choices": {"timezone": "UTC"}})
+        self.calls += calls
+        self._cdrs += len(calls)
+        self.wait_until_priced()
+        return 1e6 * (self.cpu_s() - before_s) / len(calls)
+
     def post(self, calls: Sequence[Call]) -> None:
         """Post the CDRs of calls, some of them late or twice."""
         cdrs = list(self.traffic.arrivals(calls))
@@ -176,6 +197,20 @@ def installed(shape: Shape, partners: Sequence[Partner]) -> Iterator[WholesaleSe
     """Yield a stopped service in a temporary directory."""
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
         yield WholesaleService(Path(directory), shape, partners)
+
+
+def _has_plain_trunks(call: Call) -> bool:
+    return not any(tariff.trunk.tech_prefix or tariff.trunk.port for tariff in (call.customer, call.supplier))
+
+
+def _export_row(call: Call) -> str:
+    setup, answer = (
+        f"{datetime.fromtimestamp(time_ms // 1000, UTC):%F %T}"
+        for time_ms in (call.setup_ms, call.setup_ms + call.ring_ms)
+    )
+    times = f"{setup},{answer if call.talk_ms else ''}"
+    addresses = f"{call.customer.trunk.address},{call.supplier.trunk.address}"
+    return f"{call.call_id},{times},+{call.caller},+{call.called},{ceil(call.talk_ms / 1000)},{addresses}\n"
 
 
 def _deck_reader_module() -> str:
