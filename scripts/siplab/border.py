@@ -22,7 +22,7 @@ SILENT_PORT = 9
 ROUTING = "    $avp(way) = DOWNSTREAM;\n"
 """The place to edit in docs/kamailio/kamailio.cfg."""
 LISTEN = "listen=LISTEN_ON\n"
-LAST_MODULE = 'loadmodule "acc_json.so"\n'
+LAST_MODULE = 'loadmodule "http_client.so"\n'
 DISPATCHER = """loadmodule "ctl.so"
 loadmodule "dispatcher.so"
 modparam("ctl", "binrpc", "udp:127.0.0.1:{control}")
@@ -93,8 +93,6 @@ class Border:
             text = text.replace(known, changed)
         (edited / CONFIG.name).write_text(text)
         self.dispatch([])
-        for name in ("calls.cfg", "phone.cfg"):
-            (edited / name).write_bytes(CONFIG.with_name(name).read_bytes())
         own = {
             "LISTEN_ON": f"udp:{self.place.host}:{self.address[1]}",
             "CUSTOMERS": f'"sip:{self.place.host}:{self.callee.port}"',

@@ -15,6 +15,9 @@ from pathlib import Path
 from siplab.places import LOOPBACK
 from siplab.sip import LabError
 
+CONFIGS = Path(__file__).resolve().parents[2] / "docs" / "kamailio"
+INCLUDED_FILES = ("ledger.cfg", "calls.cfg", "phone.cfg")
+"""Taken from the directory of the configuration, or else from CONFIGS."""
 MODULES = Path("/usr/lib/x86_64-linux-gnu/kamailio/modules")
 NEEDED_PROGRAMS = {"kamailio": "kamailio", "rtpengine": "rtpengine-daemon"}
 NEEDED_MODULES = {
@@ -23,7 +26,7 @@ NEEDED_MODULES = {
     "json.so": "kamailio-json-modules",
     "jansson.so": "kamailio-extra-modules",
 }
-"""What docs/kamailio/kamailio.cfg loads beyond Debian's plain kamailio package, and the package of each."""
+"""What the files in docs/kamailio load beyond Debian's plain kamailio package, and the package of each."""
 
 PHONE_MODULES = {"websocket.so": "kamailio-websocket-modules", "auth_ephemeral.so": "kamailio-autheph-modules"}
 """What docs/kamailio/phone.cfg loads besides."""
@@ -158,9 +161,10 @@ async def start_kamailio(
     local.write_text("".join(f"#!define {name} {value}\n" for name, value in settings.items()))
     try:
         shutil.copyfile(config, folder / "kamailio.cfg")
-        for included in (config.with_name("calls.cfg"), config.with_name("phone.cfg")):
-            if included.exists():
-                shutil.copyfile(included, folder / included.name)
+        for name in INCLUDED_FILES:
+            own = config.with_name(name)
+            included = own if own.exists() else CONFIGS / name
+            (folder / name).write_bytes(included.read_bytes())
     except OSError as error:
         raise LabError(f"{config} cannot be read: {error.strerror}") from None
     arguments = ["-DD", "-E", "-f", str(folder / "kamailio.cfg"), "-m", "64", "-M", str(private_mib)]

@@ -20,7 +20,7 @@ from siplab.calls import ANSWERS, CALLER, Exchange, ask_rtpengine
 from siplab.lab import CONFIG, ping_proxy, until
 from siplab.media import MediaSession
 from siplab.places import Place
-from siplab.programs import free_udp_port, missing_packages, start_kamailio, start_rtpengine
+from siplab.programs import PRIVATE_MIB, free_udp_port, missing_packages, start_kamailio, start_rtpengine
 from siplab.sink import Sink
 from siplab.sip import Callee, Caller, Dialog, Endpoint, Message, new_branch, reply, sdp, sdp_port, tag_of, uri_of
 
@@ -102,6 +102,8 @@ class FarPhone(AskedAgain, Callee):
 class Proxy:
     """Kamailio with its rtpengine, two phones, and a sink for the CDRs."""
 
+    private_mib = PRIVATE_MIB
+
     def __init__(self, folder: Path, settings: dict[str, str], config: Path = CONFIG, **rtpengine: int) -> None:
         self.sink = Sink("token", lambda _cdr: None)
         self.media: list[MediaSession] = []
@@ -134,7 +136,7 @@ class Proxy:
 
     async def start(self) -> None:
         """Start Kamailio and wait until it answers."""
-        self._kamailio = await start_kamailio(self._folder, self._config, self._settings)
+        self._kamailio = await start_kamailio(self._folder, self._config, self._settings, private_mib=self.private_mib)
         self._ending.push_async_callback(self._kamailio.stop)
         await ping_proxy(self.exchange, self._kamailio)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import shutil
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -154,7 +153,6 @@ async def test_the_proxy_forwards_a_call_with_its_signatures(tmp_path: Path, has
     if route == AT_ONCE:
         added = added.replace("$T_reply_code == 486 && ", "")
     config.write_text(text.replace(f"{route} {{\n", f"{route} {{\n{added}"))
-    shutil.copy(CONFIG.with_name("calls.cfg"), folder)
     first, second = (f"a.b.{kind};info=<https://cert.example/a>;alg=ES256;ppt={kind}" for kind in ("shaken", "div"))
     with StubNode() as node:
         url = {"CALLS_URL": f'"{node.url}"'} if has_node else {}

@@ -103,7 +103,7 @@ def configuration(database_url: str, hep_port: int, other: Callee) -> str:
     mirror = mirror.replace("10.0.0.5:9060", f"127.0.0.1:{hep_port}")
     gateway = f"{other.host}:{other.port}"
     insertions = {
-        'loadmodule "acc_json.so"\n': f"""loadmodule "db_mysql.so"\nloadmodule "corex.so"
+        'loadmodule "http_client.so"\n': f"""loadmodule "acc.so"\nloadmodule "db_mysql.so"\nloadmodule "corex.so"
             modparam("acc", "db_url", "{database_url}")\n{parameters}{mirror}""",
         "route[WITHIN_DIALOG] {\n": 'if (is_method("BYE")) { setflag(1); }\n',
         "\n    if (!t_check_trans()) {\n": flags,

@@ -46,10 +46,10 @@ def checked(config: Path) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.system
 @needs_kamailio
-@pytest.mark.parametrize("name", ["kamailio", "kamailio-acc", "vq-reports"])
+@pytest.mark.parametrize("name", ["kamailio", "ledger", "kamailio-acc", "vq-reports"])
 def test_kamailio_takes_the_configuration(tmp_path, name):
-    config = Path(shutil.copy(CONFIGS / f"{name}.cfg", tmp_path))
-    done = checked(config)
+    shutil.copytree(CONFIGS, tmp_path, dirs_exist_ok=True)
+    done = checked(tmp_path / f"{name}.cfg")
     output = done.stdout + done.stderr
     assert (done.returncode, "config file ok" in output, "ERROR" in output) == (0, True, False), output
 
@@ -59,7 +59,7 @@ def test_kamailio_takes_the_configuration(tmp_path, name):
 @pytest.mark.skipif(bool(missing_packages(PHONE_MODULES)), reason="no modules for browsers")
 def test_browser_configuration_is_valid_only_with_a_phone_secret(tmp_path):
     """With all that it may have; and it names what must be set."""
-    for name in ("kamailio.cfg", "calls.cfg", "phone.cfg"):
+    for name in ("kamailio.cfg", "ledger.cfg", "calls.cfg", "phone.cfg"):
         shutil.copy(CONFIGS / name, tmp_path)
     settings = {
         "PHONE_PORT": "tcp:127.0.0.1:8088",
@@ -81,6 +81,17 @@ def test_browser_configuration_is_valid_only_with_a_phone_secret(tmp_path):
     assert (done.returncode, "config file ok" in output, "ERROR" in output) == (0, True, False), output
 
 
+@pytest.mark.system
+@needs_kamailio
+def test_calls_cfg_of_an_earlier_release_is_rejected(tmp_path):
+    """Its event routes would write no CDRs."""
+    shutil.copytree(CONFIGS, tmp_path, dirs_exist_ok=True)
+    (tmp_path / "kamailio-local.cfg").write_text('#!define CALLS_URL "http://127.0.0.1:8081"\n')
+    assert checked(tmp_path / "kamailio.cfg").returncode == 0
+    (tmp_path / "calls.cfg").write_text(re.sub(r".*_DIALOG_.*\n", "", (CONFIGS / "calls.cfg").read_text()))
+    assert checked(tmp_path / "kamailio.cfg").returncode != 0
+
+
 def with_answers() -> str:
     """Return kamailio.cfg with what voice-metrics.md says to add for rtpengine's answers."""
     document = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text()
@@ -91,7 +102,7 @@ def with_answers() -> str:
     assert post
     text = (CONFIGS / "kamailio.cfg").read_text()
     text = text.replace("\nrequest_route {", f"\n{parameters}\nrequest_route {{")
-    called = text.replace("    route(MEDIA_COUNTERS);\n", "    route(MEDIA_COUNTERS);\n    route(MEDIA_ANSWER);\n")
+    called = text.replace("route(LEDGER_QUERY_MEDIA);\n", "route(LEDGER_QUERY_MEDIA);\n    route(MEDIA_ANSWER);\n")
     assert called != text
     return f"{called}\n{routes}\n{post[0]}"
 
@@ -99,6 +110,7 @@ def with_answers() -> str:
 @pytest.mark.system
 @needs_kamailio
 def test_kamailio_takes_the_lines_for_rtpengines_answers(tmp_path):
+    shutil.copy(CONFIGS / "ledger.cfg", tmp_path)
     (tmp_path / "kamailio.cfg").write_text(with_answers())
     done = checked(tmp_path / "kamailio.cfg")
     assert done.returncode == 0, done.stdout + done.stderr

@@ -59,7 +59,7 @@ def leave_little_memory(config: str) -> str:
 
     It fills its memory once, and gives back one piece that a smaller batch fits into.
     """
-    worker = "route[CDR_WORKER] {"
+    worker = "route[LEDGER_CDR_WORKER] {"
     assert config.count(worker) == 1
     fill = "\n".join(f"$var(filled{number}) = $var(piece);" for number in range(FILLED_MAX))
     return config.replace(
@@ -82,7 +82,8 @@ def batches(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Batches]:
     full, small = (tmp_path_factory.mktemp(name) for name in ("full", "small"))
     refusing = ("--calls", "1", "--sink-refuses", "4")
     greedy = small / "greedy.cfg"
-    greedy.write_text(leave_little_memory(CONFIG.read_text()))
+    greedy.write_text(CONFIG.read_text())
+    (small / "ledger.cfg").write_text(leave_little_memory(CONFIG.with_name("ledger.cfg").read_text()))
     with ThreadPoolExecutor(2) as pool:
         yield Batches(
             pool.submit(run_lab, full, *refusing, "--busy", "130"),

@@ -10,20 +10,23 @@ import pytest
 from ledgerd.cdr.platforms.registry import Adapters
 
 ROOT = Path(__file__).parents[3]
-CONFIG, ACC, REPORTS, CALLS = (
+CONFIG, INCLUDE, ACC, REPORTS, CALLS = (
     (ROOT / "docs" / "kamailio" / f"{name}.cfg").read_text()
-    for name in ("kamailio", "kamailio-acc", "vq-reports", "calls")
+    for name in ("kamailio", "ledger", "kamailio-acc", "vq-reports", "calls")
 )
 DOCUMENT = (ROOT / "docs" / "connect" / "kamailio.md").read_text()
 VOICE_METRICS = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text()
 ARRANGED = (ROOT / "docs" / "connect" / "calls.md").read_text()
 
 
+UNPREFIXED = INCLUDE.replace("ledger_", "").replace("LEDGER_", "")
+
+
 def cdr_fields() -> list[str]:
-    """Return the names of the extra fields in the configuration."""
-    found = re.search(r'"cdr_extra", "([^"]+)"', CONFIG)
-    assert found
-    return [pair.partition("=")[0] for pair in found[1].split(";")]
+    """Return the fields that ledger.cfg copies from dialog variables. test_existing_proxy.py checks the others."""
+    fields = re.findall(r'\$var\(field\) = "(\w+)"; \$var\(text\) = "" \+ \$dlg_var\(\1\);', UNPREFIXED)
+    assert len(fields) == len(set(fields)) == UNPREFIXED.count("route(ADD_FIELD);") - 1
+    return fields
 
 
 def documented() -> set[str]:
@@ -37,49 +40,33 @@ def test_every_field_is_documented():
     assert set(cdr_fields()) - documented() == set()
 
 
-def test_fields_fit_into_acc():
-    fields = cdr_fields()
-    assert len(fields) == len(set(fields))
-    acc_size, cdr_size = re.findall(r'"(?:acc|cdr)_extra_size", (\d+)', CONFIG)
-    assert len(fields) <= int(acc_size) == int(cdr_size)
+def test_include_uses_only_prefixed_names():
+    code = re.sub(r"(?m)^ *#(?!!).*", "", INCLUDE)
+    pattern = r"\b(?:(?:dlg_var|var|avp|sht|shv|mqv)\(|(?<!event_)route[\[(]|define |name=|mq_\w+\(\")(\w+)"
+    names = set(re.findall(pattern, code))
+    assert len(names) > 100
+    assert {name for name in names if not name.startswith(("ledger_", "LEDGER_"))} == set()
 
 
-def test_every_variable_of_rtpengine_is_set():
-    """All that its module offers: worst, best and mean, over both legs, of leg A and of leg B."""
-    expected = set()
-    for leg in ("", "_A", "_B"):
-        for reading, last in (("min", "at"), ("max", "at"), ("average", "samples")):
-            figures = ("", "_packetloss", "_jitter", "_roundtrip", "_roundtrip_leg", f"_{last}")
-            expected |= {f"mos_{reading}{figure}{leg}_pv" for figure in figures}
-    assert len(expected) == 54
-    assert set(re.findall(r'"(mos_\w+_pv)", "\$(?:dlg_var|avp)\(\w+\)"', CONFIG)) == expected | {
-        "mos_A_label_pv",
-        "mos_B_label_pv",
-    }
-
-
-def test_figures_without_a_field_are_packed_into_mos_more():
-    """Each that rtpengine puts into an AVP is in mos_more by its name, and is documented."""
-    shared = set(re.findall(r'_pv", "\$avp\((\w+)\)"', CONFIG)) - {"mos_A_label", "mos_B_label"}
-    (text,) = re.findall(r"\$dlg_var\(mos_more\) = (.*?);\n", CONFIG, re.DOTALL)
-    assert set(re.findall(r'"[;]?(\w+)=" \+ \$avp\((\w+)\)', text)) == {(name, name) for name in shared}
-    assert len(shared) == 15
-    assert [name for name in shared if f"`{name}`" not in DOCUMENT] == []
-    assert set(cdr_fields()) & shared == set()
+def test_include_overrides_no_setting():
+    """It only adds to lists, and configures the dialog module if it has loaded that itself."""
+    own_dialog = re.compile(r"(?ms)^#!ifndef MOD_dialog\n.*?^#!endif")
+    parameters = set(re.findall(r'modparam\("(\w+)", "(\w+)"', own_dialog.sub("", INCLUDE)))
+    assert parameters == {("htable", "htable"), ("mqueue", "mqueue"), ("rtimer", "timer"), ("rtimer", "exec")}
+    assert re.findall(r"(?m)^\w+ *=.*", INCLUDE) == []
+    assert re.findall(r'(?m)^loadmodule "(\w+)', INCLUDE) == re.findall(r"#!ifndef MOD_(\w+)\nloadmodule", INCLUDE)
 
 
 def test_every_field_is_set_somewhere():
     """A dialog variable that nothing sets would be null for ever."""
-    set_by_script = set(re.findall(r"\$dlg_var\((\w+)\) =", CONFIG + CALLS))
-    set_by_module = set(re.findall(r'_pv", "\$dlg_var\((\w+)\)"', CONFIG))
-    set_by_function = set(re.findall(r', "\$dlg_var\((\w+)\)"\);', CONFIG))
-    assert set(cdr_fields()) - set_by_script - set_by_module - set_by_function == set()
+    set_by_script = set(re.findall(r"\$dlg_var\((\w+)\) =", UNPREFIXED + CONFIG + CALLS))
+    assert set(cdr_fields()) - set_by_script == set()
 
 
-@pytest.mark.parametrize("config", [CONFIG, ACC, REPORTS, CALLS])
+@pytest.mark.parametrize("config", [CONFIG, INCLUDE, ACC, REPORTS, CALLS])
 def test_every_local_setting_is_documented(config):
-    """What kamailio-local.cfg may define is in the document. MOD_ is how Kamailio names modules that are loaded."""
-    settings = set(re.findall(r"^#!ifndef (?!MOD_)(\w+)", config, re.MULTILINE))
+    """What kamailio-local.cfg may define is in the document. Kamailio and calls.cfg define the excluded names."""
+    settings = set(re.findall(r"^#!ifndef (?!MOD_|CALLS_REPORTS_DIALOG_EVENTS)(\w+)", config, re.MULTILINE))
     assert settings == {name for name in settings if name in DOCUMENT + VOICE_METRICS + ARRANGED}
 
 
@@ -95,17 +82,20 @@ def test_accounting_by_transaction_is_documented():
 
 def test_attempts_and_delivery_are_the_same_in_both_configurations():
     """One text, in two files that each can be tried alone."""
-    assert ACC.partition("# ----- [LEDGER] outgoing")[2] == CONFIG.partition("# ----- [LEDGER] outgoing")[2] != ""
+    acc, include = (
+        re.sub(r"(?m)^# ----- .*", "", text).partition("# These routes watch")[2] for text in (ACC, UNPREFIXED)
+    )
+    assert acc == include != ""
 
 
-@pytest.mark.parametrize("config", [CONFIG, ACC, REPORTS])
+@pytest.mark.parametrize("config", [CONFIG, INCLUDE, ACC, REPORTS])
 def test_every_ingest_path_names_an_adapter(config):
     paths = re.findall(r"/v1/ingest/([a-z-]+)", config)
     assert paths
     assert set(paths) <= set(Adapters().by_name)
 
 
-def delivery(code: int, config: str = CONFIG, name: str = "CDR_POST") -> str:
+def delivery(code: int, config: str = UNPREFIXED, name: str = "CDR_POST") -> str:
     """Return what a configuration does with an answer: ``again``, ``singly`` or ``done``; ``code`` as it has it."""
     route = config.partition(f"route[{name}] {{")[2].partition("\n}\n")[0]
     condition = re.findall(r"if \((\$var\(code\).*)\) \{", route)[0]
@@ -125,9 +115,9 @@ def test_only_what_is_about_the_cdr_is_a_dead_letter():
 
 
 def test_the_queue_is_drained_in_batches():
-    """Up to 50 CDRs are one post, a JSON array; the loop over the queue has no end of its own."""
-    worker = CONFIG.split("route[CDR_WORKER] {")[1].split("\n}\n")[0]
-    assert "$var(count) < 50" in worker
-    assert '$var(body) = $var(list) + "]";' in worker
-    assert worker.count("mq_fetch") == 1
-    assert re.search(r"^max_while_loops\s*=\s*0$", CONFIG, re.MULTILINE)
+    """Up to 50 CDRs are one post, a JSON array, and the worker stays within Kamailio's default of 100 iterations."""
+    worker, batch = (UNPREFIXED.split(f"route[{name}] {{")[1].split("\n}\n")[0] for name in ("CDR_WORKER", "CDR_BATCH"))
+    assert "while ($var(count) < 50 &&" in batch
+    assert '$var(body) = $var(list) + $var(separator) + $mqv(cdrs) + "]";' in batch
+    assert UNPREFIXED.count("mq_fetch") == 1
+    assert "while ($var(posts) < 99 &&" in worker
