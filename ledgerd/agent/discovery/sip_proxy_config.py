@@ -6,18 +6,15 @@ Source: the documentation of the modules acc, siptrace, tracer and event_flatsto
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from ledger.errors import ConfigError
-from ledgerd.agent.discovery.source import CallSource, database_source, read_config
+from ledgerd.agent.discovery.kamailio_include import foreseen_conflicts, read_include_source, uses_include
+from ledgerd.agent.discovery.proxy_script import ProxyScript
+from ledgerd.agent.discovery.source import CallSource, database_source
 
-_MODPARAM: Final = re.compile(r'modparam\(\s*"([^"]+)"\s*,\s*"([^"]+)"\s*,\s*("(?:[^"\\]|\\.)*"|\w+)\s*\)')
-_DIRECTIVE: Final = re.compile(r"#!(define|trydef|redefine|ifdef|ifndef|ifexp|else|endif)\b\s*(\w*)\s*(.*)")
-_INCLUDE: Final = re.compile(r'(?:#!)?(?:include_file|import_file)\s+"([^"]+)"')
-_COMMENT: Final = re.compile(r'("(?:[^"\\\n]|\\.)*")|/\*.*?\*/|(?://|#(?!!))[^\n]*', re.DOTALL)
 _FLATSTORE: Final = re.compile(r'"flatstore:([^"]+)"')
 _HEP: Final = re.compile(r"(?:sip:|\]\s*)([0-9a-zA-Z.:\[\]-]+):([0-9]{1,5})")
 _DATABASE_ACCOUNTING: Final = re.compile(
@@ -40,21 +37,19 @@ def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:
 
     timezone: of this machine's clock, in which a proxy writes the times of a database.
     """
-    defines: dict[str, str] = {}
-    text = "\n".join(_active_lines(path, defines))
+    script = ProxyScript.read(path)
+    if uses_include(script):
+        return read_include_source(script, str(path))
+    text = script.text
     is_opensips = "opensips" in path.name.lower() or '"proto_udp' in text
     name = "OpenSIPS" if is_opensips else "Kamailio"
-    params = {
-        (module, param): value.strip('"') if value.startswith('"') else defines.get(value, value).strip('"')
-        for modules, param, value in _MODPARAM.findall(text)
-        for module in modules.split("|")
-    }
+    params = script.module_parameters()
     file = _FLATSTORE.search(text)
     if file and is_opensips:
         watch = {"opensips": {"source": "opensips", "follow": file[1]}}
         return CallSource(f"{name} writes to {file[1]}", watch)
     if any(module == "acc_json" for module, _ in params):
-        return _posted_calls_source(defines, is_acc=("acc_json", "acc_flag") in params)
+        return _posted_calls_source(script, is_acc=("acc_json", "acc_flag") in params)
     address = params.get(("acc", "db_url"), "")
     if "://" in address and not address.startswith(("text:", "dbtext:")):
         parts = urlsplit(address)
@@ -72,49 +67,18 @@ def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:
         f"The quickest way is to mirror its SIP traffic: add the {name} configuration from "
         "docs/connect/hep.md, restart it, and run: ledger-agent connect hep://127.0.0.1:9060"
     )
+    if not is_opensips:
+        hint += ". To lose no calls while the agent is down, include ledger.cfg instead: see docs/connect/kamailio.md"
+        hint += "".join(f"\n- {conflict}" for conflict in foreseen_conflicts(script))
     raise ConfigError(f"{name} is not configured to write CDRs", where=str(path), hint=hint)
 
 
-def _posted_calls_source(defines: dict[str, str], *, is_acc: bool) -> CallSource:
-    """Return the source for a Kamailio that posts its calls to the agent.
+def _posted_calls_source(script: ProxyScript, *, is_acc: bool) -> CallSource:
+    """Return the source for a Kamailio that posts the output of acc_json to the agent.
 
     The agent only has to read the file with the calls that Kamailio could not post.
     """
-    unsent, url = (defines.get(name, "").strip('"') for name in ("UNSENT_FILE", "INGEST_URL"))
+    unsent, url = script.setting("UNSENT_FILE"), script.setting("INGEST_URL")
     table = {"source": "kamailio-acc" if is_acc else "kamailio", "follow": unsent}
     notes = (f"INGEST_URL and INGEST_TOKEN must match this agent (the URL is currently {url})",)
     return CallSource("Kamailio posts its CDRs over HTTP", {"kamailio-unsent": table} if unsent else {}, notes=notes)
-
-
-def _active_lines(path: Path, defines: dict[str, str], depth: int = 0) -> Iterator[str]:
-    """Yield the active lines of a configuration and its included files, without comments.
-
-    Lines in the unused branch of an ``#!ifdef`` are left out. Defined names are added to ``defines``.
-    """
-    text = _COMMENT.sub(lambda found: found[1] or "", read_config(path))
-    conditions: list[bool] = []
-    for line in text.splitlines():
-        directive = _DIRECTIVE.match(line.strip())
-        if directive:
-            word, name, value = directive.groups()
-            if word in {"ifdef", "ifndef"}:
-                conditions.append((name in defines) == (word == "ifdef"))
-            elif word == "ifexp":
-                # Expressions are not evaluated: the first branch is assumed.
-                conditions.append(True)
-            elif word == "else" and conditions:
-                conditions[-1] = not conditions[-1]
-            elif word == "endif" and conditions:
-                conditions.pop()
-            elif all(conditions) and (word != "trydef" or name not in defines):
-                defines[name] = value.strip()
-            continue
-        if not all(conditions):
-            continue
-        included = _INCLUDE.match(line.strip())
-        if included:
-            file = path.parent / included[1]
-            if file.is_file() and depth < 5:
-                yield from _active_lines(file, defines, depth + 1)
-        else:
-            yield line

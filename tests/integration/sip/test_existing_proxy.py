@@ -1,0 +1,304 @@
+"""Real calls through proxies that were connected with the lines in docs/connect/kamailio.md."""
+
+from __future__ import annotations
+
+import asyncio
+import difflib
+import json
+import os
+import re
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from siplab.calls import BUSY, NEVER_ANSWERS
+from siplab.places import HERE
+from siplab.sip import Callee, Dialog, Message, new_branch
+
+from ledgerd.agent.discovery.source_finder import find_call_source
+from ledgerd.cdr.platforms.kamailio.adapter import _IS_NATIVE, KamailioAdapter, parse_cdr
+from tests.integration.proxy_kit import (
+    ANSWERS,
+    CALLER,
+    CONFIG,
+    NEEDS_PROGRAMS,
+    WAIT_S,
+    Proxy,
+    begin,
+    dialog_to,
+    eventually,
+    proxy_with,
+)
+
+pytestmark = NEEDS_PROGRAMS
+
+STOCK_PATH = Path("/etc/kamailio/kamailio.cfg")
+STOCK = STOCK_PATH.read_text() if os.access(STOCK_PATH, os.R_OK) else ""
+GUIDE = (CONFIG.parents[1] / "connect" / "kamailio.md").read_text()
+SETTINGS, ON_REQUEST, ON_RELAY, OWN_EVENTS = re.findall(r"(?ms)^```kamailio\n(.*?)^```", GUIDE)[:4]
+(ON_REFUSAL,) = re.findall(r"`(\$var\(ledger_sip_code\).*?)`", GUIDE)
+(EXTRA_FIELD,) = re.findall(r"`(route\[LEDGER_EXTRA_FIELDS\] .*?)`", GUIDE)
+UNSENT = "unsent.jsonl"
+
+
+@pytest.fixture(autouse=True)
+def default_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give Kamailio only its default private memory."""
+    monkeypatch.setattr(Proxy, "private_mib", 8)
+
+
+def insert_before(text: str, anchor: str, lines: str) -> str:
+    assert text.count(anchor) == 1, anchor
+    start = text.rfind("\n", 0, text.index(anchor)) + 1
+    return text[:start] + lines + text[start:]
+
+
+def connected(original: str, directory: Path, *, first_request_line: str) -> str:
+    """Return a configuration with the guide's lines, after checking that there are at most ten."""
+    settings = re.sub(r'(LEDGER_(INGEST_\w+)) ".*"', r"\1 \2", SETTINGS).replace("/var/spool/kamailio", str(directory))
+    text = original
+    if "\nevent_route[dialog:end] {\n" in original:
+        define, start, end, failed = OWN_EVENTS.splitlines(keepends=True)
+        settings = define + settings + start + failed
+        text = text.replace("[dialog:end] {\n", "[dialog:end] {\n" + end.split()[2] + "\n")
+    text = insert_before(text, "request_route {", settings)
+    text = insert_before(text, first_request_line, ON_REQUEST)
+    text = insert_before(text, "if (!t_relay()) {", ON_RELAY)
+    changes = [line[0] for line in difflib.ndiff(original.splitlines(), text.splitlines()) if line[0] in "+-"]
+    assert set(changes) == {"+"}
+    assert len(changes) <= 10
+    return text
+
+
+def check_connect_and_log(directory: Path) -> None:
+    """Check that ``connect`` finds no conflict, and that Kamailio logged no error."""
+    source = find_call_source(str(directory), "UTC")
+    assert source.watch == {"kamailio-unsent": {"source": "kamailio", "follow": str(directory / UNSENT)}}
+    assert re.findall(r".*(?:ERROR|CRITICAL|ALERT).*", (directory / "kamailio.log").read_text("utf-8", "replace")) == []
+
+
+async def cdrs_of(proxy: Proxy, dialog: Dialog, count: int = 1) -> list[dict[str, str]]:
+    def own() -> list[dict[str, str]]:
+        return [cdr for cdr in proxy.sink.cdrs if cdr["call_id"] == dialog.call_id]
+
+    await eventually(lambda: len(own()) >= count)
+    return own()
+
+
+async def register(proxy: Proxy, number: str) -> None:
+    address, branch = f"<sip:{number}@lab.test>", new_branch()
+    request = proxy.far.request("REGISTER", Dialog(branch, f"{address};tag=r", address, "sip:lab.test", []), branch)
+    request.headers = [(name, value.replace("sip:lab@", f"sip:{number}@")) for name, value in request.headers]
+    assert (await proxy.far.final(request, branch)).status == 200
+
+
+@pytest.fixture
+async def stock(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple[Proxy, Path]]:
+    """Debian's configuration on loopback, with three registered numbers."""
+    if "route[REQINIT]" not in STOCK:
+        pytest.skip("Debian's kamailio.cfg is not installed")
+    # A short name, because Kamailio puts its Unix sockets there.
+    directory = tmp_path_factory.mktemp("k")
+    # At the end, where no comment or conditional can hide them: without listen, Kamailio binds every interface.
+    original = f'{STOCK}\nlisten=LISTEN_ON\nauto_aliases=no\nalias="lab.test"\n'
+    config = directory / "own.cfg"
+    config.write_text(connected(original, directory, first_request_line="route(NATDETECT);"))
+    async with proxy_with(directory, config=config) as proxy:
+        for number in (ANSWERS, BUSY, NEVER_ANSWERS):
+            await register(proxy, number)
+        yield proxy, directory
+
+
+async def test_debians_configuration_records_calls(stock: tuple[Proxy, Path]) -> None:
+    proxy, directory = stock
+    answered, _ = await proxy.near.invite(CALLER, ANSWERS, 9)
+    await proxy.far.bye(proxy.far.dialogs[answered.call_id])
+    busy, _ = await proxy.near.invite(CALLER, BUSY, 9)
+    cancelled, _ = await proxy.near.invite(CALLER, NEVER_ANSWERS, 9, cancel_after_s=0)
+    # More than Kamailio's default buffer holds, once it is escaped.
+    long_headers = [(name, "\x01" * 500) for name in ("Diversion", "History-Info", "Referred-By")]
+    oversized, _ = await proxy.near.invite(CALLER, ANSWERS, 9, headers=long_headers)
+    await proxy.near.bye(oversized)
+    proxy.media += proxy.exchange._media.values()
+
+    calls = [parse_cdr((await cdrs_of(proxy, dialog))[0]) for dialog in (answered, busy, cancelled, oversized)]
+    assert [(call.sip_code, call.released_by.name, call.answer_ms > 0, call.notes) for call in calls] == [
+        (200, "CALLEE", True, ()),
+        (486, "CALLEE", False, ()),
+        (487, "CALLER", False, ()),
+        (200, "CALLER", True, ()),
+    ]
+    assert (calls[0].caller, calls[0].callee) == (f"sip:{CALLER}@lab.test", f"sip:{ANSWERS}@lab.test")
+    assert len(proxy.sink.cdrs) == 4
+    assert "ACC: transaction answered" in (directory / "kamailio.log").read_text("utf-8", "replace")
+    check_connect_and_log(directory)
+
+    # A backlog of more CDRs than the default loop limit, and of many times the default buffer.
+    proxy.sink.refuse = 1
+    backlog = await asyncio.gather(*(proxy.near.invite(CALLER, BUSY, 9) for _ in range(120)))
+
+    def unsent() -> list[str]:
+        *lines, _ = (directory / UNSENT).read_text().split("\n") if (directory / UNSENT).exists() else [""]
+        return [cdr["call_id"] for line in lines if line for cdr in json.loads(line)]
+
+    await eventually(lambda: len(unsent()) + len(proxy.sink.cdrs[4:]) >= len(backlog))
+    delivered = [cdr["call_id"] for cdr in proxy.sink.cdrs[4:]]
+    assert unsent()
+    assert sorted(unsent() + delivered) == sorted(dialog.call_id for dialog, _ in backlog)
+
+
+def module_figures() -> dict[str, str]:
+    """Return the CDR's name for each parameter of Kamailio's rtpengine module that reports a figure."""
+    figures = {"": "mos_{}", "_packetloss": "loss_{}", "_jitter": "jitter_{}", "_roundtrip": "rtt_{}"}
+    figures["_roundtrip_leg"] = "rtt_leg_{}"
+    return {
+        f"mos_{reading}{figure}{side}_pv": name.format(reading.replace("average", "avg")) + side.lower()
+        for side in ("", "_A", "_B")
+        for reading in ("min", "max", "average")
+        for figure, name in (
+            figures | ({"_samples": "mos_samples"} if reading == "average" else {"_at": "mos_{}_at"})
+        ).items()
+    }
+
+
+async def refuse(_invite: Message) -> tuple[int, str, int]:
+    return 503, "Service Unavailable", 0
+
+
+@pytest.fixture
+async def wholesale(tmp_path: Path) -> AsyncIterator[Proxy]:
+    """A proxy with its own dispatcher, uac, dialog and acc. Its first gateway rejects every call."""
+    parameters = [f'modparam("rtpengine", "{key}", "$dlg_var({name})")\n' for key, name in module_figures().items()]
+    fields = ";".join(f"{name}=$dlg_var({name})" for name in ("from", *module_figures().values()))
+    parameters.append(f'modparam("acc", "cdr_extra", "{fields}")\n')
+    original = insert_before(
+        Path(__file__).with_name("existing_proxy.cfg").read_text(), "# The test", "".join(parameters)
+    )
+    text = connected(original, tmp_path, first_request_line='if (is_method("CANCEL")) {')
+    text = insert_before(text, 'sl_send_reply("503"', f'$dlg_var(lrn) = "2025550000"; {ON_REFUSAL}\n')
+    text = insert_before(text, "uac_replace_from", '$dlg_var(lrn) = "2025550000";\n')
+    (tmp_path / "own.cfg").write_text(f"{text}{EXTRA_FIELD}\n")
+    gateways, first = tmp_path / "dispatcher.list", Callee(("127.0.0.1", 0), refuse)
+
+    class WithGateways(Proxy):
+        async def start(self) -> None:
+            first.proxy = self.far.proxy
+            rows = [
+                f"1 sip:127.0.0.1:{first.port} 0 20 prefix=9901\n",
+                f"1 sip:127.0.0.1:{self.far.port} 0 10 prefix=+\n",
+            ]
+            gateways.write_text("".join(rows))
+            await super().start()
+
+    await first.open()
+    proxy = WithGateways(tmp_path, {"GATEWAYS": f'"{gateways}"'}, tmp_path / "own.cfg")
+    try:
+        await proxy.open()
+        yield proxy
+    finally:
+        first.close()
+        await proxy.close()
+
+
+async def test_proxy_with_its_own_modules_records_calls_and_keeps_working(wholesale: Proxy, tmp_path: Path) -> None:
+    proxy = wholesale
+    dialog = await begin(proxy)
+    ringing = asyncio.create_task(proxy.near.invite("limited", NEVER_ANSWERS, 9))
+    await eventually(lambda: len(proxy.far.invites) == 2)
+    refused, response = await proxy.near.invite("limited", ANSWERS, 9)
+    proxy.far._answer(list(proxy.far.invites.values())[1], proxy.far.proxy, 480, "Temporarily Unavailable")
+    unavailable, _ = await ringing
+    await proxy.talk(dialog)
+    for session in proxy.media:
+        await session.stop()
+    await proxy.exchange._ask_when_counted(dialog.call_id)
+    await proxy.near.bye(dialog)
+
+    attempt, cdr = await cdrs_of(proxy, dialog, 2)
+    assert (attempt["failed_attempt"], attempt["sip_code"]) == ("1", "503")
+    assert attempt["ruri"] == f"sip:9901{ANSWERS[1:]}@lab.test"
+    assert (cdr["sip_code"], cdr["dst_port"], cdr["from"]) == ("200", str(proxy.far.port), f"sip:{CALLER}@lab.test")
+    assert attempt["lrn"] == cdr["lrn"] == "2025550000"
+    assert [int(cdr[f"packets_{side}"]) for side in "ab"] == [session.packets_sent for session in proxy.media]
+    assert [cdr["sip_code"] for cdr in await cdrs_of(proxy, unavailable, 2)] == ["503", "480"]
+    assert [response.status] == [parse_cdr(cdr).sip_code for cdr in await cdrs_of(proxy, refused)] == [503]
+
+    # The proxy's own features are unchanged.
+    assert "sip:+442079460999@carrier.test" in proxy.far.invites[dialog.call_id].one("From")
+    log = tmp_path / "kamailio.log"
+    await eventually(lambda: "start_time=" in log.read_text())
+    assert ("own reply route" in log.read_text(), "own event route: account 7" in log.read_text()) == (True, True)
+    (line,) = re.findall(r"start_time=.*", log.read_text())
+    own_cdr = dict(pair.split("=") for pair in line.split("; "))
+    assert own_cdr["from"] == "account 7"
+    check_connect_and_log(tmp_path)
+
+    # Each figure equals the one that Kamailio's rtpengine module calculated, and is documented.
+    figures = cdr | dict(pair.split("=") for pair in cdr["mos_more"].split(";"))
+    names = module_figures().values()
+    assert len(set(names)) == 54
+    assert float(cdr["mos_avg_a"]) < float(cdr["mos_avg_b"])
+    # If both sides have the same extreme MOS, either may stand for the call.
+    ties = [kind for kind in ("min", "max") if cdr[f"mos_{kind}_a"] == cdr[f"mos_{kind}_b"]]
+    compared = [name for name in names if name.endswith(("_a", "_b")) or not any(kind in name for kind in ties)]
+    assert {name: figures[name] for name in compared} == {name: own_cdr[name] for name in compared}
+    assert [name for name in figures if f"`{name}`" not in GUIDE] == []
+    assert parse_cdr(cdr).notes == ()
+    del cdr["lrn"]
+    assert KamailioAdapter().is_ordinary(json.dumps(cdr).encode()) == _IS_NATIVE
+
+
+MINIMAL = """#!KAMAILIO
+import_file "kamailio-local.cfg"
+listen=LISTEN_ON
+auto_aliases=no
+children=2
+loadmodule "tm.so"
+loadmodule "sl.so"
+loadmodule "rr.so"
+loadmodule "pv.so"
+loadmodule "dialog.so"
+modparam("dialog", "dlg_flag", 4)
+modparam("dialog", "default_timeout", 1)
+request_route {
+    if ($rm == "OPTIONS") { sl_send_reply("200", "OK"); exit; }
+    if ($rm == "CANCEL") { t_relay(); exit; }
+    t_check_trans();
+    if ($tt == $null) {
+        record_route();
+        setflag(4);
+        $du = DOWNSTREAM;
+        if ($rU =~ "^silent") { $du = "sip:127.0.0.1:" + SILENT_PORT; t_set_fr(0, 4000); }
+    } else if (!loose_route()) {
+        exit;
+    }
+    if (!t_relay()) {
+        sl_reply_error();
+    }
+}
+"""
+
+
+async def test_calls_that_end_without_a_message_are_recorded(tmp_path: Path) -> None:
+    """A gateway never responds, the caller cancels a call to it, and the BYE of an answered call is lost."""
+    config = tmp_path / "own.cfg"
+    config.write_text(connected(MINIMAL, tmp_path, first_request_line='if ($rm == "CANCEL")'))
+    with HERE.udp() as silent:
+        async with proxy_with(tmp_path, {"SILENT_PORT": f'"{silent.getsockname()[1]}"'}, config) as proxy:
+            timed_out, cancelled, branch = dialog_to("silent1"), dialog_to("silent2"), new_branch()
+            proxy.near.send(proxy.near.request("INVITE", timed_out, new_branch()))
+            proxy.near.send(proxy.near.request("INVITE", cancelled, branch))
+            # The INVITE has a transaction once it has been sent on.
+            silent.settimeout(WAIT_S)
+            while cancelled.call_id.encode() not in await asyncio.to_thread(silent.recv, 65_536):
+                pass
+            proxy.near.send(proxy.near.request("CANCEL", cancelled, branch))
+            without_bye, _ = await proxy.near.invite(CALLER, ANSWERS, 9)
+            proxy.media += proxy.exchange._media.values()
+            calls = [parse_cdr((await cdrs_of(proxy, dialog))[0]) for dialog in (timed_out, cancelled, without_bye)]
+    assert [(call.sip_code, call.released_by.name) for call in calls] == [
+        (408, "NETWORK"),
+        (487, "CALLER"),
+        (200, "NETWORK"),
+    ]
+    assert (calls[2].q850_cause, calls[2].end_ms > calls[2].answer_ms) == (102, True)
