@@ -258,7 +258,9 @@ loadmodule "sl.so"
 loadmodule "rr.so"
 loadmodule "pv.so"
 loadmodule "dialog.so"
+#!ifdef KAMAILIO_5
 modparam("dialog", "dlg_flag", 4)
+#!endif
 modparam("dialog", "default_timeout", 1)
 request_route {
     if ($rm == "OPTIONS") { sl_send_reply("200", "OK"); exit; }
