@@ -41,6 +41,7 @@ __all__ = [
 ]
 
 CONFIG = ROOT / "docs" / "opensips" / "opensips.cfg"
+INCLUDE = CONFIG.with_name("ledger.cfg").read_text()
 WAIT_S = 20.0
 
 
@@ -75,9 +76,11 @@ class OpenSips:
         cdrs: the file that an agent would follow.
         settings: lines that come before those of the configuration.
         config: the configuration, with its places to edit.
+        is_own: the configuration is a user's, which may lack some of these places.
     """
 
-    def __init__(self, folder: Path, settings: Sequence[str], config: str) -> None:
+    def __init__(self, folder: Path, settings: Sequence[str], config: str, *, is_own: bool = False) -> None:
+        self.is_own = is_own
         self.cdrs = folder / "cdrs.jsonl"
         self.fifo = folder / "fifo"
         self.settings = list(settings)
@@ -104,9 +107,14 @@ class OpenSips:
             r'\$du = "[^"]*";': f'$du = "sip:127.0.0.1:{self.exchange.callee.port}";',
             r'"flatstore:[^"]*"': f'"flatstore:{self.cdrs}"',
         }
+        if self.is_own:
+            edits = {
+                pattern: value for pattern, value in edits.items() if re.search(pattern, self.config, re.MULTILINE)
+            }
         # What says that the log goes to standard error was renamed in 3.4.
         log = ["stderror_enabled=yes", "syslog_enabled=no"] if release() >= (3, 4) else ["log_stderror=yes"]
         config = self._folder / "opensips.cfg"
+        (self._folder / "ledger.cfg").write_text(INCLUDE)
         config.write_text("\n".join([*log, *self.settings, edited(self.config, edits)]))
         arguments = ["-F", "-f", str(config), "-m", "64", "-M", "16", "-w", str(self._folder)]
         self.program = await Program.start("opensips", arguments, self._folder / "opensips.log")

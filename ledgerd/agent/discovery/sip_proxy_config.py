@@ -11,7 +11,9 @@ from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from ledger.errors import ConfigError
-from ledgerd.agent.discovery.kamailio_include import foreseen_conflicts, read_include_source, uses_include
+from ledgerd.agent.discovery.include_checks import uses_include
+from ledgerd.agent.discovery.kamailio_include import foreseen_conflicts, read_kamailio_include
+from ledgerd.agent.discovery.opensips_include import read_opensips_include
 from ledgerd.agent.discovery.proxy_script import ProxyScript
 from ledgerd.agent.discovery.source import CallSource, database_source
 
@@ -38,10 +40,10 @@ def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:
     timezone: of this machine's clock, in which a proxy writes the times of a database.
     """
     script = ProxyScript.read(path)
-    if uses_include(script):
-        return read_include_source(script, str(path))
     text = script.text
     is_opensips = "opensips" in path.name.lower() or '"proto_udp' in text
+    if uses_include(script):
+        return (read_opensips_include if is_opensips else read_kamailio_include)(script, str(path))
     name = "OpenSIPS" if is_opensips else "Kamailio"
     params = script.module_parameters()
     file = _FLATSTORE.search(text)
@@ -67,8 +69,10 @@ def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:
         f"The quickest way is to mirror its SIP traffic: add the {name} configuration from "
         "docs/connect/hep.md, restart it, and run: ledger-agent connect hep://127.0.0.1:9060"
     )
+    hint += (
+        f". To lose no calls while the agent is down, include ledger.cfg instead: see docs/connect/{name.lower()}.md"
+    )
     if not is_opensips:
-        hint += ". To lose no calls while the agent is down, include ledger.cfg instead: see docs/connect/kamailio.md"
         hint += "".join(f"\n- {conflict}" for conflict in foreseen_conflicts(script))
     raise ConfigError(f"{name} is not configured to write CDRs", where=str(path), hint=hint)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import difflib
 import json
 import os
 import re
@@ -13,7 +12,7 @@ from pathlib import Path
 import pytest
 from siplab.calls import BUSY, NEVER_ANSWERS
 from siplab.places import HERE
-from siplab.sip import Callee, Dialog, Message, new_branch
+from siplab.sip import Callee, Dialog, new_branch
 
 from ledgerd.agent.discovery.source_finder import find_call_source
 from ledgerd.cdr.platforms.kamailio.adapter import _IS_NATIVE, KamailioAdapter, parse_cdr
@@ -29,6 +28,7 @@ from tests.integration.proxy_kit import (
     eventually,
     proxy_with,
 )
+from tests.integration.sip.existing_kit import check_added_lines, insert_before, refuse, register
 
 pytestmark = NEEDS_PROGRAMS
 
@@ -47,12 +47,6 @@ def default_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Proxy, "private_mib", 8)
 
 
-def insert_before(text: str, anchor: str, lines: str) -> str:
-    assert text.count(anchor) == 1, anchor
-    start = text.rfind("\n", 0, text.index(anchor)) + 1
-    return text[:start] + lines + text[start:]
-
-
 def connected(original: str, directory: Path, *, first_request_line: str) -> str:
     """Return a configuration with the guide's lines, after checking that there are at most ten."""
     settings = re.sub(r'(LEDGER_(INGEST_\w+)) ".*"', r"\1 \2", SETTINGS).replace("/var/spool/kamailio", str(directory))
@@ -64,9 +58,7 @@ def connected(original: str, directory: Path, *, first_request_line: str) -> str
     text = insert_before(text, "request_route {", settings)
     text = insert_before(text, first_request_line, ON_REQUEST)
     text = insert_before(text, "if (!t_relay()) {", ON_RELAY)
-    changes = [line[0] for line in difflib.ndiff(original.splitlines(), text.splitlines()) if line[0] in "+-"]
-    assert set(changes) == {"+"}
-    assert len(changes) <= 10
+    check_added_lines(original, text)
     return text
 
 
@@ -85,13 +77,6 @@ async def cdrs_of(proxy: Proxy, dialog: Dialog, count: int = 1) -> list[dict[str
     return own()
 
 
-async def register(proxy: Proxy, number: str) -> None:
-    address, branch = f"<sip:{number}@lab.test>", new_branch()
-    request = proxy.far.request("REGISTER", Dialog(branch, f"{address};tag=r", address, "sip:lab.test", []), branch)
-    request.headers = [(name, value.replace("sip:lab@", f"sip:{number}@")) for name, value in request.headers]
-    assert (await proxy.far.final(request, branch)).status == 200
-
-
 @pytest.fixture
 async def stock(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple[Proxy, Path]]:
     """Debian's configuration on loopback, with three registered numbers."""
@@ -105,7 +90,7 @@ async def stock(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple
     config.write_text(connected(original, directory, first_request_line="route(NATDETECT);"))
     async with proxy_with(directory, config=config) as proxy:
         for number in (ANSWERS, BUSY, NEVER_ANSWERS):
-            await register(proxy, number)
+            await register(proxy.far, number)
         yield proxy, directory
 
 
@@ -159,10 +144,6 @@ def module_figures() -> dict[str, str]:
             figures | ({"_samples": "mos_samples"} if reading == "average" else {"_at": "mos_{}_at"})
         ).items()
     }
-
-
-async def refuse(_invite: Message) -> tuple[int, str, int]:
-    return 503, "Service Unavailable", 0
 
 
 @pytest.fixture

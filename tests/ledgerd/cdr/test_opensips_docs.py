@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.cdr.platforms import opensips
 from ledgerd.cdr.platforms.opensips import make_opensips
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from tests.ledgerd.cdr.field_names import note_fields
@@ -17,7 +16,8 @@ from tests.ledgerd.cdr.field_names import note_fields
 ROOT = Path(__file__).parents[3]
 FIXTURES = Path(__file__).parents[1] / "fixtures" / "opensips"
 CALLS = (ROOT / "docs" / "opensips" / "calls.cfg").read_text()
-CONFIG = (ROOT / "docs" / "opensips" / "opensips.cfg").read_text()
+INCLUDE = (ROOT / "docs" / "opensips" / "ledger.cfg").read_text()
+CONFIG = (ROOT / "docs" / "opensips" / "opensips.cfg").read_text() + INCLUDE
 DOCUMENT = (ROOT / "docs" / "connect" / "opensips.md").read_text()
 MODULES = json.loads(Path(__file__).with_name("opensips_modules.json").read_text())
 """What each module exports in all of 3.2.19, 3.3.10, 3.4.18, 3.5.9 and 3.6.8: names taken from their sources."""
@@ -27,14 +27,12 @@ RECORDED = (FIXTURES / "cdrs.jsonl").read_bytes().splitlines()
 SCRIPT = re.sub(r"(?m)^\s*#.*$", "", CONFIG)
 BOTH = re.sub(r"(?m)^\s*#.*$", "", CONFIG.replace("# [CALLS] ", "") + CALLS)
 """With what calls.cfg adds."""
-EXTRA = re.search(r'"extra_fields", "evi: ([^"]+)"', SCRIPT)
-assert EXTRA
-EXTRA_FIELDS = EXTRA[1].split("; ")
-CORE_FIELDS = ["method", "from_tag", "to_tag", "callid", "sip_code", "sip_reason", "time"]
+WRITTEN = set(re.findall(r"\$json\(ledger_call/(\w+)\) =", INCLUDE)) - {"time_us"}
+"""The members of a call's line."""
 WORDS = {"route", "if", "while", "exit", "return", "async", "launch", "xlog"}
 CORE_VARIABLES = {
     *("avp", "ai", "ci", "cs", "du", "ft", "fu", "fU", "hdr", "hdrcnt", "ml", "param"),
-    *("rb", "rs", "ru", "rU", "si", "sp", "tt", "tu", "tU", "var", "ou", "Ts", "TS"),
+    *("rb", "rr", "rs", "ru", "rU", "si", "sp", "tt", "tu", "tU", "var", "ou", "Ts", "TS"),
 }
 """Variables of the core that the script may use; all are older than 3.2."""
 
@@ -52,9 +50,9 @@ def test_script_uses_only_names_known_to_every_release(script: str) -> None:
     assert len(parameters) > 8
     assert [pair for pair in parameters if pair[1] not in MODULES[pair[0]]["parameters"]] == []
     called = set(re.findall(r"(?<![\w$(])([a-z_]+)\(", script)) - {"modparam"}
-    assert {"raise_event", "subscribe_event", "do_accounting"} <= called
+    assert {"raise_event", "subscribe_event", "create_dialog"} <= called
     assert called - exported("functions", script) - WORDS == set()
-    variables = set(re.findall(r"\$\(?(\w+)", script))
+    variables = set(re.findall(r"\$\(?(?:<reply>)?(\w+)", script))
     assert variables - exported("variables", script) == CORE_VARIABLES & variables
 
 
@@ -69,25 +67,23 @@ def test_every_called_route_is_defined_once(script: str) -> None:
 
 def test_the_document_activates_the_lines_for_calls() -> None:
     assert "sed -i 's/# \\[CALLS\\] //' /etc/opensips/opensips.cfg" in DOCUMENT
-    assert CONFIG.count("# [CALLS] ") == 6
+    assert CONFIG.count("# [CALLS] ") == 5
 
 
-def carried(event: str) -> dict[str, str]:
-    """Return the members of the line that the script makes of an event, and the parameters they are from."""
-    (route,) = re.findall(rf"^event_route\[{event}\] {{\n(.*?)^}}", CONFIG, flags=re.MULTILINE | re.DOTALL)
-    assert '    $avp(cdr) = $json(cdr);\n    raise_event("E_LEDGER_CDR", , $avp(cdr));\n' in route
-    return dict(re.findall(r"\$json\(cdr/(\w+)\) = \$param\((\w+)\);", route))
+def test_include_uses_only_prefixed_names_and_sets_only_the_files_format() -> None:
+    code = re.sub(r"(?m)^\s*#.*$", "", INCLUDE)
+    names = set(re.findall(r'(?:\b(?:var|avp|dlg_val|json)\(|route[\[(]|_dlg_value\(")(\w+)', code))
+    assert len(names) > 40
+    assert {name for name in names if not name.startswith(("ledger_", "LEDGER_"))} == set()
+    assert set(re.findall(r'modparam\("(\w+)"', code)) == {"event_flatstore"}
+    assert re.findall(r"(?m)^\w+ *=.*", code) == []
 
 
-def test_extra_fields_are_declared_set_and_sent() -> None:
-    """An extra field is declared, set, and carried; nothing is carried that no event has."""
-    assert set(re.findall(r"\$acc_extra\((\w+)\) =", SCRIPT + CALLS)) == set(EXTRA_FIELDS)
-    written = {*CORE_FIELDS, *EXTRA_FIELDS, "duration", "ms_duration", "setuptime", "created"}
-    # By it the node, and nobody else, knows the call.
-    assert set(carried("E_ACC_CDR")) == written - {"told_as"}
-    assert set(carried("E_ACC_MISSED_EVENT")) <= {*CORE_FIELDS, *EXTRA_FIELDS, "setuptime", "created"}
-    for event in opensips.EVENTS:
-        assert all(name == parameter for name, parameter in carried(event).items())
+def test_every_member_that_is_read_is_written() -> None:
+    for name in ("call", "bye", "attempt"):
+        read = set(re.findall(rf"\$json\(ledger_{name}/(\w+)\)", INCLUDE))
+        assert read == set(re.findall(rf"\$json\(ledger_{name}/(\w+)\) =[^=]", INCLUDE))
+    assert {"ledger_announcement", "ledger_leg"} <= set(re.findall(r"\$dlg_val\((\w+)\) =", CALLS))
 
 
 def calls(body: bytes) -> list[SourceCall]:
@@ -99,7 +95,7 @@ def calls(body: bytes) -> list[SourceCall]:
 def test_script_output_matches_the_native_event(index: int) -> None:
     """It says as much as OpenSIPS's own notification, whose null members are left out."""
     event = EVENTS[index]
-    document = {name: event["params"].get(source) for name, source in carried(event["method"]).items()}
+    document = {name: event["params"].get(name) for name in WRITTEN}
     written = json.dumps({name: value for name, value in document.items() if value is not None}).encode()
     (made,), (whole,) = calls(written), calls(json.dumps(event).encode())
     made.raw = whole.raw = ""
@@ -114,9 +110,7 @@ def test_real_opensips_output_is_parsed() -> None:
     assert {call.codec for call in found if call.answer_ms} == {"PCMA"}
     assert all(call.caller_octets == 160 * (call.caller_packets or 0) > 0 for call in found if call.answer_ms)
     for line in RECORDED:
-        document = json.loads(line)
-        event = opensips.EVENT_CDR if document["sip_code"] == "200" else opensips.EVENT_MISSED
-        assert set(document) <= set(carried(event))
+        assert set(json.loads(line)) <= WRITTEN
 
 
 def test_flatstore_delimiter_is_a_tab() -> None:
