@@ -24,6 +24,8 @@ class Attempt(NamedTuple):
     supplier: int
     """Equal for the rows that went to one supplier."""
     sip_code: int = 0
+    sent_number: str = ""
+    """The called number as it was sent, which tells apart two trunks of one supplier that differ by a tech prefix."""
 
 
 def find_failed_attempts(rows: Sequence[Attempt], *, have_call_id: bool) -> Iterator[int]:

@@ -49,5 +49,8 @@ def failed_attempt_rows(db: DuckDBPyConnection, details: DetailColumns) -> Itera
     rows = chain.from_iterable(iter(lambda: cursor.fetchmany(BATCH_ROWS), []))
     for (_, have_call_id), group in groupby(rows, itemgetter(0, 1)):
         similar = list(group)
-        attempts = [Attempt(*row[4:], sip_code=details.read(row[3]).get("sip_code", 0)) for row in similar]  # type: ignore[misc]
+        attempts = [
+            Attempt(*row[4:], sip_code=own.get("sip_code", 0), sent_number=own.get("outgoing_callee", ""))  # type: ignore[misc]
+            for row, own in ((row, details.read(row[3])) for row in similar)
+        ]
         yield from (similar[index][2] for index in find_failed_attempts(attempts, have_call_id=have_call_id))

@@ -53,6 +53,11 @@ def test_last_failure_at_the_same_supplier_is_not_a_repeat(tmp_path):
     assert [(call.is_attempt, call.is_repeat) for call in calls] == [(True, False), (False, False)]
 
 
+def test_failover_between_two_tech_prefixes_of_one_supplier_is_one_call(tmp_path):
+    rows = [attempt(0, SUPPLIERS[0], 503, 0, **{"Called number out": f"{prefix}442079460123"}) for prefix in (91, 92)]
+    assert [call.is_attempt for call in calls_of(write(tmp_path / "calls.csv", rows))] == [True, False]
+
+
 def test_second_pass_and_redial_are_calls_of_their_own(tmp_path):
     passes = [attempt(0, SUPPLIERS[0], 503, 0), attempt(0, SUPPLIERS[1], 503, 0, **{"Orig IP": "192.0.2.9"})]
     redials = [attempt(1, SUPPLIERS[0], 486, 0), attempt(1, SUPPLIERS[1], 503, 1), attempt(1, SUPPLIERS[0], 200, 30)]
