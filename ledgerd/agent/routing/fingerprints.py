@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Final, NamedTuple
 from zlib import crc32
 
@@ -20,6 +21,7 @@ from ledgerd.cdr.identity.fingerprint import (
     KEY_SLOT_BITS,
     NUMBER_SLOT_BITS,
     PLATFORM,
+    PLATFORM_TAGS,
     PRESETS,
     UNANSWERED,
     UNNAMED_EXPORT,
@@ -89,6 +91,7 @@ def make_fingerprints(
             is_attempt=call.is_attempt,
             has_whole_minutes=call.time_step_ms >= MINUTE_MS,
             is_ported=bool(call.answer_ms and find_lrn(call, dial_string(call.callee))),
+            platform=_tag_of(call.platform),
         )
         for call, call_id, identity, outcome, content, end, (called, caller) in zip(
             calls, call_ids, identities, outcomes, contents, ends, numbers, strict=True
@@ -109,6 +112,13 @@ def hash_numbers(keys: FingerprintKeys, calls: Sequence[tuple[SourceCall, int]])
         else Numbers(0, 0)
         for (_, called, caller), called_hash, caller_hash in zip(digits, hashes[::2], hashes[1::2], strict=True)
     ]
+
+
+def hash_called_number(keys: FingerprintKeys, call: SourceCall, slots: Sequence[int]) -> list[int]:
+    """Return the hash that a call's called number has in each of many slots; none if it has no such number."""
+    digits = _last_digits(call.callee) or _last_digits(call.request_uri)
+    hashes = _hashes(keys.numbers, [f"{slot} {digits}" for slot in slots], "I") if digits else ()
+    return [value % (1 << CALLED_BITS) or 1 for value in hashes]
 
 
 def _hashes(key: bytes, texts: list[str], integer_format: str) -> tuple[int, ...]:
@@ -136,6 +146,11 @@ def _source_of(call: SourceCall) -> int:
     if call.platform == EXPORT_PLATFORM:
         return export_number(call.raw) or UNNAMED_EXPORT
     return PRESETS[crc32(call.platform.partition("@")[0].encode()) % len(PRESETS)]
+
+
+@lru_cache(maxsize=256)
+def _tag_of(platform: str) -> int:
+    return 0 if "@" in platform else PLATFORM_TAGS[crc32(platform.encode()) % len(PLATFORM_TAGS)]
 
 
 def _form_of(call_id: str) -> CallIdForm:

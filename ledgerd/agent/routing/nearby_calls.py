@@ -9,7 +9,7 @@ Source: docs/operate/duplicates.md.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
@@ -19,6 +19,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls, Wanted
 from ledgerd.agent.routing.fingerprints import Numbers, hash_numbers
 from ledgerd.agent.routing.sightings import CdrName, Sighting
+from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS
 from ledgerd.cdr.identity.fingerprint import (
     CALL_ID_BITS,
     KEY_SLOT_BITS,
@@ -26,6 +27,8 @@ from ledgerd.cdr.identity.fingerprint import (
     Fingerprint,
     first_key_at,
     layout_of,
+    slots_around,
+    source_of,
 )
 from ledgerd.cdr.identity.same_call import LONG_CALL_MS, START_TOLERANCE_MS, ZONE_SHIFTS_MS, ZONE_STEP_MS
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
@@ -50,16 +53,18 @@ class NearbyCalls:
 
     Attributes:
         has_several_sources: whether any of the step's CDRs may be in another source too.
+        slots_by_writer: the slots within reach in which other writers have calls. If the step has several, its own too.
     """
 
     def __init__(self, delivered: DeliveredCalls, calls: Sequence[SourceCall], cdrs: Sequence[Fingerprint]) -> None:
-        self._keys, self._calls, self._cdrs = delivered.keys, calls, cdrs
+        self._delivered, self._keys, self._calls, self._cdrs = delivered, delivered.keys, calls, cdrs
         self._numbers: dict[tuple[int, int], Numbers] = {}
         """By a CDR's index and a slot."""
         self._by_name: dict[CdrName, Sighting] = {}
         self._by_key: dict[int, list[Sighting]] = {}
         self._copies = defaultdict[tuple[CdrName, str], list[Sighting]](list)
-        self._sources = self._read_sources(delivered)
+        self.slots_by_writer = self._read_writers()
+        self._sources = self._sources_by_slot()
         self._keys_of_copies = list(map(keys_of_copies, cdrs))
         keys = set(chain.from_iterable(self._keys_of_copies))
         if self._sources:
@@ -70,31 +75,41 @@ class NearbyCalls:
         for sighting in delivered.find(keys, self._wanted_by_slot() if self._sources else {}).values():
             self.add(sighting)
         if self._sources and (shifted := set(self._keys_of_shifted_attempts())):
-            for name, sighting in delivered.find(shifted, {}).items():
-                if name not in self._by_name:
-                    self.add(sighting)
+            self.read(shifted)
         self.has_several_sources = (
             len({each.cdr.source for each in self._by_name.values()}.union(cdr.source for cdr in cdrs)) > 1
         )
 
-    def _read_sources(self, delivered: DeliveredCalls) -> dict[int, set[int]]:
-        """Return the sources that have calls in each slot; nothing if there is only one."""
-        own = {(cdr.number_slot, cdr.source) for cdr in self._cdrs}
+    def _read_writers(self) -> dict[int, set[int]]:
+        own = {(cdr.number_slot, cdr.writer) for cdr in self._cdrs}
         if not own:
             return {}
-        first, last, own_sources = min(own)[0], max(own)[0], {source for _, source in own}
-        sole_source = min(own_sources) if len(own_sources) == 1 else None
-        stored = delivered.sources_between(first - _ZONE_SLOTS, last + _ZONE_SLOTS, other_than=sole_source)
+        first, last, writers = min(own)[0], max(own)[0], {writer for _, writer in own}
+        sole_writer = min(writers) if len(writers) == 1 else None
+        stored = self._delivered.sources_between(first - SHIFT_SLOTS, last + SHIFT_SLOTS, other_than=sole_writer)
+        slots: dict[int, set[int]] = {}
+        for slot, writer in (*stored, *own) if sole_writer is None else stored:
+            slots.setdefault(writer, set()).add(slot)
+        return slots
+
+    def _sources_by_slot(self) -> dict[int, set[int]]:
+        """Return the sources that have calls in each slot; nothing if there is only one."""
+        if not self.slots_by_writer:
+            return {}
+        own_slots, own_sources = {cdr.number_slot for cdr in self._cdrs}, {cdr.source for cdr in self._cdrs}
+        reach = range(min(own_slots) - _ZONE_SLOTS, max(own_slots) + _ZONE_SLOTS + 1)
         sources: dict[int, set[int]] = {}
-        for slot, source in (*stored, *own) if sole_source is None else stored:
-            sources.setdefault(slot, set()).add(source)
+        for writer, slots in self.slots_by_writer.items():
+            for slot in slots if own_sources != {source_of(writer)} else ():
+                if slot in reach:
+                    sources.setdefault(slot, set()).add(source_of(writer))
         return sources
 
     def _wanted_by_slot(self) -> dict[int, Wanted]:
         places = [
             (index, slot)
             for index, cdr in enumerate(self._cdrs)
-            for slot in _slots_around(cdr)
+            for slot in slots_around(cdr)
             if any(source != cdr.source for source in self._sources.get(slot, ()))
         ]
         hashes = hash_numbers(self._keys, [(self._calls[index], slot) for index, slot in places])
@@ -142,6 +157,17 @@ class NearbyCalls:
                     if time_ms >> NUMBER_SLOT_BITS in self._sources:
                         yield first_key_at(time_ms) + cdr.call_id
 
+    def read(self, keys: Iterable[int]) -> None:
+        """Add the stored CDRs that have one of some keys. Raises StoreError."""
+        for name, sighting in self._delivered.find(keys, {}).items():
+            if name not in self._by_name:
+                self.add(sighting)
+
+    @property
+    def sightings(self) -> Collection[Sighting]:
+        """All the CDRs that have been read or added."""
+        return self._by_name.values()
+
     def add(self, sighting: Sighting) -> None:
         """Let the step's later CDRs find one, or what has been added to it."""
         known = self._by_name.setdefault(sighting.name, sighting)
@@ -177,7 +203,7 @@ class NearbyCalls:
         for index in indexes if by_call_id else ():
             cdr = self._cdrs[index]
             sightings, seconds = list(by_call_id.get(cdr.call_id, ())), cdr.talk_ms // 1000
-            for slot in _slots_around(cdr):
+            for slot in slots_around(cdr):
                 called, caller = self._numbers.get((index, slot), (0, 0))
                 by_caller = by_numbers.get((slot, called), {}) if called else {}
                 for other in (caller, 0) if caller else by_caller:
@@ -205,7 +231,3 @@ class NearbyCalls:
     def cdrs_of_side(self, original: Sighting, direction: str) -> list[Sighting]:
         """Return the CDR from which a side was first delivered, and its copies."""
         return [original, *self._copies.get((original.name, direction), ())]
-
-
-def _slots_around(cdr: Fingerprint) -> range:
-    return range(cdr.number_slot - 1, cdr.number_slot + 2)

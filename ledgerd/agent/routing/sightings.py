@@ -36,6 +36,8 @@ _MINUTES_FLAG: Final = 8
 _PORTED_FLAG: Final = 16
 _KNOWN_SOURCE_FLAG: Final = 32
 """Not set by release 1.3."""
+_PLATFORM_SHIFT: Final = 6
+"""The tag of the platform is above the flags."""
 SOURCE_BYTES: Final = 6
 """The column ``origin`` has the source, and then the originals. It is null for a platform's CDR that is no copy."""
 _ORIGINAL: Final = struct.Struct("<?qi")
@@ -94,7 +96,7 @@ def pack_sighting(sighting: Sighting) -> Columns:
     cdr, origin = sighting.cdr, None
     identity = cdr.called << CALLED_SHIFT | cdr.caller << CALLER_SHIFT | cdr.ring_s << _RING_SHIFT | cdr.identity
     flags = _KNOWN_SOURCE_FLAG | cdr.call_id_form | cdr.is_attempt * _ATTEMPT_FLAG
-    flags |= cdr.has_whole_minutes * _MINUTES_FLAG | cdr.is_ported * _PORTED_FLAG
+    flags |= cdr.has_whole_minutes * _MINUTES_FLAG | cdr.is_ported * _PORTED_FLAG | cdr.platform << _PLATFORM_SHIFT
     if cdr.source != PLATFORM or sighting.originals:
         originals = [_ORIGINAL.pack(direction == INCOMING, *name) for direction, name in sighting.originals.items()]
         origin = b"".join([pack_source(cdr.source), *originals])
@@ -128,6 +130,7 @@ def unpack_sighting(columns: Columns) -> Sighting:
         is_attempt=bool(flags & _ATTEMPT_FLAG),
         has_whole_minutes=bool(flags & _MINUTES_FLAG),
         is_ported=bool(flags & _PORTED_FLAG),
+        platform=flags >> _PLATFORM_SHIFT,
     )
     sides = _ORIGINAL.iter_unpack(origin[SOURCE_BYTES:]) if origin else ()
     originals = {INCOMING if is_incoming else OUTGOING: (key, content) for is_incoming, key, content in sides}

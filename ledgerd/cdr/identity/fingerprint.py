@@ -9,6 +9,7 @@ from enum import IntEnum
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from ledgerd.cdr.identity.export_ids import FILE_BITS
 
@@ -23,6 +24,8 @@ UNDONE: Final = -1
 """The source of the rows of an import that was undone."""
 UNKNOWN_SOURCE: Final = -2
 """The source of the CDRs for which release 1.3 stored none: mostly unanswered ones."""
+PLATFORM_TAGS: Final = range(1, 1 << 9)
+"""Tell the kinds of platform apart. Their writers are the numbers below UNKNOWN_SOURCE."""
 
 KEY_SLOT_BITS: Final = 16
 """A key begins with the setup time in slots of about a minute."""
@@ -70,11 +73,23 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Its times have no seconds."""
     is_ported: bool = False
     """It has an LRN that is not the called number."""
+    platform: int = 0
+    """One of PLATFORM_TAGS; 0 for a row of a file, and for a CDR that release 1.3 stored."""
 
     @property
     def setup_ms(self) -> int:
         """The setup time."""
         return (self.key >> CALL_ID_BITS << KEY_SLOT_BITS) + self.offset_ms
+
+    @property
+    def answer_ms(self) -> int:
+        """The time of the answer, or the end of an unanswered call, to a second."""
+        return self.setup_ms + 1000 * self.ring_s
+
+    @property
+    def writer(self) -> int:
+        """The source, except that each kind of platform has its own number."""
+        return UNKNOWN_SOURCE - self.platform if self.platform else self.source
 
     @property
     def call_id(self) -> int:
@@ -105,6 +120,16 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """Return whether two CDRs are written and read alike."""
         return (self.key, self.content, self.offset_ms) == (other.key, other.content, other.offset_ms)
 
+    def shifted(self, shift_ms: int) -> Fingerprint:
+        """Return the CDR with later times. The hashes of its numbers stay those of its own slot."""
+        setup_ms = self.setup_ms + shift_ms
+        return replace(self, key=first_key_at(setup_ms) + self.call_id, offset_ms=setup_ms % (1 << KEY_SLOT_BITS))
+
+
+def source_of(writer: int) -> int:
+    """Return the source that a ``Fingerprint.writer`` belongs to."""
+    return PLATFORM if writer < UNKNOWN_SOURCE else writer
+
 
 def layout_of(source: int) -> int:
     """Return a number that is equal for exports with the same columns, and otherwise only for the same source."""
@@ -114,3 +139,8 @@ def layout_of(source: int) -> int:
 def first_key_at(time_ms: int) -> int:
     """Return the lowest key of the slot that contains a time."""
     return time_ms >> KEY_SLOT_BITS << CALL_ID_BITS
+
+
+def slots_around(cdr: Fingerprint) -> range:
+    """Return the slots in which another CDR of the same call may be."""
+    return range(cdr.number_slot - 1, cdr.number_slot + 2)

@@ -44,6 +44,9 @@ class Verdict(Enum):
     OTHER_PARTNER = "another partner"
     OTHER_NUMBER = "another number"
     NO_LRN = "no LRN"
+    OTHER_CLOCK = "another clock or time zone"
+    OTHER_DETAILS = "several other details"
+    MISSING_NUMBER = "too few numbers to compare"
 
     @property
     def is_doubt(self) -> bool:
@@ -163,22 +166,22 @@ def _compare_within_source(new: Fingerprint, earlier: Fingerprint, sides: Sides)
     if not new.is_export or not _are_answered_together(new, earlier):
         return Verdict.DIFFERENT
     if sides.agree:
-        return Verdict.SAME if _are_equally_long(new, earlier) else Verdict.OTHER_DURATION
+        return Verdict.SAME if are_equally_long(new, earlier) else Verdict.OTHER_DURATION
     return Verdict.OTHER_PARTNER if sides.customer is Side.SAME else Verdict.DIFFERENT
 
 
 def _compare_by_call_id(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
-    apart_ms = _apart_ms(new, earlier)
-    is_in_other_zone = apart_ms > NEAR_MS and any(abs(apart_ms - shift_ms) <= NEAR_MS for shift_ms in ZONE_SHIFTS_MS)
-    is_at_same_time = apart_ms <= NEAR_MS or is_in_other_zone
+    gap_ms = apart_ms(new, earlier)
+    is_at_same_time = gap_ms <= NEAR_MS or any(abs(gap_ms - shift_ms) <= NEAR_MS for shift_ms in ZONE_SHIFTS_MS)
     if not earlier.is_answered:
         return Verdict.SAME if sides.agree and is_at_same_time else Verdict.DIFFERENT
     if _differ(new.called, earlier.called):
         # Either the number was translated, or the call was forwarded later.
-        return Verdict.OTHER_NUMBER if _are_simultaneous(new, earlier) else Verdict.DIFFERENT
-    if is_at_same_time and _are_equally_long(new, earlier):
+        is_translated = are_simultaneous(new, earlier) or (is_at_same_time and are_equally_long(new, earlier))
+        return Verdict.OTHER_NUMBER if is_translated else Verdict.DIFFERENT
+    if is_at_same_time and are_equally_long(new, earlier):
         return Verdict.SAME if sides.agree else Verdict.OTHER_PARTNER
-    return Verdict.OTHER_DURATION if sides.agree and (is_at_same_time or _overlap(new, earlier)) else Verdict.DIFFERENT
+    return Verdict.OTHER_DURATION if sides.agree and (is_at_same_time or overlap(new, earlier)) else Verdict.DIFFERENT
 
 
 def _compare_without_call_id(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, share_call_ids: bool) -> Verdict:
@@ -200,31 +203,31 @@ def _compare_unanswered(new: Fingerprint, earlier: Fingerprint, sides: Sides) ->
         return Verdict.DIFFERENT
     # The only time of a row may be the setup in one kind of export, and the end in another.
     have_one_time = new.layout != earlier.layout and not (new.ring_s or earlier.ring_s)
-    is_same = _are_simultaneous(new, earlier) or (have_one_time and _apart_ms(new, earlier) <= NEAR_MS)
+    is_same = are_simultaneous(new, earlier) or (have_one_time and apart_ms(new, earlier) <= NEAR_MS)
     return Verdict.SAME if is_same else Verdict.DIFFERENT
 
 
 def _compare_answered(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
     has_same_called, has_same_caller = _agree(new.called, earlier.called), _agree(new.caller, earlier.caller)
     has_same_numbers = has_same_called and not _differ(new.caller, earlier.caller)
-    are_simultaneous, are_equally_long = _are_simultaneous(new, earlier), _are_equally_long(new, earlier)
-    if has_same_numbers and are_simultaneous and are_equally_long:
+    has_same_start, has_same_duration = are_simultaneous(new, earlier), are_equally_long(new, earlier)
+    if has_same_numbers and has_same_start and has_same_duration:
         return Verdict.SAME if sides.agree else Verdict.OTHER_PARTNER
     if not sides.agree:
         return Verdict.DIFFERENT
-    if has_same_numbers and are_simultaneous:
+    if has_same_numbers and has_same_start:
         return Verdict.OTHER_DURATION
-    if _apart_ms(new, earlier) > NEAR_MS:
+    if apart_ms(new, earlier) > NEAR_MS:
         return Verdict.DIFFERENT
     if new.layout == earlier.layout:
         # Such files are written alike, and are often cut between a call and its redial. But these do not overlap.
-        has_other_clock = has_same_called and has_same_caller and are_equally_long and _overlap(new, earlier)
+        has_other_clock = has_same_called and has_same_caller and has_same_duration and overlap(new, earlier)
         return Verdict.OTHER_TIME if has_other_clock else Verdict.DIFFERENT
     if not has_same_numbers:
-        is_translated = (has_same_called or has_same_caller) and are_simultaneous and are_equally_long
+        is_translated = (has_same_called or has_same_caller) and has_same_start and has_same_duration
         return Verdict.OTHER_NUMBER if is_translated else Verdict.DIFFERENT
     may_be_rounded = has_same_caller and abs(new.talk_ms - earlier.talk_ms) <= MINUTE_MS
-    return Verdict.OTHER_TIME if are_equally_long or may_be_rounded else Verdict.DIFFERENT
+    return Verdict.OTHER_TIME if has_same_duration or may_be_rounded else Verdict.DIFFERENT
 
 
 def _have_same_result(new: Fingerprint, earlier: Fingerprint) -> bool:
@@ -243,21 +246,24 @@ def _are_answered_together(new: Fingerprint, earlier: Fingerprint) -> bool:
     return are_answered and is_same_start and not _differ(new.called, earlier.called)
 
 
-def _overlap(new: Fingerprint, earlier: Fingerprint) -> bool:
-    ends_ms = (cdr.setup_ms + 1000 * cdr.ring_s + cdr.talk_ms for cdr in (new, earlier))
+def overlap(new: Fingerprint, earlier: Fingerprint) -> bool:
+    """Return whether one call began before the other ended."""
+    ends_ms = (cdr.answer_ms + cdr.talk_ms for cdr in (new, earlier))
     return max(new.setup_ms, earlier.setup_ms) < min(ends_ms)
 
 
-def _are_simultaneous(new: Fingerprint, earlier: Fingerprint) -> bool:
+def are_simultaneous(new: Fingerprint, earlier: Fingerprint) -> bool:
+    """Return whether two calls began together, as far as their CDRs show."""
     rounding_ms = MINUTE_MS if new.has_whole_minutes or earlier.has_whole_minutes else 0
-    return _apart_ms(new, earlier) <= START_TOLERANCE_MS + rounding_ms
+    return apart_ms(new, earlier) <= START_TOLERANCE_MS + rounding_ms
 
 
-def _are_equally_long(new: Fingerprint, earlier: Fingerprint) -> bool:
+def are_equally_long(new: Fingerprint, earlier: Fingerprint) -> bool:
+    """Return whether two durations differ only by their rounding."""
     return abs(new.talk_ms - earlier.talk_ms) <= EXPORT_DURATION_TOLERANCE_MS
 
 
-def _apart_ms(new: Fingerprint, earlier: Fingerprint) -> int:
+def apart_ms(new: Fingerprint, earlier: Fingerprint) -> int:
     """Return the time between the setups or between the answers, because an export with one time may mean either."""
     setups_ms = new.setup_ms - earlier.setup_ms
     answers_ms = setups_ms + 1000 * (new.ring_s - earlier.ring_s)

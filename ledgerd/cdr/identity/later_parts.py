@@ -1,0 +1,71 @@
+"""Recognises the unmarked later parts of a long call that another source has as a whole. No I/O.
+
+Source: docs/operate/duplicates.md, "Sources that overlap".
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+from ledgerd.cdr.identity.fingerprint import Fingerprint
+from ledgerd.cdr.identity.look_alikes import Call, Row, shared_sides
+from ledgerd.cdr.identity.parts import TIMER_STEP_MS
+from ledgerd.cdr.identity.same_call import EXPORT_DURATION_TOLERANCE_MS, START_TOLERANCE_MS
+
+_PHASE_MS: Final = START_TOLERANCE_MS
+_PHASES: Final = TIMER_STEP_MS // _PHASE_MS
+
+
+def may_be_part(cdr: Fingerprint) -> bool:
+    """Return whether a CDR can be a later part of any call. Such a part does not ring."""
+    return cdr.is_answered and cdr.ring_s <= 1
+
+
+def find_later_parts(
+    rows: Sequence[Row], wholes: Sequence[Call], in_slot_of: Callable[[int, Fingerprint], Fingerprint]
+) -> Iterator[tuple[Row, Call]]:
+    """Yield the rows that continue the only long call in progress with their numbers and partners, and that call.
+
+    in_slot_of: returns the row at a position, with the hashes that its numbers have at the time of a CDR.
+    """
+    by_phase = defaultdict[int, list[Call]](list)
+    for whole in wholes:
+        for phase in {time_ms // _PHASE_MS % _PHASES for time_ms in (whole.cdr.setup_ms, whole.cdr.answer_ms)}:
+            by_phase[phase].append(whole)
+
+    def is_alike(row: Row, whole: Call) -> bool:
+        is_in_progress = whole.cdr.setup_ms < row.cdr.setup_ms < whole.cdr.answer_ms + whole.cdr.talk_ms
+        if not (is_in_progress and shared_sides(row, whole)):
+            return False
+        cdr = in_slot_of(row.position, whole.cdr)
+        return 0 != cdr.called == whole.cdr.called and (
+            cdr.caller == whole.cdr.caller or 0 in {cdr.caller, whole.cdr.caller}
+        )
+
+    for row in rows:
+        in_phase = (
+            whole for step in (-1, 0, 1) for whole in by_phase[(row.cdr.setup_ms // _PHASE_MS + step) % _PHASES]
+        )
+        for whole in in_phase:
+            if not whole.is_reported and _fits_between_cuts(row.cdr, whole.cdr) and is_alike(row, whole):
+                names = {name for other in wholes if is_alike(row, other) for name in shared_sides(row, other)}
+                if len(names) == len({side for side, _ in names}):
+                    yield row, whole
+                break
+
+
+def _fits_between_cuts(cdr: Fingerprint, whole: Fingerprint) -> bool:
+    """Return whether a CDR begins where a timer would cut a call, and ends at a later cut or with the call."""
+    if not any(_is_at_cut(cdr.setup_ms - start_ms) for start_ms in (whole.setup_ms, whole.answer_ms)):
+        return False
+    # The parts of a file with one time may be counted from the setup.
+    rests_ms = [start_ms + whole.talk_ms - cdr.setup_ms - cdr.talk_ms for start_ms in (whole.setup_ms, whole.answer_ms)]
+    is_last = min(map(abs, rests_ms)) <= START_TOLERANCE_MS + EXPORT_DURATION_TOLERANCE_MS
+    return is_last or (max(rests_ms) > 0 and _is_at_cut(cdr.talk_ms))
+
+
+def _is_at_cut(elapsed_ms: int) -> bool:
+    cuts, rest_ms = divmod(elapsed_ms + START_TOLERANCE_MS, TIMER_STEP_MS)
+    return cuts > 0 and rest_ms <= 2 * START_TOLERANCE_MS
