@@ -18,6 +18,7 @@ import msgspec
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.fingerprints import CALLER_BITS, FingerprintKeys
+from ledgerd.agent.routing.known_overlaps import KnownOverlaps
 from ledgerd.agent.routing.sightings import (
     CALLED_SHIFT,
     CALLER_SHIFT,
@@ -65,6 +66,9 @@ _FINGERPRINT: Final = "offset_ms, talk_ms, identity, outcome, content, trunks, o
 _SELECTED: Final = f"call.key, {_FINGERPRINT}, encoded"
 _WITH_DELIVERIES: Final = "delivered_call AS call LEFT JOIN delivery ON number IN (first, second)"
 _IN_SLOT: Final = f"SELECT {_SELECTED} FROM {_WITH_DELIVERIES} WHERE call.key >= ? AND call.key < ?"  # noqa: S608 - constants
+_SLOT_KEYS: Final = first_key_at(1 << NUMBER_SLOT_BITS)
+_IN_SLOTS: Final = f"""json_each(?) AS slot CROSS JOIN delivered_call AS call
+    WHERE call.key >= slot.value * {_SLOT_KEYS} AND call.key < (slot.value + 1) * {_SLOT_KEYS}"""
 
 
 class WithdrawnSide(NamedTuple):
@@ -92,7 +96,7 @@ class DeliveredCalls:
     """The delivered calls in the router's vault. Methods block, and raise StoreError."""
 
     def __init__(self, vault: Vault) -> None:
-        self._vault = vault
+        self._vault, self.overlaps = vault, KnownOverlaps(vault)
         self.keys = FingerprintKeys(vault.content_hash(b"delivered calls"), vault.content_hash(b"answered calls"))
         with vault.transaction() as db:
             for statement in _SCHEMA:
@@ -118,6 +122,17 @@ class DeliveredCalls:
                 _add_rows(sightings, db.execute(by_key, (str(sorted(missing)),)))
         return sightings
 
+    def keys_in_slots(self, slots: Collection[int], condition: str, values: Sequence[object]) -> list[int]:
+        """Return the keys of the CDRs in some slots whose columns meet a constant condition with parameters."""
+        query = f"SELECT json_group_array(call.key) FROM {_IN_SLOTS} AND ({condition})"  # noqa: S608 - constants
+        with self._vault.read_connection() as db:
+            return msgspec.json.decode(db.execute(query, (str(sorted(slots)), *values)).fetchone()[0], type=list[int])
+
+    def count_in_slots(self, slots: Collection[int]) -> int:
+        """Return the number of rows in some slots."""
+        with self._vault.read_connection() as db:
+            return int(db.execute(f"SELECT count(*) FROM {_IN_SLOTS}", (str(sorted(slots)),)).fetchone()[0])  # noqa: S608 - constants
+
     def keys_of_long_calls(self, call_ids: Collection[int]) -> list[int]:
         """Return the keys of the long calls that have one of some hashes of a Call-ID."""
         query = f"""SELECT key FROM delivered_call INDEXED BY long_call
@@ -126,7 +141,7 @@ class DeliveredCalls:
             return [key for (key,) in db.execute(query, (str([*call_ids]),))]
 
     def sources_between(self, first_slot: int, last_slot: int, other_than: int | None) -> list[tuple[int, int]]:
-        """Return each slot of a span with each source that has calls in it."""
+        """Return each slot of a span with each ``Fingerprint.writer`` that has calls in it."""
         query = "SELECT slot, source FROM source_slot WHERE slot BETWEEN ? AND ? AND source IS NOT ?"
         with self._vault.read_connection() as db:
             return db.execute(query, (first_slot, last_slot, other_than)).fetchall()
@@ -159,7 +174,7 @@ class DeliveredCalls:
             group = rows[first : first + _INSERT_ROWS]
             marks = ", ".join(["(?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"] * len(group))
             db.execute(f"{insert} {marks} {update}", list(chain.from_iterable(group)))
-        slots = {(sighting.cdr.number_slot, sighting.cdr.source) for sighting in sightings}
+        slots = {(sighting.cdr.number_slot, sighting.cdr.writer) for sighting in sightings}
         db.executemany("INSERT OR IGNORE INTO source_slot VALUES (?, ?)", slots)
         db.executemany("INSERT OR IGNORE INTO shared_call_ids VALUES (?, ?)", layouts)
 
@@ -194,6 +209,7 @@ class DeliveredCalls:
             }
             db.execute(undo, (pack_source(UNDONE), pack_source(source)))
             db.execute("DELETE FROM source_slot WHERE source = ?", (source,))
+            self.overlaps.forget(db, source)
         return Counter(suppressed.values())
 
     def withdraw(self, sides: Collection[WithdrawnSide]) -> None:
@@ -226,6 +242,7 @@ class DeliveredCalls:
             db.execute("DELETE FROM source_slot WHERE slot < ?", (before_ms >> NUMBER_SLOT_BITS,))
             db.execute("DELETE FROM withdrawn_side WHERE setup_ms < ?", (before_ms,))
             db.execute("DELETE FROM separate_call WHERE decided_ms < ?", (before_ms,))
+            self.overlaps.prune(db, before_ms >> NUMBER_SLOT_BITS)
 
 
 def _keys_of_slot(slot: int) -> tuple[int, int]:
