@@ -11,15 +11,18 @@ import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, NamedTuple
 
 from ledgerd.agent.routing.call_ends import CallEnds, Holder, Holders
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.examination import ReadCall
 from ledgerd.agent.routing.nearby_calls import NearbyCalls, keys_of_copies
+from ledgerd.agent.routing.overlaps.source_judge import Match, SourceJudge, SourceRows
 from ledgerd.agent.routing.sightings import CdrName, Sighting, name_of
 from ledgerd.agent.routing.table import Delivery
-from ledgerd.cdr.identity.fingerprint import Fingerprint
+from ledgerd.cdr.identity.fingerprint import PLATFORM, UNNAMED_EXPORT, Fingerprint
+from ledgerd.cdr.identity.look_alikes import Call, Partners, Row
 from ledgerd.cdr.identity.one_to_one import Distance, match_one_to_one
 from ledgerd.cdr.identity.same_call import NEAR_MS, Doubt, Sides, Verdict, compare, distance, needs_generation
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
@@ -61,16 +64,73 @@ class CallMatcher:
         self._shared_ids = delivered.layouts_with_shared_call_ids() if self.nearby.has_several_sources else set()
         self._matches = defaultdict[int, dict[str, _Candidate]](dict)
         self._doubts: dict[int, Doubt] = {}
+        self._judges: list[SourceJudge] = []
 
     def in_order(self) -> Iterator[int]:
         """Yield the CDRs source by source. Each must be passed to ``note`` before the next one is taken."""
-        by_source = defaultdict[int, list[int]](list)
+        by_writer = defaultdict[int, list[int]](list)
         for index, cdr in enumerate(self._cdrs):
-            by_source[cdr.source].append(index)
-        for source, indexes in by_source.items():
+            by_writer[cdr.writer].append(index)
+        for writer, indexes in by_writer.items():
             if self.nearby.has_several_sources:
-                self._match_with_other_sources(source, indexes)
+                self._match_with_other_sources(self._cdrs[indexes[0]].source, indexes)
+            if self.nearby.slots_by_writer or writer == UNNAMED_EXPORT:
+                self._judge_as_a_whole(writer, indexes)
             yield from indexes
+
+    def _judge_as_a_whole(self, writer: int, indexes: Sequence[int]) -> None:
+        """Add the doubts that only the CDRs of a source together give rise to."""
+        judge = SourceJudge(self._delivered, self.nearby, [read.call for read in self._reads], writer)
+        if not (judge.has_rivals and judge.admit(len(indexes))):
+            return
+        partners = {index: own for index in indexes if any(own := self._unmatched_partners(index))}
+        leaders = self._leaders_among([index for index in indexes if index in partners or index in self._matches])
+        rows = SourceRows(
+            unmatched=[Row(index, self._cdrs[index], own) for index, own in partners.items() if index not in leaders],
+            matches=[
+                Match(Row(index, self._cdrs[index], self._partners_of(index)), match.earlier)
+                for index in indexes
+                for match in [*self._matches.get(index, {}).values()][:1]
+            ],
+            taken={
+                (_DIRECTIONS.index(direction), match.original.name)
+                for index in indexes
+                for direction, match in self._matches.get(index, {}).items()
+            },
+            describe=partial(self._describe, indexes[0]),
+        )
+        for index, (verdict, earlier) in judge.find_doubts(rows).items():
+            if verdict is Verdict.OTHER_CLOCK or index not in self._doubts:
+                self._doubts[index] = Doubt(verdict, self._cdrs[index], earlier)
+            if index not in partners:
+                del self._matches[index]
+        self._doubts |= {index: self._doubts[leader] for index, leader in leaders.items() if leader in self._doubts}
+        self._judges.append(judge)
+
+    def _partners_of(self, index: int) -> Partners:
+        return _partners_in(self._ends.holders_of(self._reads[index].route))
+
+    def _unmatched_partners(self, index: int) -> Partners:
+        """Return a CDR's partners at the sides that no earlier CDR is known to have."""
+        if self._cdrs[index].source == PLATFORM and any(
+            earlier.cdr.source == PLATFORM for earlier in self.nearby.with_call_id(index)
+        ):
+            # Between platforms, a common Call-ID decides.
+            return "", ""
+        finding, (customer, supplier) = self.find(index), self._partners_of(index)
+        known = finding.directions if finding else ()
+        return "" if INCOMING in known else customer, "" if OUTGOING in known else supplier
+
+    def _describe(self, index: int, earlier: Sighting) -> Call:
+        """Return an earlier CDR as it is compared with those that have the writer of a CDR."""
+        originals, writer = self._originals_of(index, earlier), self._cdrs[index].writer
+        names = [originals[direction].name if direction in originals else None for direction in _DIRECTIONS]
+        is_reported = any(
+            each.cdr.writer == writer and each is not earlier
+            for direction, original in originals.items()
+            for each in self.nearby.cdrs_of_side(original, direction)
+        )
+        return Call(earlier.cdr, _partners_in(self._holders_of(index, earlier)), (names[0], names[1]), is_reported)
 
     def _match_with_other_sources(self, source: int, indexes: Sequence[int]) -> None:
         similar = self.nearby.similar_in_other_sources(source, indexes)
@@ -212,6 +272,13 @@ class CallMatcher:
     def save(self, db: sqlite3.Connection, sightings: Sequence[Sighting]) -> None:
         """Remember CDRs, in the open transaction of ``db``."""
         self._delivered.save(db, sightings, self._shared_ids)
+        for judge in self._judges:
+            judge.save(db)
+
+
+def _partners_in(holders: Holders) -> Partners:
+    customer, supplier = (max((holder.partner for holder in holders.get(side, ())), default="") for side in _DIRECTIONS)
+    return customer, supplier
 
 
 def _closest_that_are_same(candidates: Iterable[_Candidate]) -> dict[Sighting, _Candidate]:

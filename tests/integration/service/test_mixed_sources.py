@@ -1,5 +1,7 @@
 """The reference carrier's calls in any mix of live CDRs and overlapping exports give the model's amounts and ratios.
 
+That includes exports with a wrong clock, billed minutes, other callers or other Call-IDs.
+
 For a long run, set LEDGERD_HISTORIES to a range of seeds, such as 1-50.
 """
 
@@ -25,6 +27,7 @@ from tests.integration.service.whole_way_kit import RefusedError
 
 TODAY = datetime.now(UTC).date()
 FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "1-2").partition("-")
+SEEDS = range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1)
 
 
 class Layout(NamedTuple):
@@ -72,6 +75,29 @@ class Layout(NamedTuple):
         return text.getvalue()
 
 
+class Flaws(NamedTuple):
+    """How an export misreports the calls that other sources have too."""
+
+    shift_s: int = 0
+    has_billed_minutes: bool = False
+    has_other_callers: bool = False
+    has_other_call_ids: bool = False
+
+    @classmethod
+    def draw(cls, draw):
+        shift_s = draw.choice([0, 3_600 * draw.choice([-5, 1, 2]), draw.choice([-1, 1]) * draw.randrange(10, 5_000)])
+        return cls(shift_s, *(draw.random() < 0.5 for _ in range(3)))
+
+    def apply(self, call):
+        """Return the call as the export has it, which is also how it is billed if no other source has it."""
+        return call._replace(
+            setup_ms=call.setup_ms + 1000 * self.shift_s,
+            talk_ms=60_000 * ceil(call.talk_ms / 60_000) if self.has_billed_minutes else call.talk_ms,
+            caller=call.caller[:-4] + call.caller[:-5:-1] if self.has_other_callers else call.caller,
+            call_id=f"b-{call.call_id}" if self.has_other_call_ids else call.call_id,
+        )
+
+
 def user_of(uri):
     return uri.removeprefix("sip:").partition("@")[0].replace("%23", "#")
 
@@ -85,15 +111,18 @@ def put_instead(alpha, _method, path, body):
     return alpha.request("PUT", path, body)
 
 
+def discard(alpha, group):
+    body = {"action": "discard", "cause": group["cause"], "last_ms": group["last_ms"]}
+    alpha.request("POST", "/v1/rejected-calls", body)
+
+
 def discard_doubts(alpha):
     """Decide that the possible duplicates are duplicates; return how many they were."""
     groups = alpha.request("GET", "/v1/rejected-calls")["groups"]
     for group in groups:
         assert group["may_be_duplicates"]
         assert "dead_letters" in [item["kind"] for item in alpha.request("GET", "/v1/reconciliation")["items"]]
-        alpha.request(
-            "POST", "/v1/rejected-calls", {"action": "discard", "cause": group["cause"], "last_ms": group["last_ms"]}
-        )
+        discard(alpha, group)
     return sum(group["cdrs"] for group in groups)
 
 
@@ -102,7 +131,16 @@ def import_calls(alpha, partners, text):
     assert (report["refusal"], report["questions"], report["unreadable"]) == ("", [], {})
 
 
-@pytest.mark.parametrize("seed", range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1))
+def declare_formats(alpha, partners):
+    """Release the calls whose numbers are held until their trunks' formats are known."""
+    alpha.wait_until_idle()
+    for partner in partners:
+        trunks = tuple(trunk._replace(is_format_declared=trunk.number_format != "+") for trunk in partner.trunks)
+        declare_trunks(partial(put_instead, alpha), replace(partner, trunks=trunks))
+    alpha.wait_until_idle()
+
+
+@pytest.mark.parametrize("seed", SEEDS)
 def test_amounts_and_answer_ratios_equal_the_model(tmp_path, seed):
     draw, shape = (
         Random(seed),
@@ -126,14 +164,44 @@ def test_amounts_and_answer_ratios_equal_the_model(tmp_path, seed):
             else:
                 alpha.post_cdrs(traffic.arrivals(source))
             alpha.advance(draw.choice([0, 15]))
-        alpha.wait_until_idle()
-        # Some numbers are held until their trunks' formats are known.
-        for partner in partners:
-            trunks = tuple(trunk._replace(is_format_declared=trunk.number_format != "+") for trunk in partner.trunks)
-            declare_trunks(partial(put_instead, alpha), replace(partner, trunks=trunks))
-        alpha.wait_until_idle()
+        declare_formats(alpha, partners)
         discard_doubts(alpha)
         check_accounts(alpha, partners, Model(calls))
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_flawed_exports_give_the_model_once_their_doubtful_rows_are_discarded(tmp_path, seed):
+    draw = Random(seed)
+    shape = Shape(today=TODAY, seed=seed, partners=5, with_ledgerd=0, days=5, prefixes=400, us_rows=60)
+    partners = make_partners(shape)
+    traffic = Traffic(shape, partners)
+    # A shifted call must not be in the future, or precede the agreements.
+    history = traffic.history(800)[160:640]
+    calls = [call for call in history if not call.called.startswith(tech_prefixes(partners))]
+    live = [call for call in calls[120:360] if draw.random() < 0.8]
+    sources = [(traffic.arrivals(live), dict(zip(live, live, strict=True)))]
+    for window in (calls[:230], calls[250:]):
+        reported = dict(zip(window, map(Flaws.draw(draw).apply, window), strict=True))
+        rows = draw.choice([[*reported.values()], draw.sample([*reported.values()], len(window))])
+        sources.append((Layout.draw(draw).write(rows), reported))
+    billed = {}
+    with virtual_carrier(tmp_path, agent_config=f'region = "{REGION}"\n') as alpha:
+        for partner in partners:
+            add_partner(alpha.request, shape, partner)
+        declare_formats(alpha, partners)
+        for source, reported in draw.sample(sources, 3):
+            billed = reported | billed
+            if isinstance(source, str):
+                import_calls(alpha, partners, source)
+            else:
+                alpha.post_cdrs(source)
+            alpha.wait_until_idle()
+        groups, items = (alpha.request("GET", path) for path in ("/v1/rejected-calls", "/v1/reconciliation"))
+        assert ("dead_letters" in [item["kind"] for item in items["items"]]) == bool(groups["groups"])
+        for group in groups["groups"]:
+            assert group["may_be_duplicates"]
+            discard(alpha, group)
+        check_accounts(alpha, partners, Model(list(billed.values())))
 
 
 def test_a_doubt_stops_the_closing_until_it_is_decided(tmp_path):

@@ -53,6 +53,12 @@ class Call(NamedTuple):
             **({"lrn": self.lrn} if self.lrn else {}),
         }
 
+    def opensips_event(self):
+        setup_s, final_s = self.setup_ms // 1000, (self.setup_ms + self.ring_ms) // 1000
+        times = {"created": setup_s, "time": final_s, "setuptime": final_s - setup_s}
+        others = {name: value for name, value in self.cdr().items() if not name.endswith("_time")}
+        return others | times | ({"ms_duration": self.talk_ms} if self.talk_ms else {})
+
     def row(self, *, has_milliseconds=False, rounding_ms=0):
         def stamp(time_ms):
             text = f"{datetime.fromtimestamp((time_ms + rounding_ms) / 1000, UTC):%F %T.%f}"
@@ -119,8 +125,9 @@ class Carrier(Installation):
         await self.store_rows(self.read_export(calls, **layout))
         await self.settle()
 
-    async def send(self, *calls):
-        await self.post(*(json.dumps(call.cdr()) for call in calls))
+    async def send(self, *calls, platform="kamailio"):
+        cdrs = (call.opensips_event() if platform == "opensips" else call.cdr() for call in calls)
+        await self.post(*map(json.dumps, cdrs), platform=platform)
         await self.settle()
 
     def sides(self):

@@ -1,0 +1,151 @@
+"""Reads the stored calls that may resemble a source's unmatched CDRs, at their own times or at others.
+
+Source: docs/operate/duplicates.md, "Sources that overlap".
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Collection, Sequence
+from typing import Final, TypeVar
+
+from ledger.util.time_units import HOUR_MS
+from ledgerd.agent.routing.delivered_calls import DeliveredCalls
+from ledgerd.agent.routing.fingerprints import CALLER_BITS, hash_called_number, hash_numbers
+from ledgerd.agent.routing.known_overlaps import Budget
+from ledgerd.agent.routing.nearby_calls import NearbyCalls
+from ledgerd.agent.routing.sightings import CALLED_SHIFT, CALLER_SHIFT, Sighting
+from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS, Hits
+from ledgerd.cdr.identity.fingerprint import CALL_ID_BITS, KEY_SLOT_BITS, NUMBER_SLOT_BITS, Fingerprint, slots_around
+from ledgerd.cdr.identity.look_alikes import Row
+from ledgerd.cdr.identity.parts import TIMER_STEP_MS
+from ledgerd.cdr.identity.same_call import are_equally_long
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+
+T = TypeVar("T")
+
+_HASHES_MAX: Final = 20_000
+"""In one search for other times. A called number has another hash in each slot."""
+_ROWS_PER_HASH: Final = 15
+"""The cost of a hash in the units of ``Budget``; the next is that of a row that is read in full."""
+_ROWS_PER_HIT: Final = 200
+_HITS_MAX: Final = 1_500
+_DURATION_PROBES: Final = 12
+_COUNTED_SLOTS: Final = 16
+_LONG_CALL_SLOTS: Final = 12 * HOUR_MS >> NUMBER_SLOT_BITS
+_AMONG: Final = "IN (SELECT value FROM json_each(?))"
+_CALLED: Final = f"identity >> {CALLED_SHIFT} {_AMONG}"
+_CALLER: Final = f"(identity >> {CALLER_SHIFT}) % {1 << CALLER_BITS} {_AMONG}"
+_SECONDS: Final = f"talk_ms / 1000 {_AMONG}"
+_MINUTE: Final = f"call.key >> {CALL_ID_BITS}"
+
+
+class CallSearch:
+    """The searches of one step. What they find is added to ``nearby``. Methods block, and raise StoreError."""
+
+    def __init__(self, delivered: DeliveredCalls, nearby: NearbyCalls, calls: Sequence[SourceCall]) -> None:
+        """calls: those of the step, by ``Row.position``."""
+        self._delivered, self._nearby, self._calls = delivered, nearby, calls
+
+    def with_numbers(self, rows: Sequence[Row]) -> list[Row]:
+        """Return rows with the hashes of their numbers in the slots around them."""
+        places = [(self._calls[row.position], slot) for row in rows for slot in slots_around(row.cdr)]
+        hashes = iter(hash_numbers(self._delivered.keys, places))
+        return [row._replace(numbers={slot: next(hashes) for slot in slots_around(row.cdr)}) for row in rows]
+
+    def read_look_alikes(self, rows: Sequence[Row], covered: Collection[int]) -> None:
+        """Read the answered calls around rows that have one of their numbers or their duration."""
+        by_slot = defaultdict[int, list[Row]](list)
+        for row in rows:
+            for slot in row.numbers:
+                if slot in covered:
+                    by_slot[slot].append(row)
+        keys, condition = list[int](), f"talk_ms >= 0 AND ({_CALLED} OR {_CALLER} OR {_SECONDS})"
+        for slot, own in by_slot.items():
+            called, callers = (str([*{row.numbers[slot][at] for row in own} - {0}]) for at in (0, 1))
+            keys += self._delivered.keys_in_slots([slot], condition, (called, callers, _seconds_around(own)))
+        self._nearby.read(set(keys))
+
+    def read_unanswered(self, rows: Sequence[Row], *, by_number: bool) -> None:
+        """Read the unanswered calls around rows: all of them, or those with their called numbers."""
+        slots = {slot for row in rows for slot in row.numbers}
+        if by_number:
+            called = str([*{numbers[0] for row in rows for numbers in row.numbers.values()} - {0}])
+            keys = self._delivered.keys_in_slots(slots, f"talk_ms < 0 AND {_CALLED}", (called,))
+        else:
+            minutes = str([*{(row.cdr.setup_ms >> KEY_SLOT_BITS) + step for row in rows for step in (-2, -1, 0, 1)}])
+            keys = self._delivered.keys_in_slots(slots, f"talk_ms < 0 AND {_MINUTE} {_AMONG}", (minutes,))
+        self._nearby.read(set(keys))
+
+    def find_at_other_times(self, rows: Sequence[Row], covered: Collection[int], budget: Budget) -> list[Hits]:
+        """Return, for some answered rows, the calls within a day that have their called number or their duration."""
+        ordered, rows = sorted(covered), sorted(rows, key=lambda row: row.cdr.key)
+        reach = {row.position: _between(ordered, row.cdr.number_slot, SHIFT_SLOTS, SHIFT_SLOTS) for row in rows}
+        rows = [row for row in rows if reach[row.position]]
+        if not rows or budget.rows <= 0:
+            return []
+        probes = spread(rows, _HASHES_MAX * len(rows) // sum(map(len, reach.values())))
+        longest = sorted({row.cdr.talk_ms // 2000: row for row in rows}.values(), key=lambda row: -row.cdr.talk_ms)
+        longest = longest[:_DURATION_PROBES]
+        wanted = defaultdict[tuple[int, int], list[int]](list)
+        for row in probes:
+            slots = reach[row.position]
+            for place in zip(slots, hash_called_number(self._delivered.keys, self._calls[row.position], slots)):  # noqa: B905 - none without a number
+                wanted[place].append(row.position)
+        slots = sorted({slot for row in (*probes, *longest) for slot in reach[row.position]})
+        budget.rows -= _ROWS_PER_HASH * len(wanted)
+        self._read(slots, f"talk_ms >= 0 AND {_CALLED}", [str([called for _, called in wanted])], budget)
+        self._read(slots, f"talk_ms >= 0 AND {_SECONDS}", [_seconds_around(longest)], budget)
+        with_number, by_seconds = defaultdict[int, list[Fingerprint]](list), defaultdict[int, list[Fingerprint]](list)
+        for cdr in (sighting.cdr for sighting in self._nearby.sightings if sighting.cdr.is_answered):
+            by_seconds[cdr.talk_ms // 1000].append(cdr)
+            for position in wanted.get((cdr.number_slot, cdr.called), ()):
+                with_number[position].append(cdr)
+        with_duration = {
+            row.position: [cdr for at in _seconds_of(row) for cdr in by_seconds[at] if are_equally_long(row.cdr, cdr)]
+            for row in longest
+        }
+        return [
+            Hits(row.cdr, with_number[row.position], with_duration.get(row.position, ()))
+            for row in rows
+            if row.position in with_number or row.position in with_duration
+        ]
+
+    def find_long_calls(self, rows: Sequence[Row], covered: Collection[int], budget: Budget) -> list[Sighting]:
+        """Return the calls that are long enough to have been cut, and may have been in progress when a row began."""
+        ordered = sorted(covered)
+        own_slots = {row.cdr.number_slot for row in rows}
+        slots = sorted({slot for own in own_slots for slot in _between(ordered, own, _LONG_CALL_SLOTS, 0)})
+        if not slots or budget.rows <= 0:
+            return []
+        # The margin covers the ringing, and the setup time within its slot.
+        condition = f"talk_ms > {TIMER_STEP_MS} AND ({_MINUTE} << {KEY_SLOT_BITS}) + talk_ms + {2 * TIMER_STEP_MS} > ?"
+        self._read(slots, condition, [min(row.cdr.setup_ms for row in rows)], budget)
+        return [sighting for sighting in self._nearby.sightings if sighting.cdr.talk_ms > TIMER_STEP_MS]
+
+    def _read(self, slots: Sequence[int], condition: str, values: Sequence[object], budget: Budget) -> None:
+        """Read the calls that meet a condition. If there are very many, they show nothing, and most are left out."""
+        keys = spread(self._delivered.keys_in_slots(slots, condition, values), _HITS_MAX)
+        counted = spread(slots, _COUNTED_SLOTS)
+        budget.rows -= self._delivered.count_in_slots(counted) * len(slots) // len(counted) + _ROWS_PER_HIT * len(keys)
+        self._nearby.read(set(keys))
+
+
+def spread(items: Sequence[T], count: int) -> list[T]:
+    """Return at most some items at equal distances, including the first and the last."""
+    if len(items) <= max(count, 2):
+        return list(items)
+    return [items[step * (len(items) - 1) // (count - 1)] for step in range(count)]
+
+
+def _between(slots: Sequence[int], slot: int, before: int, after: int) -> Sequence[int]:
+    return slots[bisect_left(slots, slot - before) : bisect_right(slots, slot + after)]
+
+
+def _seconds_of(row: Row) -> range:
+    return range(row.cdr.talk_ms // 1000 - 1, row.cdr.talk_ms // 1000 + 2)
+
+
+def _seconds_around(rows: Sequence[Row]) -> str:
+    return str([*{seconds for row in rows for seconds in _seconds_of(row)}])

@@ -1,0 +1,315 @@
+"""Finds the CDRs of a step that match no earlier call, but are doubtful because of what their source has in general.
+
+Only a CDR with a counterpart is held, and each earlier call accounts for at most one. Discarding the doubtful CDRs
+therefore leaves the calls that only the new source has.
+
+Source: docs/operate/duplicates.md, "Sources that overlap".
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import cached_property
+from typing import Final, NamedTuple
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.agent.routing.delivered_calls import DeliveredCalls
+from ledgerd.agent.routing.known_overlaps import MATCHING, Alignment, Budget, Overlap, Suspicions
+from ledgerd.agent.routing.nearby_calls import NearbyCalls
+from ledgerd.agent.routing.overlaps.call_search import CallSearch, spread
+from ledgerd.agent.routing.sightings import Sighting
+from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS, Hits, is_zone_shift, propose_shifts
+from ledgerd.cdr.identity.fingerprint import (
+    NUMBER_SLOT_BITS,
+    PLATFORM,
+    PRESETS,
+    UNDONE,
+    UNKNOWN_SOURCE,
+    UNNAMED_EXPORT,
+    Fingerprint,
+    layout_of,
+    slots_around,
+    source_of,
+)
+from ledgerd.cdr.identity.later_parts import find_later_parts, may_be_part
+from ledgerd.cdr.identity.look_alikes import (
+    CALLED,
+    DURATION,
+    EVERYTHING,
+    LIKENESSES,
+    Call,
+    LookAlikes,
+    Row,
+    SideName,
+)
+from ledgerd.cdr.identity.overlap_evidence import FULL_WEIGHT, Tally, find_stray_copies, is_large_share
+from ledgerd.cdr.identity.same_call import Verdict
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+
+_SAMPLE_ROWS: Final = 100
+"""How many rows test a proposed shift."""
+_TALLY_ROWS: Final = 50
+"""After so many rows, evidence that has not sufficed is dropped."""
+_SUSPICIONS_MAX: Final = 6
+_ROWS_PER_COMPARISON: Final = 2_000
+"""The cost of a row under one alignment, in the units of ``Budget``; the next is that of an earlier call."""
+_ROWS_PER_CALL: Final = 300
+_EXCUSED_SLOTS: Final = 3
+"""An overlap may begin with unanswered calls, which are no evidence."""
+
+
+class Match(NamedTuple):
+    """A CDR that the rule takes for an earlier one."""
+
+    row: Row
+    earlier: Sighting
+
+
+class SourceRows(NamedTuple):
+    """The CDRs that one writer has in a step, after the rule has been applied."""
+
+    unmatched: list[Row]
+    matches: list[Match]
+    taken: set[SideName]
+    """The sides of the matches."""
+    describe: Callable[[Sighting], Call]
+
+
+class SourceJudge:
+    """Judges the CDRs of one ``Fingerprint.writer`` in a step. Methods block, and raise StoreError."""
+
+    def __init__(
+        self, delivered: DeliveredCalls, nearby: NearbyCalls, calls: Sequence[SourceCall], writer: int
+    ) -> None:
+        """calls: those of the step, by ``Row.position``."""
+        self._delivered, self._nearby, self._writer = delivered, nearby, writer
+        self._search = CallSearch(delivered, nearby, calls)
+        self._covered = defaultdict[int, set[int]](set)
+        """By layout, the slots in which rivals have calls."""
+        for other, slots in nearby.slots_by_writer.items():
+            if other != writer and self._is_rival(other):
+                self._covered[layout_of(other)] |= slots
+        self._rows: SourceRows
+        self._suspicions: Suspicions
+        self._known: dict[Alignment, set[int]] = {}
+        self._learnt: list[Overlap] = []
+        self._aligned: dict[Alignment, tuple[LookAlikes, list[Row]]] = {}
+        """The calls and the answered rows under each alignment that is more than a proposal."""
+        self._described: dict[Sighting, Call] = {}
+        self._doubts: dict[int, tuple[Verdict, Fingerprint]] = {}
+
+    @property
+    def has_rivals(self) -> bool:
+        """Whether the calls may be in another source."""
+        return bool(self._covered) or self._writer == UNNAMED_EXPORT
+
+    def admit(self, count: int) -> bool:
+        """Return whether a number of new CDRs are to be judged. Call it once, and only if there are rivals.
+
+        Platforms that share the traffic keep doing so, and are therefore compared only as often as the budget allows.
+        """
+        self._known = self._delivered.overlaps.read(self._writer)
+        self._suspicions = self._delivered.overlaps.suspicions_of(self._writer)
+        for budget in (self._suspicions.shift_budget, self._suspicions.long_call_budget):
+            budget.earn(count, is_file=source_of(self._writer) != PLATFORM)
+        has_file = any(source_of(writer) != PLATFORM for writer in (self._writer, *self._covered))
+        is_known = any(alignment.other in self._covered for alignment in self._known)
+        return has_file or is_known or self._suspicions.shift_budget.rows > 0
+
+    def _is_rival(self, writer: int) -> bool:
+        if source_of(self._writer) == PLATFORM and writer in {PLATFORM, UNKNOWN_SOURCE}:
+            # Release 1.3 did not store the kind of platform.
+            return False
+        # The rows of sensitive calls do not name their file.
+        return writer != UNDONE and (writer != self._writer or writer == UNNAMED_EXPORT)
+
+    def find_doubts(self, rows: SourceRows) -> dict[int, tuple[Verdict, Fingerprint]]:
+        """Return, by position, why a CDR is doubtful, and the CDR that it may repeat."""
+        self._rows, suspicions = rows, self._suspicions
+        if self._writer == UNNAMED_EXPORT and rows.unmatched and not any(row.cdr.called for row in rows.unmatched):
+            self._covered[UNNAMED_EXPORT] = self._own_slots
+        for other in self._covered:
+            self._weigh_matches(Alignment(other, 0))
+        alignments = [*self._known, *(Alignment(other, 0) for other in self._covered), *suspicions.tallies]
+        for alignment in (tried := dict.fromkeys(alignments)):
+            self._compare(alignment)
+        covered = set[int]().union(*self._covered.values())
+        hits = self._search.find_at_other_times(self._open_answered(), covered, suspicions.shift_budget)
+        for alignment in self._proposals(hits, tried):
+            self._compare(alignment)
+        for alignment in [each for each in suspicions.tallies if each.shift_ms][:-_SUSPICIONS_MAX]:
+            del suspicions.tallies[alignment]
+        # Last, because the rows that it holds would be missing from the evidence.
+        for alignment, (calls, answered) in self._aligned.items():
+            self._hold_strays(calls, answered, alignment)
+        self._hold_parts(covered, suspicions.long_call_budget)
+        return self._doubts
+
+    def save(self, db: sqlite3.Connection) -> None:
+        """Remember the overlaps that were found, in the open transaction of ``db``."""
+        if self._learnt:
+            self._delivered.overlaps.save(db, self._learnt, max(self._step_slots))
+
+    def _proposals(self, hits: Sequence[Hits], tried: Collection[Alignment]) -> Iterator[Alignment]:
+        for other in self._covered if hits else ():
+            own = [Hits(row, self._of(other, numbered), self._of(other, timed)) for row, numbered, timed in hits]
+            for shift_ms in propose_shifts(own, [each.shift_ms for each in tried if each.other == other]):
+                # Successive files may have the same scheduled calls.
+                if other != layout_of(self._writer) or abs(shift_ms) != DAY_MS:
+                    yield Alignment(other, shift_ms)
+
+    def _weigh_matches(self, alignment: Alignment) -> None:
+        """Learn that two sources match, or else doubt the matches that rest on a frequently called number."""
+        answered = [match for match in self._rows.matches if match.row.cdr.is_answered]
+        matches = [match for match in answered if layout_of(match.earlier.cdr.writer) == alignment.other]
+        if not matches or MATCHING in self._known.get(alignment, ()):
+            return
+        covered = self._covered[alignment.other]
+        unmatched = sum(row.cdr.number_slot in covered for row in self._open_answered())
+        if is_large_share(len(matches), len(matches) + unmatched + self._common_slots(alignment)):
+            self._learn(alignment, MATCHING)
+            return
+        weak = {
+            row.position: (row, earlier.cdr)
+            for row, earlier in matches
+            if row.cdr.call_id != earlier.cdr.call_id and not (row.cdr.caller and earlier.cdr.caller)
+        }
+        if not weak:
+            return
+        calls = self._look_alikes(alignment.other)
+        for row in self._search.with_numbers([row for row, _ in weak.values()]):
+            if calls.sole(row, CALLED) is None:
+                self._doubts[row.position] = Verdict.MISSING_NUMBER, weak[row.position][1]
+
+    def _compare(self, alignment: Alignment) -> None:
+        """Weigh the evidence for an alignment, and hold the rows that have a counterpart under it."""
+        covered, tallies = self._covered.get(alignment.other, set()), self._suspicions.tallies
+        shifted = (row._replace(cdr=row.cdr.shifted(alignment.shift_ms)) for row in self._open())
+        rows = [row for row in shifted if not covered.isdisjoint(slots_around(row.cdr))]
+        is_proposal = bool(alignment.shift_ms) and alignment not in self._known
+        if not rows:
+            return
+        answered = [row for row in rows if row.cdr.is_answered]
+        sample = self._search.with_numbers(spread(answered, _SAMPLE_ROWS) if is_proposal else answered)
+        self._search.read_look_alikes(sample, covered)
+        calls, own = self._look_alikes(alignment.other), tallies.setdefault(alignment, {})
+        if is_proposal or source_of(self._writer) == source_of(alignment.other) == PLATFORM:
+            self._suspicions.shift_budget.rows -= _ROWS_PER_COMPARISON * len(sample) + _ROWS_PER_CALL * len(calls)
+        for likeness in LIKENESSES:
+            if likeness not in self._known.get(alignment, ()):
+                tally = own.setdefault(likeness, Tally(likeness, is_shifted=bool(alignment.shift_ms)))
+                tally.add(self._open(sample), calls, covered)
+                if not (tally.shows_overlap or (likeness == EVERYTHING and self._suffices(tally, alignment))):
+                    continue
+                self._learn(alignment, likeness)
+                if len(sample) < len(answered):
+                    del tallies[alignment]
+                    self._compare(alignment)
+                    return
+            self._hold(calls, self._open(sample), alignment, likeness)
+        if max((tally.rows for tally in own.values()), default=0) >= _TALLY_ROWS:
+            del tallies[alignment]
+        if alignment in self._known or not alignment.shift_ms:
+            self._aligned[alignment] = calls, sample
+            self._hold_unanswered([row for row in rows if not row.cdr.is_answered], alignment)
+
+    def _suffices(self, tally: Tally, alignment: Alignment) -> bool:
+        """Return whether one or two witnesses that agree in everything but their times or Call-IDs show an overlap."""
+        is_left_to_rule = not alignment.shift_ms and source_of(self._writer) != source_of(alignment.other)
+        if not tally.witnesses or is_left_to_rule or MATCHING in self._known.get(alignment, ()):
+            return False
+        if tally.has_call_id:
+            return True
+        is_likely = is_zone_shift(alignment.shift_ms) and alignment.other != layout_of(self._writer)
+        rows = tally.rows + self._common_slots(alignment)
+        return tally.weight >= (1 if is_likely else 2) * FULL_WEIGHT and is_large_share(tally.witnesses, rows)
+
+    def _hold(self, calls: LookAlikes, rows: Sequence[Row], alignment: Alignment, likeness: int) -> None:
+        verdict = Verdict.OTHER_CALL_ID if likeness == EVERYTHING else Verdict.OTHER_DETAILS
+        self._add(calls.take([(row, calls.coinciding(row, likeness)) for row in rows]), alignment, verdict)
+
+    def _hold_strays(self, calls: LookAlikes, rows: Sequence[Row], alignment: Alignment) -> None:
+        """Hold the answered rows that differ from their call in a way that the rest of their source does not."""
+        rows, covered = self._open(rows), self._covered[alignment.other]
+        strays = find_stray_copies(rows, calls)
+        numberless = [
+            (row, own)
+            for row in rows
+            if (own := [call for call in calls.coinciding(row, DURATION) if not (row.cdr.called and call.cdr.called)])
+        ]
+        if not (strays or numberless):
+            return
+        count = len({row.position for row, _ in (*strays, *numberless)})
+        common = sum(row.cdr.number_slot in covered for row in rows) + self._common_slots(alignment)
+        if alignment in self._known or is_large_share(count, common):
+            self._add(calls.take(strays), alignment, Verdict.OTHER_DETAILS)
+        else:
+            numberless = [(row, [call for call in own if row.cdr.called == call.cdr.called]) for row, own in numberless]
+        self._add(calls.take(numberless), alignment, Verdict.MISSING_NUMBER)
+
+    def _hold_unanswered(self, rows: Sequence[Row], alignment: Alignment) -> None:
+        """Hold the unanswered rows of a source whose answered ones are doubtful, so that answer ratios stay right."""
+        likenesses = [likeness for likeness in LIKENESSES if likeness in self._known.get(alignment, ())]
+        if rows and likenesses:
+            rows = self._search.with_numbers(rows)
+            self._search.read_unanswered(rows, by_number=all(likeness & CALLED for likeness in likenesses))
+            calls = self._look_alikes(alignment.other)
+            for likeness in likenesses:
+                self._hold(calls, self._open(rows), alignment, likeness)
+
+    def _hold_parts(self, covered: set[int], budget: Budget) -> None:
+        rows = [row for row in self._open() if may_be_part(row.cdr)]
+        long_calls = self._search.find_long_calls(rows, covered, budget)
+        wholes = [self._describe(sighting) for sighting in long_calls if self._is_rival(sighting.cdr.writer)]
+        for row, whole in find_later_parts(rows, wholes, self._nearby.as_in_slot_of):
+            self._doubts[row.position] = Verdict.OTHER_DURATION, whole.cdr
+
+    def _add(self, calls: dict[int, Call], alignment: Alignment, verdict: Verdict) -> None:
+        for position, call in calls.items():
+            self._doubts[position] = Verdict.OTHER_CLOCK if alignment.shift_ms else verdict, call.cdr
+
+    def _learn(self, alignment: Alignment, likeness: int) -> None:
+        self._known.setdefault(alignment, set()).add(likeness)
+        self._learnt.append(Overlap(self._writer, alignment, likeness))
+        if alignment.other < PRESETS.stop and self._writer < PRESETS.stop:
+            # Of two sources that keep sending, either may be the first to report a call.
+            self._learnt.append(Overlap(alignment.other, Alignment(self._writer, -alignment.shift_ms), likeness))
+
+    def _open(self, rows: Iterable[Row] | None = None) -> list[Row]:
+        """Return those of some rows, by default all the unmatched ones, that are not held yet."""
+        return [row for row in (self._rows.unmatched if rows is None else rows) if row.position not in self._doubts]
+
+    def _open_answered(self) -> list[Row]:
+        return [row for row in self._open() if row.cdr.is_answered]
+
+    def _of(self, other: int, cdrs: Iterable[Fingerprint]) -> list[Fingerprint]:
+        return [cdr for cdr in cdrs if self._belongs_to(other, cdr)]
+
+    def _belongs_to(self, other: int, cdr: Fingerprint) -> bool:
+        return layout_of(writer := cdr.writer) == other and self._is_rival(writer)
+
+    def _look_alikes(self, other: int) -> LookAlikes:
+        sightings = (sighting for sighting in self._nearby.sightings if self._belongs_to(other, sighting.cdr))
+        return LookAlikes(map(self._describe, sightings), self._rows.taken)
+
+    def _describe(self, sighting: Sighting) -> Call:
+        if sighting not in self._described:
+            self._described[sighting] = self._rows.describe(sighting)
+        return self._described[sighting]
+
+    def _common_slots(self, alignment: Alignment) -> int:
+        """Return in how many slots the source has had calls beside the other. Each counts against an overlap."""
+        shift, covered = round(alignment.shift_ms / (1 << NUMBER_SLOT_BITS)), self._covered[alignment.other]
+        return max(sum(slot + shift in covered for slot in self._own_slots) - _EXCUSED_SLOTS, 0)
+
+    @property
+    def _step_slots(self) -> list[int]:
+        return [row.cdr.number_slot for row in (*self._rows.unmatched, *(match.row for match in self._rows.matches))]
+
+    @cached_property
+    def _own_slots(self) -> set[int]:
+        slots = self._step_slots
+        stored = self._delivered.sources_between(min(slots) - SHIFT_SLOTS, max(slots) + SHIFT_SLOTS, other_than=None)
+        return {slot for slot, writer in stored if writer == self._writer}

@@ -1,0 +1,278 @@
+"""A source that repeats another with other times or details is asked about, and one with its own calls is not.
+
+In each test, the doubtful CDRs are left unrecorded, as if they were discarded.
+"""
+
+from math import ceil
+from random import Random
+
+import pytest
+
+from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
+from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
+from tests.ledgerd.agent.routing.sources_kit import NOON_MS, Call, Carrier, sides_of
+
+CALL = Call()
+NO_ID, NO_CALLER, NO_SETUP, NO_ANSWER = ["Call-ID"], ["Calling Number"], ["Setup Time"], ["Answer Time"]
+CLOCK, DETAILS, CALL_ID = "another clock or time zone", "several other details", "another Call-ID"
+MISSING_NUMBER = "too few numbers to compare"
+
+
+def draw_calls(count, span_ms=2 * HOUR_MS, seed=1, **fixed):
+    draw = Random(seed)
+    return [
+        Call(
+            call_id=f"{draw.getrandbits(64):016x}@example.com",
+            setup_ms=NOON_MS + setup_ms,
+            ring_ms=draw.randrange(1_000, 20_000),
+            talk_ms=draw.choice([0, 1_000 + int(draw.expovariate(1 / 150_000))]),
+            caller=f"+3319900{draw.randrange(10_000):04}",
+            called=f"+44207946{draw.randrange(10_000):04}",
+        )._replace(**fixed)
+        for setup_ms in sorted(draw.sample(range(span_ms), count))
+    ]
+
+
+def later(shift_ms):
+    return lambda call: call._replace(setup_ms=call.setup_ms + shift_ms)
+
+
+def in_minutes(call):
+    return call._replace(talk_ms=MINUTE_MS * ceil(call.talk_ms / MINUTE_MS))
+
+
+def translated(call):
+    return call._replace(called=f"+4930901{call.called[:-5:-1]}")
+
+
+def screened(call):
+    return call._replace(caller="+33199009999")
+
+
+def other_leg(call):
+    return call._replace(call_id=f"b-{call.call_id}")
+
+
+def changed(calls, *changes):
+    for change in changes:
+        calls = list(map(change, calls))
+    return calls
+
+
+DIFFERENCES = {
+    "time zone": ([later(2 * HOUR_MS)], NO_ID),
+    "zone with a quarter of an hour": ([later(-345 * MINUTE_MS)], NO_ID + NO_ANSWER),
+    "clock": ([later(437_000)], NO_ID + NO_ANSWER),
+    "clock with Call-IDs": ([later(-11 * MINUTE_MS)], []),
+    "slightly wrong clock": ([later(40_000)], NO_ID),
+    "date": ([later(-DAY_MS)], NO_ID + NO_CALLER),
+    "zone and duration": ([later(HOUR_MS), in_minutes], NO_ID),
+    "zone and both numbers": ([later(HOUR_MS), translated, screened], NO_ID),
+    "called number and duration": ([translated, in_minutes], NO_ID),
+    "caller and duration": ([screened, in_minutes], NO_ID),
+    "Call-ID and duration": ([other_leg, in_minutes], []),
+    "called number and start": ([translated, later(50_000)], NO_ID),
+    "both numbers": ([translated, screened], NO_ID),
+}
+
+
+@pytest.mark.parametrize("is_export_first", [False, True])
+@pytest.mark.parametrize("name", DIFFERENCES)
+async def test_only_the_rows_that_repeat_a_call_are_held(tmp_path, name, is_export_first):
+    (changes, without), calls = DIFFERENCES[name], draw_calls(90)
+    live, rows = calls[:60], changed(calls[30:], *changes)
+    async with Carrier(tmp_path) as alpha:
+        steps = [lambda: alpha.send(*live), lambda: alpha.load(*rows, without=without)]
+        for step in steps[::-1] if is_export_first else steps:
+            await step()
+        assert alpha.sides() == sides_of(calls[:30] + rows if is_export_first else live + rows[30:])
+        assert alpha.doubts()
+
+
+async def test_a_wrong_zone_is_one_question_and_stays_known_after_a_restart(tmp_path):
+    calls = draw_calls(40)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        rows = alpha.read_export(calls, without=NO_ID, zone="America/New_York")
+        await alpha.store_rows(rows[:30])
+        await alpha.settle()
+        await alpha.__aexit__()
+        await alpha.__aenter__()
+        for row in rows[30:]:
+            await alpha.store_rows([row])
+            await alpha.settle()
+        assert (alpha.sides(), alpha.doubts()) == (sides_of(calls), [CLOCK] * 40)
+
+
+async def test_held_rows_are_recorded_after_a_decision(tmp_path):
+    calls = draw_calls(20)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        rows = alpha.read_export(calls, without=NO_ID, zone="Asia/Kolkata")
+        await alpha.store_rows(rows)
+        await alpha.settle()
+        alpha.router.earlier.delivered.mark_separate([row.document for row in rows], NOON_MS)
+        await alpha.store_rows(rows)
+        await alpha.settle()
+        assert alpha.sides() == sides_of(calls + calls)
+
+
+async def test_two_files_with_the_same_columns_and_other_clocks_are_asked_about(tmp_path):
+    calls = draw_calls(30)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.load(*calls, without=NO_ID)
+        await alpha.load(*changed(calls, later(HOUR_MS)), without=NO_ID)
+        assert (alpha.sides(), set(alpha.doubts())) == (sides_of(calls), {CLOCK})
+
+
+async def test_a_file_with_only_setup_times_is_found_in_one_with_only_answer_times_in_another_zone(tmp_path):
+    calls = draw_calls(40, talk_ms=0)
+    calls = [call._replace(talk_ms=3_000 * number + 5_000) for number, call in enumerate(calls)]
+    async with Carrier(tmp_path) as alpha:
+        await alpha.load(*calls, without=NO_ID + NO_ANSWER)
+        await alpha.load(*calls, without=NO_ID + NO_SETUP, zone="Asia/Kolkata")
+        assert (alpha.sides(), set(alpha.doubts())) == (sides_of(calls), {CLOCK})
+
+
+@pytest.mark.parametrize(
+    ("changes", "without", "doubt"),
+    [
+        ([later(HOUR_MS)], NO_ID, CLOCK),
+        ([later(11 * MINUTE_MS)], [], CLOCK),
+        ([translated, in_minutes], NO_ID, DETAILS),
+        ([screened, in_minutes], NO_ID, DETAILS),
+        ([translated, later(50_000)], NO_ID, DETAILS),
+        ([translated, later(50_000)], [], "another number"),
+    ],
+)
+async def test_a_single_call_is_enough_where_chance_cannot_explain_it(tmp_path, changes, without, doubt):
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(CALL)
+        await alpha.load(*changed([CALL], *changes), without=without)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL]), [doubt])
+
+
+@pytest.mark.parametrize(
+    "changes", [[other_leg, in_minutes], [other_leg, translated, in_minutes], [other_leg, screened, later(50_000)]]
+)
+async def test_one_odd_row_in_a_matching_export_is_held(tmp_path, changes):
+    calls = [*draw_calls(30), CALL]
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        await alpha.load(*calls[:-1], *changed([CALL], *changes))
+        assert (alpha.sides(), alpha.doubts()) == (sides_of(calls), [DETAILS])
+
+
+@pytest.mark.parametrize("step", [1, 30])
+async def test_a_second_platform_with_its_own_call_ids_is_asked_about_whichever_reports_first(tmp_path, step):
+    calls, draw = [CALL, *draw_calls(29)], Random(1)
+    async with Carrier(tmp_path) as alpha:
+        for first in range(0, len(calls), step):
+            own = calls[first : first + step]
+            for platform, cdrs in draw.sample([("kamailio", own), ("opensips", changed(own, other_leg))], 2):
+                await alpha.send(*cdrs, platform=platform)
+        assert (alpha.sides(), set(alpha.doubts())) == (sides_of(calls), {CALL_ID})
+
+
+async def test_evidence_from_single_cdrs_adds_up(tmp_path):
+    calls = [call for call in draw_calls(30) if call.talk_ms]
+    async with Carrier(tmp_path) as alpha:
+        await alpha.load(*changed(calls, later(437_000)), without=NO_ID)
+        for call in calls:
+            await alpha.send(call)
+        # The first one could be a redial.
+        assert (alpha.sides(), set(alpha.doubts())) == (sides_of([*calls, calls[0]]), {CLOCK})
+
+
+@pytest.mark.parametrize("without", [NO_ID, NO_ID + NO_SETUP])
+async def test_the_unmarked_parts_of_a_call_that_was_recorded_whole_are_held(tmp_path, without):
+    whole, answer_ms = CALL._replace(talk_ms=4_000_000), CALL.setup_ms + CALL.ring_ms
+    parts = [
+        CALL._replace(talk_ms=1_800_000),
+        CALL._replace(setup_ms=answer_ms + 1_800_000, ring_ms=0, talk_ms=1_800_000),
+        CALL._replace(setup_ms=answer_ms + 3_600_000, ring_ms=0, talk_ms=400_000),
+    ]
+    other = CALL._replace(setup_ms=answer_ms + 1_000_000, ring_ms=0, talk_ms=200_000)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(whole)
+        for row in alpha.read_export([other, *parts[::-1]], without=without):
+            await alpha.store_rows([row])
+            await alpha.settle()
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([whole, other]), ["another duration"] * 3)
+
+
+@pytest.mark.parametrize("is_first_live", [False, True])
+async def test_a_sensitive_call_in_two_sources_is_asked_about(tmp_path, is_first_live):
+    call = CALL._replace(supplier="alpha")
+    async with Carrier(tmp_path) as alpha:
+        linking = alpha.router.intake.sensitive.linking
+        alpha.router.intake.sensitive = SensitiveCallDetector(frozenset([call.called]), (), "GB", linking)
+        await (alpha.send(call) if is_first_live else alpha.load(call, without=NO_ID, has_milliseconds=True))
+        await alpha.load(call, without=NO_ID)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([call]), [MISSING_NUMBER])
+
+
+async def test_a_row_without_a_caller_is_not_dropped_for_a_call_of_another_switch(tmp_path):
+    hotline = draw_calls(40, span_ms=10 * MINUTE_MS, called=CALL.called)
+    ours, theirs = [CALL, *hotline[::2]], [CALL._replace(caller="+33199005555"), *hotline[1::2]]
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*ours)
+        await alpha.load(*theirs, without=NO_ID + NO_CALLER)
+        assert MISSING_NUMBER in alpha.doubts()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "fixed", [{}, {"caller": CALL.caller}, {"called": CALL.called}], ids=["mixed", "dialler", "hotline"]
+)
+@pytest.mark.parametrize("without", [[], NO_ID])
+async def test_a_gap_that_is_filled_from_an_export_asks_nothing(tmp_path, fixed, without):
+    calls = draw_calls(1_200, span_ms=20 * MINUTE_MS, **fixed)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls[:300], *calls[500:700], *calls[900:])
+        await alpha.load(*calls[300:500], without=without)
+        await alpha.load(*calls[600:], without=without)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of(calls), [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "fixed", [{}, {"caller": CALL.caller}, {"called": CALL.called}], ids=["mixed", "dialler", "hotline"]
+)
+async def test_two_platforms_that_share_the_traffic_ask_nothing(tmp_path, fixed):
+    calls = draw_calls(1_200, span_ms=20 * MINUTE_MS, **fixed)
+    async with Carrier(tmp_path) as alpha:
+        for first in range(0, len(calls), 40):
+            await alpha.send(*calls[first : first + 40 : 2])
+            await alpha.send(*calls[first + 1 : first + 40 : 2], platform="opensips")
+        assert (alpha.sides(), alpha.doubts()) == (sides_of(calls), [])
+
+
+@pytest.mark.parametrize("interval_ms", [15 * MINUTE_MS, DAY_MS])
+async def test_scheduled_calls_in_successive_sources_ask_nothing(tmp_path, interval_ms):
+    probes = [
+        CALL._replace(called=f"+4930901820{n}", setup_ms=NOON_MS + 9_000 * n, talk_ms=9_000 * n) for n in (1, 2, 3)
+    ]
+    days = [
+        [
+            call._replace(call_id=f"{day}-{at_ms}-{call.called}@a", setup_ms=call.setup_ms + day * DAY_MS + at_ms)
+            for at_ms in range(0, DAY_MS, interval_ms)
+            for call in probes
+        ]
+        + changed(draw_calls(120, span_ms=30 * MINUTE_MS, seed=day + 9), later(day * DAY_MS))
+        for day in (-2, -1, 0)
+    ]
+    async with Carrier(tmp_path) as alpha:
+        await alpha.load(*days[0], without=NO_ID)
+        await alpha.load(*days[1], without=NO_ID)
+        await alpha.send(*days[2])
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([call for day in days for call in day]), [])
+
+
+async def test_a_single_source_starts_no_search(tmp_path):
+    async with Carrier(tmp_path) as alpha:
+        delivered, calls = alpha.router.earlier.delivered, draw_calls(20)
+        delivered.keys_in_slots = None
+        await alpha.send(*calls[:10])
+        await alpha.send(*calls[10:])
+        assert alpha.sides() == sides_of(calls)
