@@ -76,6 +76,7 @@ DIFFERENCES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_export_first", [False, True])
 @pytest.mark.parametrize("name", DIFFERENCES)
 async def test_only_the_rows_that_repeat_a_call_are_held(tmp_path, name, is_export_first):
@@ -248,6 +249,7 @@ async def test_two_platforms_that_share_the_traffic_ask_nothing(tmp_path, fixed)
         assert (alpha.sides(), alpha.doubts()) == (sides_of(calls), [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("interval_ms", [15 * MINUTE_MS, DAY_MS])
 async def test_scheduled_calls_in_successive_sources_ask_nothing(tmp_path, interval_ms):
     probes = [
