@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
+from ledgerd.rating.decks.calling_codes import calling_code_of
 from ledgerd.rating.decks.deck_choices import NONE, DeckChoices, parse_country
 from ledgerd.rating.decks.deck_columns import FITTING_SHARE
 from ledgerd.rating.decks.deck_questions import note_question
 from ledgerd.rating.decks.destination_names import country_codes_of
-from ledgerd.rating.decks.thousands_separators import has_country_code
 from ledgerd.tables.guesses import Alternative, Guess
 
 if TYPE_CHECKING:
@@ -99,7 +99,7 @@ class CodeForms:
     def _doubt_common_start(self, codes: Sequence[_Code]) -> Iterator[Guess]:
         """Yield a question if all codes begin alike, but not with a country code."""
         start = commonprefix([code.digits[:-1] for code in codes])  # noqa: RUF071 - digits, not paths
-        if start and not start.startswith("0") and not all(has_country_code(code.digits) for code in codes):
+        if start and not start.startswith("0") and not all(calling_code_of(code.digits) for code in codes):
             other = Alternative(f"{start} is a tech prefix", {"deck_prefix": start})
             reading = f"all codes in {self._file} begin with {start}, and are read as written"
             yield Guess(DECK_CODES, reading, (other,), confirm={"deck_prefix": NONE})

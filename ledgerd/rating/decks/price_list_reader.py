@@ -30,6 +30,7 @@ from ledgerd.rating.decks.price_conditions import (
     country_code_sql,
 )
 from ledgerd.rating.decks.row_validity import DateOptions, RowValidity
+from ledgerd.rating.decks.spaced_codes import CodeKind, resolve_spaces
 from ledgerd.rating.decks.stated_terms import StatedTerms
 from ledgerd.rating.decks.thousands_separators import single_prefix_pattern
 from ledgerd.rating.money import RATE_PLACES
@@ -122,8 +123,9 @@ class PriceListReader:
         self.peak_hours = in_name or terms.peak_hours or next(iter(self.stated.peak_hours), None)
         self._unit_letters: dict[int, str] = {}
         self.has_surcharge = False
-        self._constants = self._find_constant_columns()
         self._country = candidates.get("country", [None])[0]
+        self._resolve_spaces()
+        self._constants = self._find_constant_columns()
         self._given_unit = terms.unit
         self.increment = terms.increment
         self._prices = self._find_prices()
@@ -315,6 +317,17 @@ class PriceListReader:
         place = self._found[fact][0]
         return self._constants.get(place, f"c{place}")
 
+    def _resolve_spaces(self) -> None:
+        destination = f"c{self._found['destination'][0]}" if "destination" in self._found else "''"
+        kinds: dict[str, CodeKind] = {
+            "prefix": "called" if self._country is None else "area",
+            "origin_prefix": "caller",
+        }
+        for fact, kind in kinds.items():
+            if fact in self._found:
+                where = f"{self.sheet.name}, column {self.column_name(fact)}"
+                resolve_spaces(self._db, f"c{self._found[fact][0]}", kind=kind, destination=destination, where=where)
+
     def _find_constant_columns(self) -> dict[int, str]:
         """Return the columns that have the same text in all rows, such as the currency, each with this text in SQL.
 
@@ -344,9 +357,8 @@ class PriceListReader:
         # Nearly all cells have only digits, which is tested first because that is fast.
         where = f"{self.sheet.name}, column {self.column_name('prefix')}"
         one = single_prefix_pattern(self._db, prefix, where, is_international=self._country is None)
-        codes = f"""CASE WHEN {is_plain_number_sql(prefix)} THEN [{prefix}]
-            WHEN regexp_full_match(trim({prefix}), '{one}') THEN [regexp_replace({prefix}, '[ ,]', '', 'g')]
-            ELSE {listed} END"""
+        grouped = f"WHEN regexp_full_match(trim({prefix}), '{one}') THEN [regexp_replace({prefix}, '[ ,]', '', 'g')]"
+        codes = f"CASE WHEN {is_plain_number_sql(prefix)} THEN [{prefix}] {grouped if one else ''} ELSE {listed} END"
         # With a column of country codes, a row without area code has the price for the whole country.
         return (
             codes

@@ -6,52 +6,43 @@ The other cells of the column decide. If they do not, the user is asked.
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from ledger.errors import InputError
+from ledgerd.rating.decks.calling_codes import calling_code_of
 from ledgerd.tables.amounts import LONG_DIGITS, thousands_pattern
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-SEPARATORS: Final = (",", " ")
-"""Thousands separators that also separate the prefixes of a list."""
-
 
 def single_prefix_pattern(db: DuckDBPyConnection, column: str, where: str, *, is_international: bool) -> str:
-    """Return the regular expression for cells that are a single prefix although they have blanks or commas.
+    """Return the regular expression for cells that are a single prefix although they have commas; empty if none is.
 
     column: a column of the table ``price_list_text``. is_international: prefixes include the country code. Raises
     InputError if a cell may also be a list of prefixes.
     """
-    # 0044 20 is a single prefix: in a list, the second one would begin with 00 as well.
-    patterns = [r"(\+|00)[0-9]+( [0-9]+)+"]
-    for separator in SEPARATORS:
-        pattern = thousands_pattern(separator)
-        text = f"trim({column})"
-        cells = db.execute(f"""SELECT DISTINCT {text} FROM price_list_text
-            WHERE contains({text}, '{separator}') AND regexp_full_match({text}, '{pattern}')""")
-        if grouped := [cell for (cell,) in cells.fetchall()]:
-            (has_lists,) = db.execute(f"""SELECT count(*) > 0 FROM price_list_text
-                WHERE regexp_full_match({text}, '[0-9]{{{LONG_DIGITS},}}')
-                OR contains({text}, '{separator}')
-                    AND NOT regexp_full_match({text}, '{pattern}')""").fetchone() or (False,)
-            if _are_single_prefixes(grouped, separator, where, has_lists=has_lists, is_international=is_international):
-                patterns.append(pattern)
-    return "|".join(patterns)
+    pattern, text = thousands_pattern(","), f"trim({column})"
+    cells = db.execute(f"""SELECT DISTINCT {text} FROM price_list_text
+        WHERE contains({text}, ',') AND regexp_full_match({text}, '{pattern}')""")
+    if not (grouped := [cell for (cell,) in cells.fetchall()]):
+        return ""
+    (has_lists,) = db.execute(f"""SELECT count(*) > 0 FROM price_list_text
+        WHERE regexp_full_match({text}, '[0-9]{{{LONG_DIGITS},}}')
+        OR contains({text}, ',') AND NOT regexp_full_match({text}, '{pattern}')""").fetchone() or (False,)
+    are_single = _are_single_prefixes(grouped, where, has_lists=has_lists, is_international=is_international)
+    return pattern if are_single else ""
 
 
-def _are_single_prefixes(
-    cells: list[str], separator: str, where: str, *, has_lists: bool, is_international: bool
-) -> bool:
+def _are_single_prefixes(cells: list[str], where: str, *, has_lists: bool, is_international: bool) -> bool:
     """Return whether each cell is a single prefix, and not a list. Raises InputError if that cannot be decided.
 
     cells: cells such as ``4,477``. has_lists: other cells of the column are certainly lists.
     """
-    parts = {cell: cell.split(separator) for cell in cells}
+    parts = {cell: cell.split(",") for cell in cells}
     # In a list, no prefix occurs twice, begins with a 0, or has no country's code.
     often = Counter(part for each in parts.values() for part in set(each))
-    no_prefixes = {part for part in often if often[part] > 1 or (is_international and not has_country_code(part))}
+    no_prefixes = {part for part in often if often[part] > 1 or (is_international and not calling_code_of(part))}
     no_lists = [cell for cell, each in parts.items() if each[1][0] == "0" or not no_prefixes.isdisjoint(each)]
     if bool(no_lists) != has_lists:
         return not has_lists
@@ -61,14 +52,7 @@ def _are_single_prefixes(
     raise InputError(
         "ambiguous prefix",
         where=where,
-        expected=f"{example.replace(separator, '')} for one prefix, or {example.replace(separator, ';')} for a list",
+        expected=f"{example.replace(',', '')} for one prefix, or {example.replace(',', ';')} for a list",
         actual=example,
         hint="Format the column as text without thousands separators, and separate prefixes with semicolons",
     )
-
-
-def has_country_code(prefix: str) -> bool:
-    """Return whether digits begin with a country's calling code."""
-    from phonenumbers import COUNTRY_CODE_TO_REGION_CODE as KNOWN
-
-    return any(int(prefix[:length]) in KNOWN for length in (1, 2, 3))
