@@ -11,7 +11,10 @@ from collections import Counter, defaultdict
 from functools import cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+import msgspec
+
 from ledger.texts import Setting, Text
+from ledgerd.cdr.possible_callers import possible_numbers_pattern
 from ledgerd.rating.decks.peak_hours import USUAL_PEAK_HOURS, PeakHours
 from ledgerd.rating.decks.place_names import north_american_places
 from ledgerd.rating.decks.zone_names import describe_zone
@@ -28,7 +31,10 @@ HOURS: Final = ("day", "evening", "weekend")
 CONDITION_KINDS: Final = (ORIGIN, JURISDICTION, HOURS)
 CALLERS_FROM: Final = "from "
 """The beginning of conditions that list the first digits of callers' numbers, such as ``from 30,31``."""
+INVALID_CALLERS: Final = f"{CALLERS_FROM}invalid"
+"""Beside such lists, the condition for callers without a valid number. Agreements cannot contain it."""
 CONDITION_WORDS: Final = {
+    INVALID_CALLERS: "for callers without a valid number",
     "inside": "for callers inside the region",
     "outside": "for callers outside the region",
     "no_number": "for callers without a valid number",
@@ -56,8 +62,11 @@ CURRENCY_TIME_ZONES: Final = {
 _EEA_CODES: Final = (
     "30 31 32 33 34 351 352 353 354 356 357 358 359 36 370 371 372 385 386 39 40 420 421 423 43 45 46 47 48 49"
 )
+_OVERSEAS_CODES: Final = ("262", "590", "594", "596")
+"""The French regions that belong to the EEA but have their own country codes."""
 _EEA: Final = re.compile(r"\b(eea|eer|eu)\b", re.IGNORECASE)
 _NUMBER_DIGITS: Final = (5, 15)
+_CALLER_DIGITS: Final = "CAST(caller_number AS VARCHAR)"
 
 
 REGIONS: Final = ("the EEA", "Europe")
@@ -80,16 +89,48 @@ class PriceListConditions(NamedTuple):
     holidays: tuple[str, ...]
     """Days with weekend prices, as 2026-12-25."""
     codes: tuple[str, ...] = ()
-    """First digits of telephone numbers in the region; none: the usual ones of ``region``."""
+    """First digits of telephone numbers in the region. Decks that releases up to 1.3 stored have none."""
     peak: PeakHours = USUAL_PEAK_HOURS
+
+    def inside_codes(self) -> tuple[str, ...]:
+        """Return the first digits of the callers that meet the condition ``inside``."""
+        return self.codes or _original_region_codes(self.region)
+
+
+class CallerRules(msgspec.Struct, frozen=True):
+    """How the callers in a file are classified, apart from what the conditions say."""
+
+    checks_numbers: bool = True
+    """Whether a number that cannot exist is invalid. Under an agreement, any number of 5 to 15 digits is valid."""
+    earlier_regions: tuple[tuple[int, tuple[str, ...]], ...] = ()
+    """When each earlier definition of the region ended, and its codes; the earliest first."""
+
+
+AGREED_RULES: Final = CallerRules(checks_numbers=False)
 
 
 def region_codes(region: str) -> tuple[str, ...]:
-    """Return the first digits of the telephone numbers of a region."""
+    """Return the first digits of the telephone numbers of a region, for a deck that is read now."""
+    return _original_region_codes(region) + (_OVERSEAS_CODES if region == REGIONS[0] else ())
+
+
+def _original_region_codes(region: str) -> tuple[str, ...]:
+    """Return the codes for a deck that was stored without them. Changing these would change its amounts."""
     return tuple(_EEA_CODES.split()) if region == REGIONS[0] else ("3", "4")
 
 
-def condition_name_sql(db: DuckDBPyConnection, conditions: PriceListConditions, called: str = "number") -> str:
+def region_with_codes(codes: tuple[str, ...]) -> str:
+    """Return the region that any release has defined by these codes; empty if there is none."""
+    return next((name for name in REGIONS if codes in {region_codes(name), _original_region_codes(name)}), "")
+
+
+def condition_name_sql(
+    db: DuckDBPyConnection,
+    conditions: PriceListConditions,
+    called: str = "number",
+    *,
+    rules: CallerRules = AGREED_RULES,
+) -> str:
     """Return an SQL expression for the name of the price condition that a call meets, such as ``weekend``.
 
     Returns an empty text if the prices have no conditions. called: SQL of the called number. This also creates the
@@ -97,12 +138,12 @@ def condition_name_sql(db: DuckDBPyConnection, conditions: PriceListConditions, 
     """
     names = set(conditions.names)
     if names & set(ORIGIN):
-        return _caller_region_condition_sql(conditions.codes or region_codes(conditions.region))
+        return _caller_region_condition_sql(conditions.inside_codes(), rules)
     if names & set(JURISDICTION):
         return _jurisdiction_condition_sql(db, called)
     if names & set(HOURS):
         return _hour_condition_sql(conditions.zone, conditions.holidays, conditions.peak)
-    return _caller_prefix_condition_sql(db, conditions.names) if names else ""
+    return _caller_prefix_condition_sql(db, conditions.names, rules) if names else ""
 
 
 def country_code_sql(digits: str) -> str:
@@ -133,20 +174,31 @@ def describe_conditions(conditions: PriceListConditions) -> str | Text:
     return "rates depend on the prefix of the caller's number" if names else ""
 
 
-def _caller_region_condition_sql(codes: tuple[str, ...]) -> str:
+def _is_invalid_caller_sql(rules: CallerRules) -> str:
+    """Return the SQL condition that a call has no valid caller. A number in national format (-1) is valid."""
+    low, high = _NUMBER_DIGITS
+    is_valid = f"length({_CALLER_DIGITS}) BETWEEN {low} AND {high}"
+    if rules.checks_numbers:
+        is_valid += f" AND regexp_full_match({_CALLER_DIGITS}, '{possible_numbers_pattern()}')"
+    return f"NOT coalesce(caller_number = -1 OR {is_valid}, FALSE)"
+
+
+def _caller_region_condition_sql(codes: tuple[str, ...], rules: CallerRules) -> str:
     """Return an SQL expression for the caller's region: its value is ``inside``, ``outside`` or ``no_number``.
 
     codes: first digits of telephone numbers in the region.
     """
-    digits = "CAST(caller_number AS VARCHAR)"
-    low, high = _NUMBER_DIGITS
-    # A number in national format (-1) is of the same country.
-    return f"""CASE WHEN caller_number = -1 THEN 'inside'
-        WHEN coalesce(length({digits}) NOT BETWEEN {low} AND {high}, TRUE) THEN 'no_number'
-        WHEN regexp_matches({digits}, '^({"|".join(codes)})') THEN 'inside' ELSE 'outside' END"""
+
+    def region_sql(inside: tuple[str, ...]) -> str:
+        return f"CASE WHEN regexp_matches({_CALLER_DIGITS}, '^({'|'.join(inside)})') THEN 'inside' ELSE 'outside' END"
+
+    earlier = " ".join(f"WHEN answer_ms < {until_ms} THEN {region_sql(old)}" for until_ms, old in rules.earlier_regions)
+    # A number in national format is of the same country.
+    return f"""CASE WHEN caller_number = -1 THEN 'inside' WHEN {_is_invalid_caller_sql(rules)} THEN 'no_number'
+        {earlier} ELSE {region_sql(codes)} END"""
 
 
-def _caller_prefix_condition_sql(db: DuckDBPyConnection, names: tuple[str, ...]) -> str:
+def _caller_prefix_condition_sql(db: DuckDBPyConnection, names: tuple[str, ...], rules: CallerRules) -> str:
     """Return an SQL expression for the conditions that a caller's number meets, such as ``from 30,31``.
 
     If it meets several, they are joined by CONDITION_SEPARATOR, the one with the longest prefix first, and otherwise
@@ -156,9 +208,11 @@ def _caller_prefix_condition_sql(db: DuckDBPyConnection, names: tuple[str, ...])
     db.execute("CREATE OR REPLACE TEMP TABLE listed (name VARCHAR, code VARCHAR)")
     db.executemany("INSERT INTO listed VALUES (?, ?)", rows)
     lengths = sorted({len(code) for _, code in rows})
-    beginnings = ", ".join(f"left(CAST(caller_number AS VARCHAR), {length})" for length in lengths)
-    return f"""coalesce((SELECT string_agg(name, '{CONDITION_SEPARATOR}' ORDER BY length(code) DESC, listed.rowid)
+    beginnings = ", ".join(f"left({_CALLER_DIGITS}, {length})" for length in lengths)
+    met = f"""coalesce((SELECT string_agg(name, '{CONDITION_SEPARATOR}' ORDER BY length(code) DESC, listed.rowid)
         FROM listed WHERE code IN ({beginnings})), '')"""
+    invalid = INVALID_CALLERS if INVALID_CALLERS in names else ""
+    return f"CASE WHEN {_is_invalid_caller_sql(rules)} THEN '{invalid}' ELSE {met} END"
 
 
 def _jurisdiction_condition_sql(db: DuckDBPyConnection, called: str) -> str:

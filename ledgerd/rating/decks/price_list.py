@@ -51,8 +51,10 @@ from ledgerd.rating.decks.price_conditions import (
     CURRENCY_TIME_ZONES,
     HOURS,
     ORIGIN,
+    CallerRules,
     PriceListConditions,
     find_eea_or_europe,
+    region_codes,
 )
 from ledgerd.rating.decks.price_list_reader import PriceListReader
 from ledgerd.rating.decks.price_table import create_price_list_table
@@ -89,6 +91,8 @@ class PriceList:
         read: a description of the columns that were used, for each file.
         conditions: all conditions that prices have, such as ``weekend``.
         region: callers from this region meet the condition ``inside``.
+        region_codes: their first digits, which the deck itself may list.
+        caller_rules: how the callers in a file are classified.
         has_more_terms: some prices have ``first_rate`` or ``least``.
         guesses: the choices between plausible readings that were made.
         is_by_lrn: the list says that calls are rated by their location routing number.
@@ -115,6 +119,8 @@ class PriceList:
     read: tuple[str, ...] = ()
     conditions: tuple[str, ...] = ()
     region: str = ""
+    region_codes: tuple[str, ...] = ()
+    caller_rules: CallerRules = field(default_factory=CallerRules)
     has_more_terms: bool = False
     guesses: tuple[Guess, ...] = ()
     is_by_lrn: bool = False
@@ -150,7 +156,9 @@ class PriceList:
     def price_conditions(self, holidays: tuple[str, ...], default_zone: str = "") -> PriceListConditions:
         """Return the conditions on which the rates depend. default_zone: for a deck that states none."""
         zone = self.zone or default_zone or CURRENCY_TIME_ZONES.get(self.currency, "UTC")
-        return PriceListConditions(self.conditions, self.region, zone, holidays, peak=self.peak_hours)
+        return PriceListConditions(
+            self.conditions, self.region, zone, holidays, codes=self.region_codes, peak=self.peak_hours
+        )
 
 
 def read_deck(
@@ -188,6 +196,7 @@ def read_deck(
         bool_or(first_rate <> rate OR least IS NOT NULL), bool_or(grace_s > 0), bool_or(included_s > 0)
         FROM deck_row""").fetchall()[0]
     conditions = tuple(dict.fromkeys(name for reader in readers for name in reader.conditions))
+    region = "" if set(ORIGIN).isdisjoint(conditions) else find_eea_or_europe(" ".join(r.region for r in readers))
     stated_rounding = _read_rounding(readers, terms.rounding)
     scope, scope_evidence = _read_scope(readers[-1])
     price_list = PriceList(
@@ -196,7 +205,8 @@ def read_deck(
         notes=tuple(notes),
         read=tuple(deck.reading.sentence() for deck in decks),
         conditions=conditions,
-        region="" if set(ORIGIN).isdisjoint(conditions) else find_eea_or_europe(" ".join(r.region for r in readers)),
+        region=region,
+        region_codes=region_codes(region) if region else (),
         has_more_terms=bool(has_more_terms),
         guesses=tuple(guesses),
         is_by_lrn=any(map(is_rated_by_lrn, readers)),

@@ -11,7 +11,7 @@ import msgspec
 
 from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER
 from ledgerd.rating.decks.increments import CallRounding
-from ledgerd.rating.decks.price_conditions import PriceListConditions
+from ledgerd.rating.decks.price_conditions import CallerRules, PriceListConditions
 from ledgerd.rating.decks.price_list import PriceList
 from ledgerd.tables.cell_lookup import quote_sql
 
@@ -39,8 +39,9 @@ class RateTerms(msgspec.Struct, frozen=True):
 class RateTable(PosixPath):
     """The path of a table that ``write`` has made. Its type marks it, so that no user's file is taken for one."""
 
-    def write(self, terms: RateTerms, rows: Iterable[Sequence[object]]) -> None:
+    def write(self, terms: RateTerms, rows: Iterable[Sequence[object]], caller_rules: CallerRules) -> None:
         """Write rows with ``COLUMNS``."""
+        Path(f"{self}.callers").write_bytes(msgspec.json.encode(caller_rules))
         Path(f"{self}.terms").write_bytes(msgspec.json.encode(terms))
         with self.open("w", encoding="utf-8", newline="") as file:
             writer = csv.writer(file)
@@ -67,6 +68,8 @@ class RateTable(PosixPath):
             notes=(),
             conditions=terms.conditions.names,
             region=terms.conditions.region,
+            region_codes=terms.conditions.codes,
+            caller_rules=msgspec.json.decode(Path(f"{self}.callers").read_bytes(), type=CallerRules),
             is_by_lrn=terms.rate_by == BY_LRN,
             is_by_dialled_number=terms.rate_by == BY_NUMBER,
             has_more_terms=bool(has_more_terms),

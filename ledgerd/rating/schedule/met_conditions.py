@@ -13,10 +13,10 @@ from ledgerd.rating.decks.price_conditions import (
     CALLERS_FROM,
     FALLBACK_CONDITIONS,
     HOURS,
+    INVALID_CALLERS,
     JURISDICTION,
     ORIGIN,
     PriceListConditions,
-    region_codes,
     states_by_area_code,
 )
 from ledgerd.rating.periods import is_known_zone
@@ -36,7 +36,7 @@ class PriceError(Exception):
 def condition_test(conditions: PriceListConditions) -> MetConditions:
     """Return the function that finds which of a deck's conditions a call meets."""
     names = set(conditions.names)
-    codes = conditions.codes or region_codes(conditions.region)
+    codes = conditions.inside_codes()
 
     def by_region(_digits: str, origin: int, _answer_ms: int) -> Sequence[str]:
         if origin == NO_CALLER_NUMBER:
@@ -54,7 +54,9 @@ def condition_test(conditions: PriceListConditions) -> MetConditions:
 
     @cache
     def listing(origin: int) -> Sequence[str]:
-        number = "" if origin in {UNKNOWN_ORIGIN, NO_CALLER_NUMBER} else _fill(str(origin))
+        if origin == NO_CALLER_NUMBER:
+            return [INVALID_CALLERS, ""] if INVALID_CALLERS in names else [""]
+        number = "" if origin == UNKNOWN_ORIGIN else _fill(str(origin))
         listed = [(name, code) for name in conditions.names for code in name.removeprefix(CALLERS_FROM).split(",")]
         met = sorted((each for each in listed if number.startswith(each[1])), key=lambda each: -len(each[1]))
         return [*(name for name, _ in met), ""]

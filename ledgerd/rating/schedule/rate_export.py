@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
 from operator import attrgetter
 
 from msgspec.structs import replace
@@ -10,9 +11,16 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
-from ledgerd.rating.decks.price_conditions import CONDITION_KINDS, PriceListConditions
+from ledgerd.rating.decks.price_conditions import (
+    CONDITION_KINDS,
+    ORIGIN,
+    CallerRules,
+    PriceListConditions,
+    region_with_codes,
+)
 from ledgerd.rating.decks.rate_table import COLUMNS, RateTable, RateTerms
 from ledgerd.rating.schedule.rates import Upload
+from ledgerd.rating.schedule.stored_rates import StoredRates
 from ledgerd.rating.schedule.tariff_rates import TariffRates
 
 
@@ -28,7 +36,33 @@ def write_rate_table(
     if not terms:
         raise ConfigError("the account has no rate deck for your calls to this partner", hint="Add the partner's rates")
     rows = (row for lead, listed in uploads.items() if listed for row in _rows(lead, tariffs[lead], listed))
-    table.write(replace(_common_terms(terms), rate_by=rate_by), rows)
+    regions = {_regions_over_time(listed) for listed in uploads.values()} - {()}
+    if len(regions) > 1:
+        hint = "Upload each product's full deck again, with the same effective day"
+        raise ConfigError("the products' rate decks define the callers' region differently", hint=hint)
+    history, common = next(iter(regions), ()), _common_terms(terms)
+    conditions = (
+        common.conditions._replace(region=region_with_codes(history[-1][1]), codes=history[-1][1])
+        if history
+        else common.conditions
+    )
+    caller_rules = CallerRules(
+        checks_numbers=any(isinstance(rates, StoredRates) for rates in tariffs.values()),
+        earlier_regions=tuple((until_ms, codes) for (_, codes), (until_ms, _) in pairwise(history)),
+    )
+    table.write(replace(common, conditions=conditions, rate_by=rate_by), rows, caller_rules)
+
+
+def _regions_over_time(uploads: Sequence[Upload]) -> tuple[tuple[int, tuple[str, ...]], ...]:
+    """Return when each definition of the callers' region starts, with its codes. uploads: the latest first."""
+    history: list[tuple[int, tuple[str, ...]]] = []
+    for upload in reversed(uploads):
+        conditions = upload.terms.conditions
+        if not set(ORIGIN).isdisjoint(conditions.names) and (
+            not history or history[-1][1] != conditions.inside_codes()
+        ):
+            history.append((upload.from_ms if history else 0, conditions.inside_codes()))
+    return tuple(history)
 
 
 def _rows(lead: str, rates: TariffRates, uploads: Sequence[Upload]) -> Iterator[Sequence[object]]:
@@ -40,7 +74,10 @@ def _rows(lead: str, rates: TariffRates, uploads: Sequence[Upload]) -> Iterator[
 
 def _common_terms(terms: Sequence[RateTerms]) -> RateTerms:
     conditions = [each.conditions for each in terms if each.conditions.names]
-    rules = {(each._replace(names=()), *(each.names[0] in kind for kind in CONDITION_KINDS)) for each in conditions}
+    rules = {
+        (each._replace(names=(), region="", codes=()), *(each.names[0] in kind for kind in CONDITION_KINDS))
+        for each in conditions
+    }
     money = {(each.currency, each.rounding) for each in terms}
     if len(money) > 1 or len(rules) > 1:
         what = "the currency, the rounding or the conditions of the rates change within these calls"

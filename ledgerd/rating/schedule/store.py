@@ -63,12 +63,22 @@ class Schedule:
             tariff=tariff,
             mode=mode,
             from_ms=file.from_ms,
-            terms=terms,
+            terms=self._with_amended_region(tariff, terms, file.from_ms) if mode == "amend" else terms,
             lengths=file.lengths,
             rates=file.rates,
             last_change_ms=file.last_change_ms,
             answer=self.answer_for(tariff),
         )
+
+    def _with_amended_region(self, tariff: Tariff, terms: RateTerms, from_ms: int) -> RateTerms:
+        """Give an amendment the callers' region of the deck that it amends, unless it lists or names another."""
+        if not terms.conditions.region:
+            return terms
+        for upload in self.rates(tariff).uploads_between(from_ms, from_ms + 1):
+            amended = upload.terms.conditions
+            if amended.region == terms.conditions.region or (amended.codes and not amended.region):
+                return replace(terms, conditions=terms.conditions._replace(region=amended.region, codes=amended.codes))
+        return terms
 
 
 class ScheduleStore:

@@ -61,7 +61,7 @@ def at(caller: str, called: str, answered: str = "2026-12-10 10:00:00") -> Call:
 )
 def test_prices_by_the_origin_of_the_caller(deck: str, from_the_uk: int, tmp_path: Path) -> None:
     """The UK is in Europe, and not in the EEA. A telephone number has up to 15 digits (E.164)."""
-    numbers = ("+33123456789", "+331234567890123", UK, NEW_YORK, "", "anonymous", "123", "+3312345678901234")
+    numbers = ("+33123456789", "+493012345678901", UK, NEW_YORK, "", "anonymous", "123", "+3312345678901234")
     found = prices(tmp_path, deck, *(at(caller, GERMANY) for caller in numbers))
     assert found == [200, 200, from_the_uk, 2700, 2700, 2700, 2700, 2700]
 
