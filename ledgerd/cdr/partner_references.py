@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 import secrets
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Final, NamedTuple
 
@@ -28,6 +28,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.account_tags import ACCOUNT_TAG_BYTES, account_tag
 from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.possible_callers import checked_caller_prefix
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration, TrunkRule, rules_of_assignments, rules_of_declaration
 from ledgerd.cdr.trunks.matching import MatchedTrunks, TrunkMatcher
@@ -152,10 +153,15 @@ class PartnerReferences:
             if member_id := members[call.partner] if call.partner else self.partners_of(call).first:
                 groups.setdefault((member_id, call.setup_ms // DAY_MS), []).append(place)
         made: dict[int, bytes] = {}
+        # On a shared chain, the partner must arrive at the same origin, whichever release it runs.
+        origin_of = checked_caller_prefix if self.tags_accounts else caller_prefix
         for (member_id, day), places in groups.items():
             link = secret_for_references(self.links_by_partner.get(member_id, ()), member_id, day)
             if link is not None:
-                known = [_referenced_call(calls[at], called[at], callers[at] if callers else None) for at in places]
+                known = [
+                    _referenced_call(calls[at], called[at], callers[at] if callers else None, origin_of)
+                    for at in places
+                ]
                 names = [(record_keys[place], calls[place].setup_ms) for place in places]
                 key = key_of_day(link, day)
                 references = make_references(key, names, compute_reference_tokens(key, known))
@@ -170,9 +176,11 @@ class PartnerReferences:
         ]
 
 
-def _referenced_call(call: SourceCall, called: bytes, caller: bytes | None) -> ReferencedCall:
+def _referenced_call(
+    call: SourceCall, called: bytes, caller: bytes | None, origin_of: Callable[[str], int]
+) -> ReferencedCall:
     number = called.decode() if called[:1] == b"+" else ""
-    origin = UNKNOWN_ORIGIN if caller is None or call.is_sensitive else caller_prefix(caller.decode("utf-8", "replace"))
+    origin = UNKNOWN_ORIGIN if caller is None or call.is_sensitive else origin_of(caller.decode("utf-8", "replace"))
     return ReferencedCall(call.setup_ms, call.call_id, number, announcement_id(call.raw), origin)
 
 

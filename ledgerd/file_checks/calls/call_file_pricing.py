@@ -206,7 +206,7 @@ class PricedFiles:
     def _price(self) -> None:
         deck, is_by_lrn = self.price_list, self._choose_rated_number()
         self.conditions = self._agreed_conditions or deck.price_conditions(self.choices.holiday, self.choices.timezone)
-        condition = condition_name_sql(self.db, self.conditions)
+        condition = condition_name_sql(self.db, self.conditions, rules=deck.caller_rules)
         # A number without its country code would be rated as one of another country.
         dialled = "CASE WHEN NOT is_national THEN number END"
         number = f"coalesce(CASE WHEN {_IS_NORTH_AMERICAN} THEN lrn END, {dialled})" if is_by_lrn else dialled

@@ -21,7 +21,13 @@ from ledger.codec import U32, Bytes32, Count, TimeMs, Wire, encode
 from ledger.errors import ConfigError
 from ledger.state_entries import Day
 from ledger.util.time_units import HOUR_MS
-from ledgerd.rating.decks.price_conditions import CALLERS_FROM, ORIGIN, REGIONS, PriceListConditions, region_codes
+from ledgerd.rating.decks.price_conditions import (
+    CALLERS_FROM,
+    ORIGIN,
+    PriceListConditions,
+    region_codes,
+    region_with_codes,
+)
 from ledgerd.rating.decks.price_list_reader import FOREVER_MS
 from ledgerd.rating.periods import EPOCH, format_day
 from ledgerd.rating.schedule.rates import Rate, destination_name
@@ -167,13 +173,15 @@ def conditions_from_terms(conditions: PriceConditions, rows: Sequence[PriceRow])
     names = dict.fromkeys(row.condition for row in rows if isinstance(row, ConditionalPriceRow) and row.condition)
     holidays = tuple(map(format_day, conditions.holidays))
     codes = tuple(conditions.inside)
-    region = next((region for region in REGIONS if codes == region_codes(region)), "")
+    region = region_with_codes(codes)
     return PriceListConditions(tuple(names), region, conditions.zone, holidays, codes)
 
 
 def conditions_for_terms(conditions: PriceListConditions) -> PriceConditions:
     """Convert the price conditions of a price list to the form that terms contain."""
-    codes = region_codes(conditions.region) if not set(ORIGIN).isdisjoint(conditions.names) else ()
+    codes = (
+        (conditions.codes or region_codes(conditions.region)) if not set(ORIGIN).isdisjoint(conditions.names) else ()
+    )
     days = sorted({(date.fromisoformat(day) - EPOCH).days for day in conditions.holidays})
     return PriceConditions(list(codes), conditions.zone, days)
 

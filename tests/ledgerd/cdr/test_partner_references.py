@@ -101,6 +101,8 @@ def test_both_carriers_say_the_same_of_one_call() -> None:
     [
         (3, {"from": "sip:+33123456789@example.net"}, 3312),
         (3, {"from": "sip:anonymous@anonymous.invalid"}, 1),
+        # A partner on an earlier release records this origin, although the number is too short to exist.
+        (3, {"from": "sip:+3312345@example.net"}, 3312),
         (2, {"from": "sip:+33123456789@example.net"}, 0),
     ],
 )
