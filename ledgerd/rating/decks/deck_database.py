@@ -1,20 +1,19 @@
-"""Opens a deck's file, and a database in which a deck of any accepted size is read within a fixed amount of memory."""
+"""Prepares a deck's table, and a database that reads a deck of any accepted size within a fixed amount of memory."""
 
 from __future__ import annotations
 
 import re
 import tempfile
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import InputError
-from ledgerd.rating.decks.column_names import DECK_COLUMNS
 from ledgerd.tables.files import rewrite_lines
 from ledgerd.tables.sparse_sheets import read_chunks
-from ledgerd.tables.table_file import TableFile, open_table, refuse_long_lines
+from ledgerd.tables.table_file import TableFile, refuse_long_lines
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -42,16 +41,15 @@ def deck_database(folder: Path) -> Iterator[DuckDBPyConnection]:
             raise InputError("the rate deck is too large", hint="Split it into a deck and amendments") from None
 
 
-def open_deck(file: Path, folder: Path, user_columns: Collection[str]) -> TableFile:
-    """Open a deck as a table with a row for each line. Raises ConfigError, also if it has too many rows."""
-    sheet = open_table(file, DECK_COLUMNS, folder, user_columns)
+def prepare_table(sheet: TableFile, folder: Path) -> TableFile:
+    """Return a deck's table with a row for each line, and with its footnotes. Raises InputError for too many rows."""
     lines, has_empty_lines, tail = -sheet.head_lines, False, b""
     for part in (sheet, *sheet.others):
         with part.path.open("rb") as stream:
             for chunk in read_chunks(stream):
                 lines += chunk.count(b"\n")
                 if lines > DECK_ROWS_MAX:
-                    raise InputError("the rate deck has too many rows", str(file), f"at most {DECK_ROWS_MAX:,}")
+                    raise InputError("the rate deck has too many rows", sheet.name, f"at most {DECK_ROWS_MAX:,}")
                 has_empty_lines = has_empty_lines or bool(_EMPTY_LINE.search(tail + chunk))
                 tail = chunk[-2:]
     if has_empty_lines:

@@ -94,6 +94,14 @@ def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt], given
         yield Guess(DECK_COLUMN, f"{file}: assumed that {doubt.assumed}", alternatives, confirm=confirm)
 
 
+def origin_guesses(reader: PriceListReader) -> Iterator[Guess]:
+    """Yield a question if rows name origins that the deck does not define, as an amendment to a workbook may."""
+    if names := reader.unknown_origins():
+        file, listed = Path(reader.sheet.name).name, ", ".join(name[:40] for name in names)
+        reading = f"{file} does not define the origins that it names ({listed}), so their rates apply to all callers"
+        yield note_question(reading, f"origins {listed}", DECK_COLUMN)
+
+
 def rounding_guesses(reader: PriceListReader, decimals: Sequence[int]) -> Iterator[Guess]:
     """Yield a guess if a column says that calls are rounded, which it can do for each row and in either direction."""
     if coarser := [places for places in decimals if places < CALL_PLACES]:

@@ -25,29 +25,34 @@ SAMPLE_ROWS: Final = 200
 _KEY: Final = "part, prefix, condition, from_ms"
 
 
-def check_rows(db: DuckDBPyConnection, files: Sequence[str]) -> list[str]:
+def check_rows(db: DuckDBPyConnection, files: Sequence[str], *, table: str = "deck_row") -> list[str]:
     """Remove the rows that have no effect, and return notes. Raises InputError for unreadable or conflicting rates."""
-    bad = db.execute("""SELECT line, rate_text, part FROM deck_row WHERE action = 'rate' AND until_ms > 0
+    bad = db.execute(f"""SELECT line, rate_text, part FROM {table} WHERE action = 'rate' AND until_ms > 0
         AND (rate IS NULL OR rate < 0)
         ORDER BY part, line LIMIT 1""").fetchone()
     if bad is not None:
         line, text, part = bad
         raise InputError("invalid price", where=f"{files[part]}, line {line}", expected="e.g. 0.0042", actual=text)
-    db.execute("""DELETE FROM deck_row WHERE until_ms <= from_ms OR action = 'rate' AND rate IS NULL
+    db.execute(f"""DELETE FROM {table} WHERE until_ms <= from_ms OR action = 'rate' AND rate IS NULL
         OR action = 'prior' AND coalesce(rate, 0) <= 0""")
-    if db.execute("SELECT count(*) FROM deck_row").fetchone() == (0,):
+    if db.execute(f"SELECT count(*) FROM {table}").fetchone() == (0,):
         raise InputError("the rate deck contains no rates", where=files[0], expected="rows with a prefix and a rate")
     # A code that moves to another destination is closed in one row and priced in another.
-    db.execute("""DELETE FROM deck_row own USING deck_row other
+    db.execute(f"""DELETE FROM {table} own USING {table} other
         WHERE own.action IN ('prior', 'close') AND other.action IN ('rate', 'block')
             AND other.part = own.part AND other.prefix = own.prefix AND other.condition = own.condition
             AND CASE own.action WHEN 'close' THEN other.from_ms = own.from_ms ELSE other.from_ms < own.until_ms END""")
-    return [] if are_rows_unique(db, _KEY) else _remove_duplicates(db, files)
+    return [] if are_rows_unique(db, _KEY, table) else _remove_duplicates(db, files, table)
 
 
-def are_rows_unique(db: DuckDBPyConnection, columns: str) -> bool:
+def has_deck_rows(db: DuckDBPyConnection) -> bool:
+    """Return whether the table ``deck_row`` exists."""
+    return db.execute("FROM duckdb_tables() WHERE table_name = 'deck_row'").fetchone() is not None
+
+
+def are_rows_unique(db: DuckDBPyConnection, columns: str, table: str = "deck_row") -> bool:
     """Return whether all rows differ in ``columns``."""
-    return db.execute(f"SELECT count(*) = count(DISTINCT hash({columns})) FROM deck_row").fetchone() == (True,)
+    return db.execute(f"SELECT count(*) = count(DISTINCT hash({columns})) FROM {table}").fetchone() == (True,)
 
 
 def sample_prefixes(db: DuckDBPyConnection) -> tuple[str, ...]:
@@ -56,15 +61,15 @@ def sample_prefixes(db: DuckDBPyConnection) -> tuple[str, ...]:
     return tuple(dict.fromkeys(prefix for (prefix,) in db.execute(query).fetchall()))
 
 
-def _remove_duplicates(db: DuckDBPyConnection, files: Sequence[str]) -> list[str]:
-    repeated = f"""(SELECT rowid AS id, * FROM deck_row
-        WHERE hash({_KEY}) IN (SELECT hash({_KEY}) FROM deck_row GROUP BY 1 HAVING count(*) > 1))"""
+def _remove_duplicates(db: DuckDBPyConnection, files: Sequence[str], table: str) -> list[str]:
+    repeated = f"""(SELECT rowid AS id, * FROM {table}
+        WHERE hash({_KEY}) IN (SELECT hash({_KEY}) FROM {table} GROUP BY 1 HAVING count(*) > 1))"""
     terms = "hash(rate, fee, minimum_s, increment_s, grace_s, included_s, first_rate, least)"
     conflict = db.execute(f"""SELECT {_KEY} FROM {repeated} WHERE action IN ('rate', 'block')
         GROUP BY ALL HAVING min({terms}) <> max({terms}) ORDER BY min(line) LIMIT 1""").fetchone()
     if conflict is not None:
         part, prefix, _, _ = conflict
-        query = f"SELECT line, rate_text FROM deck_row WHERE ({_KEY}) = (?, ?, ?, ?) ORDER BY 1 LIMIT {ROWS_NAMED_MAX}"
+        query = f"SELECT line, rate_text FROM {table} WHERE ({_KEY}) = (?, ?, ?, ?) ORDER BY 1 LIMIT {ROWS_NAMED_MAX}"
         rows = db.execute(query, conflict).fetchall()
         raise InputError(
             f"prefix {prefix} has two rates with the same effective date",
@@ -72,6 +77,6 @@ def _remove_duplicates(db: DuckDBPyConnection, files: Sequence[str]) -> list[str
             actual=" and ".join(dict.fromkeys(text or "none" for _, text in rows)),
             hint="Remove one, or add an effective date to the newer one",
         )
-    ((removed,),) = db.execute(f"""DELETE FROM deck_row WHERE rowid IN (SELECT id FROM {repeated}
+    ((removed,),) = db.execute(f"""DELETE FROM {table} WHERE rowid IN (SELECT id FROM {repeated}
         QUALIFY row_number() OVER (PARTITION BY {_KEY} ORDER BY line) > 1)""").fetchall()
     return [f"{removed:,} duplicate rows in the rate deck are ignored"] if removed else []

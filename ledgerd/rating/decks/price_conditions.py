@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from functools import cache
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -33,6 +33,10 @@ CALLERS_FROM: Final = "from "
 """The beginning of conditions that list the first digits of callers' numbers, such as ``from 30,31``."""
 INVALID_CALLERS: Final = f"{CALLERS_FROM}invalid"
 """Beside such lists, the condition for callers without a valid number. Agreements cannot contain it."""
+ORIGIN_DIGITS: Final = 4
+"""A call's record has only this many digits of the caller's number."""
+OriginSheets = Literal["", "rates", "surcharges"]
+"""What a deck's further sheets state for groups of callers."""
 CONDITION_WORDS: Final = {
     INVALID_CALLERS: "for callers without a valid number",
     "inside": "for callers inside the region",

@@ -19,65 +19,57 @@ A call is priced by the longest prefix that is valid when it is answered.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
-from ledgerd.rating.decks.code_forms import CodeForms
 from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER, DeckChoices
-from ledgerd.rating.decks.deck_columns import DeckColumns
-from ledgerd.rating.decks.deck_database import open_deck
 from ledgerd.rating.decks.deck_guesses import (
     CALL_ROUNDING,
     STATED_INCREMENT,
-    column_guesses,
     increment_guesses,
     is_rated_by_dialled_number,
     is_rated_by_lrn,
-    rounding_guesses,
     stated_currency,
-    time_guesses,
     unit_guesses,
 )
 from ledgerd.rating.decks.deck_rows import check_rows, sample_prefixes
+from ledgerd.rating.decks.deck_sheet import DeckSheet
 from ledgerd.rating.decks.increments import CallRounding
-from ledgerd.rating.decks.noted_increments import apply_noted_increments
 from ledgerd.rating.decks.peak_hours import USUAL_PEAK_HOURS, PeakHours
+from ledgerd.rating.decks.prefix_ranges import RANGE_DIGITS_MAX
 from ledgerd.rating.decks.price_conditions import (
     CALLERS_FROM,
     CURRENCY_TIME_ZONES,
     HOURS,
+    INVALID_CALLERS,
     ORIGIN,
+    ORIGIN_DIGITS,
     CallerRules,
+    OriginSheets,
     PriceListConditions,
     find_eea_or_europe,
     region_codes,
+    region_with_codes,
 )
 from ledgerd.rating.decks.price_list_reader import PriceListReader
 from ledgerd.rating.decks.price_table import create_price_list_table
+from ledgerd.rating.decks.reverse_charging import check_reverse_charging
 from ledgerd.rating.decks.row_validity import DateOptions
 from ledgerd.rating.decks.stated_terms import AMENDMENT, NoteReading
-from ledgerd.rating.decks.unused_terms import UnusedTerms
-from ledgerd.runtime.count_format import format_count
-from ledgerd.tables.column_names import split_column_name
+from ledgerd.rating.decks.workbook.workbook_reader import WorkbookReading, read_workbook
 from ledgerd.tables.file_reading import FileReading
-from ledgerd.tables.guesses import Guess, with_advice
-from ledgerd.tables.table_file import Files, TableFile, as_file_list
+from ledgerd.tables.guesses import Guess
+from ledgerd.tables.table_file import Files, as_file_list
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-SAMPLE_ROWS: Final = 500
-"""Number of rows by which the columns are recognised."""
-_AMOUNT: Final = re.compile(r"[^0-9A-Za-z]{0,3}[0-9]+[.,][0-9]+[^0-9A-Za-z]{0,3}(?:[A-Z]{3})?")
-_NOTHING: Final = re.compile(r"[^0-9A-Za-z]*[0.,]*[^0-9A-Za-z]*|false|no", re.IGNORECASE)
-_TERMS: Final = re.compile(
-    r"\b(inc|min|step|interval|surcharge|status|block|grace|free|discount|round|fee|peak|weekend|origin|valid|expir)"
-)
-"""Words in column names that show a term that changes the price of a call."""
+AGREED_CODES_MAX: Final = 100
+"""Number of codes by which an agreement can define a region."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +84,7 @@ class PriceList:
         conditions: all conditions that prices have, such as ``weekend``.
         region: callers from this region meet the condition ``inside``.
         region_codes: their first digits, which the deck itself may list.
+        origin_sheets: what the last file's sheets of origins contain, if it has any.
         caller_rules: how the callers in a file are classified.
         has_more_terms: some prices have ``first_rate`` or ``least``.
         guesses: the choices between plausible readings that were made.
@@ -120,6 +113,7 @@ class PriceList:
     conditions: tuple[str, ...] = ()
     region: str = ""
     region_codes: tuple[str, ...] = ()
+    origin_sheets: OriginSheets = ""
     caller_rules: CallerRules = field(default_factory=CallerRules)
     has_more_terms: bool = False
     guesses: tuple[Guess, ...] = ()
@@ -169,25 +163,26 @@ def read_deck(
     *,
     time_range: Callable[[], tuple[int, int]] | None = None,
     default_zone: str = "",
+    caller_digits: int = RANGE_DIGITS_MAX,
 ) -> PriceList:
     """Read rate decks into the table ``deck_row``. Raises ConfigError.
 
     time_range: returns the times of the first and the last call to be rated, in milliseconds.
     default_zone: of dates for which neither the deck nor the user states one; empty: UTC.
+    caller_digits: the number of digits of callers' numbers that are known.
     """
-    terms, decks = choices.deck_terms(), list[_Deck]()
+    terms, files_read = choices.deck_terms(), list[WorkbookReading]()
     dates = DateOptions(choices.dates, terms.zone, time_range, default_zone)
     for number, file in enumerate(as_file_list(files)):
-        sheet = open_deck(file, folder, choices.price_columns.values())
-        decks.append(_load_deck(db, sheet, number, choices=choices, dates=dates))
+        files_read.append(
+            read_workbook(db, file, folder, number, choices=choices, dates=dates, caller_digits=caller_digits)
+        )
+    decks = [read.main for read in files_read]
     readers = [deck.reader for deck in decks]
     currency = _choose_currency(db, readers, choices.currency.upper())
+    guesses = [guess for number, reader in enumerate(readers) for guess in check_reverse_charging(db, reader, number)]
     notes = [*check_rows(db, [reader.sheet.name for reader in readers]), *(n for deck in decks for n in deck.notes)]
-    guesses = list[Guess]()
-    for number, deck in enumerate(decks):
-        guesses += [*deck.guesses, *increment_guesses(db, deck.reader, number)]
-        if terms.unit is None:
-            guesses += unit_guesses(db, deck.reader, number, currency=currency, note=deck.unit_note)
+    guesses = [*guesses, *_collect_guesses(db, decks, currency, has_unit=terms.unit is not None)]
     confirmations = [{"confirm_note": (key,)} for key in choices.confirm_note]
     guesses = [guess for guess in guesses if guess.confirm not in confirmations]
     if terms.increment and not any(reader.uses_default_increment for reader in readers):
@@ -195,8 +190,8 @@ def read_deck(
     lengths, has_more_terms, has_grace, has_included = db.execute("""SELECT list(DISTINCT length(prefix)),
         bool_or(first_rate <> rate OR least IS NOT NULL), bool_or(grace_s > 0), bool_or(included_s > 0)
         FROM deck_row""").fetchall()[0]
-    conditions = tuple(dict.fromkeys(name for reader in readers for name in reader.conditions))
-    region = "" if set(ORIGIN).isdisjoint(conditions) else find_eea_or_europe(" ".join(r.region for r in readers))
+    conditions = tuple(dict.fromkeys(name for read in files_read for name in read.conditions))
+    region, inside_codes = _find_region(files_read, conditions)
     stated_rounding = _read_rounding(readers, terms.rounding)
     scope, scope_evidence = _read_scope(readers[-1])
     price_list = PriceList(
@@ -206,7 +201,8 @@ def read_deck(
         read=tuple(deck.reading.sentence() for deck in decks),
         conditions=conditions,
         region=region,
-        region_codes=region_codes(region) if region else (),
+        region_codes=inside_codes,
+        origin_sheets=files_read[-1].origin_sheets,
         has_more_terms=bool(has_more_terms),
         guesses=tuple(guesses),
         is_by_lrn=any(map(is_rated_by_lrn, readers)),
@@ -219,11 +215,7 @@ def read_deck(
         has_rounding_column=any(guess.subject == CALL_ROUNDING for guess in guesses),
         scope=scope,
         scope_evidence=scope_evidence,
-        full_decks={
-            part: reader.validity.effective_ms
-            for part, reader in enumerate(readers)
-            if part and _read_scope(reader)[0] not in {"", AMENDMENT}
-        },
+        full_decks=_find_full_decks(readers),
         effective_ms=readers[-1].validity.effective_ms,
         zone=next(filter(None, (reader.validity.zone for reader in readers)), ""),
         peak_hours=next(filter(None, (reader.peak_hours for reader in readers)), USUAL_PEAK_HOURS),
@@ -241,7 +233,40 @@ def load_price_list(
     deck = read_deck(db, files, folder, choices or DeckChoices())
     create_price_list_table(db, deck.full_decks)
     noted = (guess for guess in deck.guesses if guess.reading not in deck.unapplied and guess.subject != CALL_ROUNDING)
-    return replace(deck, notes=(*deck.notes, *(guess.statement() for guess in noted)))
+    notes = [*deck.notes, *(guess.statement() for guess in noted)]
+    if deck.region_codes and not deck.region:
+        notes.append(
+            "the deck lists the callers inside its region; only an offer can change that list, not a rate notice"
+        )
+    return replace(deck, notes=tuple(notes))
+
+
+def _collect_guesses(
+    db: DuckDBPyConnection, decks: Sequence[DeckSheet], currency: str, *, has_unit: bool
+) -> Iterator[Guess]:
+    for number, deck in enumerate(decks):
+        yield from (*deck.guesses, *increment_guesses(db, deck.reader, number))
+        if not has_unit:
+            yield from unit_guesses(db, deck.reader, number, currency=currency, note=deck.unit_note)
+
+
+def _find_full_decks(readers: Sequence[PriceListReader]) -> dict[int, int]:
+    return {
+        part: reader.validity.effective_ms
+        for part, reader in enumerate(readers)
+        if part and _read_scope(reader)[0] not in {"", AMENDMENT}
+    }
+
+
+def _find_region(files: Sequence[WorkbookReading], conditions: Sequence[str]) -> tuple[str, tuple[str, ...]]:
+    """Return the name and the codes of the callers' region. A list in the deck has no name, and takes precedence."""
+    if set(ORIGIN).isdisjoint(conditions):
+        return "", ()
+    listed = [read.inside_codes for read in files if read.inside_codes]
+    codes = (
+        listed[-1] if listed else region_codes(find_eea_or_europe(" ".join(read.main.reader.region for read in files)))
+    )
+    return region_with_codes(codes), codes
 
 
 def _read_rounding(readers: Sequence[PriceListReader], given: CallRounding | None) -> CallRounding | None:
@@ -269,6 +294,10 @@ def _find_unapplied(db: DuckDBPyConnection, deck: PriceList, unused: Sequence[Gu
         "rating by LRN": deck.is_by_lrn,
         "a grace period": deck.has_grace,
         "included seconds": deck.has_included,
+        "a rate for invalid callers beside lists of callers": INVALID_CALLERS in deck.conditions,
+        f"a region of more than {AGREED_CODES_MAX} codes, or with codes of more than {ORIGIN_DIGITS} digits": (
+            len(deck.region_codes) > AGREED_CODES_MAX or any(len(code) > ORIGIN_DIGITS for code in deck.region_codes)
+        ),
         f"peak hours other than {USUAL_PEAK_HOURS}": (
             deck.peak_hours != USUAL_PEAK_HOURS and not set(HOURS).isdisjoint(deck.conditions)
         ),
@@ -291,113 +320,6 @@ def _note_shared_callers(db: DuckDBPyConnection) -> list[str]:
         f"list {code} under only one of them"
         for prefix, code in shared
     ]
-
-
-class _Deck(NamedTuple):
-    """One file of a price list, after its rows were loaded."""
-
-    reader: PriceListReader
-    reading: FileReading
-    guesses: list[Guess]
-    notes: list[str | Text]
-    unused: list[Guess]
-    """The guesses about figures that may be terms, and are not applied."""
-    unit_note: str
-
-
-def _load_deck(
-    db: DuckDBPyConnection,
-    sheet: TableFile,
-    number: int,
-    *,
-    choices: DeckChoices,
-    dates: DateOptions,
-) -> _Deck:
-    """Add a file to the table ``deck_row``."""
-    sample = db.execute(f"FROM {sheet.rows_sql()} LIMIT {SAMPLE_ROWS}").fetchall()
-    rows = [[(cell or "").strip() for cell in row] for row in sample if any(row)]
-    if not rows:
-        raise InputError("the rate deck contains no rates", where=sheet.name, expected="rows with a prefix and a rate")
-    # Notes say nothing about the column in which they stand.
-    rows = [row for row in rows if sum(map(bool, row)) > 1] or rows
-    columns = DeckColumns(sheet.names, rows, choices.price_columns, sheet.name)
-    used = sorted({column for candidates in columns.candidates.values() for column in candidates})
-    cells = ", ".join(f"c{column}" for column in used)
-    db.execute(f"CREATE TABLE price_list_text AS SELECT {cells} FROM {sheet.rows_sql()}")
-    reader = PriceListReader(db, sheet, columns.candidates, choices=choices, dates=dates)
-    reader.load_rows(number)
-    counted, row_notes = _account_for_rows(db, reader, number, used)
-    remarks = (*sheet.describe_parts(), counted)
-    reading = FileReading(
-        "price",
-        Path(sheet.name).name,
-        sheet.names,
-        columns=reader.describe_columns(),
-        remarks=remarks,
-        further_columns=reader.describe_further_columns(),
-    )
-    decimals = [] if choices.call_rounding else reader.rounding_decimals()
-    times, unit_note = list(time_guesses(reader)), reader.unit_note()
-    db.execute("DROP TABLE price_list_text")
-    # The figures in a note below the table are not codes.
-    db.execute("DELETE FROM deck_row WHERE action = 'rate' AND coalesce(rate_text, '') = ''")
-    codes = CodeForms(db, number, reading.file, choices).convert()
-    unused, accounted = UnusedTerms(reader, choices), reader.used_columns() | columns.doubted
-    doubts = dict(unused.column_guesses(rows, accounted))
-    notes: list[str | Text] = [*row_notes, *_notes_on_unused_columns(sheet, rows, accounted | doubts.keys())]
-    terms = db.execute(f"SELECT DISTINCT minimum_s, increment_s, grace_s FROM deck_row WHERE part = {number}")
-    seconds = {value for row in terms.fetchall() for value in row}
-    noted = apply_noted_increments(db, reader.stated, number, reading.file)
-    for prefix, increment in choices.deck_terms().prefix_increments:
-        db.execute(f"""UPDATE deck_row SET minimum_s = {increment.minimum_s}, increment_s = {increment.step_s},
-            has_increment = TRUE WHERE part = {number} AND starts_with(prefix, '{prefix}')""")
-    claimed = {found[0] for field, found in columns.candidates.items() if field not in {"origin", "status"}}
-    comments = unused.read_comments(db, rows, claimed | columns.doubted | doubts.keys())
-    figures = [*noted, *doubts.values(), *unused.note_guesses(seconds, comments)]
-    on_columns = column_guesses(reader, columns.doubts, choices.price_columns)
-    guesses = [*on_columns, *figures, *rounding_guesses(reader, decimals), *times, *codes]
-    return _Deck(reader, reading, guesses=guesses, notes=notes, unused=figures, unit_note=unit_note)
-
-
-def _account_for_rows(
-    db: DuckDBPyConnection, reader: PriceListReader, number: int, columns: Sequence[int]
-) -> tuple[str, list[str]]:
-    """Return what became of the rows of a file, and notes on those that lack their prefix or their rate."""
-    text = f"concat({', '.join(f'c{column}' for column in columns)})"
-    rows = db.execute(f"""
-        WITH read AS (SELECT line, bool_or(rate IS NOT NULL) AS has_rate, bool_or(action = 'block') AS is_blocked,
-                bool_or(action = 'close') AS is_closed
-            FROM deck_row WHERE part = {number} GROUP BY line)
-        SELECT CASE WHEN is_closed THEN 'closed' WHEN is_blocked THEN 'blocked' WHEN has_rate THEN 'with a rate'
-                WHEN line IS NULL THEN 'without a prefix' ELSE 'without a rate' END,
-            count(*), min(price_list_text.rowid) + {reader.sheet.head_lines + 1}
-        FROM price_list_text LEFT JOIN read ON line = price_list_text.rowid + {reader.sheet.head_lines + 1}
-        WHERE line IS NOT NULL OR trim({text}) <> '' GROUP BY 1 ORDER BY 2 DESC, 1""").fetchall()
-    counted = format_count(sum(count for _, count, _ in rows), "row")
-    if [kind for kind, _, _ in rows] != ["with a rate"]:
-        counted += " = " + " + ".join(f"{count:,} {kind}" for kind, count, _ in rows)
-    return counted, [
-        (f"{Path(reader.sheet.name).name}: ignored {format_count(count, 'row')} {kind}, starting at line {line}")
-        for kind, count, line in rows
-        if kind.startswith("without")
-    ]
-
-
-def _notes_on_unused_columns(sheet: TableFile, rows: Sequence[Sequence[str]], used: set[int]) -> list[Text]:
-    """Return a note if columns that may have amounts, billing increments or conditions were not used.
-
-    used: numbers of the columns that were used.
-    """
-    others = [place for place, name in enumerate(sheet.names) if name and place not in used]
-    found = []
-    for place in others:
-        cells = [row[place] for row in rows if row[place] and not _NOTHING.fullmatch(row[place])]
-        if cells and (_TERMS.search(split_column_name(sheet.names[place])) or all(map(_AMOUNT.fullmatch, cells))):
-            found.append(sheet.names[place])
-    advice = Text(
-        "if one of them is a rate or a billing term, specify it, e.g. with ", Setting("price_columns", key="fee")
-    )
-    return [with_advice(f"the rate deck has unused columns ({', '.join(found)})", advice)] if found else []
 
 
 def _choose_currency(db: DuckDBPyConnection, readers: Sequence[PriceListReader], wanted: str) -> str:

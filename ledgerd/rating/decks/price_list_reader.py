@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ledger.errors import InputError
 from ledgerd.rating.decks.column_names import NEW_WORDS
 from ledgerd.rating.decks.deck_choices import DeckChoices
+from ledgerd.rating.decks.deck_rows import has_deck_rows
 from ledgerd.rating.decks.increments import (
     PER_SECOND,
     RateUnit,
@@ -62,6 +63,8 @@ _FROM: Final = (
     ("inside", rf"{_ORIGIN}(europe|eea|eer|eu)\b"),
 )
 """The condition of a price, and the words of a row that show it."""
+_ORIGIN_COLUMN: Final = re.compile("origin|caller", re.IGNORECASE)
+_ANY_ORIGIN: Final = r"\W*|n/?a|none|row|(all|any|default|standard|base|general|other|rest of)\b.*"
 _STATES_CURRENCY: Final = re.compile(r"\bcurrency\b|\b(?:rates|prices) (?:\w+ ){0,2}in\b", re.IGNORECASE)
 _IN_MINUTES: Final = re.compile(r"\((?:in )?min\w*\.?\)|\bminutes\b", re.IGNORECASE)
 _SINGLE_TERMS: Final = frozenset({"fee", "minimum_charge", "included"})
@@ -234,8 +237,8 @@ class PriceListReader:
         """
         self._check_cells()
         self._expand_ranges()
-        for index, price in enumerate(self._prices):
-            target = "INSERT INTO deck_row" if number or index else "CREATE TABLE deck_row AS"
+        for price in self._prices:
+            target = "INSERT INTO deck_row" if has_deck_rows(self._db) else "CREATE TABLE deck_row AS"
             self._db.execute(f"{target} {self._rows_sql(price, number)}")
         # The price in a row that closes a code applied until then.
         closing = f"part = {number} AND action = 'close' AND rate IS NOT NULL AND until_ms > 0"
@@ -580,6 +583,16 @@ class PriceListReader:
         return f"""CASE WHEN {text} IN ('local', 'domestic', 'national')
                 THEN '{CALLERS_FROM}' || {country_code_sql(called)}
             WHEN regexp_matches({text}, '[0-9]') THEN '{CALLERS_FROM}' || {codes} ELSE '' END"""
+
+    def unknown_origins(self) -> list[str]:
+        """Return some names in a column of origins that lead to no condition."""
+        named = (place for place in self._found.get("origin", ()) if _ORIGIN_COLUMN.match(self.sheet.names[place]))
+        if (column := next(named, None)) is None:
+            return []
+        rows = self._db.execute(f"""SELECT DISTINCT trim(c{column}) FROM price_list_text
+            WHERE {self._condition_sql(self._prices[0])} = '' AND regexp_matches({self._column_sql("prefix")}, '[0-9]')
+                AND NOT regexp_full_match(trim(c{column}), '{_ANY_ORIGIN}', 'i') ORDER BY 1 LIMIT 3""").fetchall()
+        return [name for (name,) in rows]
 
     def _origin_samples(self) -> list[str]:
         """Return texts of some rows whose price is for certain callers."""

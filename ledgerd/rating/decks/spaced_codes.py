@@ -66,6 +66,11 @@ def resolve_spaces(db: DuckDBPyConnection, column: str, *, kind: CodeKind, desti
     )
 
 
+def are_countries(groups: Sequence[str]) -> bool:
+    """Return whether callers' codes are a list of country codes. ``1 242`` is not, because 242 is also an area code."""
+    return all(calling_code_of(group) == group for group in groups) and {"1", "7"}.isdisjoint(groups[:1])
+
+
 def _find_meaning(groups: Sequence[str], kind: CodeKind, destination: str, *, is_listed: bool) -> _Meaning | None:
     """Return what groups of digits are; None if they may be either. is_listed: their cell has other separators."""
     first, *later = digits = [_digits(group) for group in groups]
@@ -85,7 +90,7 @@ def _find_meaning(groups: Sequence[str], kind: CodeKind, destination: str, *, is
     if len(set(countries)) == 1 and countries[0] not in digits:
         return "list"
     if kind == "caller":
-        return "list" if countries == digits and first not in {"1", "7"} else None
+        return "list" if are_countries(digits) else None
     names_only_first = set(country_codes_of(destination)) == {countries[0]} and not _CONJUNCTION.search(destination)
     return "code" if is_listed or (names_only_first and len(set(countries)) > 1) else None
 

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from ledgerd.rating.decks.price_conditions import OriginSheets
 from ledgerd.rating.schedule.database import create_database, damaged, open_database
 from ledgerd.rating.schedule.rates import destination_name
 from ledgerd.rating.schedule.tariff_rates import BATCH_PREFIXES
@@ -48,6 +49,7 @@ class DeckFile(NamedTuple):
     lengths: tuple[int, ...]
     prefixes: int
     rates: int
+    origin_sheets: OriginSheets = ""
 
 
 class CodeVersion(msgspec.Struct, gc=False):

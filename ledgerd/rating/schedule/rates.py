@@ -9,6 +9,7 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from ledgerd.rating.decks.deck_choices import RateBy
+from ledgerd.rating.decks.price_conditions import OriginSheets
 from ledgerd.rating.decks.rate_table import RateTerms
 
 INCOMING: Final = "incoming"
@@ -84,6 +85,7 @@ class Upload(msgspec.Struct, frozen=True, kw_only=True):
     lengths: tuple[int, ...]
     """The lengths that its prefixes have."""
     rates: int
+    origin_sheets: OriginSheets = ""
     last_change_ms: int = 0
     """When its last dated row takes effect."""
     file: str = ""

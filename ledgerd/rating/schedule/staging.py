@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from ledger.errors import InputError
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_database import deck_database
+from ledgerd.rating.decks.price_conditions import ORIGIN_DIGITS
 from ledgerd.rating.decks.price_list import PriceList, read_deck
 from ledgerd.rating.periods import Calendar, is_known_zone
 from ledgerd.rating.rate_layers import FOREVER_MS
@@ -20,8 +21,6 @@ if TYPE_CHECKING:
 
 PREFIX_DIGITS_MAX: Final = 15
 """The length of the longest telephone number."""
-ORIGIN_DIGITS: Final = 4
-"""A call's record has only this many digits of the caller's number."""
 _FETCHED_ROWS: Final = 8_192
 
 
@@ -53,13 +52,17 @@ class StagedDeck(NamedTuple):
 def stage_here(job: DeckJob) -> StagedDeck:
     """Read a deck in this process. Raises LedgerError."""
     with deck_database(job.folder) as db:
-        price_list = read_deck(db, job.path, job.folder, job.choices, default_zone=job.zone)
+        price_list = read_deck(
+            db, job.path, job.folder, job.choices, default_zone=job.zone, caller_digits=ORIGIN_DIGITS
+        )
         _check_can_price(price_list, job.path)
         ((has_closings,),) = db.execute("SELECT bool_or(action = 'close') FROM deck_row").fetchall()
         start_ms = _find_start(db, price_list, job)
         # The date in a title matters only if there are earlier rates, as in a file check.
         rows = _rows(db, undated_ms=0 if job.is_first else price_list.effective_ms)
-        file = write_deck_file(job.folder / "deck.sqlite", rows, start_ms)
+        file = write_deck_file(job.folder / "deck.sqlite", rows, start_ms)._replace(
+            origin_sheets=price_list.origin_sheets
+        )
         earlier_dates = {} if job.is_first else _find_earlier_dates(db, price_list, start_ms)
         return StagedDeck(price_list, file, has_closings, earlier_dates)
 

@@ -66,6 +66,7 @@ class Schedule:
             terms=self._with_amended_region(tariff, terms, file.from_ms) if mode == "amend" else terms,
             lengths=file.lengths,
             rates=file.rates,
+            origin_sheets=file.origin_sheets,
             last_change_ms=file.last_change_ms,
             answer=self.answer_for(tariff),
         )

@@ -1,0 +1,1 @@
+"""Reads a deck that is spread over several sheets: codes, code changes, origin groups and their rates."""
