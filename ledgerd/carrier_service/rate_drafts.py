@@ -30,6 +30,7 @@ from ledgerd.rating.decks.deck_questions import refuse_open_questions
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import describe_conditions
 from ledgerd.rating.decks.rate_table import RateTerms
+from ledgerd.rating.decks.workbook.origin_conditions import INVALID_CALLER_RATE
 from ledgerd.rating.periods import parse_holiday
 from ledgerd.rating.schedule.deck_modes import ModeChoice, choose_mode
 from ledgerd.rating.schedule.deck_worker import stage_deck
@@ -174,7 +175,7 @@ def _terms_of(deck: StagedDeck, choices: Choices, account: RatedAccount, tariff:
 
 def can_stay_open(question: Guess) -> bool:
     """Return whether a deck can be stored without the answer, because it is read literally, as in release 1.2.0."""
-    return question.subject == INCREMENT or question.confirm == {"rate_unit": "minute"}
+    return question.subject in {INCREMENT, INVALID_CALLER_RATE} or question.confirm == {"rate_unit": "minute"}
 
 
 def check_answered(drafts: Sequence[DraftRates]) -> None:
@@ -233,7 +234,7 @@ def describe_stored(draft: DraftRates, zone: str) -> Iterator[str]:
     if later := [other.from_ms for other in draft.before.uploads.values() if other.from_ms > upload.from_ms]:
         yield f"The changes from {format_start(later[0], zone)} on stay in place."
     remarks = [*price_list.notes, *(guess.statement() for guess in price_list.guesses)]
-    if price_list.questions:
+    if any(question.subject != INVALID_CALLER_RATE for question in price_list.questions):
         remarks.append("if that is wrong, upload the deck again with the correct increment or unit")
     remarks += [f'"{text[:160]}": {effect}' for text, effect in price_list.note_readings if effect]
     remarks += [describe_conditions(upload.terms.conditions), describe_rated_number(draft)]
