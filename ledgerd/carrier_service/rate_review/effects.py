@@ -22,7 +22,7 @@ from ledgerd.rating.rate_layers import FOREVER_MS
 from ledgerd.rating.schedule.met_conditions import PriceError
 from ledgerd.rating.schedule.pricer import Pricer, charge_for
 from ledgerd.rating.schedule.rates import Rate
-from ledgerd.rating.schedule.stale_origins import find_stale_origin_rate
+from ledgerd.rating.schedule.stale_origins import find_origin_rate_gap, find_stale_origin_rate
 from ledgerd.rating.schedule.tariff_rates import TariffRates, in_batches
 from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.agreements.rates import rate_view
@@ -129,8 +129,10 @@ class DeckEffects:
             for (code, mishap), calls in self._mishaps.most_common(CODES_NAMED_MAX)
             if calls >= busy_calls
         ]
-        stale = find_stale_origin_rate(self._draft.after, self._draft.upload, self._draft.deck.file, self._time_ms)
-        return [*self._level_warnings(), *of_codes, *filter(None, [stale])]
+        draft = self._draft
+        stale = find_stale_origin_rate(draft.after, draft.upload, draft.deck.file, self._time_ms)
+        gap = find_origin_rate_gap(draft.before, draft.after, draft.upload, draft.deck.file)
+        return [*self._level_warnings(), *of_codes, *filter(None, [stale, gap])]
 
     def _level_warnings(self) -> Iterator[str]:
         ratios = []

@@ -1,7 +1,7 @@
-"""Finds rates for origins that an amendment leaves in force although it changes what they were derived from.
+"""Finds the rates for origins that a later deck would keep for too long, or close too early.
 
-A workbook's groups and surcharges are stored as one rate for each list of callers, so an amendment replaces such a rate
-only if it has the same list.
+A workbook's groups and surcharges are stored as one rate for each list of callers, so a later deck continues such a
+rate only if it has the same list.
 
 Source: docs/settle/origin-rates.md, "Amendments".
 """
@@ -18,7 +18,7 @@ from ledgerd.rating.schedule.tariff_rates import TariffRates, in_batches
 
 
 def find_stale_origin_rate(after: TariffRates, upload: Upload, file: DeckFile, time_ms: int) -> str:
-    """Return a warning about the first such rate; empty if there is none. Raises StoreError.
+    """Return a warning if an amendment keeps a rate although it changes its basis. Raises StoreError.
 
     after: the rates with the amendment. time_ms: when all its rows have taken effect.
     """
@@ -31,6 +31,24 @@ def find_stale_origin_rate(after: TariffRates, upload: Upload, file: DeckFile, t
                 if change := _describe_change(old, new, after.uploads[old.upload]):
                     kept = f"the earlier rate {describe_condition(old.condition)} would remain"
                     return f"the amendment {change} {prefix}, but {kept}; a full deck would replace it"
+    return ""
+
+
+def find_origin_rate_gap(before: TariffRates, after: TariffRates, upload: Upload, file: DeckFile) -> str:
+    """Return a warning if a full deck closes a changed group's rate before its successor starts. Raises StoreError."""
+    start_ms = upload.from_ms
+    if upload.mode != "replace" or not upload.origin_sheets or upload.last_change_ms <= start_ms:
+        return ""
+    for batch in in_batches(Series(file.path, STAGED).prefixes()):
+        new_rates = after.read(batch, start_ms)
+        for prefix, old_rates in sorted(before.read(batch, start_ms, start_ms + 1).items()):
+            rates = [rate for rate in new_rates.get(prefix, ()) if rate.condition]
+            at_start = {rate.condition for rate in rates if rate.from_ms <= start_ms}
+            later = {rate.condition for rate in rates} - at_start
+            for closed in sorted({rate.condition for rate in old_rates} - at_start - {""}):
+                if any(_overlap(closed, condition) for condition in later):
+                    callers = f"the rate {describe_condition(closed)} would end before its new rate takes effect"
+                    return f"the deck changes the origin groups for {prefix}, so {callers}"
     return ""
 
 

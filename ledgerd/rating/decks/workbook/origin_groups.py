@@ -125,7 +125,7 @@ class OriginGroups:
     def origin_of_row(self, rates: Sheet, row: Sequence[str], link: Link | None) -> Origin | None:
         """Return the callers of a row's rate; None if it is for all. Raises UnusableSheetError for an unknown name."""
         columns = label_columns(rates, link)
-        labels = [row[column] for column in columns if not _is_general(row[column]) or self._defines(row[column])]
+        labels = [row[column] for column in columns if not is_general(row[column]) or self._defines(row[column])]
         if not labels:
             return None
         name = " / ".join(dict.fromkeys(labels))
@@ -284,7 +284,8 @@ def _plain(text: str) -> str:
     return " ".join(_FILLER.sub(" ", split_column_name(text)).split())
 
 
-def _is_general(text: str) -> bool:
+def is_general(text: str) -> bool:
+    """Return whether a cell or heading, such as ``Standard rate``, is for all callers."""
     return bool(_GENERAL.fullmatch(_plain(text))) and not INVALID_WORDS.search(split_column_name(text))
 
 

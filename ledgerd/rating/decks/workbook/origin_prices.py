@@ -16,7 +16,7 @@ from ledgerd.rating.decks.deck_sheet import DeckSheet
 from ledgerd.rating.decks.destination_names import parse_destination_name
 from ledgerd.rating.decks.price_conditions import CALLERS_FROM, ORIGIN
 from ledgerd.rating.decks.workbook.code_sheets import PricedDestinations
-from ledgerd.rating.decks.workbook.origin_groups import Link, Origin, OriginGroups, label_columns
+from ledgerd.rating.decks.workbook.origin_groups import Link, Origin, OriginGroups, is_general, label_columns
 from ledgerd.rating.decks.workbook.sheet_loader import SheetLoader, create_table, spans_sql, stated_terms_sql
 from ledgerd.rating.decks.workbook.sheets import SURCHARGE_WORDS, Sheet, UnusableSheetError, name_key
 
@@ -24,7 +24,8 @@ CODES_COLUMN: Final = "Codes of the destination"
 WITHOUT_ORIGINS: Final = dict.fromkeys(("origin_prefix", *ORIGIN), NO_COLUMN)
 """Keeps the reader of a single table from interpreting origins itself."""
 _PER_CALL: Final = re.compile(r"\bper call\b|\bset ?up\b|\bconnect")
-_TOTAL: Final = re.compile(r"\b(?:total|final|all in|surcharged|incl\w*|with)\b")
+_TOTAL: Final = re.compile(r"\b(?:total|final|all in|surcharged|(?:incl\w*|with) surcharges?)\b")
+_ADDED: Final = re.compile(r"\b(?:addition\w*|added|on top|extra(?! ?e)|mark ?up|surcharges?)\b", re.IGNORECASE)
 _STARTS: Final = "unnest(list_transform(range(1, length(prefix) + 1), lambda digits: left(prefix, digits)))"
 
 
@@ -83,6 +84,9 @@ class OriginPrices:
         link = self._groups.link(sheet)
         has_labels = bool(label_columns(sheet, link))
         if not has_labels and (by_origin := self.columns_by_origin(sheet)):
+            for column in set(sheet.price_columns).difference(by_origin, sheet.fields.get("fee", ())):
+                if not is_general(sheet.names[column]):
+                    raise UnusableSheetError(f"no sheet defines an origin for its column {sheet.names[column]}")
             prices = [_PriceColumn(at, self._is_surcharge(sheet, at), origin) for at, origin in by_origin.items()]
         elif has_labels:
             prices = [self._choose_column(sheet)]
@@ -118,7 +122,8 @@ class OriginPrices:
     def _is_surcharge(self, sheet: Sheet, column: int | None) -> bool:
         if column is not None and SURCHARGE_WORDS.search(sheet.words[column]):
             return not _TOTAL.search(sheet.words[column])
-        if sheet.topic != "surcharge":
+        headings = [sheet.words[at] for at in (sheet.price_columns if column is None else [column])]
+        if sheet.topic != "surcharge" and not any(map(_ADDED.search, [*headings, *sheet.table.above])):
             return False
         reading = f"the amounts on sheet {sheet.title} are added to the general rates"
         other = "they replace the general rates"
@@ -129,9 +134,9 @@ class OriginPrices:
     ) -> None:
         loader, db = self._loader, self._loader.db
         columns, without, added = dict(WITHOUT_ORIGINS), set(named_in), dict[str, Callable[[Sequence[str]], str]]()
+        if price.is_surcharge:
+            _check_is_per_minute(sheet, price)
         if price.column is not None:
-            if price.is_surcharge and _PER_CALL.search(sheet.words[price.column]):
-                raise UnusableSheetError("surcharges per call are not supported")
             other_terms = {at for field in ("fee", "minimum_charge") for at in sheet.fields.get(field, ())}
             without |= set(sheet.price_columns) - other_terms - {price.column}
             columns["rate"] = sheet.names[price.column]
@@ -257,6 +262,16 @@ class OriginPrices:
             LEFT JOIN destination_key ON destination_key.destination = general.destination
             WHERE general.prefix IS NULL
                 OR general.from_ms < own.until_ms AND own.from_ms < general.until_ms AND {is_same_destination}""")
+
+
+def _check_is_per_minute(sheet: Sheet, price: _PriceColumn) -> None:
+    """Raise UnusableSheetError unless surcharges are amounts per minute."""
+    columns = sheet.price_columns[:1] if price.column is None else [price.column]
+    text = " ".join([sheet.title, *(sheet.names[column] for column in columns)]).lower()
+    if _PER_CALL.search(text):
+        raise UnusableSheetError("surcharges per call are not supported")
+    if re.search("%|percent", text):
+        raise UnusableSheetError("surcharges in per cent are not supported")
 
 
 def _find_destination_column(sheet: Sheet, known: Collection[str], without: Collection[int]) -> int:

@@ -19,6 +19,7 @@ from ledgerd.rating.decks.deck_sheet import DeckSheet, load_sheet
 from ledgerd.rating.decks.row_validity import DateOptions
 from ledgerd.rating.decks.spaced_codes import are_countries
 from ledgerd.rating.decks.workbook.sheets import Sheet, UnusableSheetError
+from ledgerd.rating.money import RATE_PLACES
 from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.table_file import TableFile
 
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
 
 DECK_SHEET: Final = "rate deck sheet"
 """The subject of the questions."""
+UNIT_FACTOR: Final = 50
+"""Amounts of a whole currency unit that are typically this many times the main rates may be cents."""
 _PLACEHOLDER_RATE: Final = "Listed"
 _STATUS: Final = "Code status"
 
@@ -139,7 +142,9 @@ class SheetLoader:
         self.db.execute(f"UPDATE {table} SET currency = ?", [min(currencies | self.currencies, default="")])
         self.notes += loaded.notes
         unit, main_unit = loaded.reader.unit, self._main.reader.unit
-        if unit != main_unit:
+        own, main = (f"(SELECT median(rate) FROM {name} WHERE rate > 0)" for name in (table, "deck_row"))
+        query = f"SELECT {own} >= greatest({10**RATE_PLACES}, {UNIT_FACTOR} * {main})"
+        if unit != main_unit or self.db.execute(query).fetchone() == (True,):
             reading = f"{self.file}: the amounts on sheet {sheet.title} are read {unit}, and the main rates {main_unit}"
             self.ask(reading, f"{sheet.title} {unit} {main_unit}")
 

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-from ledgerd.rating.decks.workbook.sheets import SURCHARGE_WORDS, Sheet, name_key
-
-_GROUP_WORDS: Final = re.compile(r"\b(?:zones?|groups?|eu|europe)\b", re.IGNORECASE)
+from ledgerd.rating.decks.workbook.sheets import GROUP_WORDS, SURCHARGE_WORDS, Sheet, name_key
 
 
 class NamedCodes(NamedTuple):
@@ -68,7 +65,7 @@ def _has_changes(sheet: Sheet) -> bool:
 
 def _may_list_groups(sheet: Sheet) -> bool:
     is_about_origins = sheet.topic in {"origin", "surcharge"} or bool(sheet.origin_columns)
-    return is_about_origins or bool(_GROUP_WORDS.search(" ".join([sheet.title, *sheet.words])))
+    return is_about_origins or bool(GROUP_WORDS.search(" ".join([sheet.title, *sheet.words])))
 
 
 def _find_named_codes(main: Sheet, candidates: Sequence[Sheet]) -> NamedCodes | None:

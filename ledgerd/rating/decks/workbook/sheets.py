@@ -32,6 +32,7 @@ ORIGIN_WORDS: Final = re.compile(
     r"herkunft|ursprung"
 )
 SURCHARGE_WORDS: Final = re.compile(r"\b(?:surcharges?|supplements?|add ?ons?|uplift|aufschl\w+|zuschl\w+|toeslag)\b")
+GROUP_WORDS: Final = re.compile(r"\b(?:zones?|groups?|tier|eea|eer|eu|europe|row|world)\b", re.IGNORECASE)
 AMOUNT: Final = re.compile(r"(?:[A-Z]{3} ?)?[-+]?[€$£]? ?[0-9]*[.,]?[0-9]+(?:[eE]-[0-9]+)? ?(?:[€$£]|[A-Za-z]{1,5})?")
 FRACTION: Final = re.compile(
     r"(?<![0-9.,])(?:[0-9]{0,2}\.[0-9]+|0,[0-9]+|[1-9],[0-9]{1,2}|[1-9]e-[0-9]+)(?![0-9]*[.,]?[0-9])"
@@ -253,6 +254,9 @@ def open_sheets(db: DuckDBPyConnection, opened: TableFile, folder: Path) -> tupl
         same_columns = [other for other in tables if other is not table and _column_keys(other) == _column_keys(table)]
         continues = bool(same_columns) and _continues(db, table, same_columns, folder)
         key = "" if continues else topic_of(table.title), *_column_keys(table)
+        # The title may be all that tells two lists of callers apart.
+        is_group = bool(GROUP_WORDS.search(table.title)) and not Sheet(db, table, folder).price_columns
+        key = (table.title, *key) if is_group else key
         alike.setdefault(key, []).append(table)
     joined = (replace(first, others=tuple(others), unread_parts=()) for first, *others in alike.values())
     sheets = (Sheet(db, prepare_table(table, folder), folder) for table in joined)

@@ -205,7 +205,9 @@ class _WorkbookReader:
             conditions = ConditionChooser(self._loader, self._groups, self._prices).apply()
             return conditions, "surcharges" if self._prices.has_surcharges else "rates"
         has_region = not set(ORIGIN).isdisjoint(main.reader.conditions)
-        own_codes = self._groups.region_codes() if has_region else ()
+        heading = main.reader.column_name("inside")
+        named = self._groups.find(heading) if heading and self._groups.is_defined(heading) else None
+        own_codes = named.codes if named else self._groups.region_codes() if has_region else ()
         return OriginConditions(tuple(main.reader.conditions), tuple(sorted(own_codes))), ""
 
     def _with_findings(self, main: DeckSheet) -> DeckSheet:

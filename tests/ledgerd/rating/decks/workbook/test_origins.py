@@ -2,10 +2,11 @@
 
 import pytest
 
-from ledger.errors import InputError
+from ledger.errors import ConfigError, InputError
 from ledgerd.rating.decks.workbook.origin_conditions import INVALID_CALLER_RATE
 from ledgerd.rating.decks.workbook.origin_groups import complement
-from ledgerd.rating.schedule.stale_origins import find_stale_origin_rate
+from ledgerd.rating.schedule.stale_origins import find_origin_rate_gap, find_stale_origin_rate
+from ledgerd.settlement.agreements.proposal import ProposedTerms, draft_offer
 from tests.ledgerd.rating.decks.workbook.kit import (
     FRANCE,
     JAMAICA,
@@ -21,6 +22,7 @@ from tests.ledgerd.rating.decks.workbook.kit import (
     Call,
     cents,
     time_ms,
+    workbook,
 )
 
 pytestmark = pytest.mark.slow
@@ -170,6 +172,8 @@ def test_a_longer_code_of_the_same_destination_keeps_the_rate_for_its_origin(tmp
         ({"Rates": RATES, "OBR": "Destination|Origin|Rate (USD)\nGermany|Non-EEA|0.10"}, "several currencies"),
         ({"Rates": RATES, "OBR": "Destination|Origin|Rate\nGermany Cell|Non-EEA|0.10"}, '"Germany Cell"'),
         ({"Rates": RATES, "OBR": "Destination|Origin|Surcharge per call\nGermany|Non-EEA|0.10"}, "per call"),
+        ({"Rates": RATES, "OBR": "Destination|Origin|Surcharge (%)\nGermany Mobile|Non-EEA|15"}, "in per cent"),
+        ({"Rates": RATES, "OBR": "Destination|Zone 1|Zone 9\nGermany Mobile|0.1|0.2", "Origins": ZONES}, "Zone 9"),
         ({"Rates": RATES, "Surcharges": "Destination|Origin|Surcharge\nGermany Mobile|Non-EEA|15%"}, "is not used"),
     ],
 )
@@ -203,6 +207,8 @@ def test_errors_name_the_sheet_and_the_cause(tmp_path):
         ({"Rates": f"{HEADER}|Origin\nGermany|49|0.02|1/1|Zone 1"}, "does not define the origins"),
         ({"Rates": RATES, "Surcharges": "Destination|Surcharge\nGermany Mobile|0.10"}, "outside the EEA"),
         ({"Rates": RATES, "OBR": "Code|Origin|Surcharge\n33|Non-EEA|0.10"}, "no rate to add them to"),
+        ({"Rates": RATES, "OBR": "Code|Origin|Additional charge\n4917|Non-EEA|0.10"}, "are added to"),
+        ({"Rates": RATES, "OBR": "Code|Origin|Rate\n4917|Non-EEA|22.5"}, "the amounts on sheet OBR are read"),
     ],
 )
 def test_what_the_origins_leave_open_is_asked_once(sheets, words, tmp_path):
@@ -232,6 +238,41 @@ def test_an_amendment_that_would_leave_an_outdated_origin_rate_is_a_warning(tmp_
     assert "changes the origin groups" in warning(zoned, by_origin("Zone 1|0.06", zones=f"{ZONES}\nZone 1|44"))
     assert "has no surcharge for 4917" in warning(surcharged, new_rate)
     assert "closes or blocks 4917" in warning(zoned, {"Rates": f"{HEADER}|Status\nGermany Mobile|4917|0.02|1/1|Closed"})
+
+
+def test_a_full_deck_that_changes_a_group_before_its_new_rate_starts_is_a_warning(tmp_path):
+    account = Account(tmp_path)
+    account.upload(by_origin("Zone 1|0.05"))
+    before, warnings = account.store.read().rates(TARIFF), []
+    later = {"Origin Rates": "Destination|Origin|Rate|Effective\nGermany Mobile|Zone 1|0.06|2027-03-17"}
+    for zones in (ZONES, f"{ZONES}\nZone 1|44"):
+        upload, staged = account.draft(by_origin(zones=zones) | later, day=10)
+        warnings.append(find_origin_rate_gap(before, before.with_deck(upload, staged.file), upload, staged.file))
+    assert (warnings[0], "changes the origin groups for 4917" in warnings[1]) == ("", True)
+
+
+def test_lists_of_callers_with_the_same_columns_stay_apart(tmp_path):
+    sheets = {
+        "Rates": RATES,
+        "OBR": "Destination|Origin|Rate\nGermany Mobile|EEA|0.03\nGermany Mobile|Non-EEA|0.20",
+        "EEA": "Country|Code\nFrance|33\nUK|44",
+        "Non-EEA": "Country|Code\nUSA|1\nNigeria|234",
+    }
+    assert cents(tmp_path, sheets, from_callers(UK, USA, WITHHELD)) == ([3, 20, 20], ())
+
+
+def test_an_offer_pins_the_decks_own_region_and_refuses_what_a_partner_would_price_differently(tmp_path):
+    def offer(sheets):
+        (tmp_path / "deck.xlsx").write_bytes(workbook(sheets))
+        proposed = ProposedTerms(first_day="2027-03-01", currency="EUR")
+        deck = draft_offer("alpha", "beta", proposed, prices=tmp_path / "deck.xlsx", their_prices=None).decks[0]
+        return deck.conditions.inside, {row.condition for row in deck.rows}
+
+    own_eea = by_origin("Non-EEA|0.20", "Invalid CLI|0.30", zones="Origin|Code\nEEA|33\nEEA|44")
+    assert offer(own_eea) == (["33", "44"], {"", "outside", "no_number"})
+    assert offer(by_origin("Zone 1|0.05", "Zone 2|0.20")) == ([], {"", "from 1", "from 234"})
+    with pytest.raises(ConfigError, match="a rate for invalid callers beside lists"):
+        offer(by_origin("Zone 1|0.05", "Invalid CLI|0.30"))
 
 
 def test_the_complement_of_codes_covers_every_other_number_once():
