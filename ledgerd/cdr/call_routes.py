@@ -25,6 +25,8 @@ from ledgerd.cdr.trunks.number_formats import dial_string
 FROM_PARTNER: Final = "partner"
 TO_PARTNER: Final = "own"
 SLIP_BYTES_MAX: Final = 4_096
+LOOP_SUFFIX: Final = "/onward"
+"""Ends the Call-ID in the partner reference of the second record of a call that has one partner at both sides."""
 
 
 class Renumbering(msgspec.Struct, frozen=True, array_like=True, gc=False):

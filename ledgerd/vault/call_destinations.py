@@ -68,7 +68,8 @@ class DestinationQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True, 
     with_call: bool = False
     """Also send the hashes of Call-ID and announcement."""
     settled: dict[str, Literal["incoming", "outgoing"]] = {}
-    """By record key, the direction in which calls were settled so far. Those without a stored route keep it."""
+    """By record key, the direction in which calls were settled so far. Those without a stored route keep it.
+    With ``recognise``, it is the partner's end of the call."""
     with_lrn: bool = False
     """Also send the first digits of the location routing numbers of ported calls."""
 
@@ -224,7 +225,9 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
             if query.with_call and (day_key := key_of(setup_ms // DAY_MS)) is not None:
                 called = _with_call_hashes(called, fields, day_key)
             if query.recognise:
-                called, route = _recognise(called, fields, linking, route or CallRoute(partner))
+                route = route or CallRoute(partner)
+                route = replace(route, trunk_direction=query.settled.get(key.hex(), route.trunk_direction))
+                called, route = _recognise(called, fields, linking, route, vault)
             elif route is None and (route := _first_route(fields, linking, partner, query.settled.get(key.hex()))):
                 decided[key] = encode_routes((*decode_routes(stored[key]), route))
         if route is None:
@@ -285,15 +288,28 @@ def _first_route(
 
 
 def _recognise(
-    called: CallDestination, fields: dict[str, bytes], linking: PartnerReferences, stored: CallRoute
+    called: CallDestination, fields: dict[str, bytes], linking: PartnerReferences, stored: CallRoute, vault: Vault
 ) -> tuple[CallDestination, CallRoute | None]:
     """Return a destination with what the present trunks say about its call, and the route that they give it."""
     sides, route = CallSides.of_record(fields), _present_route(fields, linking, stored.partner, stored.trunk_direction)
+    if route and route.trunk_direction != stored.trunk_direction and _is_of_loop(vault, fields, stored.partner):
+        # The partner has another record for that side.
+        route = None
     is_recognised = route is not None and linking.find_partners(sides).first == stored.partner
     is_elsewhere = route is None and any(
         trunk.shown_side in stored.ends and not trunk.rivals for trunk in linking.match(sides).trunks
     )
     return replace(called, is_recognised=is_recognised, is_elsewhere=is_elsewhere, is_erased="raw" not in fields), route
+
+
+def _is_of_loop(vault: Vault, fields: dict[str, bytes], partner: str) -> bool:
+    """Return whether a CDR has two records with the same partner."""
+    if len(records := vault.records_with_call_id(fields.get("call_id", b"")) or ()) < 2:
+        return False
+    stored = vault.routes_of([record.record_key for record in records])
+    keys = [key for key, text in stored.items() if any(route.partner == partner for route in decode_routes(text))]
+    cdrs = (view.fields.get("raw") for key in keys if len(keys) > 1 and (view := vault.private_view(key)))
+    return [cdr.value for cdr in cdrs if cdr].count(fields.get("raw", b"")) > 1
 
 
 def _with_call_hashes(called: CallDestination, fields: dict[str, bytes], key: bytes) -> CallDestination:

@@ -14,7 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.cdr import Leg
-from ledgerd.cdr.call_routes import CallRoute, decide_routes
+from ledgerd.cdr.call_routes import LOOP_SUFFIX, CallRoute, decide_routes
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.leg_direction import OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
@@ -49,7 +49,7 @@ def split_transit_call(call: SourceCall, routes: Sequence[CallRoute], leg: Leg) 
         call,
         partner=onward,
         # In one account, a second record with the same Call-ID would be a duplicate.
-        call_id=f"{call.call_id}/onward" if onward == first else call.call_id,
+        call_id=call.call_id + LOOP_SUFFIX if onward == first else call.call_id,
         # Another leg gives another record key. It is never TERMINATING, which settlement treats as incoming.
         leg=Leg.ORIGINATING if leg is Leg.TRANSIT else Leg.TRANSIT,
         caller_packets=None,

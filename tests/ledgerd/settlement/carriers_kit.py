@@ -204,6 +204,9 @@ class Carrier:
         partners = parse_partners({self.partner: {"trunk": self.partner}})
         self.agent = PartnerReferences(partners, tuple(self.client.key_store.read_reference_keys()))
 
+    def records_with_call_id(self, _call_id: bytes) -> None:
+        return None
+
     def private_view(self, record_key: bytes) -> SimpleNamespace | None:
         if record_key not in self.vault:
             return None
