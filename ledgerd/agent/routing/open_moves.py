@@ -38,7 +38,7 @@ class OpenMove(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     """With ``chain`` and ``partner``, a record whose vault has the Call-ID."""
     billed_ms: int
     leaves: tuple[str, str, str] | None
-    """The chain, partner and place of the record to withdraw; None once that is done."""
+    """The chain, partner and place of the record to withdraw or turn round; None once that is done."""
     new_partner: str
     """Empty if the call was not passed on."""
     new_direction: str
@@ -47,6 +47,8 @@ class OpenMove(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     began_ms: int
     reason: str
     actor: str
+    is_loop: bool = False
+    """Whether one partner has both sides of the call, and so needs a record for each."""
 
     @property
     def key(self) -> MoveKey:

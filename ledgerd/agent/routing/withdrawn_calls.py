@@ -24,9 +24,10 @@ Fate = Literal[
     "unchanged",
     "untraced",
 ]
-"""The last three are of calls that were withdrawn earlier."""
-Standing = Literal["leaves", "returns", "elsewhere"]
-"""A record is being withdrawn, or was withdrawn earlier and its trunk is now this partner's or another carrier's."""
+"""``restored`` and ``untraced`` are of calls that were withdrawn earlier."""
+Standing = Literal["leaves", "turns", "returns", "elsewhere"]
+"""A record is being withdrawn, or is getting the other direction. Or it was withdrawn earlier, and its trunk is now
+this partner's or another carrier's."""
 
 
 class WithdrawnCall(msgspec.Struct, frozen=True, array_like=True):
@@ -39,6 +40,8 @@ class WithdrawnCall(msgspec.Struct, frozen=True, array_like=True):
     direction: str = ""
     """Empty if the trunks do not confirm it."""
     standing: Standing = "leaves"
+    new_direction: str = ""
+    """Of a record that turns or returns, by the present trunks; empty if they do not confirm it."""
 
 
 class Release(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -12,6 +12,7 @@ from ledger.partner_references import ReferencedCall, compute_reference_tokens
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.withdrawn_calls import WithdrawnCall
 from ledgerd.carrier_service.chain_runner import ChainRunner
+from ledgerd.cdr.call_routes import LOOP_SUFFIX
 from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.live_matching import ASSUMED_MARK
@@ -46,6 +47,11 @@ class AccountSide(NamedTuple):
     call_key: int | None
     direction: str
     """Empty if the trunks do not confirm it."""
+
+    @property
+    def record(self) -> tuple[str, str, str]:
+        """What identifies it in any account, as in ``OpenMove.leaves``."""
+        return self.chain, self.partner, self.place
 
     def may_go(self, direction: str) -> bool:
         """Return whether the record may be of the side with a direction, which is empty if it is unknown."""
@@ -101,13 +107,19 @@ class AccountSides:
 
     def with_times_of(self, call: WithdrawnCall) -> list[AccountSide]:
         """Return the records with the setup time and the duration of a call."""
-        return [side for side in self._by_setup.get(call.setup_ms, ()) if side.talk_ms == call.talk_ms]
+        # The database has a corrected direction only once it has read the call again.
+        return [
+            side._replace(direction=self.amendment(*side.record).direction or side.direction)
+            for side in self._by_setup.get(call.setup_ms, ())
+            if side.talk_ms == call.talk_ms
+        ]
 
     def of_call(self, call: WithdrawnCall, call_id: str) -> Iterator[AccountSide]:
         """Yield the records of a call, at either side."""
+        calls = [ReferencedCall(0, name, "") for name in (call_id, call_id + LOOP_SUFFIX)]
         for side in self.with_times_of(call):
             keys = self._day_keys(side.chain, side.partner, side.setup_ms // DAY_MS)
-            tokens = (compute_reference_tokens(key, [ReferencedCall(0, call_id, "")])[0].call for key in keys)
+            tokens = (each.call for key in keys for each in compute_reference_tokens(key, calls))
             if side.place == call.place or side.call_key in map(short_token, tokens):
                 yield side
 
@@ -117,15 +129,15 @@ class AccountSides:
 
     def corrected_ms(self, side: AccountSide) -> int | None:
         """Return the corrected duration of a record; 0 if it is withdrawn, None if it is as recorded."""
-        return self.amendment(side.chain, side.partner, side.place).talk_ms
+        return self.amendment(*side.record).talk_ms
 
     def correct(
-        self, kind: CorrectionKind, durations_ms: Iterable[tuple[AccountSide, int]], *, reason: str, actor: str
+        self, kind: CorrectionKind, values: Iterable[tuple[AccountSide, int]], *, reason: str, actor: str
     ) -> None:
-        """Give records their durations, or withdraw them and note the durations that they had."""
+        """Give records their durations or directions, or withdraw them and note the durations that they had."""
         by_account = defaultdict[tuple[str, str], list[ChangedRecord]](list)
-        for side, duration_ms in durations_ms:
-            record = ChangedRecord(side.place, side.setup_ms, duration_ms)
+        for side, value in values:
+            record = ChangedRecord(side.place, side.setup_ms, value)
             by_account[side.chain, side.partner].append(record)
         for (chain, partner), records in by_account.items():
             client = self._client(chain)

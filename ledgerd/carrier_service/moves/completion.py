@@ -25,6 +25,7 @@ from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.moves.account_sides import AccountSide, AccountSides, read_call_id
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.logs import get_log, run_in_background
+from ledgerd.settlement.history.correction_history import DIRECTIONS
 from ledgerd.settlement.messages.account_messages import CorrectionKind
 from ledgerd.settlement.service.former_vaults import vaults_of
 from ledgerd.vault.vault import Vault
@@ -112,19 +113,31 @@ def _advance_alike(
     runner: ChainRunner | None, sides: AccountSides, moves: Sequence[OpenMove], progress: _Progress
 ) -> None:
     """Take the next step of the moves between two partners. runner: None if their chain is closed."""
-    first, durations_ms = moves[0], list[tuple[AccountSide, int]]()
+    first, durations_ms, directions = moves[0], list[tuple[AccountSide, int]](), list[tuple[AccountSide, int]]()
     with _open_vaults(runner, first.partner) as vaults:
         for move in moves:
-            has_left = move.leaves is None or sides.amendment(*move.leaves).talk_ms == 0
+            has_left = _has_left(sides, move)
             target = _find_target(sides, move, read_call_id(vaults, move.call.record_key))
             if target is not None and _needs_duration(move, sides.corrected_ms(target)):
                 durations_ms.append((target, move.billed_ms))
+                if not target.may_go(move.new_direction):
+                    directions.append((target, DIRECTIONS.index(move.new_direction)))
             elif target is not None and has_left:
                 progress.finished.append(move.key)
                 progress.arrived.append(WithdrawnSide.of(move.call, target.partner))
             elif move.leaves and has_left:
                 progress.changed.append(replace(move, leaves=None))
+    # First, so that a restored record never counts at the side from which it was withdrawn.
+    sides.correct(CorrectionKind.REDIRECT, directions, reason=first.reason, actor=first.actor)
     sides.correct(CorrectionKind.CORRECT, durations_ms, reason=first.reason, actor=first.actor)
+
+
+def _has_left(sides: AccountSides, move: OpenMove) -> bool:
+    """Return whether the record that had the side was withdrawn, or is at the other side now."""
+    if move.leaves is None:
+        return True
+    amendment = sides.amendment(*move.leaves)
+    return amendment.talk_ms == 0 or {amendment.direction, move.call.direction} == set(DIRECTIONS)
 
 
 def find_unexpected(runners: Mapping[str, ChainRunner], moves: Sequence[OpenMove], partner: str) -> list[OpenMove]:
@@ -160,10 +173,11 @@ def _find_target(sides: AccountSides, move: OpenMove, call_id: str | None) -> Ac
         records = [side for side in sides.with_times_of(move.call) if side.partner == move.new_partner]
     else:
         records = [side for side in sides.of_call(move.call, call_id) if side.partner not in move.bystanders]
-    records = [side for side in records if (side.chain, side.partner, side.place) != move.leaves]
+    records = [side for side in records if side.record != move.leaves]
     # A held call follows its trunk, so it may have reached another partner than the expected one.
     counted = [side for side in records if sides.corrected_ms(side) != 0 and side.may_go(move.new_direction)]
-    targets = counted or [
-        side for side in records if side.partner == move.new_partner and sides.corrected_ms(side) == 0
-    ]
+    own = [side for side in records if side.partner == move.new_partner]
+    if len(own) > 1 or move.is_loop:
+        own = [side for side in own if side.may_go(move.new_direction)]
+    targets = counted or [side for side in own if sides.corrected_ms(side) == 0]
     return targets[0] if len(targets) == 1 else None

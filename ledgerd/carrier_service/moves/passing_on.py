@@ -9,7 +9,7 @@ Source: docs/settle/balances.md, "Correct your trunks".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
@@ -21,6 +21,7 @@ from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import HISTORY_MS, Destination, Route
 from ledgerd.agent.routing.trunks import trunks_of_call
 from ledgerd.agent.routing.withdrawn_calls import Fate, Release, WithdrawnCall
+from ledgerd.carrier_service.moves.account_sides import AccountSide
 from ledgerd.cdr.builder import private_fields
 from ledgerd.cdr.call_routes import CallRoute, decode_routes, talk_seconds
 from ledgerd.cdr.numbers import DIGITS_MIN
@@ -54,7 +55,7 @@ class NewPartners:
     vaults: list[Vault]
     held: list[RoutedCall] = field(default_factory=list)
     """The calls that are still held, without their route with the former partner."""
-    recovered: list[RoutedCall] = field(default_factory=list)
+    _recovered: dict[tuple[tuple[int, bytes], ...], RoutedCall] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         """Read the held calls."""
@@ -63,11 +64,26 @@ class NewPartners:
             self._held_by_setup[routed.setup_ms].append(routed)
         self._recovery = CdrRecovery(self.router.adapters, self.router.sorter)
 
+    @property
+    def recovered(self) -> list[RoutedCall]:
+        """The calls to hold again."""
+        return list(self._recovered.values())
+
     def _vault_of(self, call: WithdrawnCall) -> Vault:
         return next((vault for vault in self.vaults[1:] if vault.private_view(call.record_key)), self.vaults[0])
 
-    def pass_on(self, withdrawn: WithdrawnCall, *, is_preview: bool = False) -> Passage:
-        """Add a call to ``held`` or ``recovered``, unless ``is_preview``. Raises StoreError."""
+    def owners_of(self, call: WithdrawnCall) -> dict[str, str]:
+        """Return by side the partner, or the carrier itself, that has a call's trunk now. Raises StoreError."""
+        view = self._vault_of(call).private_view(call.record_key)
+        fields = {} if view is None else {name: private.value for name, private in view.fields.items()}
+        matched = self.router.table.references.match(CallSides.of_record(fields))
+        return {trunk.side: trunk.rule.partner for trunk in matched.trunks if trunk.side and not trunk.rivals}
+
+    def pass_on(self, withdrawn: WithdrawnCall, records: Sequence[AccountSide], *, is_preview: bool = False) -> Passage:
+        """Add a call to ``held`` or ``recovered``, unless ``is_preview``. Raises StoreError.
+
+        records: those that any account has of the call.
+        """
         view = self._vault_of(withdrawn).private_view(withdrawn.record_key)
         if view is None or view.erased:
             return Passage("erased")
@@ -87,9 +103,9 @@ class NewPartners:
         route = self.router.table.route(call, trunks_of_call(call), now_ms(), (), ())
         passage = self._find_passage(withdrawn, call, route)
         if not is_preview and held is not None and passage.fate in {"passed_on", "no_partner"}:
-            self._release_held(held, passage.partner)
+            self._release_held(held, route, passage.partner, records)
         elif not is_preview and passage.partner:
-            self._hold_again(call, documents, route, passage.partner)
+            self._hold_again(call, documents, route, passage.partner, records)
         return passage
 
     def _is_recorded(self, withdrawn: WithdrawnCall, fields: Mapping[str, bytes], call: SourceCall) -> bool:
@@ -111,6 +127,9 @@ class NewPartners:
         table, former, key = self.router.table, self.release.partner, withdrawn.record_key
         stored = decode_routes(self._vault_of(withdrawn).routes_of([key]).get(key, ""))
         ends = next((each for each in stored if each.partner == former), CallRoute(former)).ends
+        if withdrawn.direction and withdrawn.direction not in ends:
+            # The direction was corrected after the route was stored.
+            ends = {withdrawn.direction}
         for new, direction in zip(route.routes, route.directions, strict=True):
             if new.partner != former and new.trunk_direction in ends:
                 destination = self.destinations.get(new.partner)
@@ -122,27 +141,45 @@ class NewPartners:
                 return Passage("passed_on", new.partner, direction)
         return Passage("no_partner")
 
-    def _release_held(self, held: RoutedCall, new: str) -> None:
+    def _release_held(self, held: RoutedCall, route: Route, new: str, records: Sequence[AccountSide]) -> None:
         former = self.release.partner
-        routes = tuple(route for route in held.routes if route.partner != former)
-        if routes != held.routes or former not in held.sent:
+        routes = tuple(each for each in held.routes if each.partner != former)
+        if first_half := _half_of_loop(route, new, records):
+            held.routes, held.sent = first_half, held.sent | {new, former}
+        elif routes != held.routes or all(side.partner != new for side in records):
             # If its other side is moving too, ``_hold_again`` has assumed that the new partner has this one.
-            held.routes, held.sent = routes, held.sent - {new} | {former}
+            held.routes, held.sent = routes, held.sent - {new} | ({former} - held.waits_for)
         self.held.append(held)
 
-    def _hold_again(self, call: SourceCall, documents: Documents, route: Route, new: str) -> None:
-        # The partner at the other end of a transit call has it already.
-        sent = frozenset({self.release.partner, *(each.partner for each in route.routes)} - {new})
-        self.recovered.append(
-            RoutedCall(
-                documents=documents,
-                taken_ms=now_ms(),
-                end_ms=call.end_ms,
-                sent=sent,
-                waits_for=frozenset({new}),
-                setup_ms=call.setup_ms,
-                seconds=talk_seconds(call),
-                routes=route.routes,
-                counted_for=sent,
-            )
+    def _hold_again(
+        self, call: SourceCall, documents: Documents, route: Route, new: str, records: Sequence[AccountSide]
+    ) -> None:
+        # The call's other side is in an account already, or moves by itself.
+        partners = {self.release.partner, *(each.partner for each in route.routes), *(side.partner for side in records)}
+        sent = frozenset(partners - {new})
+        if first_half := _half_of_loop(route, new, records):
+            sent |= {new}
+        if (other_side := self._recovered.get(name := tuple(documents))) is not None:
+            # The former partner had both sides.
+            other_side.sent = other_side.counted_for = other_side.sent & sent
+            other_side.waits_for |= {new}
+            return
+        self._recovered[name] = RoutedCall(
+            documents=documents,
+            taken_ms=now_ms(),
+            end_ms=call.end_ms,
+            sent=sent,
+            waits_for=frozenset({new}),
+            setup_ms=call.setup_ms,
+            seconds=talk_seconds(call),
+            routes=first_half or route.routes,
+            counted_for=sent,
         )
+
+
+def _half_of_loop(route: Route, partner: str, records: Sequence[AccountSide]) -> tuple[CallRoute, ...]:
+    """Return the route of the only record of a partner that is at both sides now. The router then adds the other."""
+    had = [side.direction for side in records if side.partner == partner]
+    if not route.matched.is_loop or len(had) != 1:
+        return ()
+    return tuple(each for each, direction in zip(route.routes, route.directions, strict=True) if direction in had)

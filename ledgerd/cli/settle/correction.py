@@ -133,7 +133,7 @@ def reroute(
             typer.echo(f"Calls that would be priced with another product or number: {view.repriced:,}.")
     else:
         _print_corrections(view.corrections, at)
-    if view.withdrawn:
+    if view.withdrawn or view.passed_on:
         typer.echo(f"Calls {'that would be ' * is_dry}passed on to another partner: {view.passed_on:,}.")
     if view.restored:
         typer.echo(f"Withdrawn calls {'that would be ' * is_dry}restored: {view.restored:,}.")

@@ -20,6 +20,7 @@ export const changesText = (counts) => [
   counts.repriced && `corrects the product or number of ${f.plural(counts.repriced, "call")}`,
   counts.restored && `restores ${f.plural(counts.restored, "withdrawn call")}`,
   counts.withdrawn && `withdraws ${f.plural(counts.withdrawn, "call")}, passing ${f.count(counts.passed_on)} on to another partner`,
+  !counts.withdrawn && counts.passed_on && `passes the other side of ${f.plural(counts.passed_on, "call")} on to another partner`,
 ].filter(Boolean).join(" and ");
 
 const sumOf = (results) => ({

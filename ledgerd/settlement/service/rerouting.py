@@ -13,12 +13,13 @@ from itertools import groupby, islice
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledger.partner_references import secret_at
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.route_corrections import RouteQuery, RouteState
-from ledgerd.agent.routing.withdrawn_calls import RELEASED_CALLS_MAX, Fate, Release, Standing, WithdrawnCall
+from ledgerd.agent.routing.withdrawn_calls import RELEASED_CALLS_MAX, Fate, Release, WithdrawnCall
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.remote import ApiFault, Client
 from ledgerd.settlement.accounts.views import ReroutingView, StrandedCalls
@@ -61,6 +62,8 @@ class Rerouting:
     partner: str
     changes: dict[CorrectionKind, list[ChangedRecord]] = field(default_factory=dict)
     withdrawn: list[WithdrawnCall] = field(default_factory=list)
+    turned: list[WithdrawnCall] = field(default_factory=list)
+    """The calls that get the other direction, so that another partner may get the side that they had."""
     earlier: list[WithdrawnCall] = field(default_factory=list)
     """The calls that were withdrawn before. The carrier's service knows whether they have to move again."""
     erased: int = 0
@@ -70,9 +73,34 @@ class Rerouting:
     repriced: int = 0
     """How many of them keep their direction. A correction that confirms it has them priced again."""
 
-    def add(self, record: RecordToMatch, kind: CorrectionKind, value: int) -> None:
-        """Add the correction of a record."""
-        self.changes.setdefault(kind, []).append(ChangedRecord(record.place, record.start_ms, value))
+    def compare(
+        self,
+        record: RecordToMatch,
+        routed: HashedCalledNumber,
+        present: HashedCalledNumber,
+        *,
+        state: RouteState,
+        amendment: Amendment | None,
+    ) -> None:
+        """Add what the present trunks change about a record."""
+        change, call = _change_of(record, routed, present, amendment), _withdrawn_call(record, routed, present)
+        if change is not None and change[0] is CorrectionKind.WITHDRAW:
+            self.withdrawn.append(call)
+        elif amendment is not None and amendment.talk_ms == 0:
+            if present.is_elsewhere or _matches_partner(present):
+                self.earlier.append(replace(call, standing="elsewhere" if present.is_elsewhere else "returns"))
+        elif record.partner and record.talk_ms and {call.direction, call.new_direction} == set(DIRECTIONS):
+            self.turned.append(replace(call, standing="turns"))
+        # An interrupted command may have stored a route without sending its correction.
+        is_outdated = state == "outdated" or (state == "corrected" and amendment is None)
+        if record.talk_ms and is_outdated and _matches_partner(present):
+            self.outdated.append(record.record_key)
+            self.repriced += change is None
+            change = change or (CorrectionKind.REDIRECT, DIRECTIONS.index(present.direction(record.leg)[0]))
+        if change is not None:
+            self.changes.setdefault(change[0], []).append(ChangedRecord(record.place, record.start_ms, change[1]))
+        elif present.is_erased and record.partner and record.talk_ms:
+            self.erased += 1
 
     def count(self, kind: CorrectionKind) -> int:
         """Return how many records get a kind of correction."""
@@ -97,8 +125,9 @@ def find_rerouting(
     from_ms, until_ms = calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1)
     starts = read_agreed_terms(settlement, links).starts(links)
     amendments = find_amendments(settlement.member_id, settlement.correspondence(partner))
+    directions = {place: amendment.direction for (is_ours, place), amendment in amendments.items() if is_ours}
     records = (
-        record._replace(key_number=0)
+        record._replace(key_number=0, settled_direction=directions.get(record.place, ""))
         for record, names_partner in read_own_records(
             settlement, (from_ms // DAY_MS, (until_ms - 1) // DAY_MS), partner
         )
@@ -115,22 +144,7 @@ def find_rerouting(
             routed = as_routed.look_up_numbers(terms, alike) if is_named else present
             states = _query_routes(settlement, RouteQuery(partner, [record.record_key for record in alike]))
             for record, before, now, state in zip(alike, routed, present, states, strict=True):
-                amendment = amendments.get((True, record.place))
-                change = _change_of(record, before, now, amendment)
-                if change is not None and change[0] is CorrectionKind.WITHDRAW:
-                    found.withdrawn.append(_withdrawn_call(record, before, amendment, "leaves"))
-                elif amendment is not None and amendment.talk_ms == 0 and (now.is_elsewhere or _matches_partner(now)):
-                    standing: Standing = "elsewhere" if now.is_elsewhere else "returns"
-                    found.earlier.append(_withdrawn_call(record, before, amendment, standing))
-                # An interrupted command may have stored a route without sending its correction.
-                if record.talk_ms and (state == "outdated" or (state == "corrected" and amendment is None)):
-                    found.outdated.append(record.record_key)
-                    found.repriced += change is None
-                    change = change or (CorrectionKind.REDIRECT, DIRECTIONS.index(now.direction(record.leg)[0]))
-                if change is not None:
-                    found.add(record, *change)
-                elif now.is_erased and is_named and record.talk_ms:
-                    found.erased += 1
+                found.compare(record, before, now, state=state, amendment=amendments.get((True, record.place)))
         check_size(sum(map(len, found.changes.values())) or 1)
     if not (found.changes or may_be_empty or _release(settlement, found).keys() - {"unchanged"}):
         what = f"the current trunks do not change any call with {partner}"
@@ -153,18 +167,20 @@ def _query_routes(settlement: SettlementClient, query: RouteQuery) -> list[Route
     return states
 
 
-def _withdrawn_call(
-    record: RecordToMatch, routed: HashedCalledNumber, amendment: Amendment | None, standing: Standing
-) -> WithdrawnCall:
-    direction, is_assumed = routed.direction(record.leg)
+def _withdrawn_call(record: RecordToMatch, routed: HashedCalledNumber, present: HashedCalledNumber) -> WithdrawnCall:
     return WithdrawnCall(
         record_key=record.record_key,
         setup_ms=record.start_ms,
         talk_ms=record.talk_ms,
         place=record.place,
-        direction=(amendment and amendment.direction) or ("" if is_assumed else direction),
-        standing=standing,
+        direction=record.settled_direction or _confirmed_direction(record, routed),
+        new_direction=_confirmed_direction(record, present) if _matches_partner(present) else "",
     )
+
+
+def _confirmed_direction(record: RecordToMatch, number: HashedCalledNumber) -> str:
+    direction, is_assumed = number.direction(record.leg)
+    return "" if is_assumed else direction
 
 
 def _matches_partner(present: HashedCalledNumber) -> bool:
@@ -209,7 +225,7 @@ def _release(
 ) -> Counter[Fate]:
     """Ask the carrier's service to pass the withdrawn calls on; return their numbers by fate."""
     fates, client = Counter[Fate](), settlement.signer.clients[0]
-    calls = found.withdrawn + found.earlier
+    calls = found.withdrawn + found.turned + found.earlier
     for first in range(0, len(calls), RELEASED_CALLS_MAX):
         batch = calls[first : first + RELEASED_CALLS_MAX]
         release = Release(found.partner, batch, is_preview, reason=reason, actor=actor)
