@@ -227,8 +227,12 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
             if query.recognise:
                 route = route or CallRoute(partner)
                 route = replace(route, trunk_direction=query.settled.get(key.hex(), route.trunk_direction))
-                called, route = _recognise(called, fields, linking, route, vault)
-            elif route is None and (route := _first_route(fields, linking, partner, query.settled.get(key.hex()))):
+                called, route = _recognise(called, fields, linking, route, vault=vault, setup_ms=setup_ms)
+            elif route is None and (
+                route := _first_route(
+                    CallSides.of_record(fields, setup_ms), linking, partner, query.settled.get(key.hex())
+                )
+            ):
                 decided[key] = encode_routes((*decode_routes(stored[key]), route))
         if route is None:
             found.append(replace(called, is_unassigned=True, trunk_direction="" if linking.do_trunks_decide else None))
@@ -270,28 +274,33 @@ def _corrected_callee(callee: bytes, route: CallRoute | None) -> bytes:
 
 
 def _present_route(
-    fields: dict[str, bytes], linking: PartnerReferences, partner: str, side: str | None = None
+    sides: CallSides, linking: PartnerReferences, partner: str, side: str | None = None
 ) -> CallRoute | None:
     """Return the route of a call by the present trunks; None if it matches none of the partner's."""
-    trunk = linking.match(CallSides.of_record(fields)).of_partner(partner, side)
+    trunk = linking.match(sides).of_partner(partner, side)
     return None if trunk is None else route_over(trunk, linking)
 
 
-def _first_route(
-    fields: dict[str, bytes], linking: PartnerReferences, partner: str, settled: str | None
-) -> CallRoute | None:
+def _first_route(sides: CallSides, linking: PartnerReferences, partner: str, settled: str | None) -> CallRoute | None:
     """Return the route for a call that has none. settled: the direction in which it was settled so far, if it was."""
-    route = _present_route(fields, linking, partner)
+    route = _present_route(sides, linking, partner)
     if settled is None:
         return route
     return replace(route or CallRoute(partner), source=FROM_PARTNER if settled == INCOMING else TO_PARTNER)
 
 
 def _recognise(
-    called: CallDestination, fields: dict[str, bytes], linking: PartnerReferences, stored: CallRoute, vault: Vault
+    called: CallDestination,
+    fields: dict[str, bytes],
+    linking: PartnerReferences,
+    stored: CallRoute,
+    *,
+    vault: Vault,
+    setup_ms: int,
 ) -> tuple[CallDestination, CallRoute | None]:
     """Return a destination with what the present trunks say about its call, and the route that they give it."""
-    sides, route = CallSides.of_record(fields), _present_route(fields, linking, stored.partner, stored.trunk_direction)
+    sides = CallSides.of_record(fields, setup_ms)
+    route = _present_route(sides, linking, stored.partner, stored.trunk_direction)
     if route and route.trunk_direction != stored.trunk_direction and _is_of_loop(vault, fields, stored.partner):
         # The partner has another record for that side.
         route = None

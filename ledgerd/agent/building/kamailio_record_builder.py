@@ -76,7 +76,7 @@ class KamailioRecordBuilder:
         routes: list[tuple[CallRoute, ...]] = []
         if self._linking is not None:
             decided = [
-                None if draft is None else _routes_unless_transit(self._linking, draft[0], slip)
+                None if draft is None else _routes_unless_transit(self._linking, draft[0], draft[2], slip)
                 for draft, slip in zip_longest(drafts, routed, fillvalue=None)
             ]
             drafts = [None if own is None else draft for draft, own in zip(drafts, decided, strict=True)]
@@ -164,12 +164,12 @@ class _Drafter:
 
 
 def _routes_unless_transit(
-    linking: PartnerReferences, private: list[bytes], slip: RoutingSlip | None
+    linking: PartnerReferences, private: list[bytes], setup_ms: int, slip: RoutingSlip | None
 ) -> tuple[CallRoute, ...] | None:
     """Return the route of a call, if it has a partner; None if it may have two, or needs a generation."""
     if slip is not None:
         return slip.routes if len(slip.routes) < 2 and not slip.generation else None
-    sides = CallSides(private[5].decode(), private[6].decode())
+    sides = CallSides(private[5].decode(), private[6].decode(), setup_ms=setup_ms)
     first, onward, is_ambiguous = linking.find_partners(sides)
     if onward or is_ambiguous:
         return None

@@ -7,8 +7,8 @@ Source: docs/settle/balances.md, "Correct your trunks".
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Annotated, Literal
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Literal, NamedTuple
 
 import msgspec
 from msgspec import Meta
@@ -19,11 +19,21 @@ from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.leg_direction import OUTGOING
 from ledgerd.cdr.trunks.call_numbers import NumberReader
 from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.runtime.clock import now_ms
 from ledgerd.vault.call_destinations import CALLS_MAX
 from ledgerd.vault.vault import Vault
 
 RouteState = Literal["current", "outdated", "corrected"]
 """Whether a call has the product and number of the present trunks: from the start, not yet, or by a correction."""
+
+
+class RecordedCall(NamedTuple):
+    """What decides a recorded call's trunk, besides its CDR."""
+
+    record_key: bytes
+    setup_ms: int
+    direction: str
+    """Empty unless it was corrected."""
 
 
 class RouteQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -33,16 +43,27 @@ class RouteQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     record_keys: Annotated[list[bytes], Meta(max_length=CALLS_MAX)]
     store: bool = False
     """Correct the outdated ones."""
+    details: dict[bytes, tuple[int, str]] = {}
+    """By record key, the rest of its ``RecordedCall``. A call without one is compared with the trunks of today."""
+
+    @classmethod
+    def of(cls, partner: str, calls: Sequence[RecordedCall], *, store: bool = False) -> RouteQuery:
+        """Return the request for some calls."""
+        details = {call.record_key: (call.setup_ms, call.direction) for call in calls}
+        return cls(partner, [call.record_key for call in calls], store, details)
 
 
 def correct_routes(vault: Vault, linking: PartnerReferences, region: str, query: RouteQuery) -> list[RouteState]:
     """Return the state that each call's route had. An erased call counts as current. Raises StoreError."""
     stored, states, corrected = vault.routes_of(query.record_keys), list[RouteState](), dict[bytes, str]()
     for key in query.record_keys:
+        call = RecordedCall(key, *query.details.get(key, (now_ms(), "")))
         routes, view = decode_routes(stored.get(key, "")), vault.private_view(key)
         fields = {} if view is None or view.erased else {name: field.value for name, field in view.fields.items()}
         present = tuple(
-            _by_present_trunks(route, fields, linking, region) if fields and route.partner == query.member_id else route
+            _by_present_trunks(route, call, fields, linking=linking, region=region)
+            if fields and route.partner == query.member_id
+            else route
             for route in routes
         )
         if present != routes:
@@ -55,11 +76,11 @@ def correct_routes(vault: Vault, linking: PartnerReferences, region: str, query:
 
 
 def _by_present_trunks(
-    route: CallRoute, fields: Mapping[str, bytes], linking: PartnerReferences, region: str
+    route: CallRoute, call: RecordedCall, fields: Mapping[str, bytes], *, linking: PartnerReferences, region: str
 ) -> CallRoute:
-    sides, recorded = CallSides.of_record(fields), fields["callee"].decode("utf-8", "replace")
+    sides, recorded = CallSides.of_record(fields, call.setup_ms), fields["callee"].decode("utf-8", "replace")
     matched = linking.match(sides)
-    trunk = matched.of_partner(route.partner, route.trunk_direction)
+    trunk = matched.of_partner(route.partner, call.direction or route.trunk_direction)
     if trunk is None or trunk.rivals:
         return route
     side, before = trunk.side or OUTGOING, route.renumbering or Renumbering()

@@ -225,7 +225,7 @@ class Router(SpoolService):
     def unmatched_declared_trunks(self) -> list[tuple[str, str]]:
         """Return the partner and name of each declared trunk that no recent call has matched. Blocks."""
         table = self.table
-        declared = {(trunk.partner, name) for name, trunk in table.declared.items() if trunk.partner != table.carrier}
+        declared = {(trunk.partner, name) for name, trunk in table.trunks_in_use(self._settings.now_ms()).items()}
         declared = {(partner, name) for partner, name in declared if not name.startswith(f"{IMPORTED}_")}
         return sorted(declared - self._seen.matched()) if declared and self.held.has_routed() else []
 

@@ -204,6 +204,11 @@ class RoutingTable:
         """The partners that have a trunk, and the carrier itself if it has one."""
         return {partner.member_id for partner in self.references.partners}
 
+    def trunks_in_use(self, time_ms: int) -> dict[str, TrunkDeclaration]:
+        """Return the partners' declared trunks that would carry a call at some time."""
+        rules = (rule for rule in self.references.matcher.rules if rule.is_declared and rule.partner != self.carrier)
+        return {rule.name: self.declared[rule.name] for rule in rules if rule.since_ms <= time_ms < rule.until_ms}
+
     def owner_of(self, trunk: Trunk) -> str:
         """Return the partner, or the carrier itself, that a trunk of a call is assigned to; empty if there is none."""
         if trunk.field == ADDRESS_FIELD:

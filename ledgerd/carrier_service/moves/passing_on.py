@@ -76,7 +76,7 @@ class NewPartners:
         """Return by side the partner, or the carrier itself, that has a call's trunk now. Raises StoreError."""
         view = self._vault_of(call).private_view(call.record_key)
         fields = {} if view is None else {name: private.value for name, private in view.fields.items()}
-        matched = self.router.table.references.match(CallSides.of_record(fields))
+        matched = self.router.table.references.match(CallSides.of_record(fields, call.setup_ms))
         return {trunk.side: trunk.rule.partner for trunk in matched.trunks if trunk.side and not trunk.rivals}
 
     def pass_on(self, withdrawn: WithdrawnCall, records: Sequence[AccountSide], *, is_preview: bool = False) -> Passage:

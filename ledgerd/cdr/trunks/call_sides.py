@@ -38,22 +38,27 @@ class CallSides(NamedTuple):
     """``callee`` is from a record, and may lack the prefix with which the CDR has it."""
     sent: str = ""
     """``OutgoingSide.callee``. If it is set, ``callee`` is the number that was received."""
+    setup_ms: int = 0
+    """Decides between the partners that have had a trunk."""
 
     @classmethod
     def of_call(cls, call: SourceCall) -> CallSides:
         """Return the sides of a parsed call."""
         sent = call.outgoing.callee if call.outgoing else ""
-        return cls(call.source_address, call.raw, call.callee, call.request_uri, call.is_attempt, sent=sent)
+        setup_ms = call.setup_ms or call.end_ms
+        return cls(
+            call.source_address, call.raw, call.callee, call.request_uri, call.is_attempt, sent=sent, setup_ms=setup_ms
+        )
 
     @classmethod
-    def of_record(cls, fields: Mapping[str, bytes]) -> CallSides:
+    def of_record(cls, fields: Mapping[str, bytes], setup_ms: int) -> CallSides:
         """Return the sides of a recorded call, given its private fields."""
         address, raw, callee = (
             fields.get(key, b"").decode("utf-8", "replace") for key in ("addresses", "raw", "callee")
         )
-        sides = cls(address, raw, callee, is_recorded=True)
+        sides = cls(address, raw, callee, is_recorded=True, setup_ms=setup_ms)
         to, request_uri = sides.field(("to",)), sides.field(("ruri",))
-        return cls(address, raw, to, request_uri or "") if to else sides
+        return cls(address, raw, to, request_uri or "", setup_ms=setup_ms) if to else sides
 
     def as_written(self) -> CallSides:
         """Return an export's call with the number in its row, instead of that number as the file's profile reads it."""

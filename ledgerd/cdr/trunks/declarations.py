@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from fnmatch import translate
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Any, Final, NamedTuple
@@ -17,8 +18,10 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, Direction
 from ledgerd.cdr.trunks.number_formats import normalize_format
+from ledgerd.runtime.clock import parse_time_ms
 
 ADDRESS_FIELD: Final = "address"
 """The key for IP addresses in a table ``[partners.MEMBER]``. All other keys are fields of the platform's CDRs."""
@@ -51,6 +54,12 @@ class TrunkDeclaration(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
     """A pattern for each of some CDR fields, in which ``*`` matches any text."""
     number_format: str = ""
     """``international``, ``00``, ``011`` or e.g. ``national:DE``; empty to infer it from the traffic."""
+    since: str = ""
+    """It carries only calls that were set up from this time on, e.g. ``2027-01-15T00:00Z``; empty for no limit."""
+    until: str = ""
+    """It carries only calls that were set up before this time; empty for no limit."""
+    was_assigned: bool = False
+    """It was an assigned address until it got its dates, and still ranks as one."""
 
 
 class FieldCondition(NamedTuple):
@@ -75,6 +84,14 @@ class TrunkRule(NamedTuple):
     fields: tuple[FieldCondition, ...] = ()
     number_format: str = ""
     is_declared: bool = False
+    since_ms: int = 0
+    until_ms: int = TIME_MS_MAX
+    was_assigned: bool = False
+
+    @property
+    def ranks_as_declared(self) -> bool:
+        """Whether it competes with other trunks as a declared one."""
+        return self.is_declared and not self.was_assigned
 
     @property
     def conditions(self) -> frozenset[str]:
@@ -84,7 +101,7 @@ class TrunkRule(NamedTuple):
         return frozenset([*(name for name, value in given.items() if value), *fields])
 
     def as_declaration(self) -> TrunkDeclaration:
-        """Return a declaration with the same effect."""
+        """Return a declaration with the same effect as an assigned trunk."""
         return TrunkDeclaration(
             partner=self.partner,
             direction=self.direction,
@@ -117,6 +134,10 @@ def rules_of_declaration(name: str, trunk: TrunkDeclaration) -> list[TrunkRule]:
         raise ConfigError("an address, a tech prefix or a CDR field is required", where=Setting("address"))
     if not trunk.direction and not trunk.address:
         raise ConfigError("a direction is required for a trunk without an address", where=Setting("direction"))
+    since_ms = parse_trunk_time(trunk.since, "since") if trunk.since else 0
+    until_ms = parse_trunk_time(trunk.until, "until") if trunk.until else TIME_MS_MAX
+    if until_ms <= since_ms:
+        raise ConfigError("the trunk must end after it starts", where=Setting("until"), actual=trunk.until)
     rule = TrunkRule(
         name=name,
         partner=trunk.partner,
@@ -127,8 +148,20 @@ def rules_of_declaration(name: str, trunk: TrunkDeclaration) -> list[TrunkRule]:
         fields=tuple(_field_condition(field, pattern) for field, pattern in sorted(trunk.fields.items())),
         number_format=number_format or "",
         is_declared=True,
+        since_ms=since_ms,
+        until_ms=until_ms,
+        was_assigned=trunk.was_assigned,
     )
     return [rule._replace(network=_parse_network(text, Setting("address"))) for text in trunk.address] or [rule]
+
+
+def parse_trunk_time(text: str, setting: str) -> int:
+    """Parse a date or a time, by default in UTC. Raises ConfigError naming the setting."""
+    with suppress(ValueError):
+        if 0 < (time_ms := parse_time_ms(text)) < TIME_MS_MAX:
+            return time_ms
+    expected = "e.g. 2027-01-15 or 2027-01-15T00:00+01:00"
+    raise ConfigError("invalid time", where=Setting(setting), expected=expected, actual=text)
 
 
 def rules_of_assignments(partner: str, table: Mapping[str, Any]) -> list[TrunkRule]:
@@ -182,6 +215,14 @@ def _parse_network(text: str, where: str | Setting) -> Network:
         host_bits = network.max_prefixlen - network.prefixlen
         return IPv4Network((mapped, mapped.max_prefixlen - host_bits))
     return network
+
+
+def is_same_network(text: str, other: str) -> bool:
+    """Return whether two texts are the same valid address or network."""
+    try:
+        return _parse_network(text, "") == _parse_network(other, "")
+    except ConfigError:
+        return False
 
 
 def _format_network(network: Network) -> str:

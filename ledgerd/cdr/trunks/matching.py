@@ -109,9 +109,9 @@ class TrunkMatcher:
         return matched
 
     def rules_at(self, address: str) -> list[TrunkRule]:
-        """Return the trunks that have an address, whatever their other conditions; the narrowest network first."""
+        """Return the trunks that have an address, whatever their other conditions; the narrowest and latest first."""
         rules = [self.rules[index] for index in self._candidates_at(address)]
-        sizes = {rule: rule.network.num_addresses for rule in rules if rule.network is not None}
+        sizes = {rule: (rule.network.num_addresses, -rule.until_ms) for rule in rules if rule.network is not None}
         return sorted(sizes, key=sizes.__getitem__)
 
     def _candidates_at(self, text: str) -> list[int]:
@@ -132,6 +132,8 @@ class TrunkMatcher:
             called, matching = None, dict[int, TrunkRule]()
             for index in self._candidates_at(sides.address(side)):
                 rule = self.rules[index]
+                if not rule.since_ms <= sides.setup_ms < rule.until_ms:
+                    continue
                 if rule.direction not in {"", side} or (rule.port and sides.port(side) != str(rule.port)):
                     continue
                 if rule.tech_prefix:

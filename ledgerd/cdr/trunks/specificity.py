@@ -26,11 +26,12 @@ def most_specific(rules: Sequence[TrunkRule], carrier: str) -> list[TrunkRule]:
 
 
 def find_tie(rule: TrunkRule, others: Iterable[TrunkRule]) -> TrunkRule | None:
-    """Return a trunk that would tie with another on every call in a direction that they share."""
+    """Return a trunk that would tie with another on every call in a direction and at a time that they share."""
     for other in others:
         is_opposite = rule.direction and other.direction and rule.direction != other.direction
         is_alike = (rule.network, rule.port, rule.tech_prefix) == (other.network, other.port, other.tech_prefix)
-        if is_alike and rule.fields == other.fields and not is_opposite and len(most_specific([rule, other], "")) > 1:
+        is_apart = is_opposite or rule.until_ms <= other.since_ms or other.until_ms <= rule.since_ms
+        if is_alike and rule.fields == other.fields and not is_apart and len(most_specific([rule, other], "")) > 1:
             return other
     return None
 
@@ -41,10 +42,10 @@ def _outranks(rule: TrunkRule, other: TrunkRule, carrier: str) -> bool:
         return len(own) > len(theirs)
     if own == theirs and _is_within(rule, other) != _is_within(other, rule):
         return _is_within(rule, other)
-    if not rule.is_declared and not other.is_declared and rule.partner != other.partner:
+    if not rule.ranks_as_declared and not other.ranks_as_declared and rule.partner != other.partner:
         return _rank_of_assignment(rule, carrier) > _rank_of_assignment(other, carrier)
-    if rule.partner == other.partner and rule.is_declared != other.is_declared:
-        return rule.is_declared
+    if rule.partner == other.partner and rule.ranks_as_declared != other.ranks_as_declared:
+        return rule.ranks_as_declared
     if own != theirs:
         # Several trunks often share an address.
         return theirs == _ADDRESS_ONLY

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError
 from ledger.partner_references import secret_at
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.routing.route_corrections import RouteQuery, RouteState
+from ledgerd.agent.routing.route_corrections import RecordedCall, RouteQuery, RouteState
 from ledgerd.agent.routing.withdrawn_calls import RELEASED_CALLS_MAX, Fate, Release, WithdrawnCall
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.remote import ApiFault, Client
@@ -68,8 +68,8 @@ class Rerouting:
     """The calls that were withdrawn before. The carrier's service knows whether they have to move again."""
     erased: int = 0
     """How many answered calls with the partner have no CDR to compare with the trunks."""
-    outdated: list[bytes] = field(default_factory=list)
-    """The record keys of calls that get another product or number."""
+    outdated: list[RecordedCall] = field(default_factory=list)
+    """The calls that get another product or number."""
     repriced: int = 0
     """How many of them keep their direction. A correction that confirms it has them priced again."""
 
@@ -94,7 +94,7 @@ class Rerouting:
         # An interrupted command may have stored a route without sending its correction.
         is_outdated = state == "outdated" or (state == "corrected" and amendment is None)
         if record.talk_ms and is_outdated and _matches_partner(present):
-            self.outdated.append(record.record_key)
+            self.outdated.append(_recorded_call(record))
             self.repriced += change is None
             change = change or (CorrectionKind.REDIRECT, DIRECTIONS.index(present.direction(record.leg)[0]))
         if change is not None:
@@ -142,7 +142,7 @@ def find_rerouting(
             alike = list(group)
             present = by_trunks.look_up_numbers(terms, alike)
             routed = as_routed.look_up_numbers(terms, alike) if is_named else present
-            states = _query_routes(settlement, RouteQuery(partner, [record.record_key for record in alike]))
+            states = _query_routes(settlement, RouteQuery.of(partner, list(map(_recorded_call, alike))))
             for record, before, now, state in zip(alike, routed, present, states, strict=True):
                 found.compare(record, before, now, state=state, amendment=amendments.get((True, record.place)))
         check_size(sum(map(len, found.changes.values())) or 1)
@@ -165,6 +165,10 @@ def _query_routes(settlement: SettlementClient, query: RouteQuery) -> list[Route
             raise
         return ["current"] * len(query.record_keys)
     return states
+
+
+def _recorded_call(record: RecordToMatch) -> RecordedCall:
+    return RecordedCall(record.record_key, record.start_ms, record.settled_direction)
 
 
 def _withdrawn_call(record: RecordToMatch, routed: HashedCalledNumber, present: HashedCalledNumber) -> WithdrawnCall:
@@ -214,7 +218,7 @@ def send_rerouting(settlement: SettlementClient, found: Rerouting, *, reason: st
     # First, so that repeating an interrupted command completes it.
     view = _make_view(found, _release(settlement, found, is_preview=False, reason=reason, actor=actor))
     for first in range(0, len(found.outdated), CALLS_MAX):
-        _query_routes(settlement, RouteQuery(found.partner, found.outdated[first : first + CALLS_MAX], store=True))
+        _query_routes(settlement, RouteQuery.of(found.partner, found.outdated[first : first + CALLS_MAX], store=True))
     for kind, records in sorted(found.changes.items()):
         view.corrections.extend(send_changed_records(settlement, found.partner, records, kind, reason, actor))
     return view
