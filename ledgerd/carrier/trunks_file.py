@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from datetime import date
 from typing import Any, Final, cast
 
 import msgspec
@@ -19,15 +20,18 @@ from ledgerd.agent.routing.trunks import Direction, Trunk, direction_of, table_o
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.directory import Carrier, locked
 from ledgerd.cdr.partner_references import Partner, parse_partners
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.cdr.platforms.leg_direction import INCOMING
 from ledgerd.cdr.trunks.declarations import (
     ADDRESS_FIELD,
     TrunkDeclaration,
     TrunkRule,
+    is_same_network,
     rules_of_assignments,
     rules_of_declaration,
 )
 from ledgerd.cdr.trunks.specificity import find_tie
+from ledgerd.cdr.trunks.transfers import Transfer, apply_transfer, unused_name
 from ledgerd.config.option_values import parse_tables
 from ledgerd.config.options import read_toml
 from ledgerd.runtime.toml_tables import toml_text
@@ -35,7 +39,7 @@ from ledgerd.runtime.toml_writer import update_toml
 
 PARTNERS: Final = "partners"
 TRUNKS: Final = "trunks"
-_RECORDED_KEYS: Final = ("direction", "product", "port", "tech_prefix", "number_format")
+_RECORDED_KEYS: Final = ("direction", "product", "port", "tech_prefix", "number_format", "since", "until")
 _FIELD_AND_PATTERN: Final = re.compile(r"(?:(incoming|outgoing):)?([^=]+)=(.+)", re.DOTALL)
 
 
@@ -81,14 +85,18 @@ def _read_document(carrier: Carrier) -> dict[str, Any]:
     return document
 
 
-def _write_section(carrier: Carrier, before: dict[str, Any], section: str, tables: Mapping[str, Any]) -> None:
-    document = {name: content for name, content in (before | {section: tables}).items() if content}
+def _write_changes(carrier: Carrier, before: dict[str, Any], changes: dict[str, Any]) -> None:
+    document = {name: content for name, content in (before | changes).items() if content}
     try:
         text = toml_text(carrier.trunks.read_bytes(), str(carrier.trunks)) if carrier.trunks.exists() else ""
         replace_file(carrier.trunks, update_toml(text, document).encode())
     except OSError as error:
         raise store_error_of(error, carrier.trunks) from None
-    earlier = before.get(section, {})
+    for section in (PARTNERS, TRUNKS):
+        _record_changes(carrier, section, before.get(section, {}), document.get(section, {}))
+
+
+def _record_changes(carrier: Carrier, section: str, earlier: Mapping[str, Any], tables: Mapping[str, Any]) -> None:
     for name in sorted(name for name in {*earlier, *tables} if earlier.get(name) != tables.get(name)):
         verb, table = ("Saved", tables[name]) if name in tables else ("Removed", earlier[name])
         if section == TRUNKS:
@@ -113,6 +121,8 @@ def _declared_in(carrier: Carrier, document: Mapping[str, Any]) -> dict[str, Tru
 def _parse_declaration(name: str, table: dict[str, Any], where: str) -> TrunkDeclaration:
     if isinstance(table.get(ADDRESS_FIELD), str):
         table[ADDRESS_FIELD] = [table[ADDRESS_FIELD]]
+    # TOML has dates and times of its own.
+    table |= {key: table[key].isoformat() for key in ("since", "until") if isinstance(table.get(key), date)}
     try:
         trunk = msgspec.convert(table, TrunkDeclaration)
         rules_of_declaration(name, trunk)
@@ -139,6 +149,8 @@ def _check_no_tie(rules: Iterable[TrunkRule], partners: Sequence[Partner]) -> No
     for rule in rules:
         if (tied := find_tie(rule, (other for partner in partners for other in partner.trunks))) is not None:
             hint = "Add a condition that tells them apart, such as a tech prefix or a port"
+            if tied.since_ms or tied.until_ms < TIME_MS_MAX:
+                hint = "Set dates that do not overlap with those of that trunk, or remove it"
             raise ConfigError(f"{tied.partner}'s trunk {tied.name} has the same conditions", hint=hint)
 
 
@@ -151,7 +163,38 @@ def declare_trunk(carrier: Carrier, name: str, trunk: TrunkDeclaration, *, may_r
         if name in tables and not may_replace:
             hint = Text("Choose another name", Text(", or use ", Command("--replace")))
             raise ConfigError("a trunk with this name already exists", where=Setting("name", option="NAME"), hint=hint)
-        _write_section(carrier, document, TRUNKS, tables | {name: msgspec.to_builtins(trunk)})
+        _write_changes(carrier, document, {TRUNKS: tables | {name: msgspec.to_builtins(trunk)}})
+
+
+def transfer_trunk(carrier: Carrier, transfer: Transfer) -> dict[str, TrunkDeclaration]:
+    """Pass a trunk to another partner from some time on; return the trunks that this changes or adds.
+
+    Raises ConfigError, StoreError.
+    """
+    with locked(carrier.path):
+        document = _read_document(carrier)
+        before, partners = _declared_in(carrier, document), dict(document.get(PARTNERS, {}))
+        declared = dict(before)
+        for partner, trunks in _assigned_in(carrier, document).items():
+            addresses = [trunk for trunk in trunks if trunk.field == ADDRESS_FIELD]
+            if named := [trunk for trunk in addresses if is_same_network(trunk.value, transfer.trunk)]:
+                # Only a declared trunk has dates.
+                trunk = TrunkDeclaration(partner=partner, address=[named[0].value], was_assigned=True)
+                declared[unused_name(partner, declared)] = trunk
+                partners[partner] = table_of(trunk for trunk in trunks if trunk not in named)
+        after = apply_transfer(declared, transfer)
+        changed = {name: trunk for name, trunk in after.items() if trunk != before.get(name)}
+        changes = {
+            PARTNERS: {partner: table for partner, table in partners.items() if table},
+            TRUNKS: {
+                name: msgspec.to_builtins(changed[name]) if name in changed else document[TRUNKS][name]
+                for name in after
+            },
+        }
+        for name, trunk in changed.items():
+            _check_declaration(carrier, document | changes, name, trunk)
+        _write_changes(carrier, document, changes)
+    return changed
 
 
 def delete_trunks(carrier: Carrier, names: Collection[str]) -> None:
@@ -159,7 +202,7 @@ def delete_trunks(carrier: Carrier, names: Collection[str]) -> None:
     with locked(carrier.path):
         document = _read_document(carrier)
         tables = document.get(TRUNKS, {})
-        _write_section(carrier, document, TRUNKS, {name: table for name, table in tables.items() if name not in names})
+        _write_changes(carrier, document, {TRUNKS: {name: tables[name] for name in tables if name not in names}})
 
 
 def read_trunks(carrier: Carrier) -> dict[str, list[Trunk]]:
@@ -190,7 +233,7 @@ def write_trunks(carrier: Carrier, partner: str, trunks: Iterable[Trunk], *, kee
             partners[partner] = table
         else:
             partners.pop(partner, None)
-        _write_section(carrier, document, PARTNERS, partners)
+        _write_changes(carrier, document, {PARTNERS: partners})
 
 
 def _check_not_assigned(partner: str, table: Mapping[str, Any], present: Mapping[str, list[Trunk]]) -> None:
@@ -199,5 +242,5 @@ def _check_not_assigned(partner: str, table: Mapping[str, Any], present: Mapping
     for other, trunks in present.items():
         for trunk in trunks:
             if other != partner and (trunk.field, trunk.value) in wanted:
-                hint = f"Remove it from {other} first"
+                hint = f"Remove it from {other} first. If it was {other}'s until some time, transfer it instead"
                 raise ConfigError(f"already assigned to {other}", where=format_trunk(trunk), hint=hint)

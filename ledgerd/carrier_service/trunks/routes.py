@@ -17,7 +17,7 @@ from ledgerd.agent.routing.seen_trunks import PartnerTrunks, TrunkList
 from ledgerd.agent.routing.trunks import trunks_in
 from ledgerd.carrier.directory import find_own_chain
 from ledgerd.carrier.trunk_views import TrunkPreview, TrunkProposals
-from ledgerd.carrier.trunks_file import check_declaration, declare_trunk, delete_trunks, write_trunks
+from ledgerd.carrier.trunks_file import check_declaration, declare_trunk, delete_trunks, transfer_trunk, write_trunks
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.partner_rates import quote_calls
 from ledgerd.carrier_service.service import SERVICE, CarrierService
@@ -25,6 +25,7 @@ from ledgerd.carrier_service.trunks.preview import affected_partners, preview_tr
 from ledgerd.carrier_service.trunks.proposals import propose_trunks
 from ledgerd.carrier_service.trunks.samples import CallDescriber
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.cdr.trunks.transfers import Transfer
 from ledgerd.http.errors import NotFound
 from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.schemas.types import MemberName
@@ -95,6 +96,18 @@ async def delete_trunk(request: web.Request) -> Trunks:
         raise NotFound("no such trunk", where="name", actual=name)
     with as_invalid_input():
         await asyncio.to_thread(delete_trunks, service.carrier, [name])
+        service.reload_trunks()
+    return await get_trunks(request)
+
+
+async def post_transfer(request: web.Request) -> Trunks:
+    """Pass a trunk to another partner from some time on. Calls that are already in an account stay there."""
+    service = request.app[SERVICE]
+    service.tokens.require(request, "settle")
+    transfer = await read_json(request, Transfer, bytes_max=BODY_BYTES_MAX)
+    _check_partner(service, transfer.partner)
+    with as_invalid_input():
+        await asyncio.to_thread(transfer_trunk, service.carrier, transfer)
         service.reload_trunks()
     return await get_trunks(request)
 
@@ -191,6 +204,16 @@ TRUNK_ROUTES: Final = (
         body=_TRUNK,
         roles=["settle"],
         errors=[503],
+    ),
+    Route(
+        "POST",
+        "/v1/trunk-transfers",
+        post_transfer,
+        "transferTrunk",
+        "Pass a trunk to another partner from some time on",
+        body=Content(Transfer, example={"trunk": "203.0.113.7", "partner": "gamma", "since": "2027-01-15"}),
+        roles=["settle"],
+        errors=[404, 503],
     ),
     Route(
         "GET",

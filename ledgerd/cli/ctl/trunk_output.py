@@ -82,6 +82,8 @@ def _conditions(trunk: TrunkDeclaration) -> list[tuple[str, str]]:
         ("port", str(trunk.port or "")),
         ("tech-prefix", trunk.tech_prefix),
         *(("field", f"{name}={pattern}") for name, pattern in trunk.fields.items()),
+        ("since", trunk.since),
+        ("until", trunk.until),
     ]
     return [(option, value) for option, value in options if value]
 

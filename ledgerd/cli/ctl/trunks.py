@@ -24,15 +24,18 @@ from ledgerd.carrier.trunks_file import (
     parse_trunk,
     read_declared_trunks,
     read_trunks,
+    transfer_trunk,
     write_trunks,
 )
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.cdr.trunks.transfers import Transfer
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
 from ledgerd.cli.ctl.trunk_output import print_declared, print_preview, print_proposals
 from ledgerd.remote import Client
+from ledgerd.runtime.clock import now_ms, parse_time_ms
 from ledgerd.runtime.file_owner import keep_owner
 
 trunks_app = typer.Typer(
@@ -44,6 +47,7 @@ Partner = Annotated[
     str, typer.Argument(help="Partner name. Use your own name for trunks that do not belong to a partner.")
 ]
 _FORMAT_HELP = "international, 00, 011, or national:COUNTRY, e.g. national:DE. [default: inferred from the traffic]"
+_TIME_HELP = "a date or a time, by default in UTC, e.g. 2027-01-15T00:00+01:00"
 _TRUNKS_HELP = "An address or network, FIELD=PATTERN, incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN."
 
 
@@ -119,6 +123,8 @@ def add(
         list[str] | None, typer.Option(metavar="NAME=PATTERN", help="A pattern for a CDR field. May be repeated.")
     ] = None,
     number_format: Annotated[str, typer.Option(metavar="FORMAT", help=_FORMAT_HELP)] = "",
+    since: Annotated[str, typer.Option(metavar="TIME", help=f"Only calls set up from then on: {_TIME_HELP}.")] = "",
+    until: Annotated[str, typer.Option(metavar="TIME", help="Only calls set up before then.")] = "",
     replace: Annotated[bool, typer.Option("--replace", help="Replace a trunk of the same name.")] = False,
     preview: Annotated[
         bool, typer.Option("--preview", help="Only show what the trunk would do with recent calls.")
@@ -135,6 +141,7 @@ def add(
         raise ConfigError(
             "each field can have only one pattern", where=Setting("field"), hint="Declare a trunk for each"
         )
+    former = read_declared_trunks(carrier).get(name)
     trunk = TrunkDeclaration(
         partner=partner,
         direction="" if direction == "both" else direction,
@@ -144,6 +151,9 @@ def add(
         tech_prefix=tech_prefix,
         fields=patterns,
         number_format=number_format,
+        since=since,
+        until=until,
+        was_assigned=former is not None and former.was_assigned,
     )
     if preview:
         check_declaration(carrier, name, trunk)
@@ -151,7 +161,6 @@ def add(
         found = client.post(f"/v1/declared-trunks/{name}/preview", body, content_type="application/json")
         print_preview(msgspec.convert(found, TrunkPreview))
         return
-    former = read_declared_trunks(carrier).get(name)
     with keep_owner(carrier.path):
         declare_trunk(carrier, name, trunk, may_replace=replace)
     print_declared({name: trunk})
@@ -180,6 +189,31 @@ def assign(
     if partner != carrier.name:
         for warning in direction_warnings(partner, parsed):
             typer.echo(escape_unprintable(warning), err=True)
+    _warn_of_unknown_partner(carrier, partner)
+
+
+@trunks_app.command()
+def transfer(
+    trunk: Annotated[str, typer.Argument(help="A declared trunk's name, or an address or network.")],
+    partner: Partner,
+    *,
+    since: Annotated[str, typer.Option(metavar="TIME", help=f"When the trunk changes hands: {_TIME_HELP}.")],
+    home: Home = None,
+) -> None:
+    """Pass a trunk to another partner. Calls that were set up earlier go to the former one, even if they arrive late.
+
+    Example: ledgerctl trunks transfer 203.0.113.7 gamma --since 2027-01-15
+    """
+    carrier = Carrier.open(home)
+    with keep_owner(carrier.path):
+        changed = transfer_trunk(carrier, Transfer(trunk=trunk, partner=partner, since=since))
+    print_declared(changed)
+    if parse_time_ms(since) < now_ms():
+        warning = (
+            "Calls that are already in an account stay there. To move them, run this for the partner that has "
+            "them: ledger-settle correction reroute PARTNER PERIOD --reason TEXT"
+        )
+        typer.echo(warning, err=True)
     _warn_of_unknown_partner(carrier, partner)
 
 

@@ -11,7 +11,8 @@ import { declarationForm, formatName, priceText, trunkPath } from "./trunk_form.
 const LISTED_TRUNKS = 50;
 
 /** @param {any} trunk */
-const conditionsOf = (trunk) => [...trunk.address ?? [], trunk.port && `port ${trunk.port}`, ...Object.entries(trunk.fields ?? {}).map((pair) => pair.join("="))].filter(Boolean).join(", ");
+const conditionsOf = (trunk) => [...trunk.address ?? [], trunk.port && `port ${trunk.port}`, ...Object.entries(trunk.fields ?? {}).map((pair) => pair.join("=")),
+  trunk.since && `since ${trunk.since}`, trunk.until && `until ${trunk.until}`].filter(Boolean).join(", ");
 /** @param {any} trunk */
 const trunkCells = (trunk) => [h("code", null, conditionsOf(trunk) || "any address"), trunk.direction ?? "both", trunk.tech_prefix ?? emptyCell(), formatName(trunk.number_format)];
 const TRUNK_COLUMNS = [["Conditions", "long"], ["Direction"], ["Tech prefix"], ["Number format"]];

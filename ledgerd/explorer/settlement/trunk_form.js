@@ -33,6 +33,7 @@ function trunkOf(values) {
   return {
     partner: values.partner, direction: values.direction, product: values.product.trim(), address: values.address.split(/[\s,;]+/).filter(Boolean),
     port: Number(values.port), tech_prefix: values.tech_prefix.trim(), fields,
+    since: values.since.trim(), until: values.until.trim(), was_assigned: Boolean(values.was_assigned),
     number_format: values.number_format === NATIONAL ? `${NATIONAL}:${values.country.trim().toUpperCase()}` : values.number_format,
   };
 }
@@ -66,7 +67,10 @@ const controls = (owners) => h("div", { class: "fields-grid wide" },
   field("Tech prefix (optional)", textInput("tech_prefix", { maxlength: 20, placeholder: "e.g. 9901" })),
   field("CDR fields (optional, one per line)", h("textarea", { name: "fields", rows: 1, placeholder: "e.g. dstchannel=PJSIP/beta-*" })),
   field("Number format", select("number_format", FORMATS)),
-  field("Country (of national numbers)", textInput("country", { required: true, disabled: true, pattern: "[A-Za-z]{2}", maxlength: 2, placeholder: "e.g. DE" })));
+  field("Country (of national numbers)", textInput("country", { required: true, disabled: true, pattern: "[A-Za-z]{2}", maxlength: 2, placeholder: "e.g. DE" })),
+  field("In use since (optional)", textInput("since", { maxlength: 40, placeholder: "e.g. 2027-01-15 (UTC)" })),
+  field("In use until (optional)", textInput("until", { maxlength: 40, placeholder: "e.g. 2027-02-01T00:00+01:00" })),
+  h("input", { type: "hidden", name: "was_assigned" }));
 
 /**
  * Return the form, and a function that fills it with a trunk. One that has a name is replaced.

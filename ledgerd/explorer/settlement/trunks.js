@@ -10,6 +10,7 @@ import { readOnlyNote, select, signingForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { capitalised, listing, longListing, section, tag } from "./parts.js";
 import { errorText, requestSettlement } from "./settlement_api.js";
+import { transferForm } from "./trunk_transfer.js";
 
 const LISTED_TRUNKS = 50;
 const ADDRESS = "address";
@@ -56,6 +57,11 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
     draw();
     setContent(status, done);
     setContent(notice, former ? earlierCallsBanner(former, own, earlier) : null);
+  }
+
+  async function onTransferred(trunk, isBackdated) {
+    await onChanged(`Transferred ${trunk}.`);
+    if (isBackdated) setContent(notice, h("p", { class: "banner warn" }, "Calls that are already in an account stay there. ", earlier && earlierCallsButton(earlier)));
   }
 
   /** Replace a partner's trunks with `edit(trunks)`; return whether that succeeded. */
@@ -118,20 +124,24 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
 
   draw();
   setContent(page, pageHeading("Trunks"), summary, status, notice, declared?.sections, section("Seen in recent calls", h("span", null, filter), seen), section("Assigned", null, assigned),
-    !mayEdit ? readOnlyNote() : declared ? earlier : trunkForm(owners, assign));
+    !mayEdit ? readOnlyNote() : declared ? [transferForm({ owners, onTransferred }), earlier] : trunkForm(owners, assign));
 }
 
-/** Say what becomes of the calls on a trunk that was assigned to `former`. `form` corrects them, if this page has it. */
-function earlierCallsBanner(former, own, form) {
+function earlierCallsButton(form) {
   const onclick = () => {
     form.elements.partner.value = "";
     form.elements.reason.focus();
   };
+  return h("button", { type: "button", onclick }, "Apply to earlier calls");
+}
+
+/** Say what becomes of the calls on a trunk that was assigned to `former`. `form` corrects them, if this page has it. */
+function earlierCallsBanner(former, own, form) {
   const resend = form ? "import their CDRs" : "ask your operator to send their CDRs";
   return h("p", { class: "banner warn" }, former === own
     ? `Earlier calls on this trunk were not stored. If they belong to a partner, assign the trunk and ${resend} again.`
     : [`Earlier calls on this trunk stay with ${former}, in the same direction and at the same prices. `,
-      form ? h("button", { type: "button", onclick }, "Apply to earlier calls")
+      form ? earlierCallsButton(form)
         : `If that is wrong, assign the trunk correctly, then use “Apply your current trunks” on the Corrections page of your account with ${former}.`]);
 }
 
