@@ -63,6 +63,8 @@ RETRY_S: Final = 5.0
 """The pause after the disk has failed, and before calls are offered again to a chain that refused them."""
 UPKEEP_S: Final = 600.0
 """How often expired calls and trunks are deleted, and waiting calls are checked against their deadline."""
+COMPLETED_S: Final = 60.0
+"""How soon the held calls are examined again after another CDR has supplied a side that one of them may lack."""
 COLLECT_S: Final = 0.5
 COLLECT_MAX_S: Final = 10.0
 """The shortest and the longest time for which a chain's agent collects calls, see ``Router.wait_until_routed``."""
@@ -146,7 +148,7 @@ class Router(SpoolService):
         """Whether all held calls are examined, or only those that wait for a chain."""
         self._examine_due_ms = 0
         self._examined_table: RoutingTable | None = None
-        self._is_behind = self._is_waiting_for_group = False
+        self._is_behind = self._is_waiting_for_group = self._has_added_sides = False
         self.stepping = asyncio.Lock()
         self.set_routes(table, {})
 
@@ -312,8 +314,8 @@ class Router(SpoolService):
         result.repeats.begin_deliveries()
         return batch.end, examined
 
-    def _examine_soon(self) -> None:
-        self._examine_due_ms = min(self._examine_due_ms, steady_ms() + round(1000 * RETRY_S))
+    def _examine_soon(self, delay_s: float = 0.0) -> None:
+        self._examine_due_ms = min(self._examine_due_ms, steady_ms() + round(1000 * (delay_s or RETRY_S)))
 
     def _sort_held(self, result: SortedCalls) -> int | None:
         if self._examine_after is None:
@@ -386,6 +388,13 @@ class Router(SpoolService):
         self.examined_by_workers += result.examined_by_workers
         if examined is None and self._examine_after is not None and self._examines_all:
             self.held.mark_examined(result.table.assignments)
+        self._has_added_sides |= any(
+            call.is_repeat and call.sent - call.repeated_for for call in result.calls if not call.number
+        )
+        if examined is None and self._has_added_sides:
+            self._has_added_sides = False
+            self.held.mark_examined(None)
+            self._examine_soon(COMPLETED_S)
         self._position, self._examine_after, self._oldest_ms = end, examined, None
         if has_read:
             self._spool.advance(end)
