@@ -4,6 +4,7 @@ import base64
 import json
 from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import pytest
 from typer.testing import CliRunner
@@ -127,3 +128,19 @@ def test_withdrawn_calls_reach_their_new_partner_once(pairs, monkeypatch):
     assign(with_beta, BETA, GAMMA)
     until(lambda: alpha.settlement("/corrections/reroute", request))
     until_equal(lambda: [account.total() for account in accounts], [1 + 10 + 20 + 35 - 200 + 400, 0, -40])
+
+
+def test_a_supplier_that_was_really_the_customer_passes_its_side_to_another_chain(pairs):
+    with_beta, with_gamma, with_delta = accounts = [pair.alpha for pair in pairs]
+    assign(with_beta, BETA)
+    assign(with_gamma, GAMMA)
+    with_beta.send([cdr(with_beta, 10, BETA, GAMMA)])
+    until_equal(lambda: [account.total() for account in accounts], [-10, 10, 0])
+    assign(with_beta)
+    assign(with_gamma, BETA)
+    assign(with_delta, GAMMA)
+    for account in (with_gamma, with_beta):
+        request = {"partner": account.partner, "period": str(DAY), "reason": "Wrong trunks"}
+        assert until(partial(account.settlement, "/corrections/reroute", request))["stranded"] == []
+    until_equal(lambda: [account.total() for account in accounts], [0, -10, 10])
+    until_equal(lambda: with_beta.request("GET", "/v1/reconciliation")["items"], [])
