@@ -5,9 +5,14 @@ Source: docs/operate/trunks.md, "Start from your traffic".
 
 from __future__ import annotations
 
+from typing import Literal
+
 import msgspec
 
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+
+OneSidedPolicy = Literal["ask", "own"]
+"""Whether a call whose CDR shows only a partner's side needs a decision, or is one of the carrier's own subscribers."""
 
 
 class PricedNumber(msgspec.Struct, frozen=True, kw_only=True):
@@ -64,6 +69,16 @@ class FormatQuestion(msgspec.Struct, frozen=True, kw_only=True):
     example: SampleCall
 
 
+class OneSidedCalls(msgspec.Struct, frozen=True, kw_only=True):
+    """Held calls with a partner whose CDRs name no trunk at the other side."""
+
+    partner: str
+    direction: str
+    """Of the partner's side."""
+    calls: int
+    """In the sample."""
+
+
 class TrunkProposals(msgspec.Struct, frozen=True, kw_only=True):
     """What a sample of the held calls needs."""
 
@@ -71,3 +86,4 @@ class TrunkProposals(msgspec.Struct, frozen=True, kw_only=True):
     questions: list[FormatQuestion]
     ties: list[list[str]]
     """The names of trunks that match some calls equally well."""
+    one_sided: list[OneSidedCalls] = []

@@ -9,7 +9,7 @@ import re
 import shlex
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import date
-from typing import Any, Final, cast
+from typing import Any, Final, cast, get_args
 
 import msgspec
 
@@ -19,6 +19,7 @@ from ledger.texts import Command, Setting, Text
 from ledgerd.agent.routing.trunks import Direction, Trunk, direction_of, table_of, trunks_in
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.directory import Carrier, locked
+from ledgerd.carrier.trunk_views import OneSidedPolicy
 from ledgerd.cdr.partner_references import Partner, parse_partners
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.cdr.platforms.leg_direction import INCOMING
@@ -39,6 +40,7 @@ from ledgerd.runtime.toml_writer import update_toml
 
 PARTNERS: Final = "partners"
 TRUNKS: Final = "trunks"
+ONE_SIDED_CALLS: Final = "one_sided_calls"
 _RECORDED_KEYS: Final = ("direction", "product", "port", "tech_prefix", "number_format", "since", "until")
 _FIELD_AND_PATTERN: Final = re.compile(r"(?:(incoming|outgoing):)?([^=]+)=(.+)", re.DOTALL)
 
@@ -79,7 +81,7 @@ def direction_warnings(partner: str, trunks: Iterable[Trunk]) -> list[str]:
 
 def _read_document(carrier: Carrier) -> dict[str, Any]:
     document = dict(read_toml(carrier.trunks)) if carrier.trunks.exists() else {}
-    if unknown := document.keys() - {PARTNERS, TRUNKS}:
+    if unknown := document.keys() - {PARTNERS, TRUNKS, ONE_SIDED_CALLS}:
         where = f"{carrier.trunks}: {min(unknown)}"
         raise ConfigError("unknown option", where=where, expected="[trunks.NAME] or [partners.NAME]")
     return document
@@ -105,6 +107,22 @@ def _record_changes(carrier: Carrier, section: str, earlier: Mapping[str, Any], 
             record_activity(carrier, "trunks", ", ".join([f"{verb} the trunk {name}", *settings]), table["partner"])
         else:
             record_activity(carrier, "trunks", f"{verb} the assigned addresses and fields", name)
+
+
+def read_one_sided_calls(carrier: Carrier) -> OneSidedPolicy:
+    """Return what becomes of calls whose CDR shows only a partner's side. Raises ConfigError."""
+    policy: OneSidedPolicy = _read_document(carrier).get(ONE_SIDED_CALLS, "ask")
+    if policy not in get_args(OneSidedPolicy):
+        where = f"{carrier.trunks}: {ONE_SIDED_CALLS}"
+        raise ConfigError("invalid value", where=where, expected="ask or own", actual=policy)
+    return policy
+
+
+def write_one_sided_calls(carrier: Carrier, policy: OneSidedPolicy) -> None:
+    """Store what becomes of calls whose CDR shows only a partner's side. Raises ConfigError, StoreError."""
+    with locked(carrier.path):
+        _write_changes(carrier, _read_document(carrier), {ONE_SIDED_CALLS: "" if policy == "ask" else policy})
+        record_activity(carrier, "trunks", f"Set calls with only one side to “{policy}”", carrier.name)
 
 
 def read_declared_trunks(carrier: Carrier) -> dict[str, TrunkDeclaration]:

@@ -26,7 +26,7 @@ from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import table_of, trunks_in
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys
 from ledgerd.carrier.mail_outbox import MailOutbox
-from ledgerd.carrier.trunks_file import read_declared_trunks, read_trunks
+from ledgerd.carrier.trunks_file import read_declared_trunks, read_one_sided_calls, read_trunks
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.energy_profile import EnergyProfile
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
@@ -110,6 +110,7 @@ def read_routing(carrier: Carrier, platform: AgentConfig) -> RoutingTable:
         leg=leg,
         declared=read_declared_trunks(carrier),
         own_chain=carrier.own_chain.name,
+        holds_one_sided=read_one_sided_calls(carrier) == "ask",
     )
 
 

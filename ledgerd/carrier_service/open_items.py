@@ -19,6 +19,7 @@ from ledgerd.rating.periods import DAYS_MAX, Calendar, Days, format_day, format_
 from ledgerd.settlement.statements.own_calls import OwnCalls
 
 NAMED_PARTNERS_MAX: Final = 3
+_IF_UNNAMED: Final = "If their CDRs name none, resend them with it, or confirm that such calls are your subscribers'"
 _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "unassigned": (
         "{size} on unassigned trunks",
@@ -27,12 +28,12 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     ),
     "no_customer": (
         "{size} sent to {others} with no known customer",
-        "Declare the trunk that they came from, for its partner or as your own (“Not a partner”)",
+        "Declare the trunk that they came from, for its partner or as your own (“Not a partner”). " + _IF_UNNAMED,
         "ledgerctl trunks propose",
     ),
     "no_supplier": (
         "{size} received from {others} with no known supplier",
-        "Declare the trunk that they were sent to, for its partner or as your own (“Not a partner”)",
+        "Declare the trunk that they were sent to, for its partner or as your own (“Not a partner”). " + _IF_UNNAMED,
         "ledgerctl trunks propose",
     ),
     "number_format": (

@@ -14,13 +14,13 @@ import msgspec
 
 from ledger.cdr import Leg
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.routing.trunks import Trunk
-from ledgerd.cdr.call_routes import CallRoute, decide_routes
+from ledgerd.agent.routing.trunks import IMPORTED, Trunk
+from ledgerd.cdr.call_routes import CallRoute, decide_routes, talk_seconds
 from ledgerd.cdr.partner_references import CallPartners, PartnerReferences, parse_partners
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
-from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.call_sides import CallSides, parse_cdr
 from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TrunkDeclaration
 from ledgerd.cdr.trunks.matching import MatchedTrunks
 
@@ -133,6 +133,8 @@ class Route(NamedTuple):
     matched: MatchedTrunks
     unknown_side: str
     """INCOMING or OUTGOING if the call has a partner at one side, and nobody at this one; otherwise empty."""
+    is_one_sided: bool = False
+    """Whether the CDR names no trunk at all at ``unknown_side``."""
 
     def held_for(self, partners: Collection[str]) -> Route:
         """Return the route without its deliveries to some partners."""
@@ -161,6 +163,8 @@ class RoutingTable:
         leg: of calls whose CDR names none.
         declared: the declared trunks, by name.
         own_chain: the carrier's chain, on which each partner gets its own record of a call.
+        holds_one_sided: whether a call whose CDR shows only a partner's side may be a transit call. If not, the
+            carrier's own subscribers are at the other.
     """
 
     carrier: str
@@ -170,6 +174,7 @@ class RoutingTable:
     leg: Leg = Leg.ORIGINATING
     declared: Mapping[str, TrunkDeclaration] = field(default_factory=dict)
     own_chain: str = ""
+    holds_one_sided: bool = False
     references: PartnerReferences = field(init=False, compare=False)
     _directions: ChainReferences = field(init=False, compare=False)
     _owners: dict[Trunk, str] = field(init=False, compare=False, default_factory=dict)
@@ -197,7 +202,7 @@ class RoutingTable:
     @property
     def assignments(self) -> bytes:
         """A value that changes whenever a call may get other partners."""
-        return msgspec.json.encode([self.tables, self.declared])
+        return msgspec.json.encode([self.tables, self.declared, self.holds_one_sided])
 
     @property
     def owners(self) -> set[str]:
@@ -260,7 +265,7 @@ class RoutingTable:
         times = bisect_right(self._cover_limits, call.setup_ms), age_ms >= AGREEMENT_WAIT_MS, age_ms >= HISTORY_MS
         # Once both ends have their partners, it does not matter which of a trunk's addresses the CDR names.
         named = () if matched.is_transit and not call.partner else trunks
-        kind = matched, times, call.partner, call.leg, *named
+        kind = matched, times, call.partner, call.leg, self._may_lack_side(call, matched), *named
         if (route := self._routes.get(kind)) is None:
             if len(self._routes) >= _CACHED_TRUNKS_MAX:
                 self._routes.clear()
@@ -309,15 +314,33 @@ class RoutingTable:
         unassigned = set() if call.is_sensitive or len(ends) == 2 else self._unassigned_sides(call, matched, trunks)
         directions = tuple(route.direction(leg) for route in routes)
         unknown = unassigned - {"", *directions} if len(decided) == len(routes) == 1 else ()
+        lacking = ""
+        if not unknown and len(decided) == len(routes) == 1 and self._may_lack_side(call, matched):
+            lacking = self._side_for_others(routes[0].partner, directions[0])
         return Route(
             deliveries=tuple(deliveries),
             routes=routes,
             directions=directions,
             waits_for=frozenset(waits_for),
-            is_open=bool(unassigned) or not (ends or call.is_sensitive),
+            is_open=bool(unassigned or lacking) or not (ends or call.is_sensitive),
             matched=matched,
-            unknown_side=min(unknown, default=""),
+            unknown_side=min(unknown, default=lacking),
+            is_one_sided=bool(lacking),
         )
+
+    def _may_lack_side(self, call: SourceCall, matched: MatchedTrunks) -> bool:
+        """Return whether an answered call has one trunk, although its CDR is meant to describe both sides."""
+        if len(matched.trunks) != 1 or not self.holds_one_sided or call.is_sensitive or not talk_seconds(call):
+            return False
+        # The other side of a single leg, or of a file that was imported for one partner, has a CDR of its own.
+        return not (matched.trunks[0].rule.name.startswith(f"{IMPORTED}_") or leg_direction(parse_cdr(call.raw)))
+
+    def _side_for_others(self, partner: str, direction: str) -> str:
+        """Return the side opposite a partner's, if any other partner may be there; else empty."""
+        side = OUTGOING if direction == INCOMING else INCOMING
+        others = {rule.partner for rule in self.references.matcher.rules if rule.direction in {"", side}}
+        others |= self.destinations.keys() - self.owners
+        return side if others - {partner, self.carrier} else ""
 
     def _place_of(self, partner: str, setup_ms: int) -> tuple[str, str]:
         """Return the running chain for a partner's call and, if that is the carrier's chain, the account."""

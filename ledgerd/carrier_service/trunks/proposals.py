@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
-from ledgerd.carrier.trunk_views import FormatQuestion, ProposedTrunk, TrunkProposals
+from ledgerd.carrier.trunk_views import FormatQuestion, OneSidedCalls, ProposedTrunk, TrunkProposals
 from ledgerd.carrier_service.trunks.samples import CallDescriber, TriedCall, read_held, trial_reader, try_call
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, Direction
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
@@ -23,6 +23,7 @@ from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TrunkDeclaration, TrunkRule
 from ledgerd.cdr.trunks.detection import DialPlan, detect_plans
 from ledgerd.cdr.trunks.number_formats import VALID, dial_string, fit_of, region_of
+from ledgerd.runtime.clock import now_ms
 
 SOURCES_MAX: Final = 30
 """Trunks are proposed for this many addresses or field values, the busiest first."""
@@ -57,7 +58,14 @@ def propose_trunks(router: Router, describer: CallDescriber) -> TrunkProposals:
         proposals=[each for source, own in busiest for each in _propose(source, own, numbers.region, describer)],
         questions=list(questions.values()),
         ties=sorted(map(sorted, {frozenset([trunk.rule.name, *trunk.rivals]) for trunk in tied})),
+        one_sided=_count_one_sided(table, calls),
     )
+
+
+def _count_one_sided(table: RoutingTable, calls: Sequence[TriedCall]) -> list[OneSidedCalls]:
+    routes = (table.route_new(each.call, trunks_of_call(each.call), each.matched, now_ms()) for each in calls)
+    counts = Counter((route.routes[0].partner, route.directions[0]) for route in routes if route.is_one_sided)
+    return [OneSidedCalls(partner=name, direction=side, calls=total) for (name, side), total in counts.most_common()]
 
 
 def _propose(

@@ -16,8 +16,15 @@ from ledgerd.agent.routing.held_calls import UNASSIGNED
 from ledgerd.agent.routing.seen_trunks import PartnerTrunks, TrunkList
 from ledgerd.agent.routing.trunks import trunks_in
 from ledgerd.carrier.directory import find_own_chain
-from ledgerd.carrier.trunk_views import TrunkPreview, TrunkProposals
-from ledgerd.carrier.trunks_file import check_declaration, declare_trunk, delete_trunks, transfer_trunk, write_trunks
+from ledgerd.carrier.trunk_views import OneSidedPolicy, TrunkPreview, TrunkProposals
+from ledgerd.carrier.trunks_file import (
+    check_declaration,
+    declare_trunk,
+    delete_trunks,
+    transfer_trunk,
+    write_one_sided_calls,
+    write_trunks,
+)
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.partner_rates import quote_calls
 from ledgerd.carrier_service.service import SERVICE, CarrierService
@@ -48,6 +55,14 @@ class Trunks(TrunkList, frozen=True):
     held: HeldCalls
     declared: dict[str, TrunkDeclaration]
     """The declared trunks, by name."""
+    one_sided_calls: OneSidedPolicy
+
+
+class OneSidedDecision(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What becomes of calls whose CDR shows only a partner's side."""
+
+    one_sided_calls: OneSidedPolicy
+    """``ask``: they are a task, and stop statements. ``own``: they are calls of your own subscribers."""
 
 
 async def get_trunks(request: web.Request) -> Trunks:
@@ -59,7 +74,10 @@ async def get_trunks(request: web.Request) -> Trunks:
     )
     held = HeldCalls(counts[UNASSIGNED], {partner: each.calls for partner, each in waiting.items()})
     assigned = {partner: trunks_in(table) for partner, table in service.trunks.tables.items()}
-    return Trunks(assigned=assigned, seen=seen, held=held, declared=dict(service.trunks.declared))
+    policy: OneSidedPolicy = "ask" if service.trunks.holds_one_sided else "own"
+    return Trunks(
+        assigned=assigned, seen=seen, held=held, declared=dict(service.trunks.declared), one_sided_calls=policy
+    )
 
 
 async def put_trunks(request: web.Request) -> Trunks:
@@ -108,6 +126,17 @@ async def post_transfer(request: web.Request) -> Trunks:
     _check_partner(service, transfer.partner)
     with as_invalid_input():
         await asyncio.to_thread(transfer_trunk, service.carrier, transfer)
+        service.reload_trunks()
+    return await get_trunks(request)
+
+
+async def put_one_sided_calls(request: web.Request) -> Trunks:
+    """Decide whether calls whose CDR shows only a partner's side are those of your own subscribers."""
+    service = request.app[SERVICE]
+    service.tokens.require(request, "settle")
+    decision = await read_json(request, OneSidedDecision, bytes_max=BODY_BYTES_MAX)
+    with as_invalid_input():
+        await asyncio.to_thread(write_one_sided_calls, service.carrier, decision.one_sided_calls)
         service.reload_trunks()
     return await get_trunks(request)
 
@@ -214,6 +243,16 @@ TRUNK_ROUTES: Final = (
         body=Content(Transfer, example={"trunk": "203.0.113.7", "partner": "gamma", "since": "2027-01-15"}),
         roles=["settle"],
         errors=[404, 503],
+    ),
+    Route(
+        "PUT",
+        "/v1/one-sided-calls",
+        put_one_sided_calls,
+        "putOneSidedCalls",
+        "Decide on calls with only one side",
+        body=Content(OneSidedDecision, example={"one_sided_calls": "own"}),
+        roles=["settle"],
+        errors=[503],
     ),
     Route(
         "GET",

@@ -68,6 +68,16 @@ def print_proposals(found: TrunkProposals) -> None:
         example_text = f", e.g. to {proposal.example}" if proposal.example else ""
         lines.append(f"{proposal.calls:,} {proposal.trunk.direction} call{'s' * (proposal.calls != 1)}{example_text}:")
         lines.append(f"    {_command('NAME', proposal.trunk)}")
+    for calls in found.one_sided:
+        way, lacking = ("from", "supplier") if calls.direction == "incoming" else ("to", "customer")
+        lines.append(
+            f"The CDRs name no {lacking} for {calls.calls:,} call{'s' * (calls.calls != 1)} {way} {calls.partner}."
+        )
+    if found.one_sided:
+        lines.append(
+            "  If they are transit calls, resend their CDRs with both trunks, or declare a trunk by prefix or field."
+        )
+        lines += ["  If all such calls are your own subscribers':", "    ledgerctl trunks one-sided own"]
     for line in lines or ["No held call needs a trunk or a number format."]:
         print_line(escape_unprintable(line))
 

@@ -25,6 +25,7 @@ from ledgerd.carrier.trunks_file import (
     read_declared_trunks,
     read_trunks,
     transfer_trunk,
+    write_one_sided_calls,
     write_trunks,
 )
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
@@ -215,6 +216,25 @@ def transfer(
         )
         typer.echo(warning, err=True)
     _warn_of_unknown_partner(carrier, partner)
+
+
+@trunks_app.command("one-sided")
+def one_sided(
+    policy: Annotated[
+        Literal["ask", "own"],
+        typer.Argument(help="ask: they are a task, and stop statements. own: they are your own subscribers' calls."),
+    ],
+    home: Home = None,
+) -> None:
+    """Decide what becomes of calls whose CDR shows a partner at one side, and no trunk at the other.
+
+    Example: ledgerctl trunks one-sided own
+    """
+    carrier = Carrier.open(home)
+    with keep_owner(carrier.path):
+        write_one_sided_calls(carrier, policy)
+    outcome = "count as your own subscribers' calls" if policy == "own" else "are held for a decision"
+    print_line(f"Calls with only one side now {outcome}.")
 
 
 @trunks_app.command()

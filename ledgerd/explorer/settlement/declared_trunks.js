@@ -19,9 +19,10 @@ const TRUNK_COLUMNS = [["Conditions", "long"], ["Direction"], ["Tech prefix"], [
 
 /**
  * Return the sections of the page, and a function that reads them again.
- * @param {{owners: string[][], own: string, mayEdit: boolean, readDeclared: () => Record<string, any>, onChanged: (text: string, former?: string) => Promise<void>}} options
+ * @param {{owners: string[][], own: string, mayEdit: boolean, readDeclared: () => Record<string, any>, readPolicy: () => string,
+ *   onChanged: (text: string, former?: string) => Promise<void>}} options
  */
-export function declaredTrunks({ owners, own, mayEdit, readDeclared, onChanged }) {
+export function declaredTrunks({ owners, own, mayEdit, readDeclared, readPolicy, onChanged }) {
   const [open, list] = [h("div"), h("div")];
   const filter = h("input", { type: "search", "aria-label": "Filter declared trunks", placeholder: "Filter", oninput: drawList });
   const { form, fill } = declarationForm({ owners, own, onSaved: (name) => onChanged(`Saved ${name}.`, readDeclared()[name]?.partner) });
@@ -54,6 +55,20 @@ export function declaredTrunks({ owners, own, mayEdit, readDeclared, onChanged }
       listing("Possible readings", [["Number"], ["Number format"], ["Price of this call", "long"], ["Action", "n"]], rows, "It fits none of the expected formats. It may have a tech prefix."));
   }
 
+  /** Return the question about calls with only one side, or its answer. @param {any[]} groups */
+  function oneSidedSection(groups) {
+    const decide = async (/** @type {string} */ policy) => {
+      await fetchJson("v1/one-sided-calls", { method: "PUT", body: { one_sided_calls: policy } });
+      await onChanged("Saved.");
+    };
+    const confirm = async () => await ask("Treat all calls with only one side as your own subscribers' calls? You will no longer be warned if a transit call lacks a side.", "Confirm") && decide("own");
+    if (readPolicy() === "own") return h("p", { class: "note" }, "Calls with only one side count as your own subscribers' calls. ", action("Ask again", "about calls with only one side", () => decide("ask")));
+    const rows = groups.map(({ partner, direction, calls }) => [`${direction === "incoming" ? "From" : "To"} ${partner}`, direction === "incoming" ? "supplier" : "customer", f.count(calls)]);
+    return rows.length ? section("Calls with only one side", action("Confirm as own subscribers' calls", "for all partners", confirm),
+      h("p", null, "Their CDRs name no trunk at the other side. If they are transit calls, send the CDRs again with both trunks, or declare a trunk by its tech prefix or a CDR field."),
+      listing("Held calls with only one side", [["Calls"], ["Missing side"], ["Sampled calls", "n"]], rows, "")) : null;
+  }
+
   function drawList() {
     const text = filter.value.trim().toLowerCase();
     const matches = Object.entries(readDeclared()).filter(([name, trunk]) => [name, trunk.partner, trunk.product, trunk.tech_prefix, conditionsOf(trunk)].join(" ").toLowerCase().includes(text));
@@ -67,13 +82,13 @@ export function declaredTrunks({ owners, own, mayEdit, readDeclared, onChanged }
 
   async function refresh() {
     drawList();
-    const { proposals, questions, ties } = await fetchJson("v1/trunk-proposals");
+    const { proposals, questions, ties, one_sided: oneSided } = await fetchJson("v1/trunk-proposals");
     const rows = proposals.map((/** @type {any} */ { trunk, calls, example }) => [
       ...trunkCells(trunk), example ? h("code", null, example) : emptyCell(), f.count(calls), action("Review", `${conditionsOf(trunk)} ${trunk.tech_prefix ?? ""}`.trim(), () => edit("", trunk)),
     ]);
     setContent(open,
       ties.map((/** @type {string[]} */ names) => h("p", { class: "banner warn" }, `Calls are held because they match ${names.join(" and ")} equally well. Add a condition to one of these trunks.`)),
-      questions.map(questionSection),
+      questions.map(questionSection), oneSidedSection(oneSided),
       rows.length ? section("Proposed from held calls", null, listing("Proposed trunks", [...TRUNK_COLUMNS, ["Example"], ["Sampled calls", "n"], ["Action", "n"]], rows, "")) : null);
   }
 

@@ -49,7 +49,7 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
   const filter = h("input", { type: "search", "aria-label": "Filter trunks", placeholder: "Filter", oninput: () => draw() });
   let state = await fetchJson(path);
   // Only a carrier's service has declared trunks.
-  const declared = state.declared && declaredTrunks({ owners, own, mayEdit, readDeclared: () => state.declared, onChanged });
+  const declared = state.declared && declaredTrunks({ owners, own, mayEdit, readDeclared: () => state.declared, readPolicy: () => state.one_sided_calls, onChanged });
   const earlier = declared && mayEdit && partners.length ? earlierCallsForm(partners) : null;
 
   async function onChanged(done, former) {

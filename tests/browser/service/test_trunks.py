@@ -5,7 +5,7 @@ from playwright.async_api import expect
 
 from tests.browser.kit import BROWSER
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, until_equal
-from tests.integration.service.wholesaler_kit import BETA, DANISH, FRENCH, GAMMA, running_wholesaler
+from tests.integration.service.wholesaler_kit import BETA, DANISH, FRENCH, GAMMA, NOON, running_wholesaler
 
 pytestmark = BROWSER
 
@@ -41,6 +41,28 @@ async def test_proposal_is_previewed_and_saved(alpha, page, faults):
     await page.get_by_role("button", name=f"Choose +{DANISH}").click()
     await expect(page.get_by_role("region", name="Which number")).to_be_hidden()
     until_equal(alpha.amounts, [1, 1.5])
+
+    transfer = page.get_by_role("form", name="Transfer a trunk")
+    await transfer.get_by_label("Trunk name or IP address").fill(GAMMA)
+    await transfer.get_by_label("New partner").select_option("beta")
+    await transfer.get_by_label("From (UTC)").fill(f"{NOON.date()}T23:00")
+    await transfer.get_by_role("button", name="Transfer").click()
+    await expect(page.get_by_role("region", name="Declared trunks")).to_contain_text(f"since {NOON.date()}T23:00:00Z")
+    before = alpha.request("GET", "/v1/trunks")["declared"]["gamma"]
+    await page.get_by_role("button", name="Edit gamma", exact=True).click()
+    await form.get_by_label("Product").fill("premium")
+    await form.get_by_role("button", name="Preview").click()
+    await form.get_by_role("button", name="Save trunk").click()
+    await expect(page.get_by_role("region", name="Declared trunks")).to_contain_text("premium")
+    assert alpha.request("GET", "/v1/trunks")["declared"]["gamma"] == before | {"product": "premium"}
+
+    alpha.call(f"+{FRENCH}", source="")
+    until_equal(alpha.tasks, {"no_customer": (1, "1.00")})
+    await page.reload()
+    await page.get_by_role("button", name="Confirm as own subscribers' calls").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Confirm").click()
+    await expect(page.get_by_role("button", name="Ask again")).to_be_visible()
+    until_equal(alpha.tasks, {})
 
     await page.get_by_role("button", name="Remove beta-in").click()
     await page.get_by_role("dialog").get_by_role("button", name="Remove").click()

@@ -73,3 +73,37 @@ def test_each_side_has_its_own_numbers_cause_delay_and_quality():
             (480, 19, good),
             (503, 34, poor),
         ]
+
+
+@pytest.mark.parametrize(
+    ("fields", "other", "answer_ms", "lacking"),
+    [
+        ({}, {"partner": "gamma", "direction": "outgoing"}, 1, "outgoing"),
+        ({}, {"partner": "gamma", "direction": "outgoing"}, 0, ""),
+        ({}, {"partner": "gamma", "direction": "incoming"}, 1, ""),
+        ({}, {"partner": "beta"}, 1, ""),
+        ({"dst_ip": "192.0.2.2"}, {"partner": "alpha"}, 1, ""),
+        ({"variables": {"direction": "inbound"}}, {"partner": "gamma"}, 1, ""),
+        ({"trunk": "imported_from_beta"}, {"partner": "gamma"}, 1, ""),
+    ],
+    ids=["transit", "unanswered", "no supplier", "no other partner", "own trunk", "one leg", "file of one partner"],
+)
+def test_a_call_lacks_a_side_only_if_another_partner_may_be_there(fields, other, answer_ms, lacking):
+    declared = {
+        "in": {"partner": "beta", "direction": "incoming", "address": ["192.0.2.1"]},
+        "imported_from_beta": {"partner": "beta", "direction": "incoming", "fields": {"trunk": "imported_from_beta"}},
+        "other": other | {"address": ["192.0.2.2"]},
+    }
+    table = RoutingTable(
+        "alpha", {}, declared=msgspec.convert(declared, dict[str, TrunkDeclaration]), holds_one_sided=True
+    )
+    call = SourceCall(
+        call_id="a",
+        platform="kamailio",
+        raw=json.dumps(fields),
+        source_address="192.0.2.1",
+        answer_ms=answer_ms,
+        end_ms=9,
+    )
+    route = table.route(call, trunks_of_call(call), 0, (), ())
+    assert (route.unknown_side, route.is_open) == (lacking, bool(lacking))
