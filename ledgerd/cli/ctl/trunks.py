@@ -195,15 +195,15 @@ def assign(
 
 @trunks_app.command()
 def transfer(
+    partner: Annotated[str, typer.Argument(help="The new partner, or your own name.")],
     trunk: Annotated[str, typer.Argument(help="A declared trunk's name, or an address or network.")],
-    partner: Partner,
     *,
     since: Annotated[str, typer.Option(metavar="TIME", help=f"When the trunk changes hands: {_TIME_HELP}.")],
     home: Home = None,
 ) -> None:
     """Pass a trunk to another partner. Calls that were set up earlier go to the former one, even if they arrive late.
 
-    Example: ledgerctl trunks transfer 203.0.113.7 gamma --since 2027-01-15
+    Example: ledgerctl trunks transfer gamma 203.0.113.7 --since 2027-01-15
     """
     carrier = Carrier.open(home)
     with keep_owner(carrier.path):

@@ -60,7 +60,7 @@ def test_late_calls_go_to_the_partner_that_had_the_trunk(tmp_path):
         assert alpha.request("GET", "/v1/reconciliation")["unmatched_trunks"] == []
 
         # One time was wrong, and the other trunk was gamma's all along.
-        alpha.command("trunks", "transfer", SUPPLIER, "omega", "--since", at(2 * HOUR_S + 60))
+        alpha.command("trunks", "transfer", "omega", SUPPLIER, "--since", at(2 * HOUR_S + 60))
         undated = {"partner": "gamma", "direction": "incoming", "address": [CUSTOMER]}
         with pytest.raises(RefusedError, match="dates that do not overlap"):
             alpha.request("PUT", "/v1/declared-trunks/gamma", undated)
