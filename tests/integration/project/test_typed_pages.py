@@ -47,6 +47,11 @@ ELSEWHERE = {
     ("docs/settle/own-statements.md", "The statement"): (1, "tests/integration/service/test_own_records.py"),
     ("docs/start/join.md", "Share a chain"): (2, "tests/integration/carrier/test_invite_and_join.py"),
     ("docs/operate/trunks.md", "Declare a trunk"): (1, "tests/integration/service/test_trunks.py"),
+    ("docs/operate/trunks.md", "Transfer a trunk"): (1, "tests/integration/carrier_service/trunks/test_transfers.py"),
+    ("docs/operate/trunks.md", "Calls with only one side"): (
+        1,
+        "tests/integration/carrier_service/trunks/test_one_sided_calls.py",
+    ),
     ("docs/operate/service.md", "Assign trunks"): (1, "tests/integration/service/test_three_carriers.py"),
     ("docs/operate/privacy.md", "Erase personal data"): (1, "tests/integration/service/test_erasure.py"),
     ("docs/operate/service.md", "Check it"): (1, "tests/integration/service/test_three_carriers.py"),
