@@ -40,7 +40,7 @@ def set_trunks(alpha, calls):
         if addresses := [addresses_of(number)[key] for number, call in enumerate(calls) if call[side] == owner]:
             trunk = {"partner": owner, "direction": direction, "address": addresses}
             alpha.request("PUT", f"/v1/declared-trunks/{owner}-{direction}", trunk)
-    alpha.wait_until_idle()
+    alpha.advance(3)
 
 
 def record(alpha, calls):
@@ -49,9 +49,13 @@ def record(alpha, calls):
     assert alpha.cents() == model(calls)
 
 
-def follow(alpha, histories):
-    """Record calls by the first route of each history, and correct all accounts after each further one."""
-    seconds = random.Random(0).sample(range(1, 3_000), len(histories))
+def test_every_change_of_partners_and_a_further_one_end_at_the_right_amounts(alpha):
+    draw = random.Random(0)
+    histories = [(old, new, draw.choice([old, draw.choice(ROUTES)])) for old, new in product(ROUTES, ROUTES)]
+    for one, other in PAIRS:
+        histories += [((OWN, one), (one, other), (OWN, one)), ((one, OWN), (other, one), (one, OWN))]
+        histories += [((one, other), (other, OWN), (one, other)), ((one, other), (OWN, one), (one, other))]
+    seconds = draw.sample(range(1, 3_000), len(histories))
     first, *later = (
         [Transit(*route, talk) for route, talk in zip(routes, seconds, strict=True)]
         for routes in zip(*histories, strict=True)
@@ -63,67 +67,25 @@ def follow(alpha, histories):
         for partner in PARTNERS:
             assert alpha.apply_trunks(partner)["stranded"] == []
         assert (alpha.cents(), alpha.stopped(), alpha.tasks()) == (model(calls), set(), {})
-    return later[-1]
-
-
-def test_every_change_of_partners_ends_at_the_right_amounts(alpha):
-    calls = follow(alpha, list(product(ROUTES, ROUTES)))
-    alpha.post_cdrs(cdr(number, call.seconds, **addresses_of(number)) for number, call in enumerate(calls))
-    assert alpha.cents() == model(calls)
     for partner in PARTNERS:
         alpha.account_request(partner, "balances", step="send")
 
 
-def test_repeated_changes_end_at_the_right_amounts(alpha):
-    draw = random.Random(1)
-    follow(alpha, [draw.choices(ROUTES, k=4) for _ in range(60)])
-
-
-def test_a_partner_that_changes_sides_hands_its_side_to_another(alpha):
-    histories = [((OWN, old), (old, new)) for old, new in PAIRS] + [((old, OWN), (new, old)) for old, new in PAIRS]
-    histories += [((old, new), (new, OWN)) for old, new in PAIRS] + [((old, new), (OWN, old)) for old, new in PAIRS]
-    follow(alpha, [(*history, history[0]) for history in histories])
-
-
 @pytest.mark.parametrize(
-    ("route", "first", "second", "stopped"),
-    [
-        (("gamma", "delta"), "beta", "gamma", {"gamma", "delta"}),
-        (("gamma", "delta"), "gamma", "beta", {"beta", "gamma"}),
-        (("gamma", "beta"), "beta", "gamma", {"beta", "gamma"}),
-    ],
+    ("first", "second", "stopped"), [("beta", "gamma", {"gamma", "delta"}), ("gamma", "beta", {"beta", "gamma"})]
 )
-def test_a_call_that_is_corrected_at_one_side_only_stops_the_closing(alpha, route, first, second, stopped):
+def test_a_half_corrected_call_stops_the_closing_until_it_is_undone_or_completed(alpha, first, second, stopped):
     record(alpha, [Transit("beta", "gamma", 100)])
-    set_trunks(alpha, calls := [Transit(*route, 100)])
-    alpha.apply_trunks(first)
-    wrong = {partner for partner, cents in alpha.cents().items() if cents != model(calls)[partner]}
-    assert wrong <= alpha.stopped() == stopped
-    alpha.restart(after_s=3_600)
-    assert alpha.stopped() == stopped
-    assert list(alpha.tasks()) == ["moving"]
-    alpha.apply_trunks(second)
-    assert (alpha.cents(), alpha.stopped()) == (model(calls), set())
-
-
-@pytest.mark.parametrize("partner", ["beta", "gamma"])
-def test_a_correction_of_one_side_can_be_undone(alpha, partner):
-    record(alpha, calls := [Transit("beta", "gamma", 100)])
-    set_trunks(alpha, [Transit("gamma", "delta", 100)])
-    alpha.apply_trunks(partner)
-    set_trunks(alpha, calls)
-    for each in PARTNERS:
-        alpha.apply_trunks(each)
-    assert (alpha.cents(), alpha.stopped()) == (model(calls), set())
-
-
-@pytest.mark.parametrize("order", [("beta", "gamma"), ("gamma", "beta")])
-def test_a_corrected_duration_moves_with_its_side(alpha, order):
-    record(alpha, [Transit("beta", "gamma", 100)])
-    for partner in order:
+    for partner in ("beta", "gamma"):
         file = upload("call_id,seconds\ncall-0,40\n")
         alpha.account_request(partner, "corrections", kind="correct", reason="Late BYE", file=file)
-    set_trunks(alpha, [Transit("gamma", "delta", 100)])
-    for partner in order:
-        alpha.apply_trunks(partner)
-    assert (alpha.cents(), alpha.stopped()) == (model([Transit("gamma", "delta", 40)]), set())
+    old, new = [Transit("beta", "gamma", 40)], [Transit("gamma", "delta", 40)]
+    for outcome, partners in ((old, PARTNERS), (new, [second])):
+        set_trunks(alpha, new)
+        alpha.apply_trunks(first)
+        wrong = {name for name, cents in alpha.cents().items() if cents != model(new)[name]}
+        assert wrong <= alpha.stopped() == stopped
+        set_trunks(alpha, outcome)
+        for partner in partners:
+            alpha.apply_trunks(partner)
+        assert (alpha.cents(), alpha.stopped()) == (model(outcome), set())
