@@ -16,8 +16,15 @@ from ledgerd.agent.routing.held_calls import UNASSIGNED
 from ledgerd.agent.routing.seen_trunks import PartnerTrunks, TrunkList
 from ledgerd.agent.routing.trunks import trunks_in
 from ledgerd.carrier.directory import find_own_chain
-from ledgerd.carrier.trunk_views import TrunkPreview, TrunkProposals
-from ledgerd.carrier.trunks_file import check_declaration, declare_trunk, delete_trunks, write_trunks
+from ledgerd.carrier.trunk_views import OneSidedPolicy, TrunkPreview, TrunkProposals
+from ledgerd.carrier.trunks_file import (
+    check_declaration,
+    declare_trunk,
+    delete_trunks,
+    transfer_trunk,
+    write_one_sided_calls,
+    write_trunks,
+)
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.partner_rates import quote_calls
 from ledgerd.carrier_service.service import SERVICE, CarrierService
@@ -25,6 +32,7 @@ from ledgerd.carrier_service.trunks.preview import affected_partners, preview_tr
 from ledgerd.carrier_service.trunks.proposals import propose_trunks
 from ledgerd.carrier_service.trunks.samples import CallDescriber
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.cdr.trunks.transfers import Transfer
 from ledgerd.http.errors import NotFound
 from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.schemas.types import MemberName
@@ -47,6 +55,14 @@ class Trunks(TrunkList, frozen=True):
     held: HeldCalls
     declared: dict[str, TrunkDeclaration]
     """The declared trunks, by name."""
+    one_sided_calls: OneSidedPolicy
+
+
+class OneSidedDecision(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What becomes of calls whose CDR shows only a partner's side."""
+
+    one_sided_calls: OneSidedPolicy
+    """``ask``: they are a task, and stop statements. ``own``: they are calls of your own subscribers."""
 
 
 async def get_trunks(request: web.Request) -> Trunks:
@@ -58,7 +74,10 @@ async def get_trunks(request: web.Request) -> Trunks:
     )
     held = HeldCalls(counts[UNASSIGNED], {partner: each.calls for partner, each in waiting.items()})
     assigned = {partner: trunks_in(table) for partner, table in service.trunks.tables.items()}
-    return Trunks(assigned=assigned, seen=seen, held=held, declared=dict(service.trunks.declared))
+    policy: OneSidedPolicy = "ask" if service.trunks.holds_one_sided else "own"
+    return Trunks(
+        assigned=assigned, seen=seen, held=held, declared=dict(service.trunks.declared), one_sided_calls=policy
+    )
 
 
 async def put_trunks(request: web.Request) -> Trunks:
@@ -95,6 +114,29 @@ async def delete_trunk(request: web.Request) -> Trunks:
         raise NotFound("no such trunk", where="name", actual=name)
     with as_invalid_input():
         await asyncio.to_thread(delete_trunks, service.carrier, [name])
+        service.reload_trunks()
+    return await get_trunks(request)
+
+
+async def post_transfer(request: web.Request) -> Trunks:
+    """Pass a trunk to another partner from some time on. Calls that are already in an account stay there."""
+    service = request.app[SERVICE]
+    service.tokens.require(request, "settle")
+    transfer = await read_json(request, Transfer, bytes_max=BODY_BYTES_MAX)
+    _check_partner(service, transfer.partner)
+    with as_invalid_input():
+        await asyncio.to_thread(transfer_trunk, service.carrier, transfer)
+        service.reload_trunks()
+    return await get_trunks(request)
+
+
+async def put_one_sided_calls(request: web.Request) -> Trunks:
+    """Decide whether calls whose CDR shows only a partner's side are those of your own subscribers."""
+    service = request.app[SERVICE]
+    service.tokens.require(request, "settle")
+    decision = await read_json(request, OneSidedDecision, bytes_max=BODY_BYTES_MAX)
+    with as_invalid_input():
+        await asyncio.to_thread(write_one_sided_calls, service.carrier, decision.one_sided_calls)
         service.reload_trunks()
     return await get_trunks(request)
 
@@ -189,6 +231,26 @@ TRUNK_ROUTES: Final = (
         "Try a trunk on recent calls",
         parameters=[_NAME],
         body=_TRUNK,
+        roles=["settle"],
+        errors=[503],
+    ),
+    Route(
+        "POST",
+        "/v1/trunk-transfers",
+        post_transfer,
+        "transferTrunk",
+        "Pass a trunk to another partner from some time on",
+        body=Content(Transfer, example={"trunk": "203.0.113.7", "partner": "gamma", "since": "2027-01-15"}),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+    Route(
+        "PUT",
+        "/v1/one-sided-calls",
+        put_one_sided_calls,
+        "putOneSidedCalls",
+        "Decide on calls with only one side",
+        body=Content(OneSidedDecision, example={"one_sided_calls": "own"}),
         roles=["settle"],
         errors=[503],
     ),
