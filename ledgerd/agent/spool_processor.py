@@ -47,6 +47,7 @@ from ledgerd.agent.spool.frames import Frame
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.call_routes import decode_slip
+from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.cdr.platforms.parsed_calls import Source
 from ledgerd.cdr.sensitive_calls import is_reduced
@@ -91,7 +92,9 @@ class BuildCounters:
     flagged: dict[str, int] = field(default_factory=lambda: dict.fromkeys(FLAGS, 0))
 
 
-PriceRecords = Callable[[Sequence[EncodedEntry], Sequence[SignedTransaction]], Callable[[sqlite3.Connection], None]]
+PriceRecords = Callable[
+    [PartnerReferences, Sequence[EncodedEntry], Sequence[SignedTransaction]], Callable[[sqlite3.Connection], None]
+]
 """Prices new records, and returns the function that adds their legs to their commit."""
 
 
@@ -292,7 +295,9 @@ class SpoolProcessor:
         self, results: _BatchResults, outgoing: Sequence[SignedTransaction]
     ) -> Callable[[sqlite3.Connection], None]:
         """Return the function that writes what a commit has besides its records: legs, waiting documents and counts."""
-        save_legs = self._price_records(results.entries, outgoing) if self._price_records and outgoing else None
+        linking, save_legs = self._maker.settings.profile.linking, None
+        if self._price_records is not None and linking is not None and outgoing:
+            save_legs = self._price_records(linking, results.entries, outgoing)
 
         def save(db: sqlite3.Connection) -> None:
             if save_legs is not None:

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, Protocol, cast
+from typing import Any, Final, Protocol
 
 import structlog
 from aiohttp import web
@@ -417,10 +417,10 @@ class ChainRunner:
         collect = None if self.chain.is_carriers_own else self._host.wait_until_routed
         settings = replace(settings, collect=collect, is_admitted=lambda: node.identity.member_id is not None)
         if self.chain.is_carriers_own and self.genesis is not None:
-            self._new_legs = new_legs = NewLegs(vault, self.genesis, self.chain.carrier.name)
+            self._new_legs = NewLegs(vault, self.genesis, self.chain.carrier.name)
             settings = replace(
                 settings,
-                price_records=lambda *batch: new_legs.price(cast("ChainReferences", self.linking), *batch),
+                price_records=self._new_legs.price,
                 committed_batches=self._host.router.batches.latest.get(self.chain.name, 0),
             )
         agent = Agent(settings, vault)

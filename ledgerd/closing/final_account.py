@@ -26,7 +26,8 @@ from ledgerd.settlement.calls.call_database import CallDatabase
 from ledgerd.settlement.calls.live_matching import LiveMatcher
 from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch
 from ledgerd.settlement.service.agent_queries import AgentQueries
-from ledgerd.settlement.service.follower import STEP_RECORDS, SettlementFollower, SettleSettings
+from ledgerd.settlement.service.block_steps import STEP_RECORDS
+from ledgerd.settlement.service.follower import SettlementFollower, SettleSettings
 from ledgerd.settlement.statements.account_state import AccountState
 
 NO_WAIT_MS: Final = 0

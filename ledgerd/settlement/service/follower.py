@@ -22,7 +22,6 @@ from ledger.genesis import Genesis
 from ledger.partner_references import AgreementStarts, ReferenceSecret
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
-from ledgerd.billing.batches import Batch
 from ledgerd.bookkeeping.facts import AccountFacts, OpenOffer
 from ledgerd.config.options import Address
 from ledgerd.rating.periods import Days
@@ -38,7 +37,7 @@ from ledgerd.settlement.calls.account_calls import read_events
 from ledgerd.settlement.calls.call_database import FILE_NAME, CallDatabase, ReadPosition
 from ledgerd.settlement.calls.live_matching import LiveMatcher
 from ledgerd.settlement.calls.moved_calls import read_moved_calls, with_account_heights
-from ledgerd.settlement.calls.partner_records import BlockRecords, ChainEvent, RecordsToMatchReader, RecordToMatch
+from ledgerd.settlement.calls.partner_records import ChainEvent, RecordsToMatchReader, RecordToMatch
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.calls.rereading import (
     EARLY_MS,
@@ -62,6 +61,7 @@ from ledgerd.settlement.service.agent_queries import AgentQueries, FindDestinati
 from ledgerd.settlement.service.alert_texts import AlertDelivery
 from ledgerd.settlement.service.alerts import Webhook
 from ledgerd.settlement.service.automatic_balances import BalancePeriod
+from ledgerd.settlement.service.block_steps import Block, divide_into_steps
 from ledgerd.settlement.service.metrics import ServiceStatus
 from ledgerd.settlement.service.new_legs import BlockLegs, NewLegs
 from ledgerd.settlement.service.restored_calls import RestoredCalls
@@ -71,9 +71,6 @@ from ledgerd.settlement.statements.day_closing import DayCloser
 from ledgerd.settlement.statements.day_dropping import DayDropper
 from ledgerd.settlement.statements.own_calls import OwnCallCounter, OwnCalls
 
-STEP_RECORDS: Final = 20_000
-"""A step ends with the block in which it reaches this number of records."""
-STEP_BLOCKS: Final = 2_000
 POLL_INTERVAL_S: Final = 1.0
 """Interval of requests to the node for new blocks, if no events arrive."""
 IDLE_MS: Final = 60_000
@@ -86,7 +83,6 @@ OK: Final = 200
 """HTTP status of ``/healthz`` if a node is synchronised. With any other status, the node may lack blocks."""
 LOGGED_DIFFERENCES_MAX: Final = 20
 """Maximum number of differences that a step logs. The tables have all of them."""
-_Block = BlockRecords | BlockLegs
 
 
 @dataclass(frozen=True, slots=True)
@@ -523,48 +519,19 @@ class SettlementFollower:
                 expected=f"blocks up to height {again_until}",
             )
 
-    def _add_blocks(self, blocks: Iterable[_Block], first_height: int, again_until: int | None = None) -> None:
-        """Add blocks in steps. A step has either blocks that came with their legs, or others."""
-        step, size, began = list[_Block](), 0, first_height
-        for block in blocks:
-            if size and _size_of(block) and isinstance(block, BlockLegs) != _has_legs(step):
-                self._add_step(step, is_again=again_until is not None)
-                step, size = [], 0
-            step.append(block)
-            size += _size_of(block)
-            if isinstance(block, BlockRecords):
-                self._is_stale |= block.has_news and (again_until is None or self.is_incomplete)
-            if block.height == again_until:
-                break
-            if size >= STEP_RECORDS or block.height - began >= STEP_BLOCKS:
-                self._add_step(step, is_again=again_until is not None)
-                step, size, began = [], 0, block.height
-        if step:
-            self._add_step(step, is_again=again_until is not None)
-
-    def _add_step(self, blocks: Sequence[_Block], *, is_again: bool) -> None:
-        height, time_ms = blocks[-1].height, blocks[-1].time_ms
-        if _has_legs(blocks):
-            self._add_legs([block for block in blocks if isinstance(block, BlockLegs)], height, time_ms)
-            return
-        read = [block for block in blocks if isinstance(block, BlockRecords)]
+    def _add_blocks(self, blocks: Iterable[Block], first_height: int, again_until: int | None = None) -> None:
+        add_records = self._add_records if again_until is None else self._calls.add_records_again
         first_ms = min(self.starts.values()) // DAY_MS * DAY_MS
-        records = [record for block in read for record in block.records if record.start_ms >= first_ms]
-        add = self._calls.add_records_again if is_again else self._add_records
-        add(records, height, time_ms, [event for block in read for event in block.events])
-        self._complete(blocks)
-
-    def _add_legs(self, blocks: Sequence[BlockLegs], height: int, time_ms: int) -> None:
-        assert isinstance(self._calls, LegWriter)
-        legs = [leg for block in blocks for leg in block.batch.legs]
-        left_out = [record for block in blocks for record in block.batch.left_out]
-        self._calls.add_batch(Batch(legs, left_out), height, time_ms)
-        self._note_commit(len(legs) + len(left_out))
-        self._complete(blocks)
-
-    def _complete(self, blocks: Sequence[_Block]) -> None:
-        if self._new_legs is not None and (tx_ids := {tx_id for block in blocks for tx_id in block.tx_ids}):
-            self._new_legs.complete(tx_ids)
+        for step in divide_into_steps(blocks, first_height, again_until):
+            self._is_stale |= step.has_news and (again_until is None or self.is_incomplete)
+            if step.batch is not None and isinstance(self._calls, LegWriter):
+                self._calls.add_batch(step.batch, step.height, step.time_ms)
+                self._note_commit(step.size)
+            else:
+                records = [record for record in step.records if record.start_ms >= first_ms]
+                add_records(records, step.height, step.time_ms, step.events)
+            if self._new_legs is not None and step.tx_ids:
+                self._new_legs.complete(step.tx_ids)
 
     def _note_commit(self, records: int) -> None:
         self.is_incomplete |= self._has_unreadable_account
@@ -572,7 +539,7 @@ class SettlementFollower:
             self._release_ms = now_ms() + IDLE_MS
             self.pace.note_commit(time.monotonic(), records)
 
-    def _open_blocks(self, client: Client, first_height: int, *, are_new: bool = False) -> Generator[_Block]:
+    def _open_blocks(self, client: Client, first_height: int, *, are_new: bool = False) -> Generator[Block]:
         """Yield the records with partners of each final block or, if it is new and has them, its legs."""
         new_legs = self._new_legs if are_new else None
         with open_export(client, first_height) as source:
@@ -597,17 +564,6 @@ class SettlementFollower:
             self._log.info("billing difference found", **_log_fields_of(one))
         if len(differences) > LOGGED_DIFFERENCES_MAX:
             self._log.info("further billing differences", count=len(differences) - LOGGED_DIFFERENCES_MAX)
-
-
-def _size_of(block: _Block) -> int:
-    """Return how much a block adds to a step."""
-    if isinstance(block, BlockLegs):
-        return max(len(block.batch.legs) + len(block.batch.left_out), 1)
-    return len(block.records) + len(block.events)
-
-
-def _has_legs(step: Sequence[_Block]) -> bool:
-    return any(isinstance(block, BlockLegs) for block in step)
 
 
 def _open_tables(settings: SettleSettings, chain_id: bytes, member_id: str) -> CallDatabase:
