@@ -138,8 +138,9 @@ def read_partner_totals(tables: DatabaseReader, since_ms: int) -> PartnerTotals:
     return PartnerTotals(dict(calls), amounts)
 
 
-def read_month_balances(tables: DatabaseReader, first_day: int, partner: str = "") -> list[MonthBalance]:
-    """Return the balances of each month since a day, the latest first. partner: empty for all."""
+def read_month_balances(tables: DatabaseReader, day: int, partner: str = "") -> list[MonthBalance]:
+    """Return the balances of the whole month of a day and of later months, the latest first. partner: empty for all."""
+    first_day, _ = period_of(day, "month")
     rows = tables.fetch_rows(
         f"""SELECT partner, strftime(start, '%Y-%m') AS month, coalesce(currency, '') AS money, count(*),
                 count(*) FILTER ({_DIFFERS}), coalesce(sum(abs(worth)) FILTER ({_DIFFERS}), 0), {_UNKNOWN_SQL},

@@ -81,7 +81,7 @@ from ledgerd.settlement.statements.period_workbook import render_period_workbook
 from ledgerd.vault.call_destinations import CallParties
 
 BALANCE_DAYS: Final = 92
-"""Number of past days whose balances are shown."""
+"""Balances are shown for the months that these last days fall into."""
 RESPONSES_MAX: Final = 32
 """Number of responses in a cache."""
 KEEP_FACTOR: Final = 10

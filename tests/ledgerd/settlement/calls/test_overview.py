@@ -8,6 +8,7 @@ import duckdb
 import pytest
 
 from ledger.errors import ConfigError
+from ledgerd.rating.periods import period_of
 from ledgerd.settlement.calls.billing_totals import balances_by_currency, read_destination_lines
 from ledgerd.settlement.calls.call_database import CallDatabase
 from ledgerd.settlement.calls.database_schema import FORMAT_VERSION, SCHEMA
@@ -39,7 +40,13 @@ def test_amount_owed_matches_the_statement(ours: Carrier) -> None:
     (owed,) = read_month_balances(ours.tables, TODAY - 40)
     assert ([owed.ours], [owed.theirs]) == (balances_by_currency(lines, "ours"), balances_by_currency(lines, "theirs"))
     assert (owed.partner, owed.month, owed.currency) == ("bravo", "2026-12", "EUR")
-    assert read_month_balances(ours.tables, TODAY + 2) == read_month_balances(ours.tables, TODAY - 40, "charlie") == []
+    assert read_month_balances(ours.tables, TODAY + 40) == read_month_balances(ours.tables, TODAY - 40, "charlie") == []
+
+
+def test_oldest_month_is_complete(ours: Carrier) -> None:
+    first, last = period_of(TODAY, "month")
+    (whole,) = read_month_balances(ours.tables, first)
+    assert all(read_month_balances(ours.tables, day) == [whole] for day in range(first, last + 1))
 
 
 def test_top_differences_are_sorted_by_amount(ours: Carrier) -> None:
