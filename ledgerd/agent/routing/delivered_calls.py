@@ -48,6 +48,7 @@ _SCHEMA: Final = (
     ) WITHOUT ROWID""",
     f"CREATE INDEX IF NOT EXISTS long_call ON delivered_call (key & {CALL_ID_MASK}) WHERE talk_ms > {LONG_CALL_MS}",
     "CREATE TABLE IF NOT EXISTS delivery (number INTEGER PRIMARY KEY, encoded TEXT NOT NULL UNIQUE)",
+    "CREATE TABLE IF NOT EXISTS platform (number INTEGER PRIMARY KEY, tag INTEGER NOT NULL UNIQUE)",
     """CREATE TABLE IF NOT EXISTS withdrawn_side (
         setup_ms INTEGER, seconds INTEGER, partner TEXT, PRIMARY KEY (setup_ms, seconds, partner)
     ) WITHOUT ROWID""",
@@ -113,13 +114,14 @@ class DeliveredCalls:
             OR talk_ms > 0 AND (identity >> {CALLER_SHIFT}) % {1 << CALLER_BITS} IN (SELECT value FROM json_each(?)))"""  # noqa: S608 - constants
         sightings: dict[CdrName, Sighting] = {}
         with self._vault.read_connection() as db:
-            _add_rows(sightings, db.execute(by_key, (str(sorted(keys)),)))
+            platforms = _read_platforms(db)
+            _add_rows(sightings, platforms, db.execute(by_key, (str(sorted(keys)),)))
             for slot, wanted in similar.items():
                 hashes = (str([*each]) for each in wanted)
-                _add_rows(sightings, db.execute(by_hash, (*_keys_of_slot(slot), *hashes)))
+                _add_rows(sightings, platforms, db.execute(by_hash, (*_keys_of_slot(slot), *hashes)))
             originals = {name for sighting in sightings.values() for name in sighting.originals.values()}
             if missing := {key for key, _ in originals - sightings.keys()}:
-                _add_rows(sightings, db.execute(by_key, (str(sorted(missing)),)))
+                _add_rows(sightings, platforms, db.execute(by_key, (str(sorted(missing)),)))
         return sightings
 
     def keys_in_slots(self, slots: Collection[int], condition: str, values: Sequence[object]) -> list[int]:
@@ -161,10 +163,12 @@ class DeliveredCalls:
         # The result is one value, because a thread has to wait for the interpreter after each row that it fetches.
         query = "SELECT json_group_object(encoded, number) FROM json_each(?) CROSS JOIN delivery ON encoded = value"
         numbers = msgspec.json.decode(db.execute(query, (distinct,)).fetchone()[0])
-        rows = []
+        tags = {sighting.cdr.platform for sighting in sightings} - {0}
+        db.executemany("INSERT OR IGNORE INTO platform (tag) VALUES (?)", [(tag,) for tag in tags])
+        rows, platforms = [], _read_platforms(db)
         for sighting in sightings:
             own = [numbers[encoded[id(passage)]] for passage in sighting.passages] or [0]
-            values = pack_sighting(sighting)
+            values = pack_sighting(sighting, platforms)
             rows += [(*values, *pair) for pair in zip_longest(own[::2], own[1::2], fillvalue=0)]
         rows.sort(key=itemgetter(0))
         insert = f"INSERT INTO delivered_call (key, {_FINGERPRINT}, first, second) VALUES"
@@ -201,10 +205,10 @@ class DeliveredCalls:
         # Under another name, so that their copies lose them, and the same rows can be stored again.
         undo = f"UPDATE OR REPLACE delivered_call SET origin = ?, content = content + (1 << 32) WHERE {is_own}"  # noqa: S608 - constants
         with self._vault.transaction() as db:
-            released = set(db.execute(own, (pack_source(source),)))
+            released, platforms = set(db.execute(own, (pack_source(source),))), _read_platforms(db)
             suppressed = {
                 copy.name: copy.cdr.source
-                for copy in map(unpack_sighting, db.execute(copies))
+                for copy in (unpack_sighting(row, platforms) for row in db.execute(copies))
                 if copy.cdr.source != source and not released.isdisjoint(copy.originals.values())
             }
             db.execute(undo, (pack_source(UNDONE), pack_source(source)))
@@ -249,9 +253,14 @@ def _keys_of_slot(slot: int) -> tuple[int, int]:
     return first_key_at(slot << NUMBER_SLOT_BITS), first_key_at(slot + 1 << NUMBER_SLOT_BITS)
 
 
-def _add_rows(sightings: dict[CdrName, Sighting], rows: Iterable[Any]) -> None:
+def _read_platforms(db: sqlite3.Connection) -> list[int]:
+    """Return the tags of the platforms by their numbers, which begin with 1."""
+    return [0, *(tag for (tag,) in db.execute("SELECT tag FROM platform ORDER BY number"))]
+
+
+def _add_rows(sightings: dict[CdrName, Sighting], platforms: Sequence[int], rows: Iterable[Any]) -> None:
     for row in rows:
-        stored, encoded = unpack_sighting(row[:-1]), row[-1]
+        stored, encoded = unpack_sighting(row[:-1], platforms), row[-1]
         sighting = sightings.setdefault(stored.name, stored)
         sighting.originals |= stored.originals
         if encoded and (passage := decode_passage(encoded)) not in sighting.passages:

@@ -6,6 +6,7 @@ Source: docs/operate/duplicates.md.
 from __future__ import annotations
 
 import struct
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -37,7 +38,7 @@ _PORTED_FLAG: Final = 16
 _KNOWN_SOURCE_FLAG: Final = 32
 """Not set by release 1.3."""
 _PLATFORM_SHIFT: Final = 6
-"""The tag of the platform is above the flags."""
+"""Above the flags is the number of the platform in this vault. That of the first one needs no further byte."""
 SOURCE_BYTES: Final = 6
 """The column ``origin`` has the source, and then the originals. It is null for a platform's CDR that is no copy."""
 _ORIGINAL: Final = struct.Struct("<?qi")
@@ -91,12 +92,13 @@ def pack_source(source: int) -> bytes:
     return source.to_bytes(SOURCE_BYTES, signed=True)
 
 
-def pack_sighting(sighting: Sighting) -> Columns:
-    """Return the columns of ``delivered_call`` that do not describe a delivery."""
+def pack_sighting(sighting: Sighting, platforms: Sequence[int]) -> Columns:
+    """Return the columns of ``delivered_call`` that do not describe a delivery. platforms: the tags by number."""
     cdr, origin = sighting.cdr, None
     identity = cdr.called << CALLED_SHIFT | cdr.caller << CALLER_SHIFT | cdr.ring_s << _RING_SHIFT | cdr.identity
     flags = _KNOWN_SOURCE_FLAG | cdr.call_id_form | cdr.is_attempt * _ATTEMPT_FLAG
-    flags |= cdr.has_whole_minutes * _MINUTES_FLAG | cdr.is_ported * _PORTED_FLAG | cdr.platform << _PLATFORM_SHIFT
+    flags |= cdr.has_whole_minutes * _MINUTES_FLAG | cdr.is_ported * _PORTED_FLAG
+    flags |= platforms.index(cdr.platform) << _PLATFORM_SHIFT
     if cdr.source != PLATFORM or sighting.originals:
         originals = [_ORIGINAL.pack(direction == INCOMING, *name) for direction, name in sighting.originals.items()]
         origin = b"".join([pack_source(cdr.source), *originals])
@@ -104,7 +106,7 @@ def pack_sighting(sighting: Sighting) -> Columns:
     return cdr.key, offset, cdr.talk_ms, identity, cdr.outcome, sighting.name[1], cdr.trunks, origin
 
 
-def unpack_sighting(columns: Columns) -> Sighting:
+def unpack_sighting(columns: Columns, platforms: Sequence[int]) -> Sighting:
     """Reverse ``pack_sighting``. A row of release 1.3 has numbers and a kind of source only if it was answered."""
     key, offset, talk_ms, identity, outcome, content, trunks, origin = columns
     flags, offset_ms = divmod(offset, 1 << KEY_SLOT_BITS)
@@ -130,7 +132,7 @@ def unpack_sighting(columns: Columns) -> Sighting:
         is_attempt=bool(flags & _ATTEMPT_FLAG),
         has_whole_minutes=bool(flags & _MINUTES_FLAG),
         is_ported=bool(flags & _PORTED_FLAG),
-        platform=flags >> _PLATFORM_SHIFT,
+        platform=platforms[flags >> _PLATFORM_SHIFT],
     )
     sides = _ORIGINAL.iter_unpack(origin[SOURCE_BYTES:]) if origin else ()
     originals = {INCOMING if is_incoming else OUTGOING: (key, content) for is_incoming, key, content in sides}
