@@ -57,7 +57,7 @@ _ROWS_PER_COMPARISON: Final = 2_000
 """The cost of a row under one alignment, in the units of ``Budget``; the next is that of an earlier call."""
 _ROWS_PER_CALL: Final = 300
 _EXCUSED_SLOTS: Final = 3
-"""An overlap may begin with unanswered calls, which are no evidence."""
+"""An overlap may begin with unanswered calls, which do not count as evidence."""
 
 
 class Match(NamedTuple):
