@@ -25,7 +25,6 @@ from ledgerd.settlement.calls.called_numbers import (
     settle_known_direction,
     with_known_number,
 )
-from ledgerd.settlement.calls.duplicates import is_other_number
 from ledgerd.settlement.calls.left_out import count_left_out, left_out_of
 from ledgerd.settlement.calls.partner_records import ChainEvent, RecordToMatch
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
@@ -33,6 +32,7 @@ from ledgerd.settlement.calls.ported_calls import find_ported_numbers, store_por
 from ledgerd.settlement.calls.rereading import KnownNumber, find_known_numbers, reread_height, select_for_rereading
 from ledgerd.settlement.legs.erased_calls import KeptNumber
 from ledgerd.settlement.legs.making import BilledCall, LegMaker, warn_of_missing_prices
+from ledgerd.settlement.legs.repeated_legs import find_repeated_legs
 
 FindBilled = Callable[[str, Sequence[Leg]], Mapping[str, BilledCall]]
 """Returns by record how some calls with a partner were last billed."""
@@ -98,7 +98,7 @@ class LegWriter:
         tables, legs = self._tables, batch.legs
         last_id, is_rereading = tables.read_position().last_id, reread_height(tables) is not None
         try:
-            duplicates = self._find_duplicates(legs, last_id, time_ms, is_rereading=is_rereading)
+            duplicates = find_repeated_legs(tables, legs, last_id, time_ms, is_rereading=is_rereading)
             billed = [leg for index, leg in enumerate(legs) if index not in duplicates]
             with tables.transaction():
                 if legs:
@@ -115,12 +115,6 @@ class LegWriter:
         except (duckdb.Error, sqlite3.Error, OSError) as error:
             reason = str(error).partition("\n")[0]
             raise StoreError(f"cannot write to the settlement database: {reason}") from None
-
-    def _find_duplicates(self, legs: Sequence[Leg], last_id: int, time_ms: int, *, is_rereading: bool) -> set[int]:
-        if not legs:
-            return set()
-        repeats = self._tables.duplicates.find(legs, last_id + len(legs), time_ms, is_reread=is_rereading)
-        return {index for index, doubts in repeats.items() if not is_other_number(doubts, legs[index].minutes)}
 
     def _rebuild(self, records: Sequence[RecordToMatch], moved: Mapping[_Place, KnownNumber]) -> Batch:
         """Return the batch of some records, from the vault and from what is known of erased numbers."""
