@@ -36,12 +36,19 @@ class ReadCall(NamedTuple):
     trunks: Sequence[Trunk] = ()
 
     @classmethod
-    def of(cls, call: SourceCall, route: Route, numbers: NumberReader, trunks: Sequence[Trunk] = ()) -> ReadCall:
-        """Read the numbers of a call. Those of a sensitive call must not be passed on."""
+    def of(
+        cls,
+        call: SourceCall,
+        route: Route,
+        numbers: NumberReader,
+        trunks: Sequence[Trunk] = (),
+        sides: CallSides | None = None,
+    ) -> ReadCall:
+        """Read the numbers of a call. Those of a sensitive call must not be passed on. sides: if already read."""
         if call.is_sensitive or not route.routes:
-            sides = INCOMING, OUTGOING
-            return cls(call, route, dict.fromkeys(sides, CalledNumber()), dict.fromkeys(sides, ""), trunks)
-        called = numbers.read_called(CallSides.of_call(call), route.matched, call.caller)
+            ends = INCOMING, OUTGOING
+            return cls(call, route, dict.fromkeys(ends, CalledNumber()), dict.fromkeys(ends, ""), trunks)
+        called = numbers.read_called(sides or CallSides.of_call(call), route.matched, call.caller)
         return cls(call, route, called, numbers.read_callers(call, route.matched), trunks)
 
     def sides(self) -> list[tuple[CallRoute, str, CalledNumber]]:
@@ -100,10 +107,10 @@ def examine(
     call: SourceCall, table: RoutingTable, now_ms: int, *, region: str, usual_format: Callable[[str], str | None]
 ) -> tuple[ReadCall, Examination]:
     """Match a new call's trunks, and read its numbers."""
-    matcher, evidence = table.references.matcher, EvidenceRecorder(usual_format)
-    trunks, key = trunks_of_call(call), matcher.key_of(CallSides.of_call(call))
+    matcher, evidence, sides = table.references.matcher, EvidenceRecorder(usual_format), CallSides.of_call(call)
+    trunks, key = trunks_of_call(call), matcher.key_of(sides)
     route = table.route_new(call, trunks, matcher.resolve(key), now_ms)
-    read = ReadCall.of(call, route, NumberReader(region, evidence), trunks)
+    read = ReadCall.of(call, route, NumberReader(region, evidence), trunks, sides)
     return read, Examination(trunks, key, read.called, read.callers, evidence.assumed, evidence.shown)
 
 
@@ -136,7 +143,8 @@ def judge_calls(calls: Sequence[ReadCall], price_calls: PriceCalls, table: Routi
 
 def _judge(read: ReadCall, prices: dict[QuotedCall, Quote | None], table: RoutingTable, now_ms: int) -> Verdict:
     verdict, is_answered = Verdict({}, []), talk_seconds(read.call) > 0
-    for route, direction, called in read.sides():
+    for route, direction in zip(read.route.routes, read.route.directions, strict=True):
+        called = read.called[direction]
         likeliest = called.number or next((reading.number for reading in called.readings), "")
         verdict.sides[route.side] = read.side_with(direction, likeliest)
         if not is_answered or not (called.is_in_doubt or read.route.unknown_side):

@@ -48,7 +48,7 @@ def leg_direction(cdr: Mapping[str, object]) -> Direction:
 
     Empty for a CDR that describes a whole call.
     """
-    if isinstance(cdr.get("variables"), Mapping):
+    if "variables" in cdr and isinstance(cdr["variables"], Mapping):
         return reported_direction(cdr) or (OUTGOING if is_b_leg(cdr) else "")
     origin = cdr.get("h323-call-origin")
     if isinstance(origin, str) and not any(cdr.get(name) for name in _RADIUS_INGRESS_ADDRESSES):

@@ -5,10 +5,15 @@ Source: docs/operate/trunks.md, "Number formats".
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
+from functools import lru_cache
 from os.path import commonprefix
-from typing import Final, NamedTuple
+from typing import Final
 from zlib import crc32
+
+import msgspec
+from msgspec.structs import replace
 
 from ledgerd.cdr.numbers import DIGITS_MIN, NATIONAL_DIGITS_MAX, PREFIXED_DIGITS_MIN, find_callee
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
@@ -39,11 +44,12 @@ from ledgerd.cdr.trunks.number_formats import (
 from ledgerd.tables.phone_numbers import national_lengths
 
 _NO_TRUNK: Final = TrunkRule("", "")
+_LEAD: Final = re.compile("|".join((*EXIT_CODES, "0")))
 SURPLUS_DIGITS: Final = 3
 """A number that is too long by fewer digits than this may be of a new range, or have an extension."""
 
 
-class CalledNumber(NamedTuple):
+class CalledNumber(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The called number at one side of a call."""
 
     dialled: str = ""
@@ -61,16 +67,26 @@ class CalledNumber(NamedTuple):
         return bool(self.digits) and not self.number
 
 
-class _Side(NamedTuple):
+class _Side(msgspec.Struct, frozen=True, gc=False):
     """A trunk in one direction."""
 
     rule: TrunkRule
     direction: str
 
     def evidence_key(self, digits: str) -> str:
-        """Return the key for its numbers that begin alike. An assigned trunk's name may be personal data."""
-        lead, rule = next((code for code in (*EXIT_CODES, "0") if digits.startswith(code)), ""), self.rule
-        return f"{rule.partner} {crc32(rule.name.encode()) & 0xFFFF} {self.direction} {lead}" if rule.partner else ""
+        """Return the key for its numbers that begin alike."""
+        rule, lead = self.rule, _LEAD.match(digits)
+        return (
+            _evidence_prefix(rule.partner, rule.name, self.direction) + (lead[0] if lead else "")
+            if rule.partner
+            else ""
+        )
+
+
+@lru_cache(maxsize=4_096)
+def _evidence_prefix(partner: str, trunk: str, direction: str) -> str:
+    # An assigned trunk's name may be personal data.
+    return f"{partner} {crc32(trunk.encode()) & 0xFFFF} {direction} "
 
 
 class NumberReader:
@@ -93,7 +109,7 @@ class NumberReader:
             # The CDR has only the number that was received, or it was passed on unchanged.
             if sides.dialled and (sides.request_uri or sides.dial_target) and _formats_disagree(received, sent):
                 readings = (read_as(received.digits, rule.number_format) for rule in (inward, outward))
-                return {INCOMING: received._replace(number="", readings=list(filter(None, readings))), OUTGOING: sent}
+                return {INCOMING: replace(received, number="", readings=list(filter(None, readings))), OUTGOING: sent}
             sent = received
         elif sent.dialled == received.dialled and not _describes_numbers(inward):
             received = sent
@@ -117,7 +133,7 @@ class NumberReader:
         is_trusted = bool(sides.dialled) or (received.is_in_doubt and _ends_alike(received, sent))
         is_sent_elsewhere = bool(sent.number) or (sent.is_in_doubt and not _ends_alike(received, sent))
         if not received.digits or (is_sent_elsewhere and not is_trusted):
-            received = sent._replace(dialled=received.dialled or sent.dialled)
+            received = replace(sent, dialled=received.dialled or sent.dialled)
         return {INCOMING: received, OUTGOING: sent if sent.digits else received}
 
     def read_callers(self, call: SourceCall, matched: MatchedTrunks) -> dict[str, str]:
@@ -166,7 +182,7 @@ class NumberReader:
         trunk = side.evidence_key(called.digits)
         usual = self.evidence.usual_format(trunk)
         if usual and other.number and international_number(called.digits, usual) == other.number:
-            return called._replace(number=other.number, readings=())
+            return replace(called, number=other.number, readings=())
         regions = [self.region, usual.partition(":")[2], region_of(other.number)]
         readings = find_readings(called.digits, dict.fromkeys(regions))
         if confirmed := [each for each in readings if each.number == other.number]:
@@ -174,21 +190,21 @@ class NumberReader:
         readings = find_readings(called.digits, dict.fromkeys(regions[:2]))
         best_fit = readings[0].fit if readings else IMPOSSIBLE
         if best_fit < VALID and not side.rule.is_declared and (number := _behind_prefix(called, other)):
-            return called._replace(number=number)
+            return replace(called, number=number)
         readings = _with_suggested_countries(readings, called.digits, other.digits, caller)
         plausible = _plausible_readings(readings, international_number(called.digits, usual) if usual else "")
         if len(plausible) > 1:
-            return called._replace(readings=plausible)
+            return replace(called, readings=plausible)
         if plausible and plausible == [each for each in readings if each.fit == VALID]:
             return self._accept(called, plausible[0], trunk)
         if plausible and (plausible[0].number_format == usual or _shows_format(called.digits, plausible[0])):
-            return called._replace(number=plausible[0].number)
-        return called._replace(readings=readings)
+            return replace(called, number=plausible[0].number)
+        return replace(called, readings=readings)
 
     def _accept(self, called: CalledNumber, reading: Reading, trunk: str) -> CalledNumber:
         if trunk:
             self.evidence.add(trunk, reading.number_format)
-        return called._replace(number=reading.number, readings=())
+        return replace(called, number=reading.number, readings=())
 
 
 def _rule_at(matched: MatchedTrunks, side: str) -> TrunkRule:
@@ -215,14 +231,15 @@ def _overrides_profile(written: str, by_profile: str, inward: TrunkRule, outward
 
 def _as_declared(candidates: Sequence[str], rule: TrunkRule) -> CalledNumber:
     """Remove the tech prefix, and read the number if it has a plus or is in the trunk's format."""
+    tech_prefix, number_format = rule.tech_prefix, rule.number_format
     for dialled in candidates:
-        rest = remove_prefix(dialled, rule.tech_prefix, rule.number_format) if rule.tech_prefix else dialled
-        bare = rest if rest and rest.removeprefix("+").isdecimal() else SEPARATED_PREFIX.sub("", rest or "")
+        rest = remove_prefix(dialled, tech_prefix, number_format) if tech_prefix else dialled
+        is_bare = rest is not None and rest.removeprefix("+").isdecimal()
+        bare = rest if rest and is_bare else SEPARATED_PREFIX.sub("", rest or "")
         digits = rest if rest and rule.is_declared else bare
-        if len(bare) >= DIGITS_MIN and bare.removeprefix("+").isdecimal():
-            has_format = rule.number_format or digits.startswith("+")
-            number = international_number(digits, rule.number_format) if has_format else ""
-            is_misread = rule.number_format.startswith(NATIONAL) and _is_only_international(digits, number)
+        if len(bare) >= DIGITS_MIN and (is_bare or bare.removeprefix("+").isdecimal()):
+            number = international_number(digits, number_format) if number_format or digits[0] == "+" else ""
+            is_misread = number_format.startswith(NATIONAL) and _is_only_international(digits, number)
             return CalledNumber(dialled, digits, "" if is_misread else number)
     return CalledNumber()
 
@@ -247,7 +264,7 @@ def _with_country_of(called: CalledNumber, other: CalledNumber) -> CalledNumber:
     region = region_of(other.number)
     national = read_as(called.digits, NATIONAL + region) if region else None
     is_confirmed = national is not None and national.fit == VALID and national.number == other.number
-    return called._replace(number=other.number) if is_confirmed else called
+    return replace(called, number=other.number) if is_confirmed else called
 
 
 def _unless_prefixed(called: CalledNumber, other: CalledNumber, rule: TrunkRule) -> CalledNumber:
@@ -260,7 +277,7 @@ def _unless_prefixed(called: CalledNumber, other: CalledNumber, rule: TrunkRule)
         is_prefixed = digits.endswith(other.number[1:]) or fit_of(digits) < fit_of(other.number[1:])
     else:
         is_prefixed = len(digits) >= PREFIXED_DIGITS_MIN + SURPLUS_DIGITS and _has_surplus_digits(digits)
-    return called._replace(number="") if is_prefixed else called
+    return replace(called, number="") if is_prefixed else called
 
 
 def _has_surplus_digits(digits: str) -> bool:

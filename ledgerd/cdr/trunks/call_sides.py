@@ -5,8 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import Final
 from urllib.parse import unquote
+
+import msgspec
+from msgspec.structs import replace
 
 from ledgerd.cdr.joining import call_documents
 from ledgerd.cdr.numbers import DIGITS_MIN
@@ -26,7 +29,18 @@ _AS_WRITTEN: Final = "called_as_written"
 _FAR_END_PORT: Final = ("variables", "sip_network_port")
 
 
-class CallSides(NamedTuple):
+class _Signalled(msgspec.Struct, gc=False):
+    """What matching a call's trunks and reading its numbers ask for several times."""
+
+    fields: Mapping[str, object]
+    own_leg: str
+    """The CDR's ``leg_direction``."""
+    received_uri: str = ""
+    dialled: str = ""
+    dial_target: str = ""
+
+
+class CallSides(msgspec.Struct, gc=False):
     """The parts of a call that its trunks are recognised by. They are named as in ``SourceCall``."""
 
     source_address: str
@@ -40,6 +54,7 @@ class CallSides(NamedTuple):
     """``OutgoingSide.callee``. If it is set, ``callee`` is the number that was received."""
     setup_ms: int = 0
     """Decides between the partners that have had a trunk."""
+    _signalled: _Signalled | None = None
 
     @classmethod
     def of_call(cls, call: SourceCall) -> CallSides:
@@ -63,7 +78,7 @@ class CallSides(NamedTuple):
     def as_written(self) -> CallSides:
         """Return an export's call with the number in its row, instead of that number as the file's profile reads it."""
         written = dial_string(self.field((_AS_WRITTEN,)) or "") if _AS_WRITTEN in self.raw else ""
-        return self._replace(callee=written, is_recorded=False) if written else self
+        return replace(self, callee=written, is_recorded=False, _signalled=None) if written else self
 
     def address(self, side: str) -> str:
         """Return the IP address at a side; empty if it is unknown."""
@@ -73,53 +88,55 @@ class CallSides(NamedTuple):
 
     def port(self, side: str) -> str | None:
         """Return the SIP port at a side; None if it is unknown."""
-        is_own_leg = leg_direction(parse_cdr(self.raw)) == side
+        is_own_leg = (self._signalled or self._read()).own_leg == side
         return self.field(_PORT_FIELDS[side]) or (self.field(_FAR_END_PORT) if is_own_leg else None)
 
     def field(self, path: Sequence[str]) -> str | None:
         """Return the value of a CDR field, which may be nested; None if there is no such field."""
-        value: object = parse_cdr(self.raw)
-        for name in path:
-            if isinstance(value, list):
-                # A list of FreeSWITCH's call flows, of which the first is the latest.
-                value = value[0] if value else None
-            value = value.get(name) if isinstance(value, dict) else None
-        return str(value) if isinstance(value, str | int) else None
+        return _field_in((self._signalled or self._read()).fields, path)
 
     @property
     def received_uri(self) -> str:
         """The Request-URI as a proxy received it; empty if the CDR does not have it."""
-        return (self.field(("dialled",)) or "") if "dialled" in self.raw else ""
+        return (self._signalled or self._read()).received_uri
 
     @property
     def dialled(self) -> str:
         """The number as it was received, if the CDR has that besides the one that was sent on."""
-        if self.sent:
-            return dial_string(self.callee)
-        if request_uri := self.received_uri:
-            return dial_string(request_uri)
-        return dial_string(self.field(("dst",)) or "") if self.dial_target else ""
+        return (self._signalled or self._read()).dialled
 
     @property
     def dial_target(self) -> str:
         """The number that was sent on, if the CDR has it apart from a Request-URI; else empty."""
+        return (self._signalled or self._read()).dial_target
+
+    def _read(self) -> _Signalled:
+        fields = parse_cdr(self.raw)
+        read = self._signalled = _Signalled(fields, leg_direction(fields))
+        if "dialled" in fields:
+            read.received_uri = _field_in(fields, ("dialled",)) or ""
         if self.sent:
-            return dial_string(self.sent)
-        if "lastdata" not in self.raw or self.field(("lastapp",)) != "Dial":
-            return ""
-        return number_sent_by_dial(self.field(("lastdata",)) or "", self.field(("dstchannel",)) or "")
+            read.dial_target, read.dialled = dial_string(self.sent), dial_string(self.callee)
+            return read
+        if fields.get("lastapp") == "Dial" and "lastdata" in fields:
+            arguments, channel = (_field_in(fields, (name,)) or "" for name in ("lastdata", "dstchannel"))
+            read.dial_target = number_sent_by_dial(arguments, channel)
+        if read.received_uri:
+            read.dialled = dial_string(read.received_uri)
+        elif read.dial_target:
+            read.dialled = dial_string(_field_in(fields, ("dst",)) or "")
+        return read
 
     def called(self, side: str, *, seeks_prefix: bool = True) -> list[str]:
         """Return the dial strings that may have been used at a side, the likeliest first.
 
         seeks_prefix: if the CDR has no field for the number that was sent, search all of its fields.
         """
-        if side == INCOMING and (dialled := self.dialled):
-            return [dialled]
-        if side == OUTGOING and (target := self.dial_target):
-            return [target]
+        read = self._signalled or self._read()
+        if stated := read.dialled if side == INCOMING else read.dial_target:
+            return [stated]
         callee, requested = dial_string(self.callee), dial_string(self.request_uri)
-        own_leg = leg_direction(parse_cdr(self.raw)) if requested else ""
+        own_leg = read.own_leg if requested else ""
         if self.is_recorded:
             candidates = self._spellings_of(callee)
         elif own_leg == side:
@@ -137,6 +154,16 @@ class CallSides(NamedTuple):
         """Return the dial strings in the CDR that end like a number."""
         texts = _DIAL_STRINGS.findall(unquote(self.raw)) if number else []
         return [text for text in texts if text.endswith(number[-DIGITS_MIN:])]
+
+
+def _field_in(fields: Mapping[str, object], path: Sequence[str]) -> str | None:
+    value: object = fields
+    for name in path:
+        if isinstance(value, list):
+            # A list of FreeSWITCH's call flows, of which the first is the latest.
+            value = value[0] if value else None
+        value = value.get(name) if isinstance(value, dict) else None
+    return str(value) if isinstance(value, (str, int)) else None
 
 
 def bare_address(text: str) -> str:
@@ -161,12 +188,11 @@ def parse_call_documents(raw: str) -> Sequence[Mapping[str, object]]:
 
 
 @lru_cache(maxsize=1)
-def parse_cdr(raw: str) -> dict[str, object]:
+def parse_cdr(raw: str) -> Mapping[str, object]:
     """Return the fields of a call's documents. If several have a field, the first value that is not empty counts."""
-    first, *others = parse_call_documents(raw) or [{}]
-    fields = dict(first)
+    fields, *others = parse_call_documents(raw) or [{}]
     for parsed in others:
-        fields |= {name: value for name, value in parsed.items() if fields.get(name) in (None, "")}
+        fields = {**fields} | {name: value for name, value in parsed.items() if fields.get(name) in (None, "")}
     return fields
 
 

@@ -5,7 +5,7 @@ Source: docs/operate/trunks.md, "Number formats".
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 CERTAIN_NUMBERS: Final = 5
@@ -25,28 +25,34 @@ class FormatEvidence:
 
     def __init__(self, counts: dict[str, dict[str, int]] | None = None) -> None:
         self.counts, self.has_news = counts or {}, False
+        self._usual = {trunk: _usual_format_in(own) for trunk, own in self.counts.items()}
 
     def add(self, trunk: str, number_format: str) -> None:
         """Count a number that fits only one format."""
         before, counts = self.usual_format(trunk), self.counts.get(trunk, {})
-        if sum(counts.values()) >= COUNTED_MAX:
+        if is_halved := sum(counts.values()) >= COUNTED_MAX:
             counts = {name: count // 2 for name, count in counts.items()}
-        self.counts[trunk] = counts | {number_format: counts.get(number_format, 0) + 1}
-        self.has_news |= self.usual_format(trunk) not in {"", before}
+        counts = self.counts[trunk] = counts | {number_format: counts.get(number_format, 0) + 1}
+        if number_format != before or is_halved:
+            self._usual[trunk] = _usual_format_in(counts)
+            self.has_news |= self._usual[trunk] not in {"", before}
 
     def usual_format(self, trunk: str) -> str:
         """Return the format of nearly all of a trunk's numbers; empty if there is none."""
-        counts = self.counts.get(trunk, {})
-        needed = max(CERTAIN_NUMBERS, sum(counts.values()) * CERTAIN_PERCENT / 100)
-        return next((name for name, count in counts.items() if count >= needed), "")
+        return self._usual.get(trunk, "")
 
     def usual_formats(self) -> dict[str, str]:
         """Return the usual format of each trunk that has one. Another thread may be adding numbers."""
-        return {trunk: usual for trunk in list(self.counts) if (usual := self.usual_format(trunk))}
+        return {trunk: usual for trunk, usual in self._usual.copy().items() if usual}
 
     def copy(self) -> FormatEvidence:
         """Return a copy, for trying calls without counting them."""
         return FormatEvidence(dict(self.counts))
+
+
+def _usual_format_in(counts: Mapping[str, int]) -> str:
+    needed = max(CERTAIN_NUMBERS, sum(counts.values()) * CERTAIN_PERCENT / 100)
+    return next((name for name, count in counts.items() if count >= needed), "")
 
 
 class EvidenceRecorder(FormatEvidence):
@@ -58,7 +64,7 @@ class EvidenceRecorder(FormatEvidence):
     """
 
     def __init__(self, usual_format: Callable[[str], str | None]) -> None:
-        super().__init__()
+        self.counts, self.has_news, self._usual = {}, False, {}
         self._usual_format = usual_format
         self.assumed: dict[str, str] = {}
         self.shown: list[tuple[str, str]] = []

@@ -5,9 +5,11 @@ Source: docs/operate/trunks.md, "Which trunk wins".
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import Final, NamedTuple
+
+import msgspec
 
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, far_end_direction
 from ledgerd.cdr.trunks.call_sides import CallSides, is_outgoing_leg, parse_cdr
@@ -75,6 +77,17 @@ MatchKey = tuple[tuple[_Match, ...], bool, bool]
 """All that decides a call's trunks: its matches, and whether it is an attempt or a leg that the platform placed."""
 
 
+class _Candidate(msgspec.Struct, frozen=True, gc=False):
+    """A rule whose address and direction fit one side of a call, with the conditions that are tested first."""
+
+    rule: TrunkRule
+    match: _Match
+    since_ms: int
+    until_ms: int
+    port: str
+    tech_prefix: str
+
+
 class TrunkMatcher:
     """Compares calls with trunks."""
 
@@ -85,6 +98,7 @@ class TrunkMatcher:
         self._assigned_fields = [index for index in anywhere if not rules[index].is_declared]
         self._at_any_address = [index for index in anywhere if rules[index].is_declared]
         self._by_address: dict[str, list[int]] = {}
+        self._by_side: dict[tuple[str, str], list[_Candidate]] = {}
         self._decided: dict[MatchKey, MatchedTrunks] = {}
         self._winners: dict[tuple[int, ...], list[TrunkRule]] = {}
 
@@ -127,31 +141,44 @@ class TrunkMatcher:
             indexes = self._by_address[text] = indexes + self._at_any_address
         return indexes
 
-    def _find_matches(self, sides: CallSides) -> Iterator[_Match]:
-        for side in _SIDES:
-            called, matching = None, dict[int, TrunkRule]()
-            for index in self._candidates_at(sides.address(side)):
-                rule = self.rules[index]
-                if not rule.since_ms <= sides.setup_ms < rule.until_ms:
+    def _candidates_for(self, address: str, side: str) -> list[_Candidate]:
+        if (candidates := self._by_side.get((address, side))) is None:
+            if len(self._by_side) >= CACHED_MAX:
+                self._by_side.clear()
+            rules = ((index, self.rules[index]) for index in self._candidates_at(address))
+            candidates = self._by_side[address, side] = [
+                _Candidate(rule, (index, side), rule.since_ms, rule.until_ms, str(rule.port or ""), rule.tech_prefix)
+                for index, rule in rules
+                if rule.direction in {"", side}
+            ]
+        return candidates
+
+    def _match_side(self, sides: CallSides, side: str) -> list[_Match]:
+        called, matching, setup_ms = None, list[_Candidate](), sides.setup_ms
+        for each in self._candidates_for(sides.address(side), side):
+            if not each.since_ms <= setup_ms < each.until_ms or (each.port and sides.port(side) != each.port):
+                continue
+            if each.tech_prefix:
+                called = sides.as_written().called(side) if called is None else called
+                if not _has_prefix(called, each.rule):
                     continue
-                if rule.direction not in {"", side} or (rule.port and sides.port(side) != str(rule.port)):
-                    continue
-                if rule.tech_prefix:
-                    called = sides.as_written().called(side) if called is None else called
-                    if not _has_prefix(called, rule):
-                        continue
-                if not rule.fields or _has_fields(sides, rule):
-                    matching[index] = rule
-            for index, rule in matching.items():
-                if (
-                    not called
-                    or len(matching) == 1
-                    or not any(_cuts_into_number(rule, other, called) for other in matching.values())
-                ):
-                    yield index, side
+            if not each.rule.fields or _has_fields(sides, each.rule):
+                matching.append(each)
+        if len(matching) == 1:
+            return [matching[0].match]
+        return [
+            each.match
+            for each in matching
+            if not called or not any(_cuts_into_number(each.rule, other.rule, called) for other in matching)
+        ]
+
+    def _find_matches(self, sides: CallSides) -> list[_Match]:
+        matches = self._match_side(sides, INCOMING) + self._match_side(sides, OUTGOING)
         for index in self._assigned_fields:
             if _has_fields(sides, rule := self.rules[index]):
-                yield index, far_end_direction(parse_cdr(sides.raw), rule.fields[0].path[-1]) or rule.direction
+                side = far_end_direction(parse_cdr(sides.raw), rule.fields[0].path[-1]) or rule.direction
+                matches.append((index, side))
+        return matches
 
     def _decide(self, matches: Sequence[_Match], *, is_attempt: bool, is_placed: bool) -> MatchedTrunks:
         """is_placed: whether the CDR describes only a leg that the platform placed."""

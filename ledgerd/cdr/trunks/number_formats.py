@@ -8,8 +8,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from functools import cache, lru_cache
-from typing import Final, NamedTuple
+from operator import attrgetter
+from typing import Final
 from urllib.parse import unquote
+
+import msgspec
 
 from ledgerd.cdr.numbers import (
     CACHED_PARTIES,
@@ -19,6 +22,7 @@ from ledgerd.cdr.numbers import (
     is_valid_by_chance,
     keep_compiled_plans,
 )
+from ledgerd.cdr.trunks.ranges_in_use import is_in_use
 
 INTERNATIONAL: Final = "international"
 EXIT_CODES: Final = ("00", "011")
@@ -33,8 +37,8 @@ SEPARATED_PREFIX: Final = re.compile(r".*[#*]|.+(?=\+)")
 """Matches a tech prefix whose end is marked."""
 
 _BLOCK_ENDING: Final = "1234"
-"""Stands for the last digits of a long number, which numbering plans ignore. The library takes 50 us for a number, so
-its results are cached by block."""
+"""Stands for the last digits of a long number, which numbering plans ignore. The library takes 50 us to parse
+one, so results are cached by block."""
 
 _NOTHING: Final = "(?!)"
 _PLAIN: Final = re.compile(r"(?:sip:)?(\+?[0-9]{7,32})(?:@[^;<]*)?")
@@ -45,7 +49,7 @@ _SPACING: Final = re.compile(r"\(0\)|[ .()/-]")
 _NOT_A_DIAL_STRING: Final = re.compile(r";phone-context=|;ext=|^(?:sips?:)?[0-9]{1,3}(?:\.[0-9]{1,3}){3}(?![0-9.@])")
 
 
-class Reading(NamedTuple):
+class Reading(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A number as it is understood under one format."""
 
     number_format: str
@@ -98,7 +102,7 @@ def remove_prefix(dialled: str, tech_prefix: str, number_format: str) -> str | N
 
 def fit_of(digits: str) -> int:
     """Return how well digits that begin with a country code fit that country's numbering plan."""
-    return _fit_by_library(_block_of(digits)) if DIGITS_MIN <= len(digits) <= DIGITS_MAX else IMPOSSIBLE
+    return _fit_of_block(_block_of(digits)) if DIGITS_MIN <= len(digits) <= DIGITS_MAX else IMPOSSIBLE
 
 
 def _block_of(digits: str) -> str:
@@ -106,16 +110,12 @@ def _block_of(digits: str) -> str:
 
 
 @lru_cache(maxsize=CACHED_PARTIES)
-def _fit_by_library(digits: str) -> int:
-    import phonenumbers as library
-
-    keep_compiled_plans()
-    code = country_code_of(digits)
-    national = digits.removeprefix(code)
-    if not code:
+def _fit_of_block(digits: str) -> int:
+    if not (code := country_code_of(digits)):
         return IMPOSSIBLE
-    number = library.PhoneNumber(int(code), int(national), italian_leading_zero=national.startswith("0"))
-    if library.is_valid_number(number):
+    national = digits.removeprefix(code)
+    # Several leading zeros count as one.
+    if is_in_use(int(code), "0" * national.startswith("0") + str(int(national))):
         return VALID
     return POSSIBLE if has_possible_length(digits) else IMPOSSIBLE
 
@@ -166,11 +166,12 @@ def international_number(dialled: str, number_format: str) -> str:
     digits = dialled.removeprefix("+")
     if not digits.isdecimal():
         return ""
-    if not dialled.startswith("+") and number_format.startswith(NATIONAL):
+    is_international = number_format == INTERNATIONAL or len(digits) < len(dialled)
+    if not is_international and number_format.startswith(NATIONAL):
         block, region = _block_of(digits), number_format.removeprefix(NATIONAL)
         block = _after_exit_code(block, region) or _complete_national(block, region)
         digits = block and block[: -len(_BLOCK_ENDING)] + digits[-len(_BLOCK_ENDING) :]
-    elif not dialled.startswith("+") and number_format in EXIT_CODES:
+    elif not is_international and number_format in EXIT_CODES:
         digits = digits.removeprefix(number_format) if digits.startswith(number_format) else ""
     return f"+{digits}" if DIGITS_MIN <= len(digits) <= DIGITS_MAX and not digits.startswith("0") else ""
 
@@ -204,6 +205,7 @@ def _national_prefix_pattern(code: str) -> re.Pattern[str]:
 def _complete_national(digits: str, region: str) -> str:
     import phonenumbers as library
 
+    keep_compiled_plans()
     try:
         number = library.parse(digits, region)
     except library.NumberParseException:
@@ -232,4 +234,4 @@ def find_readings(dialled: str, regions: Iterable[str]) -> list[Reading]:
     for number_format in (INTERNATIONAL, *EXIT_CODES, *(NATIONAL + region for region in regions if region)):
         if (reading := read_as(dialled, number_format)) is not None:
             by_number.setdefault(reading.number, reading)
-    return sorted(by_number.values(), key=lambda reading: -reading.fit)
+    return sorted(by_number.values(), key=attrgetter("fit"), reverse=True)

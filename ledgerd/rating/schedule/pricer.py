@@ -9,7 +9,7 @@ Source: docs/settle/rate-decks.md.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Final
+from typing import Final, cast
 
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import CALLERS_FROM
@@ -80,14 +80,17 @@ class Pricer:
         """
         digits = digits.lstrip("0")
         for length in self._lengths:
-            best, best_rank = None, _INT64_MAX
-            for rate in self._rates_of(digits[:length]) or ():
+            if not (rates := self._rates_of(digits[:length])):
+                continue
+            best, best_rank, met, met_upload = None, _INT64_MAX, cast("Sequence[str]", ()), -1
+            for rate in rates:
                 if not rate.from_ms <= answer_ms < rate.until_ms:
                     continue
                 if not rate.condition:
                     best = best or rate
                     continue
-                met = self._test_of(rate.upload)(dialled or digits, origin, answer_ms)
+                if rate.upload != met_upload:
+                    met, met_upload = self._test_of(rate.upload)(dialled or digits, origin, answer_ms), rate.upload
                 if rate.condition in met and (rank := met.index(rate.condition)) < best_rank:
                     best, best_rank = rate, rank
             if best is not None:

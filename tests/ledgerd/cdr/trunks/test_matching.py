@@ -4,6 +4,7 @@ import json
 from itertools import permutations
 
 import pytest
+from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
@@ -53,7 +54,7 @@ def test_assigned_pattern_for_a_tech_prefix_wins_over_a_shared_address():
 
 
 def test_failed_attempt_has_no_incoming_side():
-    assert references_of([("a", {"tech_prefix": "7702"})]).match(CALL._replace(is_attempt=True)).trunks == ()
+    assert references_of([("a", {"tech_prefix": "7702"})]).match(replace(CALL, is_attempt=True)).trunks == ()
 
 
 def test_sensitive_number_is_recognised_behind_a_tech_prefix():
