@@ -26,6 +26,7 @@ from ledger.state.rule_set_cache import RuleInputs
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.emergency_documents import EmergencyDocuments
 from ledgerd.agent.building.record_builder import BuilderCopy, RulesInForce, compile_chain_rules
+from ledgerd.agent.building.routed_sides import BatchReceipt, RoutedSide
 from ledgerd.agent.building.worker_pool import WorkerPool
 from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
 from ledgerd.agent.delivery.delivery import Delivery, RebuildCallbacks
@@ -34,13 +35,13 @@ from ledgerd.agent.delivery.node_client import NodeClient, NodeConnection
 from ledgerd.agent.delivery.node_selection import BACKOFF_MS_MAX, NodeSelector
 from ledgerd.agent.delivery.outbox import Signer
 from ledgerd.agent.delivery.record_window import CHECK_INTERVAL_S, WaitingCallScanner
+from ledgerd.agent.delivery.routed_batches import read_last_batch, save_batch
 from ledgerd.agent.delivery.rules_monitor import RulesMonitor
 from ledgerd.agent.delivery.submit_key_check import SubmitKeyCheck
-from ledgerd.agent.spool.frames import PREPARED, Frame, detach_slip
+from ledgerd.agent.spool.frames import PREPARED
 from ledgerd.agent.spool.spool import DISK_FULL_HINT, RESERVE_BYTES
 from ledgerd.agent.spool_processor import (
     AHEAD_RECORDS_MAX,
-    ROUTED_BATCHES,
     IntakePriority,
     PriceRecords,
     SpoolProcessor,
@@ -52,7 +53,6 @@ from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
 from ledgerd.runtime.clock import LedgerClock, now_ms, steady_ms
-from ledgerd.runtime.spool_files import SpoolPosition
 from ledgerd.runtime.ticks import poll_until
 from ledgerd.vault.vault import Vault
 
@@ -142,11 +142,12 @@ class Agent(SpoolService):
 
     def _read_batch_count(self) -> int:
         """Return the number of the last batch from a router. If the vault lacks some, report that it was replaced."""
-        position, expected = self._outbox.position(ROUTED_BATCHES), self._settings.committed_batches
-        if (count := 0 if position is None else position.sequence) >= expected:
+        count, expected = read_last_batch(self.vault), self._settings.committed_batches
+        if count >= expected:
             return count
         self._report_lost_vault()
-        self._outbox.put([], [], spool=ROUTED_BATCHES, position=SpoolPosition(0, 0, expected))
+        with self.vault.transaction() as db:
+            save_batch(db, expected, [], manifested=count)
         return expected
 
     def _create_builder_and_delivery(self) -> None:
@@ -282,29 +283,25 @@ class Agent(SpoolService):
         for kind, group in groupby(unbuilt, itemgetter(0)):
             self._urgent.add_possible(kind, [document for _, document in group])
 
-    async def commit_documents(self, documents: Sequence[tuple[int, bytes]], readings: Sequence[bytes]) -> int:
-        """Commit the records of documents that a router has kept durably, without spooling them again.
+    async def commit_sides(self, sides: Sequence[RoutedSide], manifested: int) -> BatchReceipt:
+        """Commit the records of calls that a router has kept durably, without spooling them again.
 
-        The arguments are those of ``add_documents``. Returns the number of the batch. Raises StoreError.
+        manifested: the last batch that the router has a manifest of. Raises StoreError.
         """
         await self._wait_until_able()
-        frames, time_ms = list[Frame](), now_ms()
-        for stored, reading in zip(documents, readings, strict=True):
-            kind, document, slip = detach_slip(*stored)
-            frames.append(Frame(0, time_ms, kind, document, b"", slip).with_reading(reading))
 
-        def commit() -> tuple[int, list[bytes]]:
+        def commit() -> tuple[BatchReceipt, list[bytes]]:
             self._check_free_space()
-            urgent = self._builder.commit_batch(frames, self._batch_count + 1)
+            committed = self._builder.commit_batch(sides, self._batch_count + 1, manifested=manifested)
             self._batch_count += 1
-            return self._batch_count, urgent
+            return committed
 
-        number, urgent = await asyncio.get_running_loop().run_in_executor(self._build_thread, commit)
-        self.intake.counters.spooled += len(documents)
+        receipt, urgent = await asyncio.get_running_loop().run_in_executor(self._build_thread, commit)
+        self.intake.counters.spooled += sum([len(side.documents) for side in sides])
         self._delivery.notify(urgent)
         if self._waiting.count:
             self._writer.grown.set()
-        return number
+        return receipt
 
     async def _wait_until_able(self) -> None:
         """Wait briefly for the rules and the node's time, as just after a start. Raises StoreError."""

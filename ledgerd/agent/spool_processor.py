@@ -38,11 +38,14 @@ from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls
 from ledgerd.agent.building.failed_attempts import SUPERSEDED, AttemptConflicts
 from ledgerd.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
 from ledgerd.agent.building.read_ahead import ReadAhead
-from ledgerd.agent.building.record_builder import BuilderCopy, CallToBuild, ChainRules, RecordBuilder, slip_of_call
+from ledgerd.agent.building.record_builder import BuilderCopy, ChainRules, RecordBuilder
+from ledgerd.agent.building.record_drafter import CallToBuild, slip_of_call
+from ledgerd.agent.building.routed_sides import BatchReceipt, RoutedSide, SideFate
 from ledgerd.agent.building.worker_pool import WorkerPool
 from ledgerd.agent.call_counts import DUPLICATE, REJECTED, CountChanges
 from ledgerd.agent.dead_letters.queue import AddDeadLetters, DeadLetter
 from ledgerd.agent.delivery.outbox import Outbox, SignableRecord, SignedTransaction, Signer
+from ledgerd.agent.delivery.routed_batches import save_batch
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.cdr.builder import CarrierProfile
@@ -65,8 +68,6 @@ CALLS_DUE: Final = 1_000
 CURSOR_LAG_DOCUMENTS_MAX: Final = 50_000
 """The most documents by which the spool's cursor may lag behind during a backlog."""
 WARNINGS_SHOWN_MAX: Final = 3
-ROUTED_BATCHES: Final = b"routed batches"
-"""Stands for a spool in the outbox, whose position counts the batches that came straight from a router."""
 
 OTHER_CONTENT: Final = "HTTP 409: a record for this call and leg was already submitted with different content"
 LATE_LOG: Final = "HTTP 409: a log line arrived after its session was recorded: increase join_wait_s in sources.cmcd"
@@ -93,7 +94,7 @@ class BuildCounters:
 
 
 PriceRecords = Callable[
-    [PartnerReferences, Sequence[EncodedEntry], Sequence[SignedTransaction]], Callable[[sqlite3.Connection], None]
+    [PartnerReferences, Sequence[BuiltRecord], Sequence[SignedTransaction]], Callable[[sqlite3.Connection], None]
 ]
 """Prices new records, and returns the function that adds their legs to their commit."""
 
@@ -111,7 +112,7 @@ class _BatchResults:
 
     now_ms: int
     dead: list[DeadLetter] = field(default_factory=list)
-    entries: list[EncodedEntry] = field(default_factory=list)
+    records: list[BuiltRecord] = field(default_factory=list)
     items: list[SignableRecord] = field(default_factory=list)
     new: list[NewDocument] = field(default_factory=list)
     finished: list[int] = field(default_factory=list)
@@ -126,6 +127,18 @@ class _BatchResults:
     """The flags of all records."""
     counts: CountChanges = field(default_factory=CountChanges)
     """The routed calls that get no new record."""
+    unrecorded: dict[int, SideFate] = field(default_factory=dict)
+    """What became of the documents that get no new record, by their ``id``."""
+
+    @property
+    def entries(self) -> list[EncodedEntry]:
+        """Return the private parts of the new records."""
+        return [record.entry for record in self.records]
+
+    def add_record(self, made: BuiltRecord, document: Frame | PendingDocument) -> None:
+        """Add a new record. document: the first of its call."""
+        self.items.append(SignableRecord(made.data, made.entry.record_key, document.kind, _arrival_ms(document)))
+        self.records.append(made)
 
     @property
     def is_waiting_changed(self) -> bool:
@@ -142,6 +155,7 @@ class _BatchResults:
         for document in documents:
             self.dead.append(DeadLetter(document.document, document.kind, "building", reason, document.slip))
             self.counts.add_slip(REJECTED, document.slip)
+            self.unrecorded[id(document)] = SideFate.REJECTED
             if isinstance(document, PendingDocument):
                 self.removed.append(document.number)
 
@@ -297,7 +311,7 @@ class SpoolProcessor:
         """Return the function that writes what a commit has besides its records: legs, waiting documents and counts."""
         linking, save_legs = self._maker.settings.profile.linking, None
         if self._price_records is not None and linking is not None and outgoing:
-            save_legs = self._price_records(linking, results.entries, outgoing)
+            save_legs = self._price_records(linking, results.records, outgoing)
 
         def save(db: sqlite3.Connection) -> None:
             if save_legs is not None:
@@ -307,28 +321,42 @@ class SpoolProcessor:
 
         return save
 
-    def commit_batch(self, frames: Sequence[Frame], number: int) -> list[bytes]:
-        """Build and commit documents that were in no spool of this agent; return the IDs of the urgent transactions.
+    def commit_batch(
+        self, sides: Sequence[RoutedSide], number: int, *, manifested: int
+    ) -> tuple[BatchReceipt, list[bytes]]:
+        """Build and commit calls that were in no spool of this agent; also return the IDs of the urgent transactions.
 
-        number: counts such commits. If this raises StoreError, nothing was changed but for dead letters.
+        number: of the batch. manifested: as for ``save_batch``. If this raises StoreError, nothing was changed but for
+        dead letters.
         """
-        results = _BatchResults(self._clock.now_ms())
-        with batch_turn(len(frames)):
-            candidates = self._collect_new(frames, self._maker.build_all(frames, results.now_ms), results)
+        results, tx_ids = _BatchResults(self._clock.now_ms()), list[bytes]()
+        with batch_turn(len(sides)):
+            documents, candidates = [side.frames(results.now_ms) for side in sides], list[_CandidateRecord]()
+            for frames, made in zip(documents, self._maker.build_sides(sides, results.now_ms), strict=True):
+                if isinstance(made, BuiltRecord):
+                    candidates.append(_CandidateRecord(made, frames))
+                elif isinstance(made, RejectedDocument):
+                    results.reject(frames, made.reason)
+                else:
+                    # The call ends in the future, so its documents wait like those from a spool.
+                    candidates += self._collect_new(frames, self._maker.build_all(frames, results.now_ms), results)
             self._select_new_records(candidates, results)
             outgoing = self._signer.pack(results.items, now_ms=results.now_ms)
             if results.dead:
                 self._add_dead_letters(results.dead)
             save_results = self._prepare_commit(results, outgoing)
-            self._outbox.put(
-                results.entries, outgoing, spool=ROUTED_BATCHES, position=SpoolPosition(0, 0, number), also=save_results
-            )
+
+            def save(db: sqlite3.Connection) -> None:
+                save_results(db)
+                tx_ids.extend(save_batch(db, number, [signed.tx_id for signed in outgoing], manifested=manifested))
+
+            self._outbox.put(results.entries, outgoing, spool=self._spool_id, position=None, also=save)
         if results.waiting is not None:
             self._waiting.count = results.waiting
         self._update_counters(results)
-        return [
-            signed.tx_id for signed in outgoing if len(signed.keys) <= URGENT_RECORDS_MAX and may_be_urgent(signed.raw)
-        ]
+        fates = [results.unrecorded.get(id(frames[0]), SideFate.RECORDED) for frames in documents]
+        urgent = [each.tx_id for each in outgoing if len(each.keys) <= URGENT_RECORDS_MAX and may_be_urgent(each.raw)]
+        return BatchReceipt(number, fates, tx_ids), urgent
 
     def build_emergency_calls(self, documents: Sequence[Frame]) -> list[bytes]:
         """Build the records of emergency calls before it is their turn, and return the ids of their transactions.
@@ -444,7 +472,7 @@ class SpoolProcessor:
             for waiter, reason in gathered.dead:
                 results.reject([waiter], reason)
             results.postponed += gathered.postponed
-            calls = [CallToBuild(call, bare, slip_of_call(parts)) for call, bare, parts in gathered.calls]
+            calls = [CallToBuild.of_documents(call, bare, parts) for call, bare, parts in gathered.calls]
             made = self._maker.build_records(calls, results.now_ms)
             for outcome, (_, _, parts) in zip(made, gathered.calls, strict=True):
                 if isinstance(outcome, BuiltRecord):
@@ -483,8 +511,7 @@ class SpoolProcessor:
                 continue
             if known is None:
                 contents[entry.record_key], added[entry.record_key] = entry.content, documents
-                results.items.append(SignableRecord(made.data, entry.record_key, first.kind, _arrival_ms(first)))
-                results.entries.append(entry)
+                results.add_record(made, first)
                 if made.warning:
                     results.warnings.append(made.warning)
                 results.flags += made.flags
@@ -498,6 +525,7 @@ class SpoolProcessor:
                 # document lacks caller or callee, and the record was made from a corrected one that arrived meanwhile.
                 results.known += entry.record_key not in self._hurried
                 self._hurried.discard(entry.record_key)
+                results.unrecorded[id(first)] = SideFate.KNOWN
                 for document in documents:
                     results.counts.add_slip(DUPLICATE, document.slip)
             else:
@@ -511,10 +539,9 @@ class SpoolProcessor:
                 and (known in {None, entry.content} or (known and _is_repeat(documents)))
                 and not made.refusal
             ):
-                key = onward.entry.record_key
-                contents[key] = onward.entry.content
-                results.items.append(SignableRecord(onward.data, key, first.kind, _arrival_ms(first)))
-                results.entries.append(onward.entry)
+                contents[onward.entry.record_key] = onward.entry.content
+                results.add_record(onward, first)
+                results.unrecorded.pop(id(first), None)
             results.finished += [part.number for part in documents if isinstance(part, PendingDocument)]
         if rebuilt:
             self._select_new_records(rebuilt, results)

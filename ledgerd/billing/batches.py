@@ -9,11 +9,16 @@ Source: docs/adr/0061.
 from __future__ import annotations
 
 import sqlite3
-import zlib
+import sys
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 import msgspec
+
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
 
 from ledger.errors import StoreDamaged
 from ledgerd.billing.legs import Leg
@@ -49,7 +54,7 @@ class PendingBatches:
 
     def seal(self, tx_id: bytes, terms_version: bytes, batch: Batch) -> bytes:
         """Return a batch as it is stored. terms_version: names the terms and rates by which it was priced."""
-        compressed = zlib.compress(msgspec.msgpack.encode(batch), 1)
+        compressed = zstd.compress(msgspec.msgpack.encode(batch), 1)
         return self._vault.encrypt_with_member_secret(compressed, tx_id + terms_version)
 
     @staticmethod
@@ -64,8 +69,8 @@ class PendingBatches:
         if row is None:
             return None
         try:
-            return _decode(zlib.decompress(self._vault.decrypt_with_member_secret(row[0], tx_id + terms_version)))
-        except (StoreDamaged, msgspec.DecodeError):
+            return _decode(zstd.decompress(self._vault.decrypt_with_member_secret(row[0], tx_id + terms_version)))
+        except (StoreDamaged, zstd.ZstdError, msgspec.DecodeError):
             return None
 
     def delete(self, tx_ids: Collection[bytes]) -> None:

@@ -6,8 +6,9 @@ Source: docs/settle/rate-decks.md, and docs/settle/ported-numbers.md.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from typing import Final, NamedTuple
+
+import msgspec
 
 from ledger.partner_references import UNKNOWN_ORIGIN
 from ledgerd.billing.leg_facts import LegFacts
@@ -22,20 +23,23 @@ LRN_SHOWN_DIGITS: Final = 7
 """The digits of an LRN before its last four."""
 
 
-class NumberToRate(NamedTuple):
+class NumberToRate(msgspec.Struct, gc=False):
     """The digits that may decide the rate of a leg."""
 
     digits: str
     """Of the called number; empty if it is unknown."""
     shown_digits: int | None
     """How many digits come before the number's last four; None if ``digits`` has none of these four."""
-    lrn: str | None
+    lrn: str | None = None
     """None unless the number is ported; empty if its LRN is unreadable or was erased."""
 
 
 class _Price(NamedTuple):
     units: int | None = None
     destination: str | None = None
+
+
+_UNANSWERED: Final = _Price(units=0)
 
 
 def price_legs(rates: TariffRates, calls: Sequence[tuple[Leg, NumberToRate]]) -> str:
@@ -57,15 +61,16 @@ class _Pricing:
         self._rates, self._pricer, self.error = rates, pricer, ""
 
     def price(self, leg: Leg, number: NumberToRate) -> None:
-        pricers = () if leg.billed_answer_ms is None else (self._pricer,)
+        answer_ms = leg.billed_answer_ms
+        pricers = () if answer_ms is None else (self._pricer,)
         leg.prefix, rated = digits_to_keep(number.digits, number.shown_digits, pricers), number.digits
         if self._rates.uploads:
-            leg.units, leg.destination = self._price_by(leg, leg.prefix)
+            leg.units, leg.destination = _UNANSWERED if answer_ms is None else self._price_by(leg, leg.prefix)
         if number.lrn is not None and leg.prefix and leg.prefix.startswith(NORTH_AMERICA):
             lrn = digits_to_keep(number.lrn, LRN_SHOWN_DIGITS, pricers) or ""
             rated = self._price_ported(leg, PortedNumber(leg.prefix, lrn))
         if not leg.destination:
-            name_destination(leg.facts, self._pricer, rated, origin=leg.origin, time_ms=leg.rated_ms)
+            name_destination(leg.facts, self._pricer, rated, origin=leg.origin, time_ms=answer_ms or leg.start_ms)
 
     def _price_ported(self, leg: Leg, number: PortedNumber) -> str:
         """Give a leg that is priced by its dialled number the price that counts; return the digits that rate it."""
@@ -100,6 +105,9 @@ def digits_to_keep(digits: str, shown_digits: int | None, pricers: Iterable[Pric
 
 def name_destination(facts: LegFacts, pricer: Pricer, digits: str, *, origin: int | None, time_ms: int) -> None:
     """Note the deck's name and code for a call whose price has not named it, such as an unanswered one."""
-    with suppress(PriceError):
-        if rate := pricer.find(digits, origin or UNKNOWN_ORIGIN, time_ms):
-            facts.destination, facts.code_digits = rate.destination, len(rate.prefix)
+    try:
+        rate = pricer.find(digits, origin or UNKNOWN_ORIGIN, time_ms)
+    except PriceError:
+        return
+    if rate is not None:
+        facts.destination, facts.code_digits = rate.destination, len(rate.prefix)

@@ -22,7 +22,8 @@ from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import Genesis
 from ledger.partner_references import AgreementStarts
 from ledgerd.agent.agent import Agent
-from ledgerd.agent.routing.router import AddDocuments, Router
+from ledgerd.agent.routing.chain_inlets import ChainInlet, Committer
+from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import ChainReferences, Cover, RoutingTable
 from ledgerd.api.context import CDR_INTAKE, CONTEXT
 from ledgerd.carrier.directory import Chain
@@ -157,14 +158,14 @@ class ChainRunner:
         return None if running is None or self.stop.is_set() else running.agent
 
     @property
-    def take_documents(self) -> AddDocuments | None:
+    def take_documents(self) -> ChainInlet | None:
         """What gives the chain calls, while it can take them.
 
         A private chain collects them first, because the size of a transaction would show its partner their share.
         """
         if (agent := self.agent) is None:
             return None
-        return agent.commit_documents if self.chain.is_carriers_own else agent.add_documents
+        return Committer(agent.commit_sides) if self.chain.is_carriers_own else agent.add_documents
 
     @property
     def sole_partner(self) -> str:
@@ -417,11 +418,11 @@ class ChainRunner:
         collect = None if self.chain.is_carriers_own else self._host.wait_until_routed
         settings = replace(settings, collect=collect, is_admitted=lambda: node.identity.member_id is not None)
         if self.chain.is_carriers_own and self.genesis is not None:
-            self._new_legs = NewLegs(vault, self.genesis, self.chain.carrier.name)
+            self._new_legs = NewLegs(vault, self.genesis)
             settings = replace(
                 settings,
                 price_records=self._new_legs.price,
-                committed_batches=self._host.router.batches.latest.get(self.chain.name, 0),
+                committed_batches=self._host.router.manifests.last_batch,
             )
         agent = Agent(settings, vault)
         try:

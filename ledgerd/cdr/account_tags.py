@@ -7,9 +7,13 @@ Source: docs/operate/carrier-chain.md, "What is stored".
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import lru_cache
 from hashlib import sha256
 from typing import Final
+
+from ledger.batch_crypto import sha256_each
+from ledger.cdr import CALL_COMMITMENT_BYTES
 
 ACCOUNT_TAG_BYTES: Final = 5
 """How much of a partner reference's tag is replaced. The rest still shows which of the account's keys made it."""
@@ -21,9 +25,16 @@ def account_tag(partner: str) -> bytes:
     return sha256(b"ledgerd/account/" + partner.encode()).digest()[:ACCOUNT_TAG_BYTES]
 
 
-def commitment_in_account(call_commitment: bytes, partner: str) -> bytes:
-    """Return a call's identity within one account, so that each side has its own record whenever it is delivered.
+def commitments_in_accounts(call_commitments: Sequence[bytes], partners: Sequence[str]) -> list[bytes]:
+    """Return each call's identity within one account, so that each side has its own record whenever it is delivered.
 
-    partner: empty on any other chain.
+    A call without a partner keeps its identity.
     """
-    return sha256(call_commitment + partner.encode()).digest()[: len(call_commitment)] if partner else call_commitment
+    pairs = list(zip(call_commitments, partners, strict=True))
+    hashes = sha256_each(b"", [commitment + partner.encode() for commitment, partner in pairs], CALL_COMMITMENT_BYTES)
+    return [own if partner else commitment for own, (commitment, partner) in zip(hashes, pairs, strict=True)]
+
+
+def commitment_in_account(call_commitment: bytes, partner: str) -> bytes:
+    """Return the result of ``commitments_in_accounts`` for one call."""
+    return commitments_in_accounts([call_commitment], [partner])[0]

@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 import secrets
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -276,11 +275,9 @@ def encoded_private_fields(call: SourceCall, region: str, parties: tuple[str, st
     Raises FieldError if one is too long.
     """
     fields = private_fields(call, region, parties)
-    # Nearly all private parts are short and contain only valid Unicode.
-    with suppress(UnicodeEncodeError):
-        encoded = [text.encode() for text in fields.values()]
-        if max(map(len, encoded)) <= PRIVATE_TEXT_MAX:
-            return encoded
+    # Nearly all private parts are short and contain only ASCII.
+    if len(joined := "".join(fields.values())) <= PRIVATE_TEXT_MAX and joined.isascii():
+        return list(map(str.encode, fields.values()))
     return [encode_private_text(name, text) for name, text in fields.items()]
 
 

@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import re
 import secrets
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any, ClassVar, Final, NamedTuple
 
 import msgspec
@@ -148,23 +150,24 @@ class PartnerReferences:
         called, callers: callee and caller of each call, as normalized by ``ledgerd.cdr.numbers``. ``callers`` is only
         needed if the chain's partner references include the first digits of the caller's number.
         """
-        groups: dict[tuple[str, int], list[int]] = {}
+        groups = defaultdict[tuple[str, int], list[tuple[int, ReferencedCall]]](list)
         routed = {call.partner: call for call in calls if call.partner}
         members = {partner: self.partners_of(call).first for partner, call in routed.items()}
-        for place, call in enumerate(calls):
-            if member_id := members[call.partner] if call.partner else self.partners_of(call).first:
-                groups.setdefault((member_id, call.setup_ms // DAY_MS), []).append(place)
-        made: dict[int, bytes] = {}
         # On a shared chain, the partner must arrive at the same origin, whichever release it runs.
         origin_of = checked_caller_prefix if self.tags_accounts else caller_prefix
-        for (member_id, day), places in groups.items():
+        origins = {caller: origin_of(caller.decode("utf-8", "replace")) for caller in set(callers)}
+        for place, call in enumerate(calls):
+            if member_id := members[call.partner] if call.partner else self.partners_of(call).first:
+                number = called[place].decode() if called[place][:1] == b"+" else ""
+                origin = origins[callers[place]] if callers and not call.is_sensitive else UNKNOWN_ORIGIN
+                referenced = ReferencedCall(call.setup_ms, call.call_id, number, announcement_id(call.raw), origin)
+                groups[member_id, call.setup_ms // DAY_MS].append((place, referenced))
+        made: dict[int, bytes] = {}
+        for (member_id, day), group in groups.items():
             link = secret_for_references(self.links_by_partner.get(member_id, ()), member_id, day)
             if link is not None:
-                known = [
-                    _referenced_call(calls[at], called[at], callers[at] if callers else None, origin_of)
-                    for at in places
-                ]
-                names = [(record_keys[place], calls[place].setup_ms) for place in places]
+                places, known = zip(*group, strict=True)
+                names = [(record_keys[place], referenced.setup_ms) for place, referenced in group]
                 key = key_of_day(link, day)
                 references = make_references(key, names, compute_reference_tokens(key, known))
                 if self.tags_accounts:
@@ -178,14 +181,7 @@ class PartnerReferences:
         ]
 
 
-def _referenced_call(
-    call: SourceCall, called: bytes, caller: bytes | None, origin_of: Callable[[str], int]
-) -> ReferencedCall:
-    number = called.decode() if called[:1] == b"+" else ""
-    origin = UNKNOWN_ORIGIN if caller is None or call.is_sensitive else origin_of(caller.decode("utf-8", "replace"))
-    return ReferencedCall(call.setup_ms, call.call_id, number, announcement_id(call.raw), origin)
-
-
+@lru_cache(maxsize=1)  # The sides of a call follow each other.
 def announcement_id(document: str) -> str:
     """Return the id of the message that announced a CDR's call to the called carrier; empty if there was none."""
     # Several times as fast as the search for a pattern that ignores case.

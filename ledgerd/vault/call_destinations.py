@@ -11,7 +11,7 @@ Source: docs/connect/agent.md, "Call destinations".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from functools import cache
 from itertools import groupby
 from typing import Annotated, Final, Literal
@@ -37,7 +37,6 @@ from ledgerd.cdr.partner_references import PartnerReferences, announcement_id
 from ledgerd.cdr.platforms.leg_direction import INCOMING
 from ledgerd.cdr.ported_numbers import read_lrn_at
 from ledgerd.cdr.trunks.call_sides import CallSides
-from ledgerd.vault.entries import EncodedEntry
 from ledgerd.vault.vault import RoutedRecords, Vault
 
 CALLS_MAX: Final = 1_000
@@ -235,28 +234,6 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
             found.append(_with_route(called, route, lrn))
     if decided:
         vault.store_routes(decided)
-    return CallDestinations(found)
-
-
-def find_new_destinations(
-    entries: Mapping[bytes, EncodedEntry], linking: PartnerReferences, query: DestinationQuery
-) -> CallDestinations:
-    """Return what ``find_destinations`` will return once some entries are stored; null for a call without a route."""
-    keys = [bytes.fromhex(record_key) for record_key, _ in query.calls]
-    values = {key: entry.fields.values for key in keys if (entry := entries.get(key)) and entry.fields}
-    records = RoutedRecords(
-        routes={key: entries[key].routes for key in values},
-        callees={key: own[_CALLEE] for key, own in values.items()},
-        call_ids={key: own[_CALL_ID] for key, own in values.items()},
-    )
-    found = list[CallDestination | None]()
-    for key, route, called in zip(keys, *_read_numbers(records, keys, linking, query), strict=True):
-        if route is None:
-            found.append(None)
-        elif query.with_lrn and route.lrn_at is not None:
-            found.append(_with_route(called, route, _lrn_digits(read_lrn_at(values[key][_RAW], route.lrn_at), query)))
-        else:
-            found.append(_with_route(called, route, None))
     return CallDestinations(found)
 
 

@@ -53,7 +53,6 @@ class PreparedRecord(msgspec.Struct, array_like=True, gc=False):
     """A record that a worker has built before the call was routed, and what it assumed."""
 
     builder_version: bytes
-    slip: bytes
     built_ms: int
     record: BuiltRecord
 

@@ -15,7 +15,8 @@ from ledger.cdr import Leg
 from ledgerd.agent.building.build_results import BuiltRecord, RejectedDocument, content_hash_input
 from ledgerd.agent.building.call_assembly import AssembledCall, JoinTimeouts, assemble_calls, document_role
 from ledgerd.agent.building.pending_documents import DocumentRole, PendingDocument
-from ledgerd.agent.building.record_builder import CallToBuild, RecordBuilder, slip_of_call
+from ledgerd.agent.building.record_builder import RecordBuilder
+from ledgerd.agent.building.record_drafter import CallToBuild
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.joining import first_document, is_failed_attempt, with_second_identity
 from ledgerd.cdr.platforms.base import TIME_MS_MAX, DocumentKind
@@ -60,7 +61,7 @@ class AttemptConflicts:
             return None
         if new.bare.answer_ms and not recorded.answer_ms and recorded.stream is None:
             call, bare = (with_second_identity(each) for each in (new.call, new.bare))
-            (built,) = self._builder.build_records([CallToBuild(call, bare, slip_of_call(documents))], now_ms)
+            (built,) = self._builder.build_records([CallToBuild.of_documents(call, bare, documents)], now_ms)
             return built if isinstance(built, BuiltRecord) else None
         is_attempt = is_failed_attempt(new.bare, recorded) or is_failed_attempt(recorded, new.bare)
         return SUPERSEDED if is_attempt else None

@@ -19,7 +19,7 @@ from ledger.codec import decode_noncanonical, encode
 from ledger.partner_references import ORIGIN_SINCE
 from ledger.rules.record_flags import flags_of
 from ledgerd.agent.building.build_results import BuiltRecord, content_hash_input, national_number_warning
-from ledgerd.cdr.account_tags import commitment_in_account
+from ledgerd.cdr.account_tags import commitments_in_accounts
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decide_routes, decode_slip, stored_route
 from ledgerd.cdr.kamailio_records import DraftRecord, make_drafter
@@ -90,7 +90,7 @@ class KamailioRecordBuilder:
         callers, callees, _, _, _, _, raws = map(list, zip(*private, strict=True))
         known_as = hmac_each(self._record_key, b"", identities, CALL_COMMITMENT_BYTES)
         if self._linking is not None and self._linking.tags_accounts:
-            known_as = list(map(commitment_in_account, known_as, [own[0].partner if own else "" for own in routes]))
+            known_as = commitments_in_accounts(known_as, [own[0].partner if own else "" for own in routes])
         keys = record_keys_of_calls(self._member_id, list(zip(known_as, legs, strict=True)))
         entries, commitments = encode_new_entries(
             names,

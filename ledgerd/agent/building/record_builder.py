@@ -10,21 +10,18 @@ from __future__ import annotations
 import contextlib
 import secrets
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
-from itertools import repeat
 from typing import Final, NamedTuple, cast
 
 import msgspec
 
-from ledger.cdr import CallRecord, Leg, Service, call_commitments
 from ledger.codec import Count, TimeMs, Wire, encode
 from ledger.errors import LedgerError
 from ledger.genesis import Genesis, Parameters
-from ledger.partner_references import ORIGIN_SINCE
-from ledger.rules.record_flags import flags_of
 from ledger.state.rule_set_cache import RuleInputs, compile_rules
-from ledger.state.validation import Rules, record_keys
+from ledger.state.validation import Rules
+from ledger.transaction import ITEMS_MAX
 from ledgerd.agent.building.build_results import (
     BuildResult,
     BuiltRecord,
@@ -32,23 +29,19 @@ from ledgerd.agent.building.build_results import (
     PreparedRecord,
     RejectedDocument,
     SkippedAttempt,
-    content_hash_input,
-    national_number_warning,
 )
 from ledgerd.agent.building.call_assembly import JoinTimeouts, document_role
 from ledgerd.agent.building.kamailio_record_builder import KamailioRecordBuilder
 from ledgerd.agent.building.pending_documents import DocumentRole, PendingDocument
-from ledgerd.agent.building.transit_calls import route_by_present_trunks, split_transit_call
+from ledgerd.agent.building.record_drafter import CallToBuild, RecordDrafter
+from ledgerd.agent.building.routed_sides import RoutedSide
 from ledgerd.agent.spool.frames import Frame
-from ledgerd.cdr.account_tags import commitment_in_account
-from ledgerd.cdr.builder import CarrierProfile, encoded_private_fields, fit_protocol_version, make_record
-from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_slip, stored_route
+from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourcePart, decode_call, merge_key
-from ledgerd.cdr.record_checks import EndsInFuture, TooLate, are_encoded_records_valid, are_valid, check_valid
-from ledgerd.cdr.sensitive_calls import parse_stored, round_times
-from ledgerd.vault.entries import encode_new_entries
+from ledgerd.cdr.record_checks import EndsInFuture, TooLate, are_encoded_records_valid, check_valid
+from ledgerd.cdr.sensitive_calls import parse_stored
 from ledgerd.vault.keyed_hashes import KeyedHashes
 
 CHUNK_DOCUMENTS: Final = 250
@@ -57,8 +50,8 @@ PREPARED_AGE_MS_MAX: Final = 60_000
 """An older record from a worker is built again, because its validity depends on the time."""
 _decode_prepared: Final = msgspec.msgpack.Decoder(PreparedRecord).decode
 _KAMAILIO: Final = int(DocumentKind.KAMAILIO)
-_NO_COMMITMENT: Final = bytes(32)
-"""Stands in for the commitment to the private fields, whose salts depend on the record key."""
+_SEARCH_PARTS: Final = 32
+"""Into how many parts calls are divided to find those with invalid records."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,21 +69,6 @@ class BuilderSettings(NamedTuple):
     profile: CarrierProfile
     member_id: str
     times: JoinTimeouts
-
-
-class CallToBuild(NamedTuple):
-    """A call whose record is to be built."""
-
-    call: SourceCall
-    bare: SourceCall
-    """The call without the data of quality reports. It identifies the record, so a late report makes no new one."""
-    slip: bytes = b""
-    """As in ``Frame``."""
-
-
-def slip_of_call(documents: Sequence[Frame | PendingDocument]) -> bytes:
-    """Return the routing slip of the call in some documents; empty if it has none."""
-    return next((document.slip for document in documents if document.slip), b"")
 
 
 class RecordBuilder:
@@ -118,33 +96,41 @@ class RecordBuilder:
         self.version = secrets.token_bytes(8)
         self._adapters = adapters
         self._profile = profile
-        self._profiles: dict[tuple[Leg | None, Service | None, bool], CarrierProfile] = {}
         self._chain = chain
-        self._member_id = member_id
         self._times = times
         self._names = KeyedHashes(profile.record_key)
         kamailio = adapters.get(DocumentKind.KAMAILIO)
         is_whole = kamailio is not None and not times.report_wait_ms(kamailio.name)
         version = chain.rules.version
+        self._drafter = RecordDrafter(profile, member_id, self._names, version)
         self._quick = KamailioRecordBuilder(kamailio, profile, member_id, self._names, version) if is_whole else None
 
     def build_all(self, frames: Sequence[Frame], now_ms: int) -> list[BuildResult]:
         """Return the build result of each document, in order. ``now_ms``: the time by the ledger's clock."""
-        prepared = [self._prepared_record(frame, now_ms) if frame.prepared else None for frame in frames]
+        prepared = [self._record_in(frame.prepared, now_ms) if frame.prepared else None for frame in frames]
         unprepared = [frame for frame, record in zip(frames, prepared, strict=True) if record is None]
         self.is_mostly_prepared = 2 * len(unprepared) < len(frames)
         built = iter(self._build_in_chunks(unprepared, now_ms))
         return [next(built) if record is None else record for record in prepared]
 
-    def _prepared_record(self, frame: Frame, now_ms: int) -> BuiltRecord | None:
-        """Return a worker's record if it was built as this builder would build it now."""
+    def build_sides(self, sides: Sequence[RoutedSide], now_ms: int) -> list[BuildResult]:
+        """Return the build result of each call that the router has read, in order."""
+        prepared = [None if side.prepared is None else self._if_current(side.prepared, now_ms) for side in sides]
+        pairs = zip(sides, prepared, strict=True)
+        calls = [CallToBuild(side.call, side.bare, side.slip) for side, record in pairs if record is None]
+        built = iter(self.build_records(calls, now_ms))
+        return [next(built) if record is None else record for record in prepared]
+
+    def _record_in(self, prepared: bytes, now_ms: int) -> BuiltRecord | None:
         try:
-            prepared = _decode_prepared(frame.prepared)
+            return self._if_current(_decode_prepared(prepared), now_ms)
         except msgspec.DecodeError:
             return None
-        has_same_inputs = prepared.builder_version == self.version and prepared.slip == frame.slip
+
+    def _if_current(self, prepared: PreparedRecord, now_ms: int) -> BuiltRecord | None:
+        """Return a worker's record if it was built as this builder would build it now."""
         is_recent = 0 <= now_ms - prepared.built_ms <= PREPARED_AGE_MS_MAX
-        return prepared.record if has_same_inputs and is_recent else None
+        return prepared.record if prepared.builder_version == self.version and is_recent else None
 
     def _build_in_chunks(self, frames: Sequence[Frame], now_ms: int) -> list[BuildResult]:
         outcomes: list[BuildResult] = []
@@ -180,7 +166,7 @@ class RecordBuilder:
             is_other_side = previous is not None and _is_same_cdr(frame, previous) and isinstance(found[-1], SourceCall)
             found.append(found[-1] if is_other_side else self._read_call(frame))
         calls = [
-            CallToBuild(call, call, frame.slip)
+            CallToBuild.of_documents(call, call, [frame])
             for call, frame in zip(found, frames, strict=True)
             if isinstance(call, SourceCall)
         ]
@@ -222,9 +208,10 @@ class RecordBuilder:
 
     def build_records(self, calls: Sequence[CallToBuild], now_ms: int) -> list[BuildResult]:
         """Return the build results of calls."""
-        are_wanted = [bool(slip) or self._needs_record(call) for call, _, slip in calls]
+        are_wanted = [each.slip is not None or self._needs_record(each.call) for each in calls]
         wanted = [call for call, is_wanted in zip(calls, are_wanted, strict=True) if is_wanted]
-        made = iter(self._build_together(wanted, now_ms))
+        groups = (wanted[first : first + ITEMS_MAX] for first in range(0, len(wanted), ITEMS_MAX))
+        made = (result for group in groups for result in self._build_together(group, now_ms))
         return [next(made) if is_wanted else SkippedAttempt() for is_wanted in are_wanted]
 
     def _needs_record(self, call: SourceCall) -> bool:
@@ -236,19 +223,24 @@ class RecordBuilder:
         can_link = self._chain.rules.version >= LINKS_SINCE_VERSION
         return can_link and linking is not None and bool(linking.partner_of(call))
 
-    def _build_together(self, calls: Sequence[CallToBuild], now_ms: int) -> list[BuildResult]:
+    def _build_together(self, calls: Sequence[CallToBuild], now_ms: int) -> Sequence[BuildResult]:
         chain = self._chain
         with contextlib.suppress(LedgerError):
-            records, made = self._draft(calls)
-            if are_valid(records, rules=chain.rules, parameters=chain.parameters, now_ms=now_ms):
-                return list(made)
-        # At least one record is invalid. Building them one by one shows which, and why.
-        return [self._build_one(call, now_ms) for call in calls]
+            _, made = self._drafter.draft(calls)
+            datas = [each.data for each in made] + [each.onward.data for each in made if each.onward]
+            if are_encoded_records_valid(datas, rules=chain.rules, parameters=chain.parameters, now_ms=now_ms):
+                return made
+        if len(calls) == 1:
+            return [self._build_one(calls[0], now_ms)]
+        # At least one record is invalid. Building it alone shows why.
+        step = -(-len(calls) // _SEARCH_PARTS)
+        parts = (calls[first : first + step] for first in range(0, len(calls), step))
+        return [result for part in parts for result in self._build_together(part, now_ms)]
 
     def _build_one(self, call: CallToBuild, now_ms: int) -> BuildResult:
         chain = self._chain
         try:
-            records, (made,) = self._draft([call])
+            records, (made,) = self._drafter.draft([call])
             for record in records:
                 check_valid(record, rules=chain.rules, parameters=chain.parameters, now_ms=now_ms)
         except EndsInFuture as error:
@@ -258,117 +250,6 @@ class RecordBuilder:
         except LedgerError as error:
             return RejectedDocument(error.sentence())
         return made
-
-    def _draft(self, calls: Sequence[CallToBuild]) -> tuple[list[CallRecord], list[BuiltRecord]]:
-        """Return the records of calls and their build results, not yet checked against the rules.
-
-        A transit call has two records and one result. Raises LedgerError if a record cannot be built.
-        """
-        legs = [self._without_parties((call, bare)) if call.is_sensitive else (call, bare) for call, bare, _ in calls]
-        profiles = [self._profile_of(call) for call, _ in legs]
-        linking, transit_places = self._profile.linking, list[int]()
-        leg_routes: list[CallRoute | None] = [None] * len(calls)
-        parties = [("", "")] * len(calls)
-        generations = [0] * len(calls)
-        if linking is not None and self._chain.rules.version >= LINKS_SINCE_VERSION:
-            for place, ((call, bare), (_, _, encoded)) in enumerate(zip(legs[:], calls, strict=True)):
-                slip = decode_slip(encoded) if encoded else RoutingSlip(())
-                routed, routes = (call, slip.routes) if encoded else route_by_present_trunks(call, linking)
-                parties[place], generations[place] = slip.parties(0), slip.generation
-                if slip.is_further_side:
-                    profiles[place] = self._profile_of(call, has_energy=False)
-                first, onward = split_transit_call(routed, routes, profiles[place].leg)
-                legs[place], leg_routes[place] = (first, bare), routes[0] if routes else None
-                if onward is not None and call.stream is None:
-                    transit_places.append(place)
-                    legs.append((onward, bare))
-                    profiles.append(self._profile_of(call, has_energy=False))
-                    leg_routes.append(routes[1])
-                    caller, callee = slip.parties(1)
-                    parties.append((caller, callee or parties[place][1]))
-        sources = [legs[place][0] for place in (*range(len(calls)), *transit_places)]
-        values = list(map(encoded_private_fields, sources, repeat(self._profile.region), parties))
-        generations += [generations[place] for place in transit_places]
-        legs = [(_in_generation(call, number), bare) for (call, bare), number in zip(legs, generations, strict=True)]
-        stored = list(map(stored_route, leg_routes, sources, values))
-        records, made = self._draft_legs(legs, profiles, stored, values)
-        for place, onward_record in zip(transit_places, made[len(calls) :], strict=True):
-            made[place].onward = onward_record
-        return records, made[: len(calls)]
-
-    def _draft_legs(
-        self,
-        calls: Sequence[tuple[SourceCall, SourceCall]],
-        profiles: Sequence[CarrierProfile],
-        routes: Sequence[str],
-        values: list[list[bytes]],
-    ) -> tuple[list[CallRecord], list[BuiltRecord]]:
-        """Return one record and one build result for each call. values: the private fields of each.
-
-        Each step is done for all calls before the next step, which takes a third less time than one call after the
-        other.
-        """
-        names = self._names
-        known_as = call_commitments(
-            self._profile.record_key, [(call.call_id, call.from_tag, call.invite_cseq) for call, _ in calls]
-        )
-        linking = self._profile.linking
-        if linking is not None and linking.tags_accounts:
-            known_as = list(map(commitment_in_account, known_as, [call.partner for call, _ in calls]))
-        drafts = [
-            make_record(call, profile, _NO_COMMITMENT, name)
-            for (call, _), profile, name in zip(calls, profiles, known_as, strict=True)
-        ]
-        records = [fit_protocol_version(record, self._chain.rules.version) for record, _ in drafts]
-        documents = [content_hash_input(bare.platform, bare.raw).encode("utf-8", "surrogatepass") for _, bare in calls]
-        keys, setups_ms = record_keys(self._member_id, records), [record.setup_ms for record in records]
-        entries, commitments = encode_new_entries(
-            names, values=values, record_keys=keys, setups_ms=setups_ms, documents=documents, routes=routes
-        )
-        records = [
-            msgspec.structs.replace(record, party_commitment=commitment)
-            for record, commitment in zip(records, commitments, strict=True)
-        ]
-        if linking is not None and self._chain.rules.version >= LINKS_SINCE_VERSION:
-            origins = [own[0] for own in values] if self._chain.rules.version >= ORIGIN_SINCE else []
-            known = [call for call, _ in calls]
-            records = linking.add_references(records, keys, known, [own[1] for own in values], origins)
-        flags = [[flag.name for flag in flags_of(record)] for record in records]
-        return records, [
-            BuiltRecord(
-                encode(record), entry, warnings[0] if warnings else national_number_warning(parties, self._profile), own
-            )
-            for record, (_, warnings), entry, own, parties in zip(records, drafts, entries, flags, values, strict=True)
-        ]
-
-    def _without_parties(self, call: tuple[SourceCall, SourceCall]) -> tuple[SourceCall, SourceCall]:
-        """Return a sensitive call, such as to a helpline, without caller and callee, and with rounded times.
-
-        call: the call with, and without, the data of its quality reports. Only the first has its times rounded, because
-        the record is built from it.
-        """
-        whole, bare = (self._profile.sensitive.remove_parties(each) for each in call)
-        return round_times(whole), bare
-
-    def _profile_of(self, call: SourceCall, *, has_energy: bool = True) -> CarrierProfile:
-        """Return the carrier's profile with the leg and the service that the platform reported for this call."""
-        name = call.leg, call.service, has_energy
-        profile = self._profiles.get(name)
-        if profile is None:
-            leg, service = call.leg, call.service
-            profile = replace(
-                self._profile,
-                leg=self._profile.leg if leg is None else leg,
-                service=self._profile.service if service is None else service,
-                energy=self._profile.energy if has_energy else None,
-            )
-            self._profiles[name] = profile
-        return profile
-
-
-def _in_generation(call: SourceCall, generation: int) -> SourceCall:
-    """Return a call with the Call-ID for its record key and partner reference. Its private part keeps the real one."""
-    return msgspec.structs.replace(call, call_id=f"{call.call_id}\0{generation}") if generation else call
 
 
 def _is_same_cdr(frame: Frame, other: Frame) -> bool:

@@ -18,8 +18,11 @@ import msgspec
 from ledger.errors import StoreDamaged
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.agent import call_counts
+from ledgerd.agent.building.build_results import PreparedRecord
+from ledgerd.agent.building.routed_sides import RoutedSide, SideFate
 from ledgerd.agent.call_counts import CallCount, CountChanges, select_call_counts
 from ledgerd.agent.routing import open_sides
+from ledgerd.agent.routing.manifests import RowFate
 from ledgerd.agent.routing.open_sides import (
     NUMBER_FORMAT,
     OpenSide,
@@ -28,15 +31,13 @@ from ledgerd.agent.routing.open_sides import (
     save_open_sides,
     select_open_sides,
 )
-from ledgerd.agent.routing.table import HOLD_MS, Delivery
-from ledgerd.agent.spool.frames import attach_slip
+from ledgerd.agent.routing.table import HOLD_MS, Delivery, make_slip
 from ledgerd.cdr.call_routes import (
     CallRoute,
     RoutingSlip,
     SideOfCall,
     decode_routes,
     encode_routes,
-    encode_slip,
     talk_seconds,
 )
 from ledgerd.cdr.identity.fingerprint import Fingerprint
@@ -90,6 +91,14 @@ _INSERT: Final = """INSERT OR IGNORE INTO held_call
 _UPDATE: Final = """UPDATE held_call SET state = ?, sent = ?, waits_for = ?, setup_ms = ?, seconds = ?, routes = ?
     WHERE number = ?"""
 _OUTCOMES: Final = {REPEATED: call_counts.DUPLICATE, UNREADABLE: call_counts.REJECTED}
+_ROW_FATES: Final[dict[str, RowFate]] = {
+    DELIVERED: "delivered",
+    WAITING: "held",
+    UNASSIGNED: "held",
+    OTHER: "no_partner",
+    REPEATED: "repeated",
+    UNREADABLE: "rejected",
+}
 _COUNT: Final = "INSERT INTO routing VALUES (?, ?) ON CONFLICT DO UPDATE SET value = value + excluded.value"
 
 Documents = list[tuple[int, bytes]]
@@ -101,10 +110,9 @@ class PreparedSide(msgspec.Struct, array_like=True, gc=False):
     """A worker's result for one delivery of a call."""
 
     chain: str
-    account: str
-    slip: bytes
-    record: bytes = b""
-    """As for ``Frame.with_reading``; empty if the chain's agent has to build it."""
+    slip: RoutingSlip
+    record: PreparedRecord | None = None
+    """None if the chain's agent has to build it."""
 
 
 @dataclass(slots=True)
@@ -119,7 +127,7 @@ class RoutedCall:
     is_open: bool = False
     """Whether it is held because assigning a trunk may give it a further partner."""
     is_unreadable: bool = False
-    """Whether it was held, and has become a dead letter."""
+    """Whether it has become a dead letter."""
     number: int = 0
     """Its row, if it is held; else 0."""
     counted_as: str = ""
@@ -133,8 +141,10 @@ class RoutedCall:
     """The partners, sent to or waited for, that it is counted for by day; None if it is not counted by day yet."""
     delivered: list[Delivery] = field(default_factory=list)
     """Its deliveries in this step."""
-    reading: bytes = b""
-    """The parsed form of its only document, as in ``Frame``, so that a chain's agent need not parse it again."""
+    call: SourceCall | None = None
+    """What its documents say; None until it is routed."""
+    bare: SourceCall | None = None
+    """As in ``AssembledCall``, if it was joined from several documents."""
     fingerprint: Fingerprint | None = None
     """Set if a worker has computed it."""
     prepared: Sequence[PreparedSide] = ()
@@ -142,58 +152,31 @@ class RoutedCall:
     sides: dict[tuple[str, str], SideOfCall] = field(default_factory=dict)
     """For the routing slips, by ``CallRoute.side``."""
     open_sides: Sequence[OpenSide] = ()
-    is_attempt: bool = False
     parts: Sequence[int] = ()
     """The numbers of the waiting documents that it was joined from in this step."""
     is_repeat: bool = False
     """Whether this CDR, or a copy of it, was passed on before."""
     repeated_for: frozenset[str] = frozenset()
     """The partners that it was passed on to."""
+    side_fates: tuple[SideFate, ...] = ()
+    """What the carrier's chain did with its sides in this step."""
+    is_held_twice: bool = False
+    """Whether the same documents were already held when it arrived."""
 
     def describe(self, call: SourceCall, sides: dict[tuple[str, str], SideOfCall]) -> None:
         """Set what its routing slips say of the call."""
-        self.sides, self.is_attempt = sides, call.is_attempt
+        self.call, self.sides = call, sides
         self.setup_ms, self.seconds = call.setup_ms or call.end_ms, talk_seconds(call)
 
-    def reading_for(self, delivery: Delivery) -> bytes:
-        """Return what saves a chain's agent the most work."""
-        side = self._prepared_for(delivery)
-        return side.record if side and side.record else self.reading
-
-    def _prepared_for(self, delivery: Delivery) -> PreparedSide | None:
+    def side_for(self, delivery: Delivery) -> RoutedSide:
+        """Return what a chain gets for one of its deliveries."""
+        call = self.call
+        assert call is not None
         for side in self.prepared:
-            if side.account == delivery.account and side.chain == delivery.chain:
-                return side
-        return None
-
-    def documents_for(self, delivery: Delivery) -> Documents:
-        """Return its documents as a chain's spool stores them, each with a routing slip."""
-        if side := self._prepared_for(delivery):
-            return [attach_slip(*self.documents[0], side.slip)]
-        partners = [route.partner for route in delivery.routes if route.partner in delivery.partners and self.seconds]
-        sides = [self.sides.get(route.side) or SideOfCall() for route in delivery.routes]
-        routes = [
-            msgspec.structs.replace(route, post_dial_ms=side.post_dial_ms, is_failover=self.is_attempt)
-            for route, side in zip(delivery.routes, sides, strict=True)
-        ]
-        slip = RoutingSlip(
-            tuple(routes),
-            self.setup_ms,
-            self.seconds,
-            tuple(partners),
-            called=tuple([side.called for side in sides]),
-            caller=sides[0].caller if sides else "",
-            onward_caller=sides[1].caller if len(sides) > 1 else "",
-            account=delivery.account,
-            is_further_side=delivery.is_further_side,
-            is_repeat=self.is_repeat,
-            generation=delivery.generation,
-        )
-        stored = [attach_slip(*self.documents[0], encode_slip(slip))]
-        if len(self.documents) > 1:
-            uncounted = encode_slip(msgspec.structs.replace(slip, setup_ms=0, seconds=0, counted_for=()))
-            stored += [attach_slip(*other, uncounted) for other in self.documents[1:]]
-        return stored
+            if side.slip.account == delivery.account and side.chain == delivery.chain:
+                return RoutedSide(self.documents, call, call, side.slip, side.record)
+        slip = make_slip(call, delivery, self.sides, is_repeat=self.is_repeat)
+        return RoutedSide(self.documents, call, self.bare or call, slip)
 
     def mark_sent(self, delivery: Delivery) -> None:
         """Note that a chain has the call."""
@@ -216,7 +199,22 @@ class RoutedCall:
             return REPEATED
         if self.sent - {carrier}:
             return DELIVERED
-        return UNASSIGNED if self.is_open and not self.is_attempt else OTHER
+        is_attempt = self.call is not None and self.call.is_attempt
+        return UNASSIGNED if self.is_open and not is_attempt else OTHER
+
+    def row_fate(self, carrier: str) -> RowFate:
+        """Return the fate of a new call's row, once its step has delivered it."""
+        state = REPEATED if self.is_held_twice else self.state(carrier)
+        if SideFate.REJECTED in self.side_fates:
+            return "rejected"
+        if state in {WAITING, UNASSIGNED} or not self.side_fates:
+            return _ROW_FATES[state]
+        # An interrupted step may have recorded it, and has no manifest.
+        is_resumed = bool(self.repeated_for) and not self.is_repeat
+        is_new_elsewhere = len(self.delivered) > len(self.side_fates) and state == DELIVERED
+        if not (is_resumed or is_new_elsewhere or SideFate.RECORDED in self.side_fates):
+            return "repeated"
+        return "delivered" if self.sent - {carrier} else "no_partner"
 
 
 class WaitingCalls(NamedTuple):
@@ -291,7 +289,7 @@ class HeldCalls:
                 else:
                     db.execute("DELETE FROM held_call WHERE number = ?", (call.number,))
             elif is_held and not self._insert(db, call, state):
-                state, is_held = REPEATED, False
+                state, is_held, call.is_held_twice = REPEATED, False, True
             changes[state] += len(alike)
             if call.seconds:
                 outcome = "" if is_held else _OUTCOMES.get(state, call_counts.OWN)

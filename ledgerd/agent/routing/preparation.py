@@ -9,23 +9,24 @@ Source: docs/operate/workers.md.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
 
+from ledger.emergency_priority import is_urgent_record
 from ledger.errors import LedgerError
 from ledgerd.agent.building.build_results import BuiltRecord, PreparedRecord
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import BuilderCopy
+from ledgerd.agent.building.record_drafter import CallToBuild
 from ledgerd.agent.routing.examination import Examination, ReadCall, examine, judge_calls
 from ledgerd.agent.routing.fingerprints import FingerprintKeys, make_fingerprints
-from ledgerd.agent.routing.held_calls import PreparedSide, RoutedCall
+from ledgerd.agent.routing.held_calls import PreparedSide
 from ledgerd.agent.routing.quotes import without_rates
-from ledgerd.agent.routing.table import Route, RoutingTable
-from ledgerd.agent.spool.frames import PREPARED, Frame, detach_slip
+from ledgerd.agent.routing.table import Route, RoutingTable, make_slip
+from ledgerd.agent.spool.frames import PREPARED, Frame
 from ledgerd.cdr.call_routes import talk_seconds
-from ledgerd.cdr.emergency import documents_with, emergency_search_texts
 from ledgerd.cdr.identity.fingerprint import Fingerprint
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, decode_call, encode_call
@@ -110,16 +111,19 @@ class Preparer:
         fingerprints = make_fingerprints(
             self.plan.fingerprint_keys, [read.call for read in reads], [read.trunks for read in reads]
         )
-        calls, by_chain = dict[int, PreparedCall](), defaultdict[str, list[tuple[PreparedSide, Frame]]](list)
-        for (index, (frame, reading, read, examination)), fingerprint in zip(
-            examined.items(), fingerprints, strict=True
-        ):
-            sides, deliveries = list(self._expected_sides(read, task.now_ms)), _encode(read.route.deliveries)
-            calls[index] = PreparedCall(self.plan.trunks_version, reading, examination, fingerprint, deliveries, sides)
+        calls, by_chain = dict[int, PreparedCall](), defaultdict[str, list[tuple[PreparedSide, _ExaminedCall]]](list)
+        for (index, call), fingerprint in zip(examined.items(), fingerprints, strict=True):
+            sides = self._expected_sides(call.read, task.now_ms)
+            calls[index] = PreparedCall(
+                trunks_version=self.plan.trunks_version,
+                reading=call.reading,
+                examination=call.examination,
+                fingerprint=fingerprint,
+                deliveries=_encode(call.read.route.deliveries),
+                sides=sides,
+            )
             for side in sides:
-                by_chain[side.chain].append(
-                    (side, Frame(0, task.now_ms, frame.kind, frame.document, reading, side.slip))
-                )
+                by_chain[side.chain].append((side, call))
         for chain in by_chain.keys() & self._builders.keys():
             self._build(chain, by_chain[chain], task.now_ms - CLOCK_MARGIN_MS)
         return [_encode_call(calls.get(index)) for index in range(len(task.frames))]
@@ -144,26 +148,20 @@ class Preparer:
             return None
         return call if isinstance(call, SourceCall) and not self.plan.times.call_wait_ms(call) else None
 
-    def _expected_sides(self, read: ReadCall, now_ms: int) -> Iterator[PreparedSide]:
-        """Yield what the router will decide, unless the call is a repeat. The records are not built yet."""
+    def _expected_sides(self, read: ReadCall, now_ms: int) -> list[PreparedSide]:
+        """Return what the router will decide, unless the call is a repeat. The records are not built yet."""
         if talk_seconds(read.call) and any(called.is_in_doubt for _, _, called in read.sides()):
-            return
+            return []
         (verdict,) = judge_calls([read], without_rates, self.plan.table, now_ms)
-        routed = RoutedCall([(0, b"")], now_ms, read.call.end_ms)
-        routed.describe(read.call, verdict.sides)
-        for delivery in read.route.deliveries:
-            _, _, slip = detach_slip(*routed.documents_for(delivery)[0])
-            yield PreparedSide(delivery.chain, delivery.account, slip)
+        return [PreparedSide(each.chain, make_slip(read.call, each, verdict.sides)) for each in read.route.deliveries]
 
-    def _build(self, chain: str, sides: Sequence[tuple[PreparedSide, Frame]], now_ms: int) -> None:
-        builder, frames = self._builders[chain], [frame for _, frame in sides]
-        # An agent looks for emergency calls only among the documents that come without a record.
-        texts = emergency_search_texts(builder.settings.profile.region)
-        urgent = set(documents_with(texts, {frame.document for frame in frames}))
-        for (side, frame), record in zip(sides, builder.build_all(frames, now_ms), strict=True):
-            is_urgent = frame.document in urgent or documents_with(texts, [side.slip])
-            if isinstance(record, BuiltRecord) and not record.refusal and not is_urgent:
-                side.record = PREPARED + _encode(PreparedRecord(builder.version, side.slip, now_ms, record))
+    def _build(self, chain: str, sides: Sequence[tuple[PreparedSide, _ExaminedCall]], now_ms: int) -> None:
+        builder = self._builders[chain]
+        calls = [CallToBuild(examined.read.call, examined.read.call, side.slip) for side, examined in sides]
+        for (side, _), record in zip(sides, builder.build_records(calls, now_ms), strict=True):
+            # An agent looks for emergency calls only among the documents that come without a record.
+            if isinstance(record, BuiltRecord) and not record.refusal and not is_urgent_record(record.data):
+                side.record = PreparedRecord(builder.version, now_ms, record)
 
 
 def _encode_call(call: PreparedCall | None) -> bytes:

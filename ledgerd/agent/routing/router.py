@@ -1,7 +1,7 @@
 """The router: accepts a carrier's CDRs once, and passes each call to the agents of its partners' chains.
 
-A step notes where its calls go, has the chains commit or spool them, and then commits its own position, the held calls
-and the counts. After a crash, the calls go to the same chains again, whose agents recognise those that they have.
+A step notes where its calls go, has the chains commit or spool them, and then commits its manifest with its position,
+the held calls and the counts. After a crash, the calls go to the same chains again, which recognise those they have.
 
 Source: docs/operate/service.md, "Where a call goes".
 """
@@ -12,10 +12,9 @@ import asyncio
 import contextlib
 import sqlite3
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from itertools import islice
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -24,13 +23,14 @@ import msgspec
 from ledger.errors import LedgerError, StoreError
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
+from ledgerd.agent.routing.chain_inlets import ChainInlet, Committer, groups_to_spool
 from ledgerd.agent.routing.chain_vaults import ChainVault, ChainVaults
-from ledgerd.agent.routing.committed_batches import CommittedBatches
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.forgotten_calls import ForgottenCalls, mark_forgotten
-from ledgerd.agent.routing.held_calls import Documents, HeldCalls, RoutedCall
+from ledgerd.agent.routing.held_calls import HeldCalls, RoutedCall
 from ledgerd.agent.routing.interrupted_steps import InterruptedSteps
 from ledgerd.agent.routing.local_workers import READ_DOCUMENTS, LocalWorkers
+from ledgerd.agent.routing.manifests import Manifest, ManifestLog
 from ledgerd.agent.routing.open_moves import OpenMoves
 from ledgerd.agent.routing.quotes import PriceCalls, without_rates
 from ledgerd.agent.routing.recent_deliveries import RecentDeliveries
@@ -42,8 +42,7 @@ from ledgerd.agent.routing.table import HOLD_MS, RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED, Trunk, table_of, trunks_in
 from ledgerd.agent.routing.unjoined_calls import UnjoinedCalls
 from ledgerd.agent.routing.work_plans import WorkPlans
-from ledgerd.agent.spool.frames import HEADER_BYTES
-from ledgerd.agent.spool.spool import GROUP_BYTES_MAX, RESERVE_BYTES
+from ledgerd.agent.spool.spool import RESERVE_BYTES
 from ledgerd.agent.spool_service import SpoolService, VaultLocation
 from ledgerd.cdr.emergency import documents_with, emergency_search_texts
 from ledgerd.cdr.partner_references import PartnerReferences
@@ -70,11 +69,6 @@ COMPLETED_S: Final = 60.0
 COLLECT_S: Final = 0.5
 COLLECT_MAX_S: Final = 10.0
 """The shortest and the longest time for which a chain's agent collects calls, see ``Router.wait_until_routed``."""
-
-AddDocuments = Callable[[Sequence[tuple[int, bytes]], Sequence[bytes]], Awaitable[int | None]]
-"""Gives a chain ``(kind, document)`` pairs durably, with the parsed form of each or b"". Raises StoreError.
-
-The carrier's chain commits their records at once, and returns the number of that batch. Others spool them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +97,7 @@ class Router(SpoolService):
         held: the calls that are held, and the counts of all.
         earlier: the calls that were passed on.
         moves: the calls that are between two accounts.
-        batches: how many batches each chain has committed.
+        manifests: what became of the rows of each batch.
         unjoined: the calls that wait for further documents.
         recent: the calls that may still be on their way to an account.
         sorter: reads documents as calls.
@@ -138,7 +132,7 @@ class Router(SpoolService):
             recover=recovery.recover,
         )
         self._forgotten = ForgottenCalls(self.vault, vaults, self.earlier.delivered, recovery)
-        self.moves, self.batches = OpenMoves(self.vault), CommittedBatches(self.vault)
+        self.moves, self.manifests = OpenMoves(self.vault), ManifestLog(self.vault)
         self.unjoined, self.recent = UnjoinedCalls(self._waiting, self.sorter), RecentDeliveries()
         self.numbers = NumberReader(settings.sensitive.region, self.held.read_evidence())
         self.plans = WorkPlans(
@@ -163,7 +157,7 @@ class Router(SpoolService):
             db, (name for name, vault in self._settings.vaults.items() if vault.exists), self._settings.now_ms()
         )
 
-    def set_routes(self, table: RoutingTable, chains: Mapping[str, AddDocuments]) -> None:
+    def set_routes(self, table: RoutingTable, chains: Mapping[str, ChainInlet]) -> None:
         """Route by ``table`` from now on, held calls too. chains: the running chains, by name."""
         self.table, self.chains = table, chains
         # Without the carrier's own trunks: a sensitive call keeps a partner's address, but never a customer's.
@@ -361,16 +355,19 @@ class Router(SpoolService):
         self._examined_table, self._examine_after = table, 0
         self._examine_due_ms = steady_ms() + round(1000 * UPKEEP_S)
 
-    async def _deliver(self, chain: str, add: AddDocuments, result: SortedCalls) -> None:
+    async def _deliver(self, chain: str, inlet: ChainInlet, result: SortedCalls) -> None:
         """Give a chain its calls. If that fails, they wait for the chain."""
         deliveries, has_begun = result.deliveries[chain], False
         try:
-            calls = [call.documents_for(delivery) for call, delivery in deliveries]
-            readings = (call.reading_for(delivery) for call, delivery in deliveries for _ in call.documents)
-            for group in _groups_of(calls):
-                if (number := await add(group, list(islice(readings, len(group))))) is not None:
-                    self.batches.latest[chain] = number
-                has_begun = True
+            if isinstance(inlet, Committer):
+                sides = [call.side_for(delivery) for call, delivery in deliveries]
+                result.receipt = await inlet.commit(sides, self.manifests.last_batch)
+                for (call, _), fate in zip(deliveries, result.receipt.fates, strict=True):
+                    call.side_fates += (fate,)
+            else:
+                for documents, readings in groups_to_spool(deliveries):
+                    await inlet(documents, readings)
+                    has_begun = True
         except LedgerError as error:
             result.is_partly_delivered |= has_begun
             self._log.warning("calls held: their chain did not take them", chain=chain, error=error.sentence())
@@ -383,13 +380,16 @@ class Router(SpoolService):
             self.recent.add((call for call, _ in deliveries), self._settings.now_ms())
 
     def _commit(self, result: SortedCalls, end: SpoolPosition, examined: int | None) -> None:
-        parts, change = self._waiting, 0
+        parts, change, chain_part = self._waiting, 0, self.manifests.part_of(result.receipt)
+        has_read = end != self._position
 
         def save(db: sqlite3.Connection) -> None:
             nonlocal change
             self.held.save(db, result.calls, result.now_ms, result.ambiguous)
             result.repeats.save(db)
-            self.batches.save(db)
+            if has_read or result.receipt is not None:
+                manifest = Manifest(self._position.sequence, end.sequence, result.count_rows(), chain_part)
+                self.manifests.save(db, manifest, result.now_ms)
             if not result.is_partly_delivered:
                 self.earlier.interrupted.commit(db)
             self.held.save_evidence(db, self.numbers.evidence)
@@ -403,10 +403,10 @@ class Router(SpoolService):
 
         if result.dead:
             self._letter_handler.add_dead_letters(result.dead)
-        has_read = end != self._position
         if has_read or result.calls or result.routes or result.changes_parts:
             self._outbox.put([], [], spool=self._spool_id, position=end, also=save)
         parts.count += change
+        self.manifests.last_batch = chain_part.batch
         self.examined_by_workers += result.examined_by_workers
         if examined is None and self._examine_after is not None and self._examines_all:
             self.held.mark_examined(result.table.assignments)
@@ -440,7 +440,7 @@ class Router(SpoolService):
         if expired:
             self._log.info("calls without a partner expired", count=expired)
         await self._in_thread(partial(self._seen.prune, time_ms - HOLD_MS))
-        for remembered in (self.earlier.delivered, self.earlier.interrupted, self.moves):
+        for remembered in (self.earlier.delivered, self.earlier.interrupted, self.moves, self.manifests):
             await self._in_thread(partial(remembered.prune, time_ms))
         reader = DocumentParser(self.adapters.by_kind, self._settings.sensitive.region)
         if count := await asyncio.to_thread(erase_expired_letters, self.directory, reader, self.vault.erasure, time_ms):
@@ -477,20 +477,3 @@ async def _wait(event: asyncio.Event, timeout_s: float) -> None:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             await event.wait()
-
-
-def _groups_of(calls: Sequence[Documents]) -> Iterator[Documents]:
-    """Yield the documents of calls in groups that a spool writes at once. A call is split only if it exceeds one."""
-    group: Documents = []
-    size = 0
-    for documents in calls:
-        needed = sum([HEADER_BYTES + len(document) for _, document in documents])
-        for document in documents:
-            own = HEADER_BYTES + len(document[1])
-            if group and size + max(own, needed) > GROUP_BYTES_MAX:
-                yield group
-                group, size = [], 0
-            group.append(document)
-            size, needed = size + own, 0
-    if group:
-        yield group

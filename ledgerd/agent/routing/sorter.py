@@ -1,7 +1,7 @@
 """Reads documents as calls, and sorts the calls by the chains that they go to.
 
 The documents of a call are joined here, because a quality report does not name a trunk. They are passed on
-together, with the call's route, and the chain's agent builds the record from them. All methods block.
+together, with the call and its route, and the chain's agent builds the record. All methods block.
 
 Source: docs/operate/service.md, "Where a call goes".
 """
@@ -14,34 +14,39 @@ from typing import Final
 
 from ledger.codec import encode
 from ledger.errors import LedgerError
-from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls, document_role
+from ledgerd.agent.building.call_assembly import AssembledCall, JoinTimeouts, assemble_calls, document_role
 from ledgerd.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
+from ledgerd.agent.building.routed_sides import BatchReceipt
 from ledgerd.agent.dead_letters.queue import DeadLetter
 from ledgerd.agent.routing.examination import ReadCall, Verdict, examine, judge_calls
 from ledgerd.agent.routing.held_calls import DAMAGED, Documents, RoutedCall
+from ledgerd.agent.routing.manifests import RowCount, RowFate, RowSource, count_rows
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT
 from ledgerd.agent.routing.preparation import PreparedCall, decode_prepared_call
 from ledgerd.agent.routing.quotes import PriceCalls
 from ledgerd.agent.routing.repeats import RepeatFinder
 from ledgerd.agent.routing.table import Delivery, RoutingTable
 from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
+from ledgerd.agent.spool.frames import Frame
 from ledgerd.agent.spool.spool import Batch
 from ledgerd.cdr.call_routes import CallRoute
+from ledgerd.cdr.identity.export_ids import EXPORT_ID_FIELD, export_number
 from ledgerd.cdr.identity.same_call import Doubt
 from ledgerd.cdr.platforms.base import TIME_MS_MAX, Adapter
-from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, decode_call, encode_call, merge_key
+from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, decode_call, merge_key
 from ledgerd.cdr.sensitive_calls import parse_stored
 from ledgerd.cdr.trunks.call_numbers import NumberReader
 
 CALLS_DUE: Final = 1_000
 """The most calls whose parts are joined in one step."""
+_EXPORT_MARK: Final = EXPORT_ID_FIELD.encode()
 _AS_PREPARED: Final = Verdict({}, [])
 """For a call without an open side, whose numbers are already in a worker's routing slips."""
 
 
 @dataclass(slots=True)
 class SortedCalls:
-    """The results of one step, which are committed together after the chains' spools have the calls."""
+    """The results of one step, which are committed together after the chains have the calls."""
 
     table: RoutingTable
     now_ms: int
@@ -65,12 +70,23 @@ class SortedCalls:
     """Whether more calls may be ready to be joined than one step takes."""
     is_partly_delivered: bool = False
     """Whether a chain took some of its calls, and refused the rest."""
+    receipt: BatchReceipt | None = None
+    """From the carrier's chain, once it has its calls."""
+    rows: list[tuple[RowSource, RoutedCall | RowFate]] = field(default_factory=list)
+    """Each row that was read from the spool, with its call or else its fate."""
+    damaged_rows: int = 0
     _read: list[tuple[RoutedCall, ReadCall]] = field(default_factory=list)
 
     @property
     def changes_parts(self) -> bool:
         """Whether documents that wait for others of their call are added, changed or removed."""
         return bool(self.parts or self.finished or self.removed or self.postponed)
+
+    def count_rows(self) -> list[RowCount]:
+        """Return the fates of the rows, once the calls are delivered or held."""
+        carrier = self.table.carrier
+        fates = ((source, row if isinstance(row, str) else row.row_fate(carrier)) for source, row in self.rows)
+        return count_rows(fates, self.damaged_rows)
 
     def add_new(self, routed: RoutedCall, call: SourceCall, prepared: PreparedCall | None = None) -> None:
         """Find the route of a new call. ``finish`` acts on it. prepared: from a worker with the same trunks."""
@@ -157,8 +173,8 @@ class SortedCalls:
         """Make the documents of a new or held call dead letters."""
         self.dead += [DeadLetter(document, kind, "building", reason) for kind, document in routed.documents]
         self.removed += routed.parts
+        routed.is_unreadable = True
         if routed.number:
-            routed.is_unreadable = True
             self.calls.append(routed)
 
     def reject(self, part: PendingDocument, reason: str) -> None:
@@ -185,31 +201,34 @@ class CallSorter:
         for damage in batch.damages:
             reason = f"{damage.error.sentence()}: {damage.records} records"
             result.dead.append(DeadLetter(damage.data, 0, "spool", reason))
-        for frame in batch.frames:
-            kind, document = frame.kind, frame.document
-            if frame.prepared and (prepared := decode_prepared_call(frame.prepared, trunks_version)):
-                call = decode_call(prepared.reading, document)
-                routed = RoutedCall([(kind, document)], frame.time_ms, call.end_ms, reading=prepared.reading)
-                result.add_new(routed, call, prepared)
-                continue
-            source = decode_call(frame.reading, document) if frame.reading else self.parse(kind, document)
-            if isinstance(source, str):
-                result.dead.append(DeadLetter(document, kind, "building", source))
-            elif isinstance(source, SourceCall) and not self._times.call_wait_ms(source):
-                reading = frame.reading or encode_call(source, document)
-                result.add_new(RoutedCall([(kind, document)], frame.time_ms, source.end_ms, reading=reading), source)
-            else:
-                key, due_ms = encode(list(merge_key(source))), frame.time_ms + self._wait_ms(source)
-                result.parts.append(NewDocument(key, document_role(source), kind, frame.time_ms, due_ms, document))
+            result.damaged_rows += damage.records
+        result.rows += [(_source_of(frame), self._sort_row(frame, result, trunks_version)) for frame in batch.frames]
+
+    def _sort_row(self, frame: Frame, result: SortedCalls, trunks_version: bytes) -> RoutedCall | RowFate:
+        kind, document = frame.kind, frame.document
+        prepared = decode_prepared_call(frame.prepared, trunks_version) if frame.prepared else None
+        reading = frame.reading if prepared is None else prepared.reading
+        source = decode_call(reading, document) if reading else self.parse(kind, document)
+        if isinstance(source, str):
+            result.dead.append(DeadLetter(document, kind, "building", source))
+            return "rejected"
+        if isinstance(source, SourceCall) and (prepared is not None or not self._times.call_wait_ms(source)):
+            routed = RoutedCall([(kind, document)], frame.time_ms, source.end_ms)
+            result.add_new(routed, source, prepared)
+            return routed
+        key, due_ms = encode(list(merge_key(source))), frame.time_ms + self._wait_ms(source)
+        result.parts.append(NewDocument(key, document_role(source), kind, frame.time_ms, due_ms, document))
+        return "incomplete"
 
     def sort_held(self, calls: Iterable[RoutedCall], result: SortedCalls) -> None:
         """Route held calls again. One that can no longer be read becomes a dead letter."""
         for routed in calls:
-            call = self.join(routed.documents)
-            if isinstance(call, SourceCall):
-                result.add_held(routed, call)
+            joined = self._assemble(routed.documents)
+            if isinstance(joined, str):
+                result.reject_call(routed, joined)
             else:
-                result.reject_call(routed, call)
+                routed.bare = joined.bare
+                result.add_held(routed, joined.call)
 
     def _sort_joined(self, due_ms: int, result: SortedCalls) -> None:
         due = self._parts.due_calls(due_ms, CALLS_DUE)
@@ -226,21 +245,29 @@ class CallSorter:
             for part, reason in assembled.dead:
                 result.reject(part, reason)
             result.postponed += assembled.postponed
-            for call, _, own in assembled.calls:
+            for call, bare, own in assembled.calls:
                 documents = [(part.kind, part.document) for part in own]
                 numbers = [part.number for part in own]
-                result.add_new(RoutedCall(documents, own[0].taken_ms, call.end_ms, parts=numbers), call)
+                result.add_new(RoutedCall(documents, own[0].taken_ms, call.end_ms, bare=bare, parts=numbers), call)
 
     def join(self, documents: Documents) -> SourceCall | str:
         """Return the call in the documents of a held call, or why there is none."""
+        joined = self._assemble(documents)
+        return joined if isinstance(joined, str) else joined.call
+
+    def _assemble(self, documents: Documents) -> AssembledCall | str:
         sources: list[tuple[PendingDocument, Source]] = []
         for number, (kind, document) in enumerate(documents):
             source = self.parse(kind, document)
-            if isinstance(source, str) or (isinstance(source, SourceCall) and len(documents) == 1):
+            if isinstance(source, str):
                 return source
+            if isinstance(source, SourceCall) and len(documents) == 1 and not source.group:
+                return AssembledCall(source, source, [])
             sources.append((PendingDocument(number, b"", document_role(source), kind, 0, document), source))
         calls = assemble_calls(sources, times=JoinTimeouts(), now_ms=TIME_MS_MAX).calls
-        return calls[0].call if calls else "a held call can no longer be rebuilt from its CDRs"
+        if not calls and len(sources) == 1 and isinstance(source := sources[0][1], SourceCall):
+            return AssembledCall(source, source, [])
+        return calls[0] if calls else "a held call can no longer be rebuilt from its CDRs"
 
     def _wait_ms(self, source: Source) -> int:
         """Return how long a document waits before its call is examined."""
@@ -261,3 +288,8 @@ class CallSorter:
         except (ArithmeticError, LookupError, TypeError, ValueError) as error:
             # An adapter's error must not affect the documents that follow.
             return f"internal error: {type(error).__name__} in adapter {adapter.name}"
+
+
+def _source_of(frame: Frame) -> RowSource:
+    is_exported = _EXPORT_MARK in frame.document
+    return RowSource(frame.kind, (is_exported and export_number(frame.document.decode("utf-8", "replace"))) or 0)

@@ -11,11 +11,12 @@ from dataclasses import dataclass, field, fields
 from typing import Any, ClassVar, Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from ledger.cdr import Leg
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.trunks import IMPORTED, Trunk
-from ledgerd.cdr.call_routes import CallRoute, decide_routes, talk_seconds
+from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, SideOfCall, decide_routes, talk_seconds
 from ledgerd.cdr.partner_references import CallPartners, PartnerReferences, parse_partners
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction
@@ -31,6 +32,7 @@ HISTORY_MS: Final = 365 * DAY_MS
 AGREEMENT_WAIT_MS: Final = HOLD_MS - DAY_MS
 """How long after its end a call waits for an agreement or a number format. Then it is recorded without them."""
 _CACHED_TRUNKS_MAX: Final = 32_768
+_UNREAD_SIDE: Final = SideOfCall()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,6 +118,32 @@ class Delivery(NamedTuple):
     is_further_side: bool = False
     generation: int = 0
     """As in ``RoutingSlip``."""
+
+
+def make_slip(
+    call: SourceCall, delivery: Delivery, sides: Mapping[tuple[str, str], SideOfCall], *, is_repeat: bool = False
+) -> RoutingSlip:
+    """Return the routing slip of a delivery. sides: by ``CallRoute.side``."""
+    seconds, routes, called, callers = talk_seconds(call), list[CallRoute](), list[str](), list[str]()
+    for route in delivery.routes:
+        caller, number, post_dial_ms = sides.get(route.side, _UNREAD_SIDE)
+        is_complete = (route.post_dial_ms, route.is_failover) == (post_dial_ms, call.is_attempt)
+        routes.append(route if is_complete else replace(route, post_dial_ms=post_dial_ms, is_failover=call.is_attempt))
+        called.append(number)
+        callers.append(caller)
+    return RoutingSlip(
+        routes=tuple(routes),
+        setup_ms=call.setup_ms or call.end_ms,
+        seconds=seconds,
+        counted_for=tuple([each.partner for each in routes if each.partner in delivery.partners]) if seconds else (),
+        called=tuple(called),
+        caller=callers[0] if callers else "",
+        onward_caller=callers[1] if len(callers) > 1 else "",
+        account=delivery.account,
+        is_further_side=delivery.is_further_side,
+        is_repeat=is_repeat,
+        generation=delivery.generation,
+    )
 
 
 class Route(NamedTuple):

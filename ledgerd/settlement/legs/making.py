@@ -1,4 +1,4 @@
-"""Makes priced legs of our records: those of a batch that is being committed, or those that are read from the chain.
+"""Prices legs by the terms of their accounts, and rebuilds those of records that are read from the chain.
 
 Source: docs/adr/0061.
 """
@@ -50,10 +50,22 @@ class LegMaker:
         self._schedules = {each.partner: each.schedule for each in terms if each.schedule is not None}
         self._amendments = {each.partner: each.amendments for each in terms if each.amendments}
         self._digits = dict(sorted((each.partner, each.digits) for each in terms if each.currency))
+        self._digits_needed: dict[tuple[str, int], int] = {}
 
     def has_rates(self, partner: str) -> bool:
         """Return whether the rate schedule of a partner could be read."""
         return partner in self._schedules
+
+    def digits_of(self, partner: str, agreement: int) -> int:
+        """Return how many digits of a called number may be needed to price it."""
+        if (digits := self._digits_needed.get((partner, agreement))) is None:
+            digits = self._digits_needed[partner, agreement] = self._terms_to_look_up(partner, agreement).digits
+        return digits
+
+    def _terms_to_look_up(self, partner: str, agreement: int) -> PartnerTerms:
+        terms = self._terms.get((partner, agreement)) or PartnerTerms(partner, agreement)
+        # Without a partner's clock, the hashes of other minutes only serve to find duplicates.
+        return replace(terms, least_digits=self._digits.get(partner, 0), clock_tolerance_ms=DUPLICATE_MS)
 
     def look_up(self, records: Sequence[RecordToMatch], look_up_numbers: LookUpNumbers) -> list[HashedCalledNumber]:
         """Return the route and number of each record. Raises LedgerError."""
@@ -62,28 +74,31 @@ class LegMaker:
             groups[record.partner, record.agreement, record.key_number].append(index)
         numbers: dict[int, HashedCalledNumber] = {}
         for (partner, agreement, _), indexes in groups.items():
-            terms = self._terms.get((partner, agreement)) or PartnerTerms(partner, agreement)
-            # Without a partner's clock, the hashes of other minutes only serve to find duplicates.
-            terms = replace(terms, least_digits=self._digits.get(partner, 0), clock_tolerance_ms=DUPLICATE_MS)
+            terms = self._terms_to_look_up(partner, agreement)
             numbers |= zip(indexes, look_up_numbers(terms, [records[index] for index in indexes]), strict=True)
         return [numbers[index] for index in range(len(records))]
 
     def make(self, records: Sequence[RecordToMatch], numbers: Sequence[HashedCalledNumber]) -> MadeLegs:
         """Return the corrected and priced leg of each record."""
-        made = MadeLegs(list(map(self._describe, records, numbers)))
-        by_tariff = defaultdict[tuple[str, str, str], list[tuple[Leg, NumberToRate]]](list)
-        for leg, called in zip(made.legs, numbers, strict=True):
-            number = NumberToRate(called.prefix, called.shown_digits, called.lrn)
-            by_tariff[leg.partner, leg.direction, called.product].append((leg, number))
-        for tariff, calls in zip(map(Tariff._make, by_tariff), by_tariff.values(), strict=True):
+        legs = list(map(self._describe, records, numbers))
+        to_rate = [NumberToRate(called.prefix, called.shown_digits, called.lrn) for called in numbers]
+        return MadeLegs(legs, self.price(list(zip(legs, to_rate, strict=True))))
+
+    def price(self, calls: Sequence[tuple[Leg, NumberToRate]]) -> set[str]:
+        """Give legs their prefixes and prices; return the partners whose rates are damaged."""
+        by_tariff, unreadable = defaultdict[tuple[str, str, str], list[tuple[Leg, NumberToRate]]](list), set[str]()
+        for call in calls:
+            leg = call[0]
+            by_tariff[leg.partner, leg.direction, leg.product or ""].append(call)
+        for tariff, own in zip(map(Tariff._make, by_tariff), by_tariff.values(), strict=True):
             try:
-                problem = self._price(tariff, calls)
+                problem = self._price(tariff, own)
             except StoreError as error:
-                made.unreadable.add(tariff.partner)
+                unreadable.add(tariff.partner)
                 problem = error.sentence()
             if problem:
-                warn_of_missing_prices(calls[0][0], problem)
-        return made
+                warn_of_missing_prices(own[0][0], problem)
+        return unreadable
 
     def _price(self, tariff: Tariff, calls: Sequence[tuple[Leg, NumberToRate]]) -> str:
         if (schedule := self._schedules.get(tariff.partner)) is not None:
@@ -116,7 +131,7 @@ class LegMaker:
             trunk=trunk,
             product=called.product or None,
             origin=record.origin,
-            currency=self._currency(record.partner, record.agreement, direction),
+            currency=self.currency_of(record.partner, record.agreement, direction),
             quality_scale=record.mos_scale,
             facts=called.facts_for(record, is_answered=is_answered),
         )
@@ -125,7 +140,8 @@ class LegMaker:
         amendment = self._amendments.get(record.partner, {}).get((True, record.place))
         return amendment if amendment is not None and record.start_ms // DAY_MS in amendment.days else None
 
-    def _currency(self, partner: str, agreement: int, direction: str) -> str | None:
+    def currency_of(self, partner: str, agreement: int, direction: str) -> str | None:
+        """Return the currency of a leg; None if its terms are unknown."""
         terms = self._terms.get((partner, agreement))
         return None if terms is None else terms.currency_of(direction)
 
@@ -136,7 +152,7 @@ class LegMaker:
                 continue
             amendment = self._amendments.get(leg.partner, {}).get((True, leg.place))
             leg.direction = (amendment and amendment.direction) or call.direction
-            leg.currency = self._currency(leg.partner, leg.agreement, leg.direction)
+            leg.currency = self.currency_of(leg.partner, leg.agreement, leg.direction)
             is_as_billed = (leg.direction, leg.billed_seconds) == (call.direction, call.seconds)
             if is_as_billed and leg.billed_answer_ms is not None:
                 leg.units, leg.destination = call.units, call.destination

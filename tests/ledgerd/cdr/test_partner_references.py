@@ -29,7 +29,8 @@ from ledger.rules.ruleset import RuleSet
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.building.build_results import BuiltRecord, PostponedDocument
 from ledgerd.agent.building.call_assembly import JoinTimeouts
-from ledgerd.agent.building.record_builder import CallToBuild, ChainRules, RecordBuilder
+from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder
+from ledgerd.agent.building.record_drafter import CallToBuild
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.call_routes import FROM_PARTNER, TO_PARTNER
