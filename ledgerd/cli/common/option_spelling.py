@@ -43,6 +43,8 @@ def options_as_given(find_spellings: Callable[[], Mapping[str, str]]) -> Iterato
             error.args = (error.sentence(),)
         raise
     except typer.BadParameter as error:
+        # Newer releases of typer begin with this.
+        error.message = error.message.removeprefix("Value error, ")
         if error.param and not error.param_hint and error.param.param_type_name == "option":
             flag = error.param.opts[0]
             error.param_hint = f"'{find_spellings().get(flag, flag)}'"

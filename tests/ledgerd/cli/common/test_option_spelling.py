@@ -47,3 +47,8 @@ def test_an_error_at_startup_names_where_the_option_was_set(origin, tmp_path, mo
     environment = {origin: "secret"} if origin.isupper() else {}
     done = CliRunner().invoke(agent.app, ["run", "--config", "agent.toml", *arguments], env=environment)
     assert str(done.exception) == f"{origin}, --spool: unusable"
+
+
+def test_an_invalid_choice_is_refused_with_the_valid_ones():
+    output = CliRunner().invoke(ledgerctl.app, ["trunks", "one-sided", "maybe"]).output
+    assert "'POLICY': 'maybe' is not one of 'ask', 'own'" in output
