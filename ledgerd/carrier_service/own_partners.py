@@ -49,16 +49,12 @@ from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
 from ledgerd.rating.schedule.store import Schedule
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import make_private_directory, read_secret
+from ledgerd.settlement.agreements.entered_terms import check_proposal, choose_currencies, parse_billing_zone
 from ledgerd.settlement.agreements.own_terms import store_terms
-from ledgerd.settlement.agreements.proposal import (
-    DraftOffer,
-    check_proposal,
-    choose_currencies,
-    draft_terms,
-    parse_billing_zone,
-)
+from ledgerd.settlement.agreements.proposal import DraftOffer, draft_terms
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.messages.key_store import KeyStore
+from ledgerd.settlement.messages.link_keys import LinkKeys
 from ledgerd.settlement.messages.logged_steps import lost_step
 from ledgerd.settlement.messages.own_journal import JournalEntry, Listing, OwnJournal
 from ledgerd.settlement.messages.own_schedule import OwnSchedule
@@ -122,7 +118,7 @@ def add_partner(
         with locked(carrier.invitations_path):
             _check_is_new(carrier, partner)
             chain = ensure_own_chain(carrier).view_of(partner)
-            keys = KeyStore(chain.settlement, read_secret(chain.member_secret))
+            keys = LinkKeys(chain.settlement, read_secret(chain.member_secret))
             with _opening_account(chain, actor) as schedule:
                 stored = store_drafts(schedule.store, priced, actor)
                 if trunks:

@@ -34,10 +34,10 @@ from ledgerd.rating.schedule.rates import Mode, RatingAnswer, Tariff
 from ledgerd.rating.schedule.store import Schedule
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
+from ledgerd.settlement.agreements.entered_terms import check_proposal, parse_day
 from ledgerd.settlement.agreements.own_terms import StoredTerms, store_terms
-from ledgerd.settlement.agreements.proposal import check_proposal, parse_day
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
-from ledgerd.settlement.messages.key_store import KeyStore
+from ledgerd.settlement.messages.link_keys import LinkKeys
 from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.settlement.messages.own_schedule import OwnSchedule
 
@@ -77,7 +77,7 @@ class OwnRates:
         self._carrier, self._partner, self._chain = carrier, partner, require_own_chain(carrier, partner)
         secret = read_secret(self._chain.member_secret)
         self._journal = OwnJournal(account_folders(self._chain.settlement)[partner], secret)
-        self._keys = KeyStore(self._chain.settlement, secret)
+        self._keys = LinkKeys(self._chain.settlement, secret)
         self._schedule = OwnSchedule(self._journal, carrier.name, partner)
 
     def draft(self, request: RateRequest) -> AbstractContextManager[list[DraftRates]]:

@@ -30,7 +30,7 @@ from ledgerd.http.routes import Content, Route
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.settlement.agreements.own_terms import StoredTerms, store_terms
-from ledgerd.settlement.messages.key_store import KeyStore
+from ledgerd.settlement.messages.link_keys import LinkKeys
 from ledgerd.settlement.messages.own_journal import JournalEntry, Listing
 
 _CURRENCY_FIELDS: Final = ("currency", "their_currency")
@@ -165,7 +165,7 @@ class _Partner:
             for direction, currency in zip(DIRECTIONS, currencies, strict=True):
                 schedule.store.set_currency(direction, currency)
             keys, restated = (
-                KeyStore(chain.settlement, read_secret(chain.member_secret)),
+                LinkKeys(chain.settlement, read_secret(chain.member_secret)),
                 terms.restated(terms.first_day, currencies),
             )
             store_terms(journal, keys, restated, actor=actor, rate_steps=schedule.count_stored())

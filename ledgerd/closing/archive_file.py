@@ -17,7 +17,7 @@ from ledgerd.audit.chain.export import FRAME_BYTES_MAX
 from ledgerd.audit.frames import VERSION_BYTES, Frame, FrameReader, make_frame
 from ledgerd.settlement.accounts.entries import Change, Currency
 from ledgerd.settlement.messages.account_messages import IsoStatementDetails, StatementDetails
-from ledgerd.settlement.messages.encrypted_messages import StatementWithSecret
+from ledgerd.settlement.messages.statement import StatementWithSecret
 
 T = TypeVar("T")
 

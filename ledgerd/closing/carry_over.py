@@ -37,10 +37,11 @@ from ledgerd.settlement.disputes.corrections import ChangedRecord, send_changed_
 from ledgerd.settlement.disputes.notes import answer_note, propose_note
 from ledgerd.settlement.history.correction_history import find_amendments
 from ledgerd.settlement.history.note_history import NoteCase, find_notes
-from ledgerd.settlement.messages.account_messages import CarryOver, CorrectionKind
+from ledgerd.settlement.messages.account_messages import CorrectionKind
 from ledgerd.settlement.messages.chain_account_log import TIMEOUT_S
 from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.partner_messages import CarryOver
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.account_state import AccountState
 

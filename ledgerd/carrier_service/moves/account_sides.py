@@ -21,8 +21,7 @@ from ledgerd.settlement.calls.partner_terms import Amendment
 from ledgerd.settlement.calls.rereading import reread_height
 from ledgerd.settlement.disputes.corrections import ChangedRecord, send_changed_records
 from ledgerd.settlement.history.correction_history import find_amendments
-from ledgerd.settlement.history.shift_history import SHIFT_DAYS
-from ledgerd.settlement.messages.account_messages import CorrectionKind
+from ledgerd.settlement.messages.account_messages import SHIFT_DAYS, CorrectionKind
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.vault.vault import Vault
 

@@ -25,7 +25,7 @@ from ledgerd.rating.schedule.rates import Rate
 from ledgerd.rating.schedule.stale_origins import find_origin_rate_gap, find_stale_origin_rate
 from ledgerd.rating.schedule.tariff_rates import TariffRates, in_batches
 from ledgerd.runtime.count_format import format_count
-from ledgerd.settlement.agreements.rates import rate_view
+from ledgerd.settlement.agreements.rate_views import rate_view
 
 IMPLAUSIBLE_FACTOR: Final = 20
 """A wrong unit makes rates 60 or 100 times higher or lower."""

@@ -21,8 +21,8 @@ from ledgerd.rating.rate_layers import FOREVER_MS
 from ledgerd.rating.schedule.rates import Rate, Tariff
 from ledgerd.rating.schedule.tariff_rates import TariffRates
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.agreements.proposal import parse_day
-from ledgerd.settlement.agreements.rates import RateView, rate_view
+from ledgerd.settlement.agreements.entered_terms import parse_day
+from ledgerd.settlement.agreements.rate_views import RateView, rate_view
 
 if TYPE_CHECKING:
     from ledgerd.carrier_service.service import CarrierService

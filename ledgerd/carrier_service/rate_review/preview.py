@@ -22,7 +22,7 @@ from ledgerd.rating.periods import Calendar
 from ledgerd.rating.schedule.changes import Change, ChangeKind, compare_rates
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.deck_terms import describe_rounding
-from ledgerd.settlement.agreements.rates import rate_view
+from ledgerd.settlement.agreements.rate_views import rate_view
 from ledgerd.tables.file_reading import FileReading
 
 LISTED_MAX: Final = 100

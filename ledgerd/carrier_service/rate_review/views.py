@@ -7,7 +7,7 @@ from msgspec import Struct
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.schedule.changes import ChangeKind
 from ledgerd.rating.schedule.rates import Mode
-from ledgerd.settlement.agreements.rates import RateView
+from ledgerd.settlement.agreements.rate_views import RateView
 
 
 class DeckPart(Struct, frozen=True):

@@ -358,7 +358,7 @@ def forget(
     import sys
 
     from ledgerd.runtime.keyfile import read_secret
-    from ledgerd.settlement.agreements.proposal import parse_day
+    from ledgerd.settlement.agreements.entered_terms import parse_day
     from ledgerd.settlement.agreements.reference_key_deletion import delete_reference_keys
     from ledgerd.settlement.messages.key_store import KeyStore
 

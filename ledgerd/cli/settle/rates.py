@@ -17,7 +17,8 @@ from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add
 from ledgerd.cli.settle.balance import current_user, open_tables
 
 if TYPE_CHECKING:
-    from ledgerd.settlement.agreements.rates import NoticeDetails, RateView
+    from ledgerd.settlement.agreements.rate_views import RateView
+    from ledgerd.settlement.agreements.rates import NoticeDetails
 
 app = typer.Typer(
     cls=CommandGroup, no_args_is_help=True, help="Change your rates, and view your partners' rate changes."

@@ -97,3 +97,8 @@ def make_entry(
 def other_side(side: Side) -> Side:
     """Return the other one of the two carriers."""
     return 0 if side else 1
+
+
+def member_index(member_id: str, other: str) -> Side:
+    """Return 0 if ``member_id`` sorts before ``other``, else 1: the order of carriers in statements and claims."""
+    return 0 if member_id < other else 1

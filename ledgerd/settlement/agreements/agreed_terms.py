@@ -22,10 +22,12 @@ from ledgerd.rating.periods import is_known_zone
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.iso_rounding import must_announce_iso
-from ledgerd.settlement.calls.partner_records import Assignment, ChainEvent, Reassigned
+from ledgerd.settlement.calls.partner_records import ChainEvent
 from ledgerd.settlement.calls.partner_terms import (
     AgreedDeck,
+    Assignment,
     PartnerTerms,
+    Reassigned,
     ReportedPrice,
     TermsChange,
     start_of_agreement,
@@ -33,10 +35,10 @@ from ledgerd.settlement.calls.partner_terms import (
 from ledgerd.settlement.history.correction_history import find_amendments, find_assignments, find_correction_changes
 from ledgerd.settlement.history.notice_history import with_rate_notices
 from ledgerd.settlement.history.shift_history import find_applied_shifts, find_shifts
+from ledgerd.settlement.messages.agreement_terms import terms_digest
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedOffer, lacks_price_lists
 from ledgerd.settlement.messages.encrypted_messages import OfferWithTerms
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.terms import terms_digest
 
 
 class AgreedTerms(NamedTuple):

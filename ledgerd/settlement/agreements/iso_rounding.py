@@ -6,9 +6,9 @@ Source: docs/spec/protocol.md, "Accounts".
 from __future__ import annotations
 
 from ledgerd.rating.currencies import has_unusual_places
-from ledgerd.settlement.messages.account_messages import IsoSupport
 from ledgerd.settlement.messages.correspondence import Correspondence
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.partner_messages import IsoSupport
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 
 

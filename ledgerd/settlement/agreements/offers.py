@@ -9,10 +9,11 @@ from typing import Literal
 
 from ledger.state_entries import AgreementEntry
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.messages.account_messages import OfferStep, clean_actor
+from ledgerd.settlement.messages.account_messages import clean_actor
 from ledgerd.settlement.messages.comments import normalize_comment
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedOffer
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.partner_messages import OfferStep
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 
 OfferState = Literal["open", "agreed", "declined", "expired", "void", "earlier"]

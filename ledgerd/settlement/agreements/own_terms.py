@@ -21,11 +21,12 @@ from ledger.state.decision import KeySignature
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.proposal import DraftOffer
-from ledgerd.settlement.messages.account_messages import BillingTerms, OfferStep, billing_digest, clean_actor
+from ledgerd.settlement.messages.account_messages import BillingTerms, clean_actor
+from ledgerd.settlement.messages.agreement_terms import terms_digest
 from ledgerd.settlement.messages.encrypted_messages import MessageContents, OfferWithTerms
-from ledgerd.settlement.messages.key_store import KeyStore
+from ledgerd.settlement.messages.link_keys import LinkKeys
 from ledgerd.settlement.messages.own_journal import JournalEntry, OwnJournal
-from ledgerd.settlement.messages.terms import terms_digest
+from ledgerd.settlement.messages.partner_messages import OfferStep, billing_digest
 
 _SECRET_BYTES: Final = 32
 _NO_KEY: Final = bytes(33)
@@ -69,7 +70,7 @@ def _read_messages(journal: OwnJournal) -> list[MessageContents]:
 
 def store_terms(
     journal: OwnJournal,
-    keys: KeyStore,
+    keys: LinkKeys,
     draft: DraftOffer,
     *,
     actor: str,

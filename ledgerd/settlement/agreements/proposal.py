@@ -7,52 +7,52 @@ Source: docs/settle/partners.md, "Agree with a partner".
 
 from __future__ import annotations
 
-import re
 import secrets
 import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import date
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
-from ledger.crypto import check_public_key
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import ConfigError
 from ledger.state.agreements import Offer
-from ledger.state_entries import Day, DisputeRules, OverdueOutcome
+from ledger.state_entries import DisputeRules, OverdueOutcome
 from ledger.texts import Setting, Text
-from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import describe_conditions
 from ledgerd.rating.decks.price_list import PriceList, load_price_list
 from ledgerd.rating.money import parse_amount
-from ledgerd.rating.periods import EPOCH, Calendar, is_known_zone, parse_holiday
-from ledgerd.runtime.clock import now_ms
+from ledgerd.rating.periods import Calendar, parse_holiday
 from ledgerd.runtime.limited_worker import read_within_limits
 from ledgerd.settlement.agreements.deck_terms import check_terms_apply, choose_rounding
+from ledgerd.settlement.agreements.entered_terms import (
+    check_proposal,
+    choose_currencies,
+    parse_arbiter,
+    parse_billing_zone,
+    parse_first_day,
+)
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
-from ledgerd.settlement.messages.account_messages import (
-    LOCAL_START,
+from ledgerd.settlement.messages.account_messages import LOCAL_START, BillingTerms
+from ledgerd.settlement.messages.agreement_terms import Rounding, Terms
+from ledgerd.settlement.messages.file_errors import errors_about
+from ledgerd.settlement.messages.partner_messages import (
     PRODUCT_DECKS_MAX,
-    BillingTerms,
     ProductDeck,
     ProductDecks,
     billing_digest,
     products_salt,
 )
-from ledgerd.settlement.messages.file_errors import errors_about
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.messages.terms import (
     PriceConditions,
     PriceRow,
     Product,
-    Rounding,
-    Terms,
     conditions_for_terms,
     price_list_digest,
     price_rows_for_terms,
@@ -135,26 +135,6 @@ def draft_offer(
     return _with_products(draft, further) if further else draft
 
 
-def check_proposal(proposed: ProposedTerms, *, has_deck: bool) -> None:
-    """Raise ConfigError for the mistakes that can be found before any deck is read."""
-    _first_day(proposed)
-    _arbiter(proposed)
-    if not has_deck:
-        raise ConfigError(
-            "at least one rate deck is required, either yours or the partner's",
-            where=Setting("prices"),
-            reason="required",
-        )
-    for setting, currency in (("currency", proposed.currency), ("their_currency", proposed.their_currency)):
-        if not re.fullmatch(r"(?:[A-Za-z]{3})?", currency):
-            raise ConfigError("invalid currency", where=Setting(setting), expected="e.g. EUR", actual=currency)
-
-
-def _first_day(proposed: ProposedTerms) -> int:
-    tomorrow = now_ms() // DAY_MS + 1
-    return parse_day(proposed.first_day, Setting("first_day", option="--from")) if proposed.first_day else tomorrow
-
-
 def draft_terms(
     own: str,
     partner: str,
@@ -165,8 +145,8 @@ def draft_terms(
     held_since_ms: int | None = None,
 ) -> DraftOffer:
     """Return an offer without rate decks. currencies: ours and the partner's. Raises ConfigError."""
-    first_day, currencies = _first_day(proposed), currencies if own < partner else currencies[::-1]
-    disputes = DisputeRules(proposed.answer_days, OverdueOutcome[proposed.unanswered.upper()], _arbiter(proposed))
+    first_day, currencies = parse_first_day(proposed), currencies if own < partner else currencies[::-1]
+    disputes = DisputeRules(proposed.answer_days, OverdueOutcome[proposed.unanswered.upper()], parse_arbiter(proposed))
     billing = _billing_terms(proposed, currencies, rounding)
     if not proposed.first_day and held_since_ms is not None:
         first_day = Calendar(((0, "UTC" if billing is None else billing.zone),)).day_of(held_since_ms)
@@ -209,26 +189,6 @@ def send_offer(settlement: SettlementClient, draft: DraftOffer) -> Offer:
         billing=draft.billing,
         products=draft.products,
     )
-
-
-def parse_day(text: str, where: str | Setting) -> int:
-    """Return a date as days since 1970. Raises ConfigError."""
-    try:
-        return msgspec.convert((date.fromisoformat(text) - EPOCH).days, Day)
-    except (ValueError, msgspec.ValidationError):
-        expected = "e.g. 2026-12-01, between 1970 and 2099"
-        raise ConfigError("invalid date", where=where, expected=expected, actual=text) from None
-
-
-def _arbiter(proposed: ProposedTerms) -> bytes | None:
-    if not proposed.arbiter:
-        return None
-    try:
-        key = bytes.fromhex(proposed.arbiter)
-        check_public_key(key)
-    except (ValueError, LedgerError):
-        raise ConfigError("invalid public key", where=Setting("arbiter"), expected="66 hexadecimal digits") from None
-    return key
 
 
 def _read_decks(
@@ -279,41 +239,6 @@ def _parse_deck(path: Path, currency: str, holidays: tuple[str, ...], zone: str)
         Text("" if str(remark).startswith(path.name) else f"{path.name}: ", remark) for remark in remarks if remark
     ]
     return Deck(rows, conditions_for_terms(conditions) if has_conditions else None, deck.currency, notes, deck)
-
-
-def choose_currencies(ours: str, theirs: str, proposed: ProposedTerms) -> list[str]:
-    """Return the currency in which we charge, and the partner's, given those of the decks. Raises ConfigError."""
-    names = [
-        ours or (proposed.currency.upper() if proposed.their_currency else "") or theirs,
-        theirs or proposed.their_currency.upper() or ours,
-    ]
-    if not all(re.fullmatch(r"[A-Z]{3}", name) for name in names):
-        actual = " and ".join(sorted(set(names) - {""})) or "none"
-        raise ConfigError(
-            "a currency is required", where=Setting("currency"), expected="e.g. EUR", actual=actual, reason="required"
-        )
-    if names[0] != names[1] and not proposed.their_currency:
-        hint = Text(
-            "If you and the partner charge in different currencies, set ", Setting("their_currency"), f" to {names[1]}"
-        )
-        raise ConfigError(
-            "the rate decks have different currencies",
-            Setting("currency"),
-            actual=" and ".join(names),
-            hint=hint,
-            reason="conflict",
-        )
-    return names
-
-
-def parse_billing_zone(proposed: ProposedTerms) -> str:
-    """Return the time zone of billing days. Raises ConfigError."""
-    zone = str(parse_zone(proposed.billing_timezone or "UTC", Setting("billing_timezone")))
-    if not is_known_zone(zone):
-        raise ConfigError(
-            "unknown time zone", Setting("billing_timezone"), "e.g. Europe/Vienna", proposed.billing_timezone
-        )
-    return zone
 
 
 def _billing_terms(proposed: ProposedTerms, currencies: list[str], rounding: CallRounding) -> BillingTerms | None:

@@ -1,4 +1,4 @@
-"""The terms of an offer as a user enters them.
+"""The terms of an offer or an own account, as a user enters them.
 
 A node imports this module, so it must not import the readers of rate decks.
 """

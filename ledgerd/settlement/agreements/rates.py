@@ -9,7 +9,6 @@ import tempfile
 from collections import Counter
 from collections.abc import Sequence
 from datetime import date
-from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -23,17 +22,18 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import describe_condition
 from ledgerd.rating.decks.price_list import load_price_list
-from ledgerd.rating.money import RATE_PLACES, format_total
+from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import EPOCH, format_day
-from ledgerd.rating.schedule.rates import INCOMING, Rate, Tariff
+from ledgerd.rating.schedule.rates import INCOMING, Tariff
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.limited_worker import read_within_limits
 from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
 from ledgerd.settlement.agreements.deck_terms import check_terms_apply, describe_rounding
+from ledgerd.settlement.agreements.rate_views import RateView, rate_view
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.calls.rate_impact import NO_EFFECT, RateImpact, estimate_impact
-from ledgerd.settlement.history.notice_history import notice_days_of
+from ledgerd.settlement.history.notice_history import notice_days_of, notices_of
 from ledgerd.settlement.messages.account_messages import clean_actor
 from ledgerd.settlement.messages.claims import split_for_messages
 from ledgerd.settlement.messages.encrypted_messages import PART_BYTES_MAX, MessageContents
@@ -75,13 +75,6 @@ class NoticeSummary(msgspec.Struct, frozen=True):
     """The reason why the notice is void; empty if it is valid."""
     product: str = ""
     """Empty for the default product."""
-
-
-class RateView(msgspec.Struct, frozen=True):
-    """A rate per minute, with a description of its billing increments and fees."""
-
-    rate: str
-    terms: str
 
 
 class ChangeView(msgspec.Struct, frozen=True):
@@ -133,7 +126,7 @@ def read_agreements(settlement: SettlementClient, partner: str = "") -> list[Par
 
 def list_notices(agreements: Sequence[PartnerTerms]) -> list[Notice]:
     """Return the notices of both carriers, the latest first."""
-    notices = [Notice(terms, sent) for terms in agreements for sent in terms.notices]
+    notices = [Notice(terms, sent) for terms in agreements for sent in notices_of(terms)]
     return sorted(notices, key=lambda notice: -notice.sent.height)
 
 
@@ -252,27 +245,6 @@ def _change_view(change: RateChange, seconds: int, units: int) -> ChangeView:
         seconds=seconds,
         effect=format_total(units),
     )
-
-
-def rate_view(rate: Rate) -> RateView:
-    """Return a rate as pages show it."""
-    if rate.rate is None:
-        return RateView("blocked", "")
-    terms = [
-        f"{rate.minimum_s}/{rate.increment_s}",
-        f"fee {_format_rate(rate.fee)}" if rate.fee else "",
-        f"first rate {_format_rate(rate.first_rate or 0)}" if rate.first_rate not in {None, rate.rate} else "",
-        f"minimum charge {_format_rate(rate.least)}" if rate.least else "",
-        f"free under {rate.grace_s} s" if rate.grace_s else "",
-        f"{rate.included_s} s included" if rate.included_s else "",
-    ]
-    return RateView(_format_rate(rate.rate), ", ".join(filter(None, terms)))
-
-
-def _format_rate(units: int) -> str:
-    """Return a rate with at least four decimals."""
-    text = f"{Decimal(units).scaleb(-RATE_PLACES):.{RATE_PLACES}f}"
-    return text[:-4] + text[-4:].rstrip("0")
 
 
 def _parse_effective_day(text: str) -> int:

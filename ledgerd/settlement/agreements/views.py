@@ -29,16 +29,14 @@ from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.agreements.offered_decks import OfferedDeck, describe_agreed_conditions, offered_decks
 from ledgerd.settlement.agreements.offers import OfferState, offer_state
 from ledgerd.settlement.agreements.proposal import DraftOffer
-from ledgerd.settlement.agreements.rates import RateView, rate_view
+from ledgerd.settlement.agreements.rate_views import RateView, rate_view
 from ledgerd.settlement.messages.account_messages import BillingTerms, default_billing
+from ledgerd.settlement.messages.agreement_terms import Terms
 from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedOffer, offer_problem
 from ledgerd.settlement.messages.open_items import oldest_held_ms
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.terms import (
-    Terms,
-    rate_of,
-)
+from ledgerd.settlement.messages.terms import rate_of
 from ledgerd.tables.workbooks import escape_formula
 
 LISTED_RATES: Final = 50

@@ -24,8 +24,13 @@ from ledgerd.settlement.accounts.entries import SIDES, Side
 from ledgerd.settlement.calls.account_calls import FINGERPRINTS, ChargedCalls, read_calendar
 from ledgerd.settlement.calls.call_database import CallDatabase, DatabaseReader
 from ledgerd.settlement.calls.call_sums import read_fingerprints, read_stored_fingerprints
-from ledgerd.settlement.messages.encrypted_messages import StatementWithSecret
-from ledgerd.settlement.messages.statement import StatementLine, StatementPeriod, make_day_roots, make_statement
+from ledgerd.settlement.messages.statement import (
+    StatementLine,
+    StatementPeriod,
+    StatementWithSecret,
+    make_day_roots,
+    make_statement,
+)
 from ledgerd.settlement.messages.sum_tree import SumNode
 
 SECRET_BYTES: Final = 32

@@ -9,8 +9,8 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from ledgerd.settlement.calls.open_records import REPEAT, CallLeg, find_with_other_keys
 from ledgerd.settlement.calls.pairing import LegPair, Pairing, PartnerClock
+from ledgerd.settlement.calls.waiting_records import REPEAT, CallLeg, find_with_other_keys
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -36,13 +36,13 @@ from ledgerd.settlement.calls.called_numbers import (
 from ledgerd.settlement.calls.duplicates import Repeats, is_other_number
 from ledgerd.settlement.calls.left_out import count_left_out, left_out_of
 from ledgerd.settlement.calls.leftover_pairs import pair_across_agreements, pair_repeats
-from ledgerd.settlement.calls.open_records import PAIRED, REPEAT, CallLeg, find_by_call, find_by_number
 from ledgerd.settlement.calls.pairing import LegPair, Pairing, PartnerClock
 from ledgerd.settlement.calls.partner_records import ChainEvent, RecordToMatch
 from ledgerd.settlement.calls.partner_terms import Amendment, PartnerTerms, ReportedPrice
 from ledgerd.settlement.calls.rereading import find_known_numbers, reread_height, select_for_rereading
 from ledgerd.settlement.calls.shifted_times import ShiftedTimes
 from ledgerd.settlement.calls.step_results import SettledCall, StepResults, store_reported_prices
+from ledgerd.settlement.calls.waiting_records import PAIRED, REPEAT, CallLeg, find_by_call, find_by_number
 
 _NO_TERMS: Final = PartnerTerms("", 0)
 

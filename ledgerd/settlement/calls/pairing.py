@@ -29,7 +29,8 @@ from ledgerd.rating.clock_offset import (
     fit_clock_offset,
     fit_remaining_offset,
 )
-from ledgerd.settlement.calls.open_records import SHIFT_MS_MAX, CallLeg
+from ledgerd.settlement.calls.open_records import SHIFT_MS_MAX
+from ledgerd.settlement.calls.waiting_records import CallLeg
 
 SAMPLE_PAIRS: Final = 180
 """Number of pairs from which the clock offset is measured, unless a step has very many."""

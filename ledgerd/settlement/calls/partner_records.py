@@ -8,7 +8,7 @@ Source: docs/settle/partners.md, "Follow the calls".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from enum import Enum
 from functools import lru_cache
 from itertools import compress
@@ -42,6 +42,7 @@ from ledgerd.cdr.account_tags import ACCOUNT_TAG_BYTES, account_tag
 from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED
 from ledgerd.cdr.platforms.quality.heard_audio import find_audio_fault
+from ledgerd.settlement.calls.partner_terms import Reassigned
 
 TOKEN_BYTES: Final = 8
 """Number of bytes that are stored of each hash in a partner reference: enough to tell two carriers' calls apart."""
@@ -50,11 +51,6 @@ _ADDRESSED_TYPES: Final[dict[Kind, type[Agreement | EncryptedMessage | Statement
     Kind.AGREEMENT: Agreement,
     Kind.STATEMENT: StatementDigest,
 }
-Assignment = tuple[str, str, range, int]
-"""Of a correction that reassigns a record: its sender, the partner, the days that it names, and the hash of the called
-number or 0."""
-Reassigned = Mapping[str, Mapping[int, Sequence[Assignment]]]
-"""The records that were reassigned, by transaction id and index."""
 
 
 class RecordToMatch(NamedTuple):

@@ -11,11 +11,15 @@ from ledgerd.rating.periods import Calendar
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
 from ledgerd.rating.schedule.store import Schedule
 from ledgerd.settlement.messages.account_messages import BillingTerms
-from ledgerd.settlement.messages.rate_notices import SentNotice
 from ledgerd.settlement.messages.terms import PREFIX_DIGITS_MAX, PriceConditions, PriceRow
 
 AREA_DIGITS: Final = 4
 """Number of digits of country and area code in North America, which show the state."""
+Assignment = tuple[str, str, range, int]
+"""Of a correction that reassigns a record: its sender, the partner, the days that it names, and the hash of the called
+number or 0."""
+Reassigned = Mapping[str, Mapping[int, Sequence[Assignment]]]
+"""The records that were reassigned, by transaction id and index."""
 
 
 def start_of_agreement(first_day: int, billing: BillingTerms | None) -> int:
@@ -109,8 +113,6 @@ class PartnerTerms:
     amendments: Mapping[tuple[bool, str], Amendment] = field(default_factory=dict)
     """The corrections by both carriers, by whether the record is ours, and its place."""
     least_digits: int = 0
-    notices: Sequence[SentNotice] = field(default=(), compare=False)
-    """The rate notices of both carriers. The valid ones are applied to ``ours`` and ``theirs``."""
     shifts: Sequence[AppliedShift] = field(default=(), compare=False)
     """Of both carriers, the earliest first."""
     products: Mapping[Tariff, AgreedDeck] = field(default_factory=dict)

@@ -34,6 +34,7 @@ from ledgerd.settlement.disputes.evidence import (
     SignedComment,
     TransactionContent,
 )
+from ledgerd.settlement.messages.agreement_terms import Terms, terms_digest
 from ledgerd.settlement.messages.claims import (
     Award,
     CallSide,
@@ -46,7 +47,6 @@ from ledgerd.settlement.messages.claims import (
 )
 from ledgerd.settlement.messages.encrypted_messages import MessageContents, decrypt_message
 from ledgerd.settlement.messages.statement import Statement, statement_digest, verify_call_proof
-from ledgerd.settlement.messages.terms import Terms, terms_digest
 
 
 class ProvedCall(NamedTuple):

@@ -26,9 +26,10 @@ from ledgerd.settlement.calls.account_calls import OwnRecord, find_own_records
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.partner_records import short_token
 from ledgerd.settlement.history.correction_history import CORRECTION_DAYS_MAX, TALK_MS_MAX, list_corrections
-from ledgerd.settlement.history.shift_history import SHIFT_DAYS, find_applied_shifts
+from ledgerd.settlement.history.shift_history import find_applied_shifts
 from ledgerd.settlement.messages.account_messages import (
     CORRECTED_RECORDS_MAX,
+    SHIFT_DAYS,
     CorrectedRecord,
     Correction,
     CorrectionKind,

@@ -22,7 +22,7 @@ from ledgerd.rating.money import format_amount, parse_amount
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.schemas.types import choices
 from ledgerd.settlement.accounts.books import Basis
-from ledgerd.settlement.accounts.entries import Side
+from ledgerd.settlement.accounts.entries import Side, member_index
 from ledgerd.settlement.accounts.lines import count_calls
 from ledgerd.settlement.accounts.posting import Difference, sum_differences
 from ledgerd.settlement.calls.account_calls import read_calendar
@@ -40,7 +40,6 @@ from ledgerd.settlement.history.dispute_history import (
     DisputeCase,
     claimed_calls,
     find_dispute,
-    member_index,
     read_disputes,
     to_claimed_call,
 )

@@ -29,19 +29,25 @@ from ledger.transaction import Envelope
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.receipts.receipt_file import read_member_and_record
 from ledgerd.settlement.accounts.books import Basis
+from ledgerd.settlement.accounts.entries import member_index
 from ledgerd.settlement.agreements.agreed_terms import find_reported_prices
 from ledgerd.settlement.calls.account_calls import ChargedCalls
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.partner_terms import ReportedPrice
 from ledgerd.settlement.history.correction_history import find_amendments
-from ledgerd.settlement.history.dispute_history import DisputeCase, claimed_calls, member_index
+from ledgerd.settlement.history.dispute_history import DisputeCase, claimed_calls
+from ledgerd.settlement.messages.agreement_terms import Terms
 from ledgerd.settlement.messages.claims import CallSide, DisputedCall
 from ledgerd.settlement.messages.correspondence import Correspondence
-from ledgerd.settlement.messages.encrypted_messages import StatementWithSecret
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.statement import CallProof, Statement, prove_calls, statement_digest
+from ledgerd.settlement.messages.statement import (
+    CallProof,
+    Statement,
+    StatementWithSecret,
+    prove_calls,
+    statement_digest,
+)
 from ledgerd.settlement.messages.sum_tree import CallRow
-from ledgerd.settlement.messages.terms import Terms
 
 EVIDENCE_CALLS_MAX: Final = 100
 """Default number of calls in the file, those with the largest amounts. Each needs some kilobytes."""

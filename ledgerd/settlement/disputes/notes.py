@@ -12,14 +12,14 @@ from ledger.texts import Setting
 from ledgerd.rating.money import format_amount, format_total, parse_amount, round_total
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.accounts.entries import other_side
+from ledgerd.settlement.accounts.entries import member_index, other_side
 from ledgerd.settlement.accounts.lines import ID_DIGITS_SHOWN
 from ledgerd.settlement.accounts.views import NoteView
-from ledgerd.settlement.history.dispute_history import member_index
 from ledgerd.settlement.history.note_history import AMOUNT_MAX, NoteCase, find_notes, summarize_note
-from ledgerd.settlement.messages.account_messages import Note, NoteAnswer, clean_actor
+from ledgerd.settlement.messages.account_messages import clean_actor
 from ledgerd.settlement.messages.comments import normalize_comment
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.partner_messages import Note, NoteAnswer
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 
 _AMOUNT: Final = Setting("amount", option="AMOUNT")

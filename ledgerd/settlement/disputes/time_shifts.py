@@ -18,9 +18,10 @@ from ledgerd.settlement.accounts.views import CorrectionView
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.disputes.corrections import normalize_reason
 from ledgerd.settlement.history.correction_history import list_corrections
-from ledgerd.settlement.history.shift_history import SHIFT_DAYS, find_shifts
-from ledgerd.settlement.messages.account_messages import SHIFT_MINUTES_MAX, ShiftConfirmation, TimeShift, clean_actor
+from ledgerd.settlement.history.shift_history import find_shifts
+from ledgerd.settlement.messages.account_messages import SHIFT_DAYS, SHIFT_MINUTES_MAX, clean_actor
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.partner_messages import ShiftConfirmation, TimeShift
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.account_state import AccountState, open_account
 from ledgerd.settlement.statements.statements import raise_first

@@ -12,10 +12,9 @@ from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.rating.periods import format_day, format_time_offset
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.views import CorrectionView, ShiftView
-from ledgerd.settlement.calls.partner_records import Assignment
-from ledgerd.settlement.calls.partner_terms import Amendment, TermsChange
-from ledgerd.settlement.history.shift_history import SHIFT_DAYS, SentShift, find_shifts
-from ledgerd.settlement.messages.account_messages import Correction, CorrectionKind
+from ledgerd.settlement.calls.partner_terms import Amendment, Assignment, TermsChange
+from ledgerd.settlement.history.shift_history import SentShift, find_shifts
+from ledgerd.settlement.messages.account_messages import SHIFT_DAYS, Correction, CorrectionKind
 from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedMessage
 

@@ -18,10 +18,10 @@ from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import ClaimedCall, Ruling
 from ledgerd.settlement.accounts.entries import Side
-from ledgerd.settlement.messages.account_messages import SignedStep
 from ledgerd.settlement.messages.claims import Award, Claim, DisputedCall, award_document_digest, is_claim_consistent
 from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.correspondence import Correspondence
+from ledgerd.settlement.messages.partner_messages import SignedStep
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.messages.statement import Statement
 
@@ -303,8 +303,3 @@ def _read_comment(mail: Correspondence, dispute_id: bytes, step: dict[str, Any])
         and message.height <= step["height"]
     ]
     return said[-1] if said else ""
-
-
-def member_index(member_id: str, other: str) -> Side:
-    """Return 0 if ``member_id`` sorts before ``other``, else 1: the order of carriers in statements and claims."""
-    return 0 if member_id < other else 1

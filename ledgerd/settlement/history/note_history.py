@@ -10,9 +10,9 @@ from ledgerd.rating.periods import DAYS_MAX, format_period
 from ledgerd.settlement.accounts.entries import Cause, Entry
 from ledgerd.settlement.accounts.lines import make_payment
 from ledgerd.settlement.accounts.views import NoteView, Signature
-from ledgerd.settlement.messages.account_messages import Note, NoteAnswer
 from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.correspondence import Correspondence
+from ledgerd.settlement.messages.partner_messages import Note, NoteAnswer
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 
 AMOUNT_MAX: Final = 10**16

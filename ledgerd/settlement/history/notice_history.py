@@ -5,7 +5,8 @@ Source: docs/settle/rates.md, "Rules".
 
 from __future__ import annotations
 
-from dataclasses import replace
+from collections.abc import Sequence
+from dataclasses import dataclass, field, fields, replace
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
@@ -26,7 +27,20 @@ _histories: dict[tuple[str, Tariff, int], list[SentNotice]] = {}
 are read again after every message."""
 
 
-def with_rate_notices(terms: PartnerTerms, own: str, mail: Correspondence) -> PartnerTerms:
+@dataclass(frozen=True, slots=True)
+class TermsWithNotices(PartnerTerms):
+    """The terms of an agreement, whose decks have the valid rate notices applied."""
+
+    notices: Sequence[SentNotice] = field(default=(), compare=False)
+    """Of both carriers, including the void ones."""
+
+
+def notices_of(terms: PartnerTerms) -> Sequence[SentNotice]:
+    """Return the rate notices of an agreement; none if its terms are missing."""
+    return terms.notices if isinstance(terms, TermsWithNotices) else ()
+
+
+def with_rate_notices(terms: PartnerTerms, own: str, mail: Correspondence) -> TermsWithNotices:
     """Return the terms of an agreement with the valid rate notices of both carriers applied."""
     decks, notices = terms.decks, list[SentNotice]()
     for tariff in sorted({Tariff(terms.partner, INCOMING), Tariff(terms.partner, OUTGOING), *decks}):
@@ -40,7 +54,9 @@ def with_rate_notices(terms: PartnerTerms, own: str, mail: Correspondence) -> Pa
         for sent in notices
         if not sent.applied.problem
     ]
-    return replace(terms.with_decks(decks), changes=[*terms.changes, *changes], notices=tuple(notices))
+    changed = replace(terms.with_decks(decks), changes=[*terms.changes, *changes])
+    values = {each.name: getattr(changed, each.name) for each in fields(PartnerTerms)}
+    return TermsWithNotices(**values, notices=tuple(notices))
 
 
 def notice_days_of(terms: PartnerTerms) -> int | None:

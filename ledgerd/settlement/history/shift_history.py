@@ -14,13 +14,11 @@ from typing import Final, Literal, NamedTuple
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.rating.periods import DAYS_MAX, Days
 from ledgerd.settlement.calls.partner_terms import AppliedShift
-from ledgerd.settlement.messages.account_messages import SHIFT_MINUTES_MAX, ShiftConfirmation, TimeShift
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedMessage
+from ledgerd.settlement.messages.partner_messages import ShiftConfirmation, TimeShift
 
 CONFIRMATION_DAYS: Final = 7
 """A shift expires after this long, so that it does not apply after the difference was settled in another way."""
-SHIFT_DAYS: Final = -(-SHIFT_MINUTES_MAX * MINUTE_MS // DAY_MS)
-"""Largest number of days by which a shift moves a call."""
 SPAN_MS_MAX: Final = (DAYS_MAX + 2) * DAY_MS
 
 

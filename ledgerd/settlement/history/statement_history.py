@@ -22,10 +22,11 @@ from ledgerd.settlement.accounts.books import Basis, BilledStatement
 from ledgerd.settlement.accounts.entries import SIDES, Entry, Side, other_side
 from ledgerd.settlement.accounts.views import Signature
 from ledgerd.settlement.calls.partner_records import ChainEvent
-from ledgerd.settlement.messages.account_messages import SignedStep, StatementDetails
+from ledgerd.settlement.messages.account_messages import StatementDetails
 from ledgerd.settlement.messages.balance import statement_entries
 from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.correspondence import Correspondence
+from ledgerd.settlement.messages.partner_messages import SignedStep
 from ledgerd.settlement.messages.statement import Statement
 
 

@@ -15,7 +15,7 @@ from ledger.state.statements import StatementDigest
 from ledger.state_entries import AgreementEntry, PeriodStatementDigests
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.messages.account_log import Step, step_not_allowed
-from ledgerd.settlement.messages.account_messages import Correction, SignedStep, StatementDetails
+from ledgerd.settlement.messages.account_messages import Correction, StatementDetails
 from ledgerd.settlement.messages.correspondence import (
     Correspondence,
     MessageSorter,
@@ -23,6 +23,7 @@ from ledgerd.settlement.messages.correspondence import (
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.own_accounts import OwnAccount, OwnAccounts, message_id
 from ledgerd.settlement.messages.own_journal import JournalEntry
+from ledgerd.settlement.messages.partner_messages import SignedStep
 
 _ONE_SIDED_MESSAGES: Final = (Correction, SignedStep, StatementDetails)
 """With statements, the messages that need no answer."""

@@ -40,7 +40,8 @@ from ledgerd.settlement.messages.encrypted_messages import (
     make_message,
     recover_message_key,
 )
-from ledgerd.settlement.messages.key_store import KeyStore, lock_directory
+from ledgerd.settlement.messages.key_store import KeyStore
+from ledgerd.settlement.messages.link_keys import lock_directory
 
 LIFETIME_MS: Final = HOUR_MS
 """Time after which a transaction that is in no block expires."""

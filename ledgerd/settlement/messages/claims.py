@@ -17,6 +17,7 @@ from msgspec import Meta
 from ledger.codec import U32, Bytes32, Bytes64, Count, Wire, encode
 from ledger.state.disputes import Step
 from ledger.state_entries import DisputeReason
+from ledgerd.settlement.messages.comments import Comment
 from ledgerd.settlement.messages.terms import Destination
 
 CALLS_BYTES_MAX: Final = 56_000
@@ -25,17 +26,7 @@ CALL_MESSAGES_MAX: Final = 32
 """Largest number of messages with the calls of a claim, in addition to the claim's own message. Further calls are only
 in its totals.
 """
-COMMENT_CHARACTERS_MAX: Final = 500
 _AWARD: Final = b"ledgerd/settlement/award/1\0"
-
-Comment = Annotated[
-    str,
-    Meta(
-        pattern=r"^(?![\s\S]*\d([ ().\/+-]*\d){6})[^\x00-\x09\x0b-\x1f\x7f]{0,500}\Z",
-        max_length=COMMENT_CHARACTERS_MAX,
-        description="at most 500 characters, without a telephone number",
-    ),
-]
 
 
 class CallSide(Wire, frozen=True):

@@ -9,13 +9,23 @@ Source: docs/settle/disputes.md, "Open a dispute".
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
+from msgspec import Meta
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
-from ledgerd.settlement.messages.claims import COMMENT_CHARACTERS_MAX, Comment
+
+COMMENT_CHARACTERS_MAX: Final = 500
+Comment = Annotated[
+    str,
+    Meta(
+        pattern=r"^(?![\s\S]*\d([ ().\/+-]*\d){6})[^\x00-\x09\x0b-\x1f\x7f]{0,500}\Z",
+        max_length=COMMENT_CHARACTERS_MAX,
+        description="at most 500 characters, without a telephone number",
+    ),
+]
 
 _JOINER: Final = "\u2060"
 _LONG_NUMBER: Final = re.compile(r"\d(?:[ ()./+-]*\d){6,}")

@@ -11,32 +11,24 @@ from ledger.state.agreements import pair_of
 from ledgerd.rating.periods import DAYS_MAX
 from ledgerd.rating.schedule.rates import Upload
 from ledgerd.rating.schedule.store import Schedule
-from ledgerd.settlement.messages.account_messages import (
-    BillingTerms,
-    OfferStep,
-    ProductDeck,
-    ProductDecks,
-    StatementDetails,
-    billing_digest,
-    products_salt,
-    statement_salt,
-)
+from ledgerd.settlement.messages.account_messages import BillingTerms, StatementDetails, statement_salt
+from ledgerd.settlement.messages.agreement_terms import Terms, terms_digest
 from ledgerd.settlement.messages.balance import is_consistent
 from ledgerd.settlement.messages.encrypted_messages import (
     ConditionalPrices,
     MessageContents,
     OfferWithTerms,
     PriceListPart,
-    StatementWithSecret,
 )
-from ledgerd.settlement.messages.statement import statement_digest
-from ledgerd.settlement.messages.terms import (
-    PriceConditions,
-    PriceRow,
-    Terms,
-    price_list_digest,
-    terms_digest,
+from ledgerd.settlement.messages.partner_messages import (
+    OfferStep,
+    ProductDeck,
+    ProductDecks,
+    billing_digest,
+    products_salt,
 )
+from ledgerd.settlement.messages.statement import StatementWithSecret, statement_digest
+from ledgerd.settlement.messages.terms import PriceConditions, PriceRow, price_list_digest
 
 T = TypeVar("T")
 

@@ -27,11 +27,12 @@ from ledger.errors import FieldError, LedgerError
 from ledger.state.agreements import LETTER_BYTES_MAX, EncryptedMessage, Offer
 from ledger.state.decision import KeySignature
 from ledger.state_entries import Day
-from ledgerd.settlement.messages.account_messages import AccountMessage
+from ledgerd.settlement.messages.agreement_terms import Terms
 from ledgerd.settlement.messages.claims import CallList, Claim, SignedAward, StepComment, split_for_messages
+from ledgerd.settlement.messages.partner_messages import AccountMessage
 from ledgerd.settlement.messages.rate_notices import ProductRateNotice, RateNotice, RatePart
-from ledgerd.settlement.messages.statement import Statement
-from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceConditions, PriceRow, Terms
+from ledgerd.settlement.messages.statement import StatementWithSecret
+from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceConditions, PriceRow
 
 SALT_BYTES: Final = 32
 HEAD_BYTES: Final = SALT_BYTES + 32
@@ -72,16 +73,6 @@ class ConditionalPrices(Wire, frozen=True):
     conditions: PriceConditions
     """The conditions of the whole price list, repeated in each part."""
     rows: Annotated[list[ConditionalPriceRow], Meta(min_length=1, max_length=20_000)]
-
-
-class StatementWithSecret(Wire, frozen=True):
-    """A statement, with the secret by which a carrier can prove that a call is part of its totals.
-
-    The salts of the statement's digests are derived from this secret.
-    """
-
-    statement: Statement
-    secret: Bytes32
 
 
 class ReferenceKeyDeletionNotice(Wire, frozen=True):

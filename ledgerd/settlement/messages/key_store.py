@@ -7,11 +7,7 @@ Source: docs/operate/settlement-service.md, "Keys".
 
 from __future__ import annotations
 
-import fcntl
-import os
 import secrets
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -24,16 +20,14 @@ from ledger.errors import ConfigError, StoreDamaged
 from ledger.partner_references import ReferenceSecret, first_secret
 from ledger.state.agreements import pair_of
 from ledger.state_entries import AgreementEntry
+from ledgerd.settlement.messages.link_keys import NONCE_BYTES, LinkKeys
 from ledgerd.vault.key_files import derive_key
 from ledgerd.vault.reference_secrets import (
-    decrypt_reference_secrets,
-    read_links_file,
     read_reference_secrets,
     replace_private_file,
     write_reference_secrets,
 )
 
-NONCE_BYTES: Final = 12
 FILE_BYTES_MAX: Final = 16 << 20
 
 
@@ -55,43 +49,19 @@ class _StoredKeys(msgspec.Struct, array_like=True, frozen=True):
     pending: list[_PendingAgreementKey]
 
 
-@contextmanager
-def lock_directory(path: Path) -> Iterator[None]:
-    """Keep other threads and processes waiting that lock the same directory. Raises ConfigError."""
-    try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    except OSError as error:
-        raise ConfigError(f"cannot use the directory: {error.strerror}", where=str(path)) from None
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(descriptor)
-
-
-class KeyStore:
+class KeyStore(LinkKeys):
     """Stores private keys in a folder: for messages in the file ``keys``, for partner references in ``links``.
 
     Each change is immediately written to the disk, and keys are read for each use: commands change them while the
     service runs.
-
-    Attributes:
-        links: path of the file with the partner-reference keys, which agents need as well.
     """
 
     def __init__(self, folder: Path, member_secret: bytes) -> None:
         """Read the keys. Raises ConfigError for the wrong secret, StoreDamaged for a damaged file."""
-        self._path, self.links = folder / "keys", folder / "links"
-        self._secret = member_secret
+        super().__init__(folder, member_secret)
+        self._path = folder / "keys"
         self._cipher = AESGCM(derive_key(member_secret, "settlement"))
-        self._links_read: tuple[bytes, list[ReferenceSecret]] = (b"", [])
-        """The contents of ``links`` when it was last decrypted, and its keys."""
         self._read()
-
-    @property
-    def changing(self) -> AbstractContextManager[None]:
-        """Return the lock to hold while changing keys: a command and the service may do so at the same time."""
-        return lock_directory(self._path.parent)
 
     @property
     def mailboxes(self) -> list[PrivateKey]:
@@ -154,18 +124,6 @@ class KeyStore:
                 stored = self._read()
                 self._write(_StoredKeys(stored.mailboxes, [one for one in stored.pending if one.member_id != other]))
             return True
-
-    def read_reference_keys(self) -> list[ReferenceSecret]:
-        """Return the partner-reference keys for all partners. Raises ConfigError, StoreDamaged."""
-        data, (known, links) = read_links_file(self.links), self._links_read
-        if data != known:
-            links = decrypt_reference_secrets(data, self.links, self._secret)
-            self._links_read = data, links
-        return list(links)
-
-    def write_reference_keys(self, links: list[ReferenceSecret]) -> None:
-        """Store the partner-reference keys for all partners; they replace those that were stored before."""
-        write_reference_secrets(self.links, self._secret, links)
 
     def _read(self) -> _StoredKeys:
         try:

@@ -31,9 +31,9 @@ from ledgerd.carrier.books_log import LogContents, LogEntry, make_entry
 from ledgerd.carrier.own_chains import JOURNAL_DIRECTORY, MOVED_FILE, PARTNER_FILE, Standing
 from ledgerd.rating.schedule.database import damaged
 from ledgerd.rating.schedule.store import ScheduleStore
-from ledgerd.settlement.messages.account_messages import Correction, OfferStep, SignedStep
+from ledgerd.settlement.messages.account_messages import Correction
 from ledgerd.settlement.messages.encrypted_messages import MessageContents, is_price_list_part
-from ledgerd.settlement.messages.key_store import NONCE_BYTES, lock_directory
+from ledgerd.settlement.messages.link_keys import NONCE_BYTES, lock_directory
 from ledgerd.settlement.messages.logged_steps import (
     LoggedStep,
     check_no_account_is_lost,
@@ -41,6 +41,7 @@ from ledgerd.settlement.messages.logged_steps import (
     log_of_account,
     lost_step,
 )
+from ledgerd.settlement.messages.partner_messages import OfferStep, SignedStep
 from ledgerd.vault.key_files import derive_key
 from ledgerd.vault.reference_secrets import replace_private_file
 

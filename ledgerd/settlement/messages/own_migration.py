@@ -22,10 +22,12 @@ from ledgerd.rating.rate_layers import FOREVER_MS
 from ledgerd.rating.schedule.deck_files import write_deck_file
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
 from ledgerd.rating.schedule.store import ScheduleStore
-from ledgerd.settlement.messages.account_messages import BillingTerms, OfferStep
+from ledgerd.settlement.messages.account_messages import BillingTerms
+from ledgerd.settlement.messages.agreement_terms import Terms
 from ledgerd.settlement.messages.encrypted_messages import ConditionalPrices, MessageContents
 from ledgerd.settlement.messages.own_journal import OwnJournal
-from ledgerd.settlement.messages.terms import PriceRow, Terms, conditions_from_terms, rate_of
+from ledgerd.settlement.messages.partner_messages import OfferStep
+from ledgerd.settlement.messages.terms import PriceRow, conditions_from_terms, rate_of
 
 
 class _Agreement(NamedTuple):

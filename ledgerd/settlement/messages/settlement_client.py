@@ -37,10 +37,8 @@ from ledgerd.rating.periods import Calendar
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.settlement.messages.account_log import AccountLog, Step, step_not_allowed
-from ledgerd.settlement.messages.account_messages import (
-    BillingTerms,
-    ProductDecks,
-)
+from ledgerd.settlement.messages.account_messages import BillingTerms
+from ledgerd.settlement.messages.agreement_terms import Terms, terms_digest
 from ledgerd.settlement.messages.books_account_log import BooksAccountLog
 from ledgerd.settlement.messages.chain_account_log import NOT_FOUND, ChainAccountLog
 from ledgerd.settlement.messages.correspondence import (
@@ -56,13 +54,8 @@ from ledgerd.settlement.messages.encrypted_messages import (
 from ledgerd.settlement.messages.key_store import KeyStore
 from ledgerd.settlement.messages.own_accounts import OwnAccounts
 from ledgerd.settlement.messages.own_journal import OwnJournal
-from ledgerd.settlement.messages.terms import (
-    PriceConditions,
-    PriceRow,
-    Terms,
-    price_list_digest,
-    terms_digest,
-)
+from ledgerd.settlement.messages.partner_messages import ProductDecks
+from ledgerd.settlement.messages.terms import PriceConditions, PriceRow, price_list_digest
 
 
 class SettlementClient:

@@ -85,6 +85,16 @@ class Statement(Wire, frozen=True):
     """The results of disputes, sorted by dispute id."""
 
 
+class StatementWithSecret(Wire, frozen=True):
+    """A statement, with the secret by which a carrier can prove that a call is part of its totals.
+
+    The salts of the statement's digests are derived from this secret.
+    """
+
+    statement: Statement
+    secret: Bytes32
+
+
 class CallProof(Wire, frozen=True):
     """A proof that a call is part of the total of a statement.
 

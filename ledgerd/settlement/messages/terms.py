@@ -1,7 +1,6 @@
-"""The terms of an agreement between two carriers: price lists, currency, tolerances, rounding and deadlines.
+"""Price lists in the form in which agreements contain them, as did the journals of release 1.2.0.
 
-Both carriers and the chain have the same digest of the terms. Terms contain no free text and no telephone numbers: a
-prefix has at most ten digits.
+They contain no telephone numbers: a prefix has at most ten digits.
 
 Source: docs/spec/protocol.md, "Letters".
 """
@@ -11,16 +10,14 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from datetime import date
-from enum import IntEnum
 from hashlib import sha256
-from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from msgspec import Meta
 
 from ledger.codec import U32, Bytes32, Count, TimeMs, Wire, encode
 from ledger.errors import ConfigError
 from ledger.state_entries import Day
-from ledger.util.time_units import HOUR_MS
 from ledgerd.rating.decks.price_conditions import (
     CALLERS_FROM,
     ORIGIN,
@@ -40,7 +37,7 @@ PRICE_ROWS_MAX: Final = 300_000
 CODE_DIGITS_MAX: Final = 4
 """Largest number of digits of a caller's prefix: records have no more of the caller's number."""
 CODES_MAX: Final = 100
-_TERMS, _DECK = b"ledgerd/settlement/terms/1\0", b"ledgerd/settlement/deck/1\0"
+_DECK: Final = b"ledgerd/settlement/deck/1\0"
 _CONDITIONAL: Final = b"ledgerd/settlement/deck/2\0"
 
 Prefix = Annotated[str, Meta(pattern=rf"^[1-9][0-9]{{0,{PREFIX_DIGITS_MAX - 1}}}\Z", max_length=PREFIX_DIGITS_MAX)]
@@ -61,12 +58,6 @@ Condition = Annotated[
         description="the calls to which a rate applies",
     ),
 ]
-
-
-class Rounding(IntEnum):
-    """The rule by which prices of calls and totals are rounded."""
-
-    HALF_UP = 1
 
 
 class PriceRow(Wire, frozen=True):
@@ -112,34 +103,6 @@ class PriceListDigest(Wire, frozen=True):
 
     digest: Bytes32
     rows: Annotated[int, Meta(ge=1, le=PRICE_ROWS_MAX)]
-
-
-class Terms(Wire, frozen=True):
-    """The terms of an agreement. The chain has only their digest."""
-
-    version: Literal[1, 2, 3]
-    """2: the agreement also has ``BillingTerms``. Release 1.0.0 cannot read such an offer, and so cannot accept it.
-    3: it also has ``ProductDecks``, and the same holds for releases up to 1.2.0."""
-    salt: Bytes32
-    """Random; from version 2 the digest of the billing terms."""
-    currency: Annotated[str, Meta(pattern=r"^[A-Z]{3}\Z", max_length=3, description="a currency such as EUR")]
-    decks: Annotated[list[PriceListDigest | None], Meta(min_length=2, max_length=2)]
-    """Price lists of both carriers, in the order of their names; null for a carrier that accepts no calls."""
-    talk_tolerance_ms: Annotated[int, Meta(ge=0, le=60_000)]
-    """Talk times that differ by no more are equal."""
-    clock_tolerance_ms: Annotated[int, Meta(ge=0, le=HOUR_MS)]
-    """How far the two clocks may be apart."""
-    call_places: Annotated[int, Meta(ge=0, le=8)]
-    """Decimals of the price of a call."""
-    total_places: Annotated[int, Meta(ge=0, le=8)]
-    rounding: Rounding
-    dispute_days: Annotated[int, Meta(ge=1, le=366)]
-    """Days allowed for objecting to a statement: a contractual term that is recorded and shown, but not enforced."""
-
-
-def terms_digest(terms: Terms) -> bytes:
-    """Return the digest by which an offer names its terms."""
-    return sha256(_TERMS + encode(terms)).digest()
 
 
 def price_list_digest(rows: Sequence[PriceRow], conditions: PriceConditions | None = None) -> PriceListDigest:

@@ -23,7 +23,6 @@ from ledgerd.settlement.calls.moved_calls import ALL_DAYS, read_moved_records
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.chain_records import group_by_transaction, read_transactions
-from ledgerd.settlement.service.page_requests import RESPONSE_BYTES_MAX
 from ledgerd.settlement.statements.account_views import iter_posted_calls
 from ledgerd.settlement.statements.closed_files import read_closed_calls
 from ledgerd.tables.workbooks import escape_formula
@@ -35,8 +34,6 @@ COLUMNS: Final = (
 )  # fmt: skip
 EXPORT_CALLS_MAX: Final = 100_000
 """More may take longer than the node waits for a response."""
-_PACKED_BYTES_MAX: Final = RESPONSE_BYTES_MAX * 2 // 3
-"""What fits in a response to the node, which has it in Base64."""
 _NUMBER: Final = re.compile(r"\+[0-9]+")
 
 
@@ -72,7 +69,12 @@ def read_charged_calls(
 
 
 def export_cdrs(
-    charged: Iterator[tuple[str, ChargedCall]], settlement: SettlementClient, agents: AgentQueries, partner: str
+    charged: Iterator[tuple[str, ChargedCall]],
+    settlement: SettlementClient,
+    agents: AgentQueries,
+    partner: str,
+    *,
+    bytes_max: int,
 ) -> bytes:
     """Return a gzipped CSV file, in the order of recording. Raises LedgerError.
 
@@ -82,7 +84,7 @@ def export_cdrs(
     if len(calls) <= EXPORT_CALLS_MAX:
         with gzip.open(packed, "wt", compresslevel=6, encoding="utf-8", newline="") as file:
             csv.writer(file).writerows(_list_rows(calls, settlement, agents, partner))
-        if packed.tell() <= _PACKED_BYTES_MAX:
+        if packed.tell() <= bytes_max:
             return packed.getvalue()
     hint = "Open a statement for fewer days, and export the period in parts"
     raise ConfigError("the period has too many calls for one export", hint=hint)

@@ -24,7 +24,7 @@ from ledgerd.runtime.logs import get_log
 from ledgerd.schemas.submissions import HintPart
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.calls.overview import CallQuery
-from ledgerd.settlement.messages.account_messages import PRODUCT_DECKS_MAX
+from ledgerd.settlement.messages.partner_messages import PRODUCT_DECKS_MAX
 
 UPLOAD_BYTES_MAX: Final = 16 * 1024 * 1024
 """Largest file that a user can upload: a rate deck, or a list of corrections."""

@@ -69,7 +69,13 @@ from ledgerd.settlement.service.agent_trunks import assign_trunks, list_trunks
 from ledgerd.settlement.service.cdr_export import export_cdrs, read_charged_calls
 from ledgerd.settlement.service.page_agreements import AgreementPages
 from ledgerd.settlement.service.page_errors import NoSuchObject, body_fields, make_error_details
-from ledgerd.settlement.service.page_requests import NO_DAYS, RequestErrorDetails, WebPageRequest, WebPageResponse
+from ledgerd.settlement.service.page_requests import (
+    NO_DAYS,
+    RESPONSE_BYTES_MAX,
+    RequestErrorDetails,
+    WebPageRequest,
+    WebPageResponse,
+)
 from ledgerd.settlement.service.page_signing import RATE_CHANGES_MAX, SIGNERS, SigningQueue, reroute
 from ledgerd.settlement.service.proven_statement import write_proven_statement
 from ledgerd.settlement.service.stated_balances import find_digests, read_stated_balances
@@ -92,6 +98,8 @@ _REASONS: Final = {reason_name(reason): text for reason, text in REASONS.items()
 CACHED_VIEWS: Final = ("overview", "accounts", "balances", "disputes", "rates", "agreements")
 """The views that open pages request again every few seconds, except a review, whose obstacles must be current."""
 EXPORT_KEEP_S: Final = 3_600
+FILE_BYTES_MAX: Final = RESPONSE_BYTES_MAX * 2 // 3
+"""What fits in a response to the node, which has it in Base64."""
 
 
 class ChainOverview(msgspec.Struct, frozen=True):
@@ -405,7 +413,7 @@ class PageService:
     def _export_cdrs(self, request: WebPageRequest) -> bytes:
         charged_by = request.partner if request.calls.direction == "outgoing" else self._settlement.member_id
         calls = read_charged_calls(self._settlement, self._tables, self._review(request), charged_by)
-        return export_cdrs(calls, self._settlement, self._agents, request.partner)
+        return export_cdrs(calls, self._settlement, self._agents, request.partner, bytes_max=FILE_BYTES_MAX)
 
     def _export_calls(self, request: WebPageRequest) -> Path:
         """Write every call of a statement to a file in the folder. The node deletes it; if it gave up, we do later."""

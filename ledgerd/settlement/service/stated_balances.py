@@ -8,9 +8,9 @@ from __future__ import annotations
 import msgspec
 
 from ledgerd.rating.periods import format_period, parse_period_days
+from ledgerd.settlement.accounts.entries import member_index
 from ledgerd.settlement.accounts.views import Approval, Payment
 from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.history.dispute_history import member_index
 from ledgerd.settlement.history.statement_history import SentStatement
 from ledgerd.settlement.messages.balance import balance_document, statement_payments
 from ledgerd.settlement.messages.settlement_client import SettlementClient

@@ -22,7 +22,7 @@ from ledgerd.rating.currencies import PlacesOf, iso_places, two_places
 from ledgerd.rating.periods import Calendar, Days, format_day
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis, Books, RateChange, Ruling
-from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry, make_entry
+from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry, make_entry, member_index
 from ledgerd.settlement.accounts.lines import ID_DIGITS_SHOWN
 from ledgerd.settlement.accounts.obstacles import (
     Threshold,
@@ -42,12 +42,14 @@ from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.call_sums import Breakdown, CallSums, make_call_groups, read_call_sums
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.calls.rereading import find_unapplied
-from ledgerd.settlement.history.dispute_history import DisputeCase, make_ruling, member_index, read_disputes
+from ledgerd.settlement.history.dispute_history import DisputeCase, make_ruling, read_disputes
 from ledgerd.settlement.history.note_history import find_notes
+from ledgerd.settlement.history.notice_history import notices_of
 from ledgerd.settlement.history.statement_history import SentStatement, StatementHistory
 from ledgerd.settlement.messages.account_log import Step
-from ledgerd.settlement.messages.account_messages import BillingTerms, CarryOver, default_billing
+from ledgerd.settlement.messages.account_messages import BillingTerms, default_billing
 from ledgerd.settlement.messages.open_items import read_open_items
+from ledgerd.settlement.messages.partner_messages import CarryOver
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.missing_calls import find_missing_calls
 
@@ -171,7 +173,7 @@ class AccountState:
     def books(self) -> Books:
         """Return the books."""
         changes = [change for terms in self.terms for change in terms.changes if change.is_rate]
-        notices = {sent.id for terms in self.terms for sent in terms.notices}
+        notices = {sent.id for terms in self.terms for sent in notices_of(terms)}
         return replace(
             self.closed,
             groups=make_call_groups(self.sums, self.breakdown),

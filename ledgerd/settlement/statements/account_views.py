@@ -19,7 +19,7 @@ from ledgerd.rating.money import format_price, to_call_units
 from ledgerd.rating.periods import Days, format_day, format_period, overlaps, parse_period_days, period_of
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis, Books, CallGroup
-from ledgerd.settlement.accounts.entries import Entry, Side, other_side
+from ledgerd.settlement.accounts.entries import Entry, Side, member_index, other_side
 from ledgerd.settlement.accounts.lines import UNREAD_GAP, make_gap, make_lines, make_payments
 from ledgerd.settlement.accounts.obstacles import known_differences, tolerated_differences
 from ledgerd.settlement.accounts.posting import Draft, draft_statement
@@ -38,7 +38,6 @@ from ledgerd.settlement.calls.account_calls import iter_calls, read_events, read
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.call_sums import make_gaps
 from ledgerd.settlement.history.correction_history import list_corrections
-from ledgerd.settlement.history.dispute_history import member_index
 from ledgerd.settlement.history.note_history import summarize_note
 from ledgerd.settlement.history.statement_history import SentStatement, StatementHistory
 from ledgerd.settlement.messages.balance import statement_gaps, statement_lines, statement_payments, statement_places

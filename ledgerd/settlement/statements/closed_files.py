@@ -43,7 +43,9 @@ def store_closed_files(
 ) -> None:
     """Store the files of a statement that is about to close its period. Raises LedgerError."""
     digest, period, own = statement_digest(statement).hex(), statement.period, account.members[account.own]
-    rates = UsedRates(own, account.partner, account.terms)
+    schedule = account.terms[-1].schedule
+    assert schedule is not None
+    rates = UsedRates(own, account.partner, schedule)
     calls, records, leaves = _TableWriter(files.CALL_COLUMNS), _TableWriter(_RECORD_COLUMNS), list[bytes]()
     with closing(calls), closing(records):
         for row, call in _list_calls(account, (period.first_day, period.last_day), details.entries, rates):

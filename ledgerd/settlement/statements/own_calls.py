@@ -17,11 +17,11 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.reconciliation import Outcome, Size
 from ledgerd.rating.periods import Days, runs_of
 from ledgerd.settlement.accounts.books import Books
+from ledgerd.settlement.accounts.entries import member_index
 from ledgerd.settlement.calls.account_calls import days_sql, text_sql, units_sql
 from ledgerd.settlement.calls.call_database import CallDatabase, DatabaseReader
 from ledgerd.settlement.calls.partner_terms import PartnerTerms, TermsChange
-from ledgerd.settlement.history.dispute_history import member_index
-from ledgerd.settlement.history.shift_history import SHIFT_DAYS
+from ledgerd.settlement.messages.account_messages import SHIFT_DAYS
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.account_views import read_history
 

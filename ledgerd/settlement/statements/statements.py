@@ -23,7 +23,7 @@ from ledgerd.rating.periods import Days, format_period, overlaps
 from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis
-from ledgerd.settlement.accounts.entries import SIDES, other_side
+from ledgerd.settlement.accounts.entries import SIDES, member_index, other_side
 from ledgerd.settlement.accounts.obstacles import find_overlap, find_unconfirmed, is_lifted, tolerated_differences
 from ledgerd.settlement.accounts.posting import Draft
 from ledgerd.settlement.accounts.views import MISSING_CALLS, Approval, Gap, Obstacle, ToleratedDifference
@@ -32,13 +32,11 @@ from ledgerd.settlement.agreements.iso_rounding import is_iso_agreed
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.day_trees import sum_calls
 from ledgerd.settlement.calls.disputed_calls import iter_calls_unknown_to_partner
-from ledgerd.settlement.history.dispute_history import member_index
 from ledgerd.settlement.history.statement_history import SentStatement, chain_days
 from ledgerd.settlement.messages.account_log import Step
 from ledgerd.settlement.messages.account_messages import (
     OVERRIDES_MAX,
     IsoStatementDetails,
-    SignedStep,
     StatementDetails,
     clean_actor,
     statement_salt,
@@ -47,10 +45,12 @@ from ledgerd.settlement.messages.balance import is_consistent, with_credits
 from ledgerd.settlement.messages.claims import CallList, split_for_messages
 from ledgerd.settlement.messages.comments import normalize_comment
 from ledgerd.settlement.messages.correspondence import Correspondence
-from ledgerd.settlement.messages.encrypted_messages import MessageContents, StatementWithSecret
+from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.partner_messages import SignedStep
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.messages.statement import (
     Statement,
+    StatementWithSecret,
     new_period,
     statement_digest,
 )

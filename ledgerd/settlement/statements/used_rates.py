@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
-from functools import cache, partial
+from functools import cache
 
 from ledger.util.time_units import HOUR_MS
 from ledgerd.audit.statements.files import format_utc
@@ -17,19 +17,18 @@ from ledgerd.rating.rate_layers import FOREVER_MS
 from ledgerd.rating.schedule.met_conditions import PriceError
 from ledgerd.rating.schedule.pricer import charge_for
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Rate, Tariff
+from ledgerd.rating.schedule.store import Schedule
 from ledgerd.rating.schedule.tariff_rates import TariffRates
 from ledgerd.settlement.calls.account_calls import OwnCall
-from ledgerd.settlement.calls.call_prices import account_rates
-from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.tables.workbooks import escape_formula
 
 
 class UsedRates:
     """Numbers rates in the order in which calls first use them."""
 
-    def __init__(self, own: str, partner: str, terms: Sequence[PartnerTerms]) -> None:
+    def __init__(self, own: str, partner: str, schedule: Schedule) -> None:
         self._own, self._partner = own, partner
-        self._rates_of = cache(partial(account_rates, terms))
+        self._rates_of = cache(schedule.rates)
         self._ids: dict[tuple[Tariff, str, Rate], int] = {}
 
     def identify(self, calls: Sequence[OwnCall]) -> dict[str, list[int]]:

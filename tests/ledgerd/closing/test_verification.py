@@ -20,8 +20,7 @@ from ledgerd.audit.frames import FrameReader, make_frame
 from ledgerd.closing.archive_file import MAGIC, ArchivedStatement, Closing, FrameType, OpenAmount, write_closing_archive
 from ledgerd.closing.verification import verify_closing_archive
 from ledgerd.settlement.messages.account_messages import statement_salt
-from ledgerd.settlement.messages.encrypted_messages import StatementWithSecret
-from ledgerd.settlement.messages.statement import Charge, Statement, new_period, statement_digest
+from ledgerd.settlement.messages.statement import Charge, Statement, StatementWithSecret, new_period, statement_digest
 from ledgerd.settlement.messages.sum_tree import SumNode
 from tests.ledgerd.audit.chains import (
     GENESIS_MS,

@@ -42,8 +42,9 @@ from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.remote import ApiFault
 from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter
+from ledgerd.settlement.messages.agreement_terms import Rounding, Terms
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.terms import PriceRow, Rounding, Terms, price_list_digest
+from ledgerd.settlement.messages.terms import PriceRow, price_list_digest
 from ledgerd.settlement.service import follower, reassignment
 from ledgerd.vault.call_destinations import find_destinations, parse_query
 from ledgerd.vault.vault import RoutedRecords

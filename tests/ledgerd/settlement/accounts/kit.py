@@ -6,7 +6,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ledgerd.settlement.messages.account_messages import billing_digest, default_billing
+from ledgerd.settlement.messages.account_messages import default_billing
+from ledgerd.settlement.messages.partner_messages import billing_digest
 from tests.ledgerd.settlement.carriers_kit import Carriers, deck
 
 

@@ -13,10 +13,11 @@ from ledger.state.agreements import Offer
 from ledger.state.decision import KeySignature
 from ledger.state_entries import AgreementEntry, DisputeRules, OverdueOutcome
 from ledgerd.settlement.agreements.agreed_terms import AgreedTerms, read_agreed_terms, update_keys_and_read_terms
+from ledgerd.settlement.messages.agreement_terms import Rounding, Terms, terms_digest
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedOffer
 from ledgerd.settlement.messages.encrypted_messages import OfferWithTerms
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.terms import PriceRow, Rounding, Terms, price_list_digest, terms_digest
+from ledgerd.settlement.messages.terms import PriceRow, price_list_digest
 
 OURS = [PriceRow("44", 0, None, 1, 0, 1, 1, "ours")]
 THEIRS = [PriceRow("3312", 0, None, 2, 0, 1, 1, "theirs")]

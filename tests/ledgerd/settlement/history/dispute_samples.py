@@ -12,9 +12,15 @@ from ledger.state_entries import DisputeReason, DisputeRules, DisputeStage, Disp
 from ledgerd.settlement.history.dispute_history import DisputeCase, read_disputes
 from ledgerd.settlement.messages.claims import CallSide, Claim, DisputedCall
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedMessage
-from ledgerd.settlement.messages.encrypted_messages import MessageContents, StatementWithSecret
+from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.statement import Charge, Statement, StatementPeriod, statement_digest
+from ledgerd.settlement.messages.statement import (
+    Charge,
+    Statement,
+    StatementPeriod,
+    StatementWithSecret,
+    statement_digest,
+)
 from ledgerd.settlement.messages.sum_tree import EMPTY
 
 NOW_MS = time.time_ns() // 1_000_000

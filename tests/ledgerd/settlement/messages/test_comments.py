@@ -6,8 +6,7 @@ import msgspec
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.messages.claims import Comment
-from ledgerd.settlement.messages.comments import comment_text, normalize_comment
+from ledgerd.settlement.messages.comments import Comment, comment_text, normalize_comment
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,8 @@ from ledger.errors import ConfigError, FieldError
 from ledger.state.agreements import LETTER_BYTES_MAX, EncryptedMessage
 from ledgerd.rating.decks.price_conditions import PriceListConditions
 from ledgerd.rating.decks.price_list import load_price_list
-from ledgerd.settlement.messages.account_messages import SignedStep, clean_actor
+from ledgerd.settlement.messages.account_messages import clean_actor
+from ledgerd.settlement.messages.agreement_terms import Terms, terms_digest
 from ledgerd.settlement.messages.encrypted_messages import (
     MessageContents,
     PriceListPart,
@@ -31,16 +32,15 @@ from ledgerd.settlement.messages.encrypted_messages import (
     recover_message_key,
     split_price_list,
 )
+from ledgerd.settlement.messages.partner_messages import SignedStep
 from ledgerd.settlement.messages.terms import (
     ConditionalPriceRow,
     PriceConditions,
     PriceRow,
-    Terms,
     conditions_for_terms,
     conditions_from_terms,
     price_list_digest,
     price_rows_for_terms,
-    terms_digest,
 )
 from tests.ledger.ledger_samples import CHAIN_ID, values_of
 from tests.ledgerd.settlement.messages.kit import ALBA, BORA, CIMA, OFFERED, SALT

@@ -17,9 +17,10 @@ from ledger.state_entries import DisputeRules, MailboxEntry, MemberEntry, Overdu
 from ledger.transaction import Kind, make_transaction
 from ledgerd.remote import ApiFault
 from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter
+from ledgerd.settlement.messages.agreement_terms import Rounding, Terms
 from ledgerd.settlement.messages.encrypted_messages import decrypt_message, recover_message_key
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceConditions, Rounding, Terms
+from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceConditions
 
 CHAIN_ID = b"\x11" * 32
 BOX = PrivateKey.from_seed(b"mailbox bora")
