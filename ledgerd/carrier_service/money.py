@@ -29,7 +29,7 @@ from ledgerd.carrier_service.service import CarrierService
 from ledgerd.rating.money import to_call_units
 from ledgerd.rating.periods import EPOCH, format_day
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.service.follower import SettlementFollower
+from ledgerd.settlement.service.follower import AccountFollower
 
 PAGE_WAIT_S: Final = 0.2
 """How long the overview waits for changed chains, before it answers with their previous amounts."""
@@ -152,7 +152,7 @@ class MoneyKeeper:
             self.book_fees()
         return problems + self._keep_only(running)
 
-    def _find_running(self) -> tuple[dict[str, tuple[SettlementFollower, int]], list[MoneyProblem]]:
+    def _find_running(self) -> tuple[dict[str, tuple[AccountFollower, int]], list[MoneyProblem]]:
         """Return the settlement and the final height of each chain that can be read, and why others cannot."""
         service, running = self._service, {}
         problems = [problem for name in service.closed if (problem := self._book_closed_chain(name))]
@@ -179,7 +179,7 @@ class MoneyKeeper:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _read(self, name: str, follower: SettlementFollower, height: int, version: Hashable) -> None:
+    async def _read(self, name: str, follower: AccountFollower, height: int, version: Hashable) -> None:
         try:
             async with self._turn:
                 accounts = await asyncio.to_thread(follower.read_money, height, SYNC_WAIT_S)

@@ -49,15 +49,20 @@ from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
 from ledgerd.rating.schedule.store import Schedule
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import make_private_directory, read_secret
-from ledgerd.settlement.agreements.entered_terms import check_proposal, choose_currencies, parse_billing_zone
+from ledgerd.settlement.agreements.entered_terms import (
+    check_proposal,
+    choose_currencies,
+    parse_billing_zone,
+    parse_first_day,
+)
 from ledgerd.settlement.agreements.own_terms import store_terms
-from ledgerd.settlement.agreements.proposal import DraftOffer, draft_terms
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.messages.key_store import KeyStore
 from ledgerd.settlement.messages.link_keys import LinkKeys
 from ledgerd.settlement.messages.logged_steps import lost_step
 from ledgerd.settlement.messages.own_journal import JournalEntry, Listing, OwnJournal
 from ledgerd.settlement.messages.own_schedule import OwnSchedule
+from ledgerd.settlement.messages.own_steps import OwnTerms, in_name_order
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 
 RECORD_WINDOW_MS: Final = HISTORY_MS + DAY_MS
@@ -113,7 +118,7 @@ def add_partner(
     """Create a partner's account with its terms, and assign its trunks. Raises LedgerError."""
     terms = _with_defaults(terms)
     with draft_first_rates(carrier, partner, terms, request) as drafts:
-        offer, priced = _draft_account(carrier.name, partner, terms, drafts)
+        own_terms, priced = _draft_account(carrier.name, partner, terms, drafts)
         check_answered(priced)
         with locked(carrier.invitations_path):
             _check_is_new(carrier, partner)
@@ -124,9 +129,11 @@ def add_partner(
                 if trunks:
                     write_trunks(carrier, partner, trunks, keep=True)
                 steps = schedule.count_stored()
-                store_terms(schedule.journal, keys, offer, actor=actor, payment_days=payment_days, rate_steps=steps)
+                store_terms(
+                    schedule.journal, keys, partner, own_terms, actor=actor, payment_days=payment_days, rate_steps=steps
+                )
                 remember_answers(carrier, stored)
-    return describe_saved(chain, stored, offer.first_day, terms.billing_timezone)
+    return describe_saved(chain, stored, own_terms.first_day, terms.billing_timezone)
 
 
 @contextmanager
@@ -197,7 +204,7 @@ def _with_defaults(terms: ProposedTerms) -> ProposedTerms:
 
 def _draft_account(
     own: str, partner: str, terms: ProposedTerms, drafts: Sequence[DraftRates]
-) -> tuple[DraftOffer, list[DraftRates]]:
+) -> tuple[OwnTerms, list[DraftRates]]:
     """Return the terms of a new account, and its decks. One that names no currency gets that of the other."""
     stated = {draft.upload.tariff.direction: draft.upload.terms.currency for draft in drafts}
     currencies = choose_currencies(stated.get(INCOMING, ""), stated.get(OUTGOING, ""), terms)
@@ -208,7 +215,14 @@ def _draft_account(
         priced.append(dataclasses.replace(draft, upload=msgspec.structs.replace(draft.upload, terms=rate_terms)))
     roundings = {draft.upload.terms.rounding for draft in drafts}
     rounding = roundings.pop() if len(roundings) == 1 else CallRounding()
-    return draft_terms(own, partner, terms, currencies=currencies, rounding=rounding), priced
+    own_terms = OwnTerms(
+        first_day=parse_first_day(terms),
+        cycle=terms.cycle or "month",
+        zone=terms.billing_timezone,
+        currencies=in_name_order(own, partner, currencies),
+        rounding=rounding,
+    )
+    return own_terms, priced
 
 
 def require_own_chain(carrier: Carrier, partner: str) -> Chain:

@@ -35,11 +35,12 @@ from ledgerd.rating.schedule.store import Schedule
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.settlement.agreements.entered_terms import check_proposal, parse_day
-from ledgerd.settlement.agreements.own_terms import StoredTerms, store_terms
+from ledgerd.settlement.agreements.own_terms import read_present_terms, store_terms
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.messages.link_keys import LinkKeys
 from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.settlement.messages.own_schedule import OwnSchedule
+from ledgerd.settlement.messages.own_steps import in_name_order
 
 
 class RateUpload(msgspec.Struct, frozen=True):
@@ -96,14 +97,15 @@ class OwnRates:
         first_day = parse_day(request.first_day, Setting("first_day", option="--from"))
         with self._journal.changing():
             self._schedule.publish()
-            terms, currencies = self._read_terms(), _currencies_after(self._read_account(), drafts)
-            if first_day < terms.first_day or currencies != terms.currencies:
-                restated = terms.restated(min(first_day, terms.first_day), currencies)
-                store_terms(self._journal, self._keys, restated, actor=actor)
+            terms = read_present_terms(self._journal)
+            currencies = self._in_name_order(_currencies_after(self._read_account(), drafts))
+            changed = msgspec.structs.replace(terms, first_day=min(first_day, terms.first_day), currencies=currencies)
+            if changed != terms:
+                store_terms(self._journal, self._keys, self._partner, changed, actor=actor)
             stored = store_drafts(self._schedule.store, drafts, actor)
             self._schedule.publish()
         remember_answers(self._carrier, stored)
-        return describe_saved(self._chain, stored, first_day, terms.billing.zone)
+        return describe_saved(self._chain, stored, first_day, terms.zone)
 
     def undo(self, number: int, *, actor: str) -> RateUploads:
         """Make the rates what they would be without an upload."""
@@ -148,23 +150,23 @@ class OwnRates:
         ]
         return RateUploads(self._partner, uploads)
 
-    def _read_terms(self) -> StoredTerms:
-        return StoredTerms(self._journal, self._carrier.name, self._partner)
+    def _in_name_order(self, currencies: list[str]) -> list[str]:
+        return in_name_order(self._carrier.name, self._partner, currencies)
 
     def read_schedule(self) -> Schedule:
         """Return the rates as they are stored now. A running service takes a moment to notice an upload."""
         return self._read_account().schedule
 
     def _read_account(self) -> RatedAccount:
-        schedule, terms = self._schedule.read(), self._read_terms()
+        schedule, terms = self._schedule.read(), read_present_terms(self._journal)
         has_statements = self._journal.has_closed_period
         priced = {each.tariff.direction for each in schedule.uploads if each.undone_ms is None or has_statements}
         return RatedAccount(
             partner=self._partner,
             schedule=schedule,
-            zone=terms.billing.zone,
+            zone=terms.zone,
             rounding=terms.rounding,
-            currencies=dict(zip(DIRECTIONS, terms.currencies, strict=True)),
+            currencies=dict(zip(DIRECTIONS, self._in_name_order(terms.currencies), strict=True)),
             open_currencies=frozenset(DIRECTIONS) - priced,
         )
 

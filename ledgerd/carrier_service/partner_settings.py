@@ -29,9 +29,10 @@ from ledgerd.http.errors import NotFound
 from ledgerd.http.routes import Content, Route
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
-from ledgerd.settlement.agreements.own_terms import StoredTerms, store_terms
+from ledgerd.settlement.agreements.own_terms import read_present_terms, store_terms
 from ledgerd.settlement.messages.link_keys import LinkKeys
 from ledgerd.settlement.messages.own_journal import JournalEntry, Listing
+from ledgerd.settlement.messages.own_steps import in_name_order
 
 _CURRENCY_FIELDS: Final = ("currency", "their_currency")
 
@@ -70,7 +71,7 @@ class _Partner:
         self._account = runner.accounts.of(name)
 
     def read(self) -> PartnerSettings:
-        journal, (ours, theirs) = self._account.journal, self._read_terms().currencies
+        journal, (ours, theirs) = self._account.journal, self._read_currencies()
         return PartnerSettings(
             partner=self._name,
             title=journal.listing.title,
@@ -148,33 +149,35 @@ class _Partner:
     def _set_currencies(self, change: PartnerChange, actor: str) -> None:
         journal, schedule, chain = self._account.journal, self._account.schedule, self._runner.chain
         with journal.changing():
-            terms, asked = self._read_terms(), (change.currency, change.their_currency)
-            given = zip(_CURRENCY_FIELDS, asked, terms.currencies, strict=True)
+            before, asked = self._read_currencies(), (change.currency, change.their_currency)
+            given = zip(_CURRENCY_FIELDS, asked, before, strict=True)
             currencies = [present if new is None else _parse_currency(new, field) for field, new, present in given]
-            if currencies == terms.currencies:
+            if currencies == before:
                 return
             if journal.has_closed_period:
                 raise ConfigError("the currency cannot be changed, because a period has been closed")
             schedule.publish()
             priced = {each.tariff.direction for each in schedule.read().uploads if each.undone_ms is None}
             named = {direction for direction, new in zip(DIRECTIONS, asked, strict=True) if new is not None}
-            had_one_currency = len(set(terms.currencies)) == 1
+            had_one_currency = len(set(before)) == 1
             if had_one_currency and len(priced) == 1 and named == priced:
                 # The direction without rates got its currency from the other, so it is corrected too.
                 currencies = [currencies[DIRECTIONS.index(priced.pop())]] * 2
             for direction, currency in zip(DIRECTIONS, currencies, strict=True):
                 schedule.store.set_currency(direction, currency)
-            keys, restated = (
-                LinkKeys(chain.settlement, read_secret(chain.member_secret)),
-                terms.restated(terms.first_day, currencies),
+            keys = LinkKeys(chain.settlement, read_secret(chain.member_secret))
+            terms = replace(
+                read_present_terms(journal), currencies=in_name_order(chain.carrier.name, self._name, currencies)
             )
-            store_terms(journal, keys, restated, actor=actor, rate_steps=schedule.count_stored())
+            store_terms(journal, keys, self._name, terms, actor=actor, rate_steps=schedule.count_stored())
         self._record(
             f"Changed the currencies to {currencies[0]} for your charges and {currencies[1]} for the partner's"
         )
 
-    def _read_terms(self) -> StoredTerms:
-        return StoredTerms(self._account.journal, self._service.carrier.name, self._name)
+    def _read_currencies(self) -> list[str]:
+        """Return our currency and the partner's."""
+        terms = read_present_terms(self._account.journal)
+        return in_name_order(self._service.carrier.name, self._name, terms.currencies)
 
     def _record(self, text: str) -> None:
         record_activity(self._service.carrier, "books", text, self._name)

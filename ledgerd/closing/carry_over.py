@@ -31,19 +31,19 @@ from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.accounts.books import BilledStatement, Books
 from ledgerd.settlement.accounts.lines import ID_DIGITS_SHOWN, describe_payments, make_payment
 from ledgerd.settlement.accounts.posting import Difference
-from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
+from ledgerd.settlement.agreements.terms_reader import read_agreed_terms
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.disputes.corrections import ChangedRecord, send_changed_records
 from ledgerd.settlement.disputes.notes import answer_note, propose_note
-from ledgerd.settlement.history.correction_history import find_amendments
 from ledgerd.settlement.history.note_history import NoteCase, find_notes
+from ledgerd.settlement.history.shared_corrections import SharedCorrections
 from ledgerd.settlement.messages.account_messages import CorrectionKind
 from ledgerd.settlement.messages.chain_account_log import TIMEOUT_S
 from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.partner_messages import CarryOver
-from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.statements.account_state import AccountState
+from ledgerd.settlement.statements.shared_accounts import SharedAccounts
+from ledgerd.settlement.statements.shared_state import SharedAccountState
 
 NOTE_REASON: Final = "Open adjustments of the closed chain"
 CORRECTION_REASON: Final = "Corrected on the closed chain"
@@ -56,7 +56,12 @@ class AccountTransfer:
     """Moves the account from a closed chain to its successor."""
 
     def __init__(
-        self, chain: ClosedChain, account: AccountState, successor: SettlementClient, intake: ledgerd.Client, actor: str
+        self,
+        chain: ClosedChain,
+        account: SharedAccountState,
+        successor: SharedAccounts,
+        intake: ledgerd.Client,
+        actor: str,
     ) -> None:
         """intake: a client for the successor's node that may submit records."""
         self._chain, self._account, self._successor, self._intake = chain, account, successor, intake
@@ -191,7 +196,7 @@ class AccountTransfer:
 
     def _submit(self, records: Iterator[CarriedRecord]) -> list[ChangedRecord]:
         """Submit records and wait until they are final; return those that we had corrected, with their new places."""
-        amendments = find_amendments(self._successor.member_id, self._account.mail)
+        amendments = SharedCorrections(self._successor.member_id, self._partner, self._account.mail).amendments()
         corrected, tx_ids = list[ChangedRecord](), dict[str, None]()
         while batch := list(islice(records, BATCH_RECORDS)):
             try:
@@ -216,7 +221,7 @@ class AccountTransfer:
         return corrected
 
     def _send_corrections(self, corrected: list[ChangedRecord]) -> None:
-        done = find_amendments(self._successor.member_id, self._successor.correspondence(self._partner))
+        done = self._successor.read_corrections(self._partner).amendments()
         groups = defaultdict[tuple[CorrectionKind, int], list[ChangedRecord]](list)
         for record in corrected:
             if (True, record.place) not in done:

@@ -24,7 +24,7 @@ from ledgerd.closing.verification import ClosingReport, verify_closing_archive
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.file_owner import keep_owner
 from ledgerd.settlement.service.account_money import billed_periods
-from ledgerd.settlement.statements.account_state import AccountState
+from ledgerd.settlement.statements.shared_state import SharedAccountState
 
 ALL_DAYS: Final = range(1 << 32)
 
@@ -72,14 +72,14 @@ def close_chain(files: ChainFiles, path: Path) -> ClosingResult:
     return ClosingResult(report, chain.partner, min(days, default=None), list(chain.left_behind))
 
 
-def _keep_periods(folder: Path, account: AccountState) -> None:
+def _keep_periods(folder: Path, account: SharedAccountState) -> None:
     """Leave the agreed periods for the carrier's books, in which they may still be unpaid."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     with keep_owner(folder):
         replace_file(folder / FINAL_PERIODS_FILE, msgspec.json.encode(billed_periods(account)))
 
 
-def _write_archive(file: IO[bytes], chain: ClosedChain, account: AccountState) -> None:
+def _write_archive(file: IO[bytes], chain: ClosedChain, account: SharedAccountState) -> None:
     final, mail = chain.node.engine.final.chain, account.mail
     amounts = [*open_calls(account.books, ALL_DAYS), *open_adjustments(account.books)]
     digests = [statement.digest for statement in account.history.agreed if statement.is_readable]

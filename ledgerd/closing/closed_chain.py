@@ -42,8 +42,8 @@ from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_key, read_secret
 from ledgerd.runtime.spool_files import spool_id
 from ledgerd.settlement.calls.call_database import FILE_NAME
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
+from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 from ledgerd.vault.call_destinations import find_destinations, parse_query
 from ledgerd.vault.private_parts import PrivateView
 from ledgerd.vault.vault import Vault
@@ -89,7 +89,7 @@ class ClosedChain:
 
     node: Node
     submit_key: PrivateKey
-    settlement: SettlementClient
+    settlement: SharedAccounts
     partner: str
     folder: Path
     vaults: Sequence[Vault]
@@ -157,7 +157,7 @@ def open_closed_chain(files: ChainFiles) -> Iterator[ClosedChain]:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="ledgerd-closing-")))
         _copy_settlement(files.settlement, folder)
         signer = TransactionSubmitter([Client(url)], submit_key, member_id=member)
-        settlement = SettlementClient(signer, signer, folder, secret)
+        settlement = SharedAccounts(signer, signer, folder, secret)
         settlement.update_reference_keys_with(partner)
         links = tuple(settlement.key_store.read_reference_keys())
         linking = {agent.vault: replace(agent.linking, links=links) for agent in files.agents}

@@ -16,32 +16,33 @@ from ledgerd.audit.chain.raw_blocks import RawBlock, read_raw_block
 from ledgerd.closing.archive_file import OpenAmount
 from ledgerd.closing.closed_chain import ClosedChain
 from ledgerd.closing.unfinal_records import UnfinalRecords
+from ledgerd.programs.matching_follower import MatchingFollower
 from ledgerd.settlement.accounts.books import Basis, Books, CallGroup
 from ledgerd.settlement.accounts.entries import Cause, Entry
 from ledgerd.settlement.accounts.lines import balances
 from ledgerd.settlement.accounts.posting import Difference, draft_statement
-from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
+from ledgerd.settlement.agreements.terms_reader import read_agreed_terms
 from ledgerd.settlement.calls.account_calls import read_events
 from ledgerd.settlement.calls.call_database import CallDatabase
 from ledgerd.settlement.calls.live_matching import LiveMatcher
 from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.block_steps import STEP_RECORDS
-from ledgerd.settlement.service.follower import SettlementFollower, SettleSettings
-from ledgerd.settlement.statements.account_state import AccountState
+from ledgerd.settlement.service.follower import FollowerSettings
+from ledgerd.settlement.statements.shared_state import SharedAccountState
 
 NO_WAIT_MS: Final = 0
 """No record of the partner will arrive any more."""
 
 
 @contextmanager
-def open_final_account(chain: ClosedChain) -> Iterator[AccountState]:
+def open_final_account(chain: ClosedChain) -> Iterator[SharedAccountState]:
     """Yield the account, in which our unfinal records count as if they were in one more block. Raises LedgerError."""
-    follower = SettlementFollower(SettleSettings(chain.settlement, chain.folder, chain.agents, NO_WAIT_MS))
+    follower = MatchingFollower(chain.settlement, FollowerSettings(chain.folder, chain.agents, NO_WAIT_MS))
     with closing(follower.tables) as tables:
         follower.catch_up()
         _add_unfinal_records(chain, tables)
-        yield AccountState(chain.settlement, tables, chain.partner, chain.node.engine.final.height)
+        yield SharedAccountState(chain.settlement, tables, chain.partner, chain.node.engine.final.height)
 
 
 def _add_unfinal_records(chain: ClosedChain, tables: CallDatabase) -> None:

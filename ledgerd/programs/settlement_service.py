@@ -18,6 +18,8 @@ from typing import Final
 
 from ledger.errors import LedgerError
 from ledger.partner_references import AgreementStarts
+from ledgerd.programs.matching_follower import MatchingFollower
+from ledgerd.programs.settlement_settings import SettleSettings, open_follower
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.disk_usage import DiskMonitor
@@ -25,21 +27,20 @@ from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.agreements.reference_key_deletion import delete_requested_reference_keys
 from ledgerd.settlement.calls.call_database import FILE_NAME, ReadPosition
 from ledgerd.settlement.calls.damaged_database import is_damage, set_aside
-from ledgerd.settlement.messages.account_log import Step
 from ledgerd.settlement.messages.own_journal import OwnJournal
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.alerts import AlertSender, send_difference_alerts
 from ledgerd.settlement.service.automatic_balances import AutomaticBalances
 from ledgerd.settlement.service.call_price_sender import CallPriceSender
 from ledgerd.settlement.service.database_socket import serve_socket
 from ledgerd.settlement.service.dispute_alerts import send_dispute_alerts
-from ledgerd.settlement.service.follower import SettlementFollower, SettleSettings
+from ledgerd.settlement.service.follower import AccountFollower
 from ledgerd.settlement.service.metrics import SettlementMetrics, serve_metrics
 from ledgerd.settlement.service.page_service import PageService
 from ledgerd.settlement.service.periodic_tasks import PeriodicTask, start_tasks
 from ledgerd.settlement.service.timestamping import Timestamper
 from ledgerd.settlement.statements.issuer_keys import IssuerKeys
+from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 
 IDLE_POLLS: Final = 6
 """While only a new block can bring work, a paced service makes one in this many requests."""
@@ -50,7 +51,7 @@ TERMS_RETRY_S: Final = 30.0
 """Interval at which missing terms of agreements are requested again."""
 
 
-def retry_until_answered(open_: Callable[[], SettlementClient]) -> SettlementClient:
+def retry_until_answered(open_: Callable[[], SharedAccounts]) -> SharedAccounts:
     """Call ``open_`` until a node answers, and return the result. Raises LedgerError if the node refuses."""
     while True:
         try:
@@ -68,7 +69,7 @@ class SettlementControl:
     def __init__(self) -> None:
         self.woken, self.stopped = threading.Event(), threading.Event()
         self.metrics: SettlementMetrics | None = None
-        self.follower: SettlementFollower | None = None
+        self.follower: AccountFollower | None = None
         self.pages: PageService | None = None
 
     @property
@@ -110,7 +111,7 @@ def serve_settlement(settings: SettleSettings, control: SettlementControl) -> No
 def _serve_database(settings: SettleSettings, control: SettlementControl) -> None:
     """Run the service until it is stopped, or its database turns out to be damaged."""
     log, woken, stopped = get_log("ledger-settle"), control.woken, threading.Event()
-    following, metrics_server, posts = SettlementFollower(settings), None, None
+    following, metrics_server, posts = open_follower(settings), None, None
     try:
         pages = PageService(
             following.tables,
@@ -153,9 +154,21 @@ def _serve_database(settings: SettleSettings, control: SettlementControl) -> Non
 
 
 def _periodic_tasks(
-    settings: SettleSettings, following: SettlementFollower, alerts: AlertSender
+    settings: SettleSettings, following: AccountFollower, alerts: AlertSender
 ) -> Iterator[PeriodicTask]:
     """Yield everything that the service does at intervals, besides following the chain."""
+    following.progress.disk = disk = DiskMonitor(settings.folder)
+    yield PeriodicTask(lambda: disk.measure(now_ms=steady_ms()), 60.0, "settlement: reading calls failed")
+    if isinstance(following, MatchingFollower):
+        yield from _partner_tasks(settings, following, alerts)
+    else:
+        yield from _statement_tasks(settings, following)
+
+
+def _partner_tasks(
+    settings: SettleSettings, following: MatchingFollower, alerts: AlertSender
+) -> Iterator[PeriodicTask]:
+    """Yield the tasks that answer partners, and report their disputes and differences."""
     settlement, tables, limit = settings.settlement, following.tables, settings.alert_over
     undisputed_since: int | None = None
 
@@ -178,17 +191,11 @@ def _periodic_tasks(
             send_difference_alerts(tables, settlement.member_id, over, alerts, now_ms())
             alerted_at = position
 
-    following.progress.disk = disk = DiskMonitor(settings.folder)
-    yield PeriodicTask(lambda: disk.measure(now_ms=steady_ms()), 60.0, "settlement: reading calls failed")
-    if not settlement.allows(Step.APPROVE):
-        yield from _statement_tasks(settings, following)
-    if settlement.allows(Step.DISPUTE):
-        yield PeriodicTask(alert_disputes, DISPUTE_INTERVAL_S, "disputes: reading failed")
-    if settlement.allows(Step.PROPOSE):
-        prices = partial(CallPriceSender(settlement, tables).send_after_changes, following.read_call_version)
-        yield PeriodicTask(prices, 60.0, "price notices: sending failed")
-        yield PeriodicTask(following.send_confirmations, 5.0, "settlement: reading calls failed")
-        yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
+    yield PeriodicTask(alert_disputes, DISPUTE_INTERVAL_S, "disputes: reading failed")
+    prices = partial(CallPriceSender(settlement, tables).send_after_changes, following.read_call_version)
+    yield PeriodicTask(prices, 60.0, "price notices: sending failed")
+    yield PeriodicTask(following.send_confirmations, 5.0, "settlement: reading calls failed")
+    yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
     if limit is not None:
         yield PeriodicTask(partial(alert_differences, limit), 5.0, "settlement: reading calls failed")
     if settings.balances is not None:
@@ -196,7 +203,7 @@ def _periodic_tasks(
         yield PeriodicTask(balances.process_due_periods, 60.0, "balances: checking failed")
 
 
-def _statement_tasks(settings: SettleSettings, following: SettlementFollower) -> Iterator[PeriodicTask]:
+def _statement_tasks(settings: SettleSettings, following: AccountFollower) -> Iterator[PeriodicTask]:
     """Yield the tasks that prepare the proofs of the accounts that are based on our records alone."""
     settlement, keys = settings.settlement, IssuerKeys(settings.settlement, settings.govern_key)
 
@@ -213,7 +220,7 @@ def _statement_tasks(settings: SettleSettings, following: SettlementFollower) ->
 
 
 def _follow_chain(
-    following: SettlementFollower, woken: threading.Event, stopped: threading.Event, settings: SettleSettings
+    following: AccountFollower, woken: threading.Event, stopped: threading.Event, settings: SettleSettings
 ) -> None:
     log, waited_s, look_s = get_log("ledger-settle"), 0.0, settings.look_s
     while not stopped.is_set():

@@ -19,7 +19,7 @@ class Alone:
     check_member = ChainAccountLog.check_member
 
     def allows(self, step):
-        return step in ChainAccountLog.steps
+        return step in SettlementClient.steps
 
     def find_damage(self, _partner):
         return None

@@ -20,9 +20,9 @@ from ledgerd.settlement.calls.partner_records import short_token
 from ledgerd.settlement.calls.partner_terms import Amendment
 from ledgerd.settlement.calls.rereading import reread_height
 from ledgerd.settlement.disputes.corrections import ChangedRecord, send_changed_records
-from ledgerd.settlement.history.correction_history import find_amendments
 from ledgerd.settlement.messages.account_messages import SHIFT_DAYS, CorrectionKind
-from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.statements.account_log import AccountLog
+from ledgerd.settlement.statements.own_account_log import OwnAccountLog
 from ledgerd.vault.vault import Vault
 
 _QUERY: Final = f"""WITH wanted AS (
@@ -65,7 +65,7 @@ class AccountSides:
     """
 
     def __init__(self, runners: Mapping[str, ChainRunner], setups_ms: Collection[int]) -> None:
-        self._clients: dict[str, SettlementClient] = {}
+        self._clients: dict[str, AccountLog] = {}
         self._by_setup = defaultdict[int, list[AccountSide]](list)
         self._amendments, self._day_keys = cache(self._read_amendments), cache(self._read_day_keys)
         self.is_complete = True
@@ -91,14 +91,13 @@ class AccountSides:
         for side in (AccountSide(chain, *row) for row in rows):
             self._by_setup[side.setup_ms].append(side)
 
-    def _client(self, chain: str) -> SettlementClient:
+    def _client(self, chain: str) -> AccountLog:
         if chain not in self._clients:
             raise StoreError("the chain is not running", where=chain)
         return self._clients[chain]
 
     def _read_amendments(self, chain: str, partner: str) -> Mapping[tuple[bool, str], Amendment]:
-        client = self._client(chain)
-        return find_amendments(client.member_id, client.correspondence(partner))
+        return self._client(chain).read_corrections(partner).amendments()
 
     def _read_day_keys(self, chain: str, partner: str, day: int) -> list[bytes]:
         links = self._client(chain).key_store.read_reference_keys()
@@ -141,7 +140,7 @@ class AccountSides:
         for (chain, partner), records in by_account.items():
             client = self._client(chain)
             # The reason was written for another partner, and may name it.
-            words = reason if client.is_own_records else "The trunk's assignment was corrected"
+            words = reason if isinstance(client, OwnAccountLog) else "The trunk's assignment was corrected"
             send_changed_records(client, partner, records, kind, reason=words, actor=actor)
 
 

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
     from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedOffer
     from ledgerd.settlement.messages.settlement_client import SettlementClient
+    from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on rates and terms.")
 
@@ -68,13 +69,13 @@ class SettlementOptions:
     token: Token = ""
     token_file: TokenFile = ""
 
-    def open(self, *, signs: bool = False) -> SettlementClient:
+    def open(self, *, signs: bool = False) -> SharedAccounts:
         """Return a client for this member. signs: whether it needs the govern key. Raises ConfigError."""
         from ledger.errors import ConfigError
         from ledgerd.cli.common.options import make_clients
         from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
         from ledgerd.runtime.keyfile import read_key, read_secret
-        from ledgerd.settlement.messages.settlement_client import SettlementClient
+        from ledgerd.settlement.statements.own_accounts_view import open_accounts
 
         if signs and self.key is None:
             raise ConfigError(
@@ -91,7 +92,7 @@ class SettlementOptions:
         govern = read_key(self.key, is_dev=True) if signs and self.key is not None else submit
         submit_signer = TransactionSubmitter(clients, submit, member_id=member_id)
         govern_signer = TransactionSubmitter(clients, govern, member_id=member_id)
-        return SettlementClient(govern_signer, submit_signer, self.folder, read_secret(self.member_secret))
+        return open_accounts(govern_signer, submit_signer, self.folder, read_secret(self.member_secret))
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from ledgerd.rating.periods import parse_period_days
 if TYPE_CHECKING:
     from ledgerd.settlement.accounts.views import Line, Obstacle, StatementReview
     from ledgerd.settlement.calls.call_database import DatabaseReader
-    from ledgerd.settlement.messages.settlement_client import SettlementClient
+    from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Review, send and agree to the statement for a period.")
 
@@ -87,13 +87,13 @@ def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
     _warn_if_stalled(settlement)
 
 
-def _state_name(settlement: SettlementClient, state: str) -> str:
+def _state_name(settlement: SharedAccounts, state: str) -> str:
     from ledgerd.settlement.messages.account_log import Step
 
     return "closed" if state == "agreed" and not settlement.allows(Step.APPROVE) else state
 
 
-def _warn_if_stalled(settlement: SettlementClient) -> None:
+def _warn_if_stalled(settlement: SharedAccounts) -> None:
     from ledgerd.cli.common.formatting import format_time
 
     if settlement.signer.get("/v1/status")["sync"]["state"] in {"alone", "stalled"}:
@@ -211,7 +211,7 @@ def agree(
     from ledgerd.settlement.accounts.views import Approval
     from ledgerd.settlement.calls.account_calls import read_left_out
     from ledgerd.settlement.messages.balance import describe_balance, statement_gaps, statement_lines
-    from ledgerd.settlement.statements.statements import agree_to_statement
+    from ledgerd.settlement.statements.approval import agree_to_statement
 
     approval = Approval(
         current_user(), digest, accept_difference, accept_unpriced, accept_unexplained, force, missing=accept_missing
@@ -274,13 +274,16 @@ def show(
             hint=f"To see the statement so far, run: ledger-settle statement review {partner} {period}",
         )
     if pdf is not None:
+        from ledgerd.settlement.disputes.signed_steps import read_signatures
         from ledgerd.settlement.service.statement_files import render_statement_pdf
 
         names = _parse_names(name or [], sorted((settlement.member_id, partner)))
-        write_private_file(pdf, render_statement_pdf(settlement, found, names, font or []))
+        signatures = read_signatures(settlement, found)
+        write_private_file(pdf, render_statement_pdf(settlement, found, signatures, names, fonts=font or []))
     if as_json:
-        mail, digest = settlement.correspondence(partner), bytes.fromhex(found.digest)
-        document = balance_document(mail.statements[digest].statement, mail.details.get(digest))
+        sent = settlement.read_statements(partner).find(bytes.fromhex(found.digest))
+        assert sent is not None
+        document = balance_document(sent.statement, sent.details)
         print_json(document | msgspec.to_builtins({"signatures": found.signatures, "warnings": found.obstacles}))
     else:
         done = _state_name(settlement, "agreed").capitalize()
@@ -321,7 +324,7 @@ def _hint_for(obstacle: Obstacle) -> str:
 @contextmanager
 def _naming_options() -> Iterator[None]:
     """Add to a refusal the options that accept what it is about."""
-    from ledgerd.settlement.statements.statements import Obstructed, StatementMismatch
+    from ledgerd.settlement.statements.refusals import Obstructed, StatementMismatch
 
     try:
         yield
@@ -360,7 +363,7 @@ def current_user() -> str:
 
 
 @contextmanager
-def open_tables(folder: Path, settlement: SettlementClient | None = None) -> Iterator[DatabaseReader]:
+def open_tables(folder: Path, settlement: SharedAccounts | None = None) -> Iterator[DatabaseReader]:
     """Open the database of ``ledger-settle run``, which may be running.
 
     settlement: wait until the service has read the blocks that are final now.

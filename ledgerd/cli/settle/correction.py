@@ -201,11 +201,9 @@ def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
 
     Example: ledger-settle correction list beta
     """
-    from ledgerd.settlement.history.correction_history import list_corrections
-
     settlement = at.open()
     settlement.check_member(partner)
-    _print_corrections(list_corrections(partner, settlement.correspondence(partner)), at)
+    _print_corrections(settlement.read_corrections(partner).describe(), at)
 
 
 def _send(

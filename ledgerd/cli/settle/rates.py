@@ -79,9 +79,9 @@ def list_(
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
-    from ledgerd.settlement.agreements.rates import list_notices, read_agreements, summarize_notice
+    from ledgerd.settlement.agreements.rates import list_notices, summarize_notice
 
-    notices = [summarize_notice(notice) for notice in list_notices(read_agreements(at.open(), partner))]
+    notices = [summarize_notice(notice) for notice in list_notices(at.open().list_terms(partner))]
     if at.as_json:
         print_json(msgspec.to_builtins(notices))
         return
@@ -105,9 +105,9 @@ def show(
     Example: ledger-settle rates show 3f21c0d9
     """
     from ledger.errors import ConfigError
-    from ledgerd.settlement.agreements.rates import describe_notice, list_notices, read_agreements
+    from ledgerd.settlement.agreements.rates import describe_notice, list_notices
 
-    matches = [each for each in list_notices(read_agreements(at.open())) if each.sent.id.startswith(notice_id.lower())]
+    matches = [each for each in list_notices(at.open().list_terms()) if each.sent.id.startswith(notice_id.lower())]
     if len(matches) != 1:
         what = "several rate notices match" if matches else "no such rate notice"
         raise ConfigError(what, where="ID", actual=notice_id, hint="List them with: ledger-settle rates list")

@@ -108,11 +108,11 @@ def run(
     from ledgerd.cli.common.options import read_token, warn_unused_options
     from ledgerd.config.options import parse_address
     from ledgerd.programs.settlement_service import retry_until_answered, run_settle
+    from ledgerd.programs.settlement_settings import SettleSettings
     from ledgerd.rating.money import format_amount, parse_amount
     from ledgerd.remote import Client
     from ledgerd.runtime.logs import set_up_logs
     from ledgerd.settlement.service.alerts import read_webhook
-    from ledgerd.settlement.service.follower import SettleSettings
 
     set_up_logs(log_level, log_format)
     if not balances:

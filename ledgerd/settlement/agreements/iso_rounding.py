@@ -17,8 +17,8 @@ def _supporters(mail: Correspondence) -> set[str]:
 
 
 def is_iso_agreed(mail: Correspondence) -> bool:
-    """Return whether everyone who signs the account's statements supports ISO 4217 decimals."""
-    return mail.is_own_records or len(_supporters(mail)) == 2
+    """Return whether both carriers support ISO 4217 decimals."""
+    return len(_supporters(mail)) == 2
 
 
 def must_announce_iso(own: str, mail: Correspondence) -> bool:

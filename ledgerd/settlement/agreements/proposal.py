@@ -128,29 +128,41 @@ def draft_offer(
     if further:
         # Products are named through the billing terms, so the offer must have some.
         proposed = msgspec.structs.replace(proposed, cycle=proposed.cycle or "month")
-    draft = draft_terms(own, partner, proposed, currencies=currencies, rounding=rounding, held_since_ms=held_since_ms)
+    draft = _draft_terms(own, partner, proposed, currencies=currencies, rounding=rounding, held_since_ms=held_since_ms)
     default = [decks[""] for decks in sides]
     pins = [price_list_digest(deck.rows, deck.conditions) if deck.rows else None for deck in default]
     draft = replace(draft, terms=msgspec.structs.replace(draft.terms, decks=pins), decks=default, rounding_notes=notes)
     return _with_products(draft, further) if further else draft
 
 
-def draft_terms(
+def _draft_terms(
     own: str,
     partner: str,
     proposed: ProposedTerms,
     *,
     currencies: list[str],
     rounding: CallRounding,
-    held_since_ms: int | None = None,
+    held_since_ms: int | None,
 ) -> DraftOffer:
     """Return an offer without rate decks. currencies: ours and the partner's. Raises ConfigError."""
     first_day, currencies = parse_first_day(proposed), currencies if own < partner else currencies[::-1]
-    disputes = DisputeRules(proposed.answer_days, OverdueOutcome[proposed.unanswered.upper()], parse_arbiter(proposed))
-    billing = _billing_terms(proposed, currencies, rounding)
+    disputes, billing = dispute_rules(proposed), _billing_terms(proposed, currencies, rounding)
     if not proposed.first_day and held_since_ms is not None:
         first_day = Calendar(((0, "UTC" if billing is None else billing.zone),)).day_of(held_since_ms)
-    terms = Terms(
+    terms = make_terms(proposed, billing, currencies, rounding)
+    return DraftOffer(partner, first_day, proposed.valid_days, terms, billing=billing, disputes=disputes, decks=[])
+
+
+def dispute_rules(proposed: ProposedTerms) -> DisputeRules:
+    """Return the rules for disputes that a user has entered. Raises ConfigError."""
+    return DisputeRules(proposed.answer_days, OverdueOutcome[proposed.unanswered.upper()], parse_arbiter(proposed))
+
+
+def make_terms(
+    proposed: ProposedTerms, billing: BillingTerms | None, currencies: list[str], rounding: CallRounding
+) -> Terms:
+    """Return terms without rate decks. currencies: in the order of the two names."""
+    return Terms(
         version=1 if billing is None else 2,
         salt=secrets.token_bytes(32) if billing is None else billing_digest(billing),
         currency=currencies[0],
@@ -162,7 +174,6 @@ def draft_terms(
         rounding=Rounding.HALF_UP,
         dispute_days=proposed.dispute_days,
     )
-    return DraftOffer(partner, first_day, proposed.valid_days, terms, billing=billing, disputes=disputes, decks=[])
 
 
 def _with_products(draft: DraftOffer, decks: Mapping[tuple[str, int], Deck]) -> DraftOffer:

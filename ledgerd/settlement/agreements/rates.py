@@ -27,9 +27,9 @@ from ledgerd.rating.periods import EPOCH, format_day
 from ledgerd.rating.schedule.rates import INCOMING, Tariff
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.limited_worker import read_within_limits
-from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
 from ledgerd.settlement.agreements.deck_terms import check_terms_apply, describe_rounding
 from ledgerd.settlement.agreements.rate_views import RateView, rate_view
+from ledgerd.settlement.agreements.terms_reader import read_partner_terms
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.calls.rate_impact import NO_EFFECT, RateImpact, estimate_impact
@@ -116,12 +116,12 @@ class DraftNotice(NamedTuple):
     """How the file was read."""
 
 
-def read_agreements(settlement: SettlementClient, partner: str = "") -> list[PartnerTerms]:
-    """Return the terms of all agreements with a partner, or with all partners, the earliest first."""
-    if partner:
-        settlement.check_member(partner)
-    terms = read_agreed_terms(settlement, settlement.key_store.read_reference_keys()).terms
-    return [each for each in terms if partner in {"", each.partner}]
+def read_agreements(settlement: SettlementClient, partner: str) -> list[PartnerTerms]:
+    """Return the terms of all agreements with a partner, the earliest first."""
+    settlement.check_member(partner)
+    links = [link for link in settlement.key_store.read_reference_keys() if link.member_id == partner]
+    entry, mail = settlement.agreement_with(partner), settlement.correspondence(partner)
+    return read_partner_terms(settlement.member_id, partner, links, entry, mail, ())[0]
 
 
 def list_notices(agreements: Sequence[PartnerTerms]) -> list[Notice]:

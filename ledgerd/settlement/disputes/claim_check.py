@@ -19,7 +19,7 @@ from ledgerd.settlement.calls.disputed_calls import CallFilter, RecordedCall, re
 from ledgerd.settlement.disputes.disputes import select_claimable_calls
 from ledgerd.settlement.history.dispute_history import claimed_calls, find_dispute
 from ledgerd.settlement.messages.claims import CallSide, DisputedCall
-from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 
 PREVIEW_CALLS: Final = 1_000
 """Number of calls that a node's web page shows before a dispute is opened."""
@@ -57,7 +57,7 @@ class ClaimPreview(msgspec.Struct, frozen=True):
 
 
 def compare_claimed_calls(
-    settlement: SettlementClient, tables: DatabaseReader, dispute_id: str, *, partner: str = ""
+    settlement: SharedAccounts, tables: DatabaseReader, dispute_id: str, *, partner: str = ""
 ) -> list[ComparedCall]:
     """Return the calls of a dispute, compared with our database, the largest amounts first. Raises ConfigError."""
     case = find_dispute(settlement, dispute_id, partner)
@@ -70,7 +70,7 @@ def compare_claimed_calls(
 
 
 def preview_claim(
-    settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days, reason: str, choice: CallFilter
+    settlement: SharedAccounts, tables: DatabaseReader, partner: str, days: Days, reason: str, choice: CallFilter
 ) -> ClaimPreview:
     """Return the calls that a claim would contain if a dispute was opened now. Raises LedgerError."""
     own = member_index(settlement.member_id, partner)

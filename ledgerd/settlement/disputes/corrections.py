@@ -1,4 +1,4 @@
-"""Withdraws, corrects and reassigns our own records, by messages to the partner. Records on the chain never change.
+"""Withdraws, corrects and reassigns our own records, by steps of their account. Records on the chain never change.
 
 Source: docs/settle/balances.md, "Correct your records".
 """
@@ -25,22 +25,19 @@ from ledgerd.settlement.accounts.views import CorrectionView
 from ledgerd.settlement.calls.account_calls import OwnRecord, find_own_records
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.partner_records import short_token
-from ledgerd.settlement.history.correction_history import CORRECTION_DAYS_MAX, TALK_MS_MAX, list_corrections
-from ledgerd.settlement.history.shift_history import find_applied_shifts
+from ledgerd.settlement.history.correction_history import CORRECTION_DAYS_MAX, TALK_MS_MAX
 from ledgerd.settlement.messages.account_messages import (
     CORRECTED_RECORDS_MAX,
-    SHIFT_DAYS,
     CorrectedRecord,
     Correction,
     CorrectionKind,
     clean_actor,
 )
 from ledgerd.settlement.messages.comments import normalize_comment
-from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.file_errors import errors_about
-from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.statements.account_state import AccountState, open_account
-from ledgerd.settlement.statements.statements import raise_first
+from ledgerd.settlement.statements.account_log import AccountLog, open_account
+from ledgerd.settlement.statements.account_state import AccountState
+from ledgerd.settlement.statements.refusals import raise_first
 from ledgerd.tables.column_names import ColumnVocabulary, find_columns, parse_column_names, split_column_name
 from ledgerd.tables.table_file import open_table
 
@@ -115,7 +112,7 @@ def _parse_seconds(text: str, where: str) -> int:
 
 
 def send_corrections(
-    settlement: SettlementClient,
+    log: AccountLog,
     tables: DatabaseReader,
     partner: str,
     days: Days,
@@ -130,9 +127,9 @@ def send_corrections(
     Nothing is sent unless every change names exactly one of our calls. Raises LedgerError.
     """
     check_size(len(changes))
-    with open_account(settlement, tables, partner) as account:
+    with open_account(log, tables, partner) as account:
         raise_first(each for each in account.find_timing_obstacles(days) if each.code == "unread")
-        records = _find_records(account, settlement.key_store.read_reference_keys(), days, changes)
+        records = _find_records(account, log.key_store.read_reference_keys(), days, changes)
         final_before_ms = account.final_before_day * DAY_MS
     changed: dict[str, ChangedRecord] = {}
     for change, record in zip(changes, records, strict=True):
@@ -156,7 +153,7 @@ def send_corrections(
             "there is nothing to correct: your records already have these durations", where=format_period(days)
         )
     chosen = [record for record in changed.values() if record.place in different]
-    return send_changed_records(settlement, partner, chosen, CorrectionKind[kind.upper()], reason, actor)
+    return send_changed_records(log, partner, chosen, CorrectionKind[kind.upper()], reason, actor)
 
 
 def check_size(count: int) -> None:
@@ -228,20 +225,17 @@ def _split(records: Sequence[ChangedRecord], days_max: int) -> list[list[Changed
 
 
 def send_changed_records(
-    settlement: SettlementClient,
+    log: AccountLog,
     partner: str,
     records: Sequence[ChangedRecord],
     kind: CorrectionKind,
     reason: str,
     actor: str,
 ) -> list[CorrectionView]:
-    """Send a correction, in as many messages as it needs, and return them. Raises LedgerError."""
-    words, messages = normalize_reason(reason), []
-    if kind is CorrectionKind.WITHDRAW and not settlement.is_own_records:
-        # Only the books keep the duration of a withdrawn call; the protocol between carriers requires 0.
-        records = [record._replace(value=0) for record in records]
+    """Add a correction, in as many parts as it needs, and return them. Raises LedgerError."""
+    words, corrections = normalize_reason(reason), []
     # A correction names the days of its records on the chain, from which shifted calls may have moved.
-    margin = SHIFT_DAYS if find_applied_shifts(settlement.member_id, settlement.correspondence(partner)) else 0
+    margin = log.read_corrections(partner).margin_days
     for part in _split(records, CORRECTION_DAYS_MAX - 2 * margin):
         named = [
             CorrectedRecord(bytes.fromhex(tx_id), int(index), record.value)
@@ -249,6 +243,6 @@ def send_changed_records(
             for tx_id, index in [record.place.split("/")]
         ]
         days = part[0].start_ms // DAY_MS - margin, part[-1].start_ms // DAY_MS + margin
-        messages.append(MessageContents(account=Correction(kind, *days, named, words, clean_actor(actor))))
-    sent = {tx_id.hex() for tx_id in settlement.send_messages(partner, messages)}
-    return [each for each in list_corrections(partner, settlement.correspondence(partner)) if each.id in sent]
+        corrections.append(Correction(kind, *days, named, words, clean_actor(actor)))
+    sent = {correction_id.hex() for correction_id in log.add_corrections(partner, corrections)}
+    return [each for each in log.read_corrections(partner).describe() if each.id in sent]

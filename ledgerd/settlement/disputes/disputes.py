@@ -56,9 +56,12 @@ from ledgerd.settlement.messages.claims import (
 from ledgerd.settlement.messages.comments import normalize_comment
 from ledgerd.settlement.messages.correspondence import Correspondence
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
-from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.statements.account_state import AccountState, find_unfinished, open_account
-from ledgerd.settlement.statements.statements import raise_first, send_draft, signed_step
+from ledgerd.settlement.statements.account_state import find_unfinished
+from ledgerd.settlement.statements.refusals import raise_first
+from ledgerd.settlement.statements.shared_accounts import SharedAccounts, open_shared_account
+from ledgerd.settlement.statements.shared_state import SharedAccountState
+from ledgerd.settlement.statements.statement_messages import signed_step
+from ledgerd.settlement.statements.statements import send_draft
 
 REASONS: Final = {
     DisputeReason.RATE: "a price that differs from the agreed rate",
@@ -139,18 +142,18 @@ def parse_reason(name: str) -> DisputeReason:
     return found
 
 
-def disputes_with(settlement: SettlementClient, partner: str) -> list[Dispute]:
+def disputes_with(settlement: SharedAccounts, partner: str) -> list[Dispute]:
     """Return the disputes with a partner, the earliest first."""
     return [summarize_dispute(settlement.member_id, case) for case in read_disputes(settlement, partner)]
 
 
-def list_all_disputes(settlement: SettlementClient) -> list[Dispute]:
+def list_all_disputes(settlement: SharedAccounts) -> list[Dispute]:
     """Return the disputes with all partners."""
     return [one for partner in sorted(settlement.partners()) for one in disputes_with(settlement, partner)]
 
 
 def open_dispute(
-    settlement: SettlementClient,
+    settlement: SharedAccounts,
     tables: DatabaseReader,
     partner: str,
     days: Days,
@@ -168,7 +171,7 @@ def open_dispute(
     difference in money of all these calls. A claim that is not about single calls needs an amount. Raises LedgerError.
     """
     why, words = parse_reason(reason), normalize_comment(comment)
-    with open_account(settlement, tables, partner) as account:
+    with open_shared_account(settlement, tables, partner) as account:
         raise_first(account.find_timing_obstacles(days))
         _check_dispute_limit(account.cases, settlement.member_id)
         calls, unpriced = list[DisputedCall](), 0
@@ -208,7 +211,7 @@ def open_dispute(
 
 
 def _choose_calls(
-    account: AccountState, days: Days, reason: DisputeReason, choice: CallFilter, records: Sequence[str]
+    account: SharedAccountState, days: Days, reason: DisputeReason, choice: CallFilter, records: Sequence[str]
 ) -> SelectedCalls:
     """Return the calls of a new claim: as many as its messages can name. Raises ConfigError if there are none."""
     partner, is_taken = account.partner, _find_taken(account.cases, account.mail, account.own)
@@ -226,7 +229,7 @@ def _choose_calls(
     return SelectedCalls(_nameable(calls), 0 if records else chosen.unpriced)
 
 
-def _claim_currency(account: AccountState, days: Days, calls: Sequence[DisputedCall]) -> str:
+def _claim_currency(account: SharedAccountState, days: Days, calls: Sequence[DisputedCall]) -> str:
     """Return the currency of a claim. Raises ConfigError if it is ambiguous: only the calls of a claim can tell it."""
     first, second = currencies = account.billing_on(days[1]).currencies
     if not calls and first != second:
@@ -244,7 +247,7 @@ def _nameable(calls: Sequence[DisputedCall]) -> list[DisputedCall]:
     return [call for part in islice(split_for_messages(calls), CALL_MESSAGES_MAX + 1) for call in part]
 
 
-def _check_threshold(account: AccountState, days: Days, currency: str, lump_sum: int) -> None:
+def _check_threshold(account: SharedAccountState, days: Days, currency: str, lump_sum: int) -> None:
     """Raise ConfigError if the agreement allows no dispute about so small a difference.
 
     lump_sum: the amount of a claim that is not about calls, otherwise 0.
@@ -265,7 +268,7 @@ def _check_threshold(account: AccountState, days: Days, currency: str, lump_sum:
 
 
 def select_claimable_calls(
-    settlement: SettlementClient,
+    settlement: SharedAccounts,
     tables: DatabaseReader,
     partner: str,
     days: Days,
@@ -285,7 +288,7 @@ def select_claimable_calls(
 
 
 def answer_dispute(
-    settlement: SettlementClient, dispute_id: str, step: str, *, amount: str = "", comment: str = "", actor: str = ""
+    settlement: SharedAccounts, dispute_id: str, step: str, *, amount: str = "", comment: str = "", actor: str = ""
 ) -> Dispute:
     """Take a step in a dispute, and return its new state.
 
@@ -321,7 +324,7 @@ def answer_dispute(
     return summarize_dispute(settlement.member_id, find_dispute(settlement, name.hex(), case.partner))
 
 
-def submit_award(settlement: SettlementClient, dispute_id: str, signed: SignedAward, *, actor: str = "") -> Dispute:
+def submit_award(settlement: SharedAccounts, dispute_id: str, signed: SignedAward, *, actor: str = "") -> Dispute:
     """Submit the arbiter's award, and send it to the partner. Raises LedgerError.
 
     If the award is already on the chain, it is not submitted again.
@@ -438,7 +441,7 @@ def _find_calls_of_records(calls: Sequence[DisputedCall], records: Sequence[str]
     return [call for call in calls if id(call) in wanted]
 
 
-def _send_claim(settlement: SettlementClient, partner: str, claim: Claim, calls: Sequence[DisputedCall]) -> bytes:
+def _send_claim(settlement: SharedAccounts, partner: str, claim: Claim, calls: Sequence[DisputedCall]) -> bytes:
     """Send a claim with its calls to a partner, and return the id of the message that contains the claim.
 
     Calls that do not fit into this message are sent first, in messages of their own.

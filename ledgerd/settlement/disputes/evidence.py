@@ -30,12 +30,12 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.audit.receipts.receipt_file import read_member_and_record
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.entries import member_index
-from ledgerd.settlement.agreements.agreed_terms import find_reported_prices
+from ledgerd.settlement.agreements.terms_reader import find_reported_prices
 from ledgerd.settlement.calls.account_calls import ChargedCalls
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.partner_terms import ReportedPrice
-from ledgerd.settlement.history.correction_history import find_amendments
 from ledgerd.settlement.history.dispute_history import DisputeCase, claimed_calls
+from ledgerd.settlement.history.shared_corrections import SharedCorrections
 from ledgerd.settlement.messages.agreement_terms import Terms
 from ledgerd.settlement.messages.claims import CallSide, DisputedCall
 from ledgerd.settlement.messages.correspondence import Correspondence
@@ -118,7 +118,7 @@ def make_evidence(
         raise ConfigError("the claim cannot be read", where=case.state.dispute_id.hex()[:8])
     mail = settlement.correspondence(case.partner)
     # The receipt of a corrected record shows the call as it was first recorded, and would contradict the claim.
-    corrected = {place for _, place in find_amendments(settlement.member_id, mail)}
+    corrected = {place for _, place in SharedCorrections(settlement.member_id, case.partner, mail).amendments()}
     calls = [
         call
         for call in claimed_calls(case.claim, mail)

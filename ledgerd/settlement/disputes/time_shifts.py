@@ -17,14 +17,13 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.views import CorrectionView
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.disputes.corrections import normalize_reason
-from ledgerd.settlement.history.correction_history import list_corrections
 from ledgerd.settlement.history.shift_history import find_shifts
 from ledgerd.settlement.messages.account_messages import SHIFT_DAYS, SHIFT_MINUTES_MAX, clean_actor
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.partner_messages import ShiftConfirmation, TimeShift
-from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.statements.account_state import AccountState, open_account
-from ledgerd.settlement.statements.statements import raise_first
+from ledgerd.settlement.statements.refusals import raise_first
+from ledgerd.settlement.statements.shared_accounts import SharedAccounts, open_shared_account
+from ledgerd.settlement.statements.shared_state import SharedAccountState
 
 _SHIFT: Final = re.compile(r"([+-])(?=[0-9])(?:([0-9]{1,2})h)?(?:([0-9]{1,4})m(?:in)?)?")
 _BY: Final = Setting("shift", option="--by")
@@ -41,7 +40,7 @@ class ShiftRequest(NamedTuple):
 
 
 def send_shift(
-    settlement: SettlementClient,
+    settlement: SharedAccounts,
     tables: DatabaseReader,
     partner: str,
     days: Days,
@@ -52,7 +51,7 @@ def send_shift(
 ) -> list[CorrectionView]:
     """Shift the times of the records that we have made for a period so far. Raises LedgerError."""
     minutes, words = _parse_shift(request.shift), normalize_reason(reason)
-    with open_account(settlement, tables, partner) as account:
+    with open_shared_account(settlement, tables, partner) as account:
         raise_first(each for each in account.find_timing_obstacles(days) if each.code == "unread")
         period = account.calendar.start_ms(days[0]), account.calendar.start_ms(days[1] + 1)
         from_ms = _parse_time(request.since, Setting("since"), *period) if request.since else period[0]
@@ -60,10 +59,10 @@ def send_shift(
         shift = TimeShift(from_ms, until_ms, minutes, words, clean_actor(actor))
         _check_calls(account, shift, format_period(days))
     (tx_id,) = settlement.send_messages(partner, [MessageContents(account=shift)])
-    return [each for each in list_corrections(partner, settlement.correspondence(partner)) if each.id == tx_id.hex()]
+    return [each for each in settlement.read_corrections(partner).describe() if each.id == tx_id.hex()]
 
 
-def confirm_shifts(settlement: SettlementClient, partner: str) -> None:
+def confirm_shifts(settlement: SharedAccounts, partner: str) -> None:
     """Tell a partner that this release applies its new shifts. Raises LedgerError."""
     confirmations = [
         MessageContents(account=ShiftConfirmation(sent.id))
@@ -97,7 +96,7 @@ def _parse_time(text: str, where: Setting, first_ms: int, last_ms: int) -> int:
     return time_ms
 
 
-def _check_calls(account: AccountState, shift: TimeShift, period: str) -> None:
+def _check_calls(account: SharedAccountState, shift: TimeShift, period: str) -> None:
     """Raise ConfigError if a shift would change nothing, or change calls that cannot be read again."""
     has_shifts = any(sent.message.sender != account.partner for sent in find_shifts(account.mail))
     if not shift.minutes and not has_shifts:

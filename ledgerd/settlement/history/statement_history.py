@@ -1,44 +1,33 @@
-"""Reads which statements two carriers have sent and agreed.
+"""The statements of an account, and who signed them.
 
-The chain's state keeps the statement of a day for two months only. Older ones are known from their transactions, which
-the settlement service stores.
-
-Source: docs/spec/protocol.md, "Accounts".
+Source: docs/settle/balances.md, "How calls are billed".
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import NamedTuple
+from abc import ABC, abstractmethod
+from typing import ClassVar, NamedTuple
 
-from msgspec.structs import replace
-
-from ledger.codec import decode
-from ledger.state.statements import StatementDigest, is_month
-from ledger.state_entries import PeriodStatementDigests
-from ledger.transaction import Kind
-from ledgerd.rating.periods import Days, overlaps
+from ledgerd.rating.periods import Days
 from ledgerd.settlement.accounts.books import Basis, BilledStatement
-from ledgerd.settlement.accounts.entries import SIDES, Entry, Side, other_side
+from ledgerd.settlement.accounts.entries import SIDES, Entry, Side
 from ledgerd.settlement.accounts.views import Signature
-from ledgerd.settlement.calls.partner_records import ChainEvent
 from ledgerd.settlement.messages.account_messages import StatementDetails
 from ledgerd.settlement.messages.balance import statement_entries
 from ledgerd.settlement.messages.comments import comment_text
-from ledgerd.settlement.messages.correspondence import Correspondence
-from ledgerd.settlement.messages.partner_messages import SignedStep
+from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.settlement.messages.statement import Statement
 
 
 class SentStatement(NamedTuple):
-    """A statement that one of the carriers has sent."""
+    """A statement that a carrier has sent, or with which it has closed a period."""
 
     digest: bytes
     statement: Statement
     details: StatementDetails | None
     """None if release 1.0.0 made it."""
     height: int = 0
-    """The block with its message, and ``time_ms`` the time of this block."""
+    """With ``time_ms``, the block of its message or step."""
     time_ms: int = 0
 
     @property
@@ -61,103 +50,73 @@ class SentStatement(NamedTuple):
         """Return its lines."""
         return statement_entries(self.statement, self.details)
 
+    @property
+    def billed(self) -> BilledStatement:
+        """Return what it bills."""
+        return BilledStatement(self.digest, self.days, self.basis, self.cut_off, self.entries)
 
-def chain_days(days: Days) -> Days:
-    """Return the period under which the chain records a statement. It knows only days and months."""
-    return days if is_month(*days) else (days[1], days[1])
 
-
-class StatementHistory:
-    """The statements between two carriers.
+class StatementHistory(ABC):
+    """The statements of one account.
 
     Attributes:
-        agreed: in the order in which they were agreed.
-        last_agreed_height: the block in which the last one was agreed, as far as the events tell.
+        agreed: those that have closed their periods, in that order.
     """
 
-    def __init__(
-        self,
-        members: tuple[str, str],
-        mail: Correspondence,
-        periods: Sequence[PeriodStatementDigests],
-        events: Sequence[ChainEvent] = (),
-    ) -> None:
-        """periods: the chain's state. events: the transactions with this partner."""
-        self._members, self._mail, self._periods = members, mail, periods
-        named, agreed = dict[tuple[Days, str], bytes](), dict[bytes, Days]()
-        self.last_agreed_height = 0
-        for event in (event for event in events if event.kind == Kind.STATEMENT):
-            payload = decode(event.payload, StatementDigest)
-            days = payload.first_day, payload.last_day
-            named[days, event.sender] = payload.digest
-            if named.get((days, payload.member_id)) == payload.digest:
-                agreed.pop(payload.digest, None)
-                agreed[payload.digest], self.last_agreed_height = days, event.height
-        for period in periods:
-            if period.agreed is not None:
-                agreed.setdefault(period.agreed, (period.first_day, period.last_day))
-        self.agreed = [self._billed(digest, days) for digest, days in agreed.items()]
+    agreed: list[BilledStatement]
+    is_own_records: ClassVar[bool] = False
 
-    @property
-    def is_own_records(self) -> bool:
-        """Return whether we close periods alone."""
-        return self._mail.is_own_records
-
+    @abstractmethod
     def find(self, digest: bytes | None) -> SentStatement | None:
-        """Return the statement with a digest; None if its message is missing or invalid."""
-        if digest is None or digest not in self._mail.statements:
-            return None
-        message, statement = self._mail.statement_messages[digest], self._mail.statements[digest].statement
-        return SentStatement(digest, statement, self._mail.details.get(digest), message.height, message.time_ms)
+        """Return the statement with a digest; None if it is missing or invalid."""
 
-    def _billed(self, digest: bytes, days: Days) -> BilledStatement:
-        sent = self.find(digest)
-        if sent is None:
-            return BilledStatement(digest, days, Basis(0, is_legacy=True), 2**63 - 1, [], is_readable=False)
-        return BilledStatement(digest, sent.days, sent.basis, sent.cut_off, sent.entries)
+    @abstractmethod
+    def list_all(self) -> list[SentStatement]:
+        """Return all statements, whether or not they have closed their periods."""
 
+    @abstractmethod
     def pending(self, side: Side) -> dict[Days, SentStatement]:
-        """Return by period the statements that one carrier has made and signed, and the other has not."""
-        found = {}
-        for period in self._periods:
-            sent = self.find(period.digests[side])
-            if sent is None or sent.digest in {period.agreed, period.digests[other_side(side)]}:
-                continue
-            if (chain_days(sent.days), sent.basis.sender) == ((period.first_day, period.last_day), side):
-                found[sent.days] = sent
-        return found
+        """Return by period the statements of one party that wait for the other's signature."""
+
+    @abstractmethod
+    def signatures(self, sent: SentStatement, *, is_agreed: bool) -> list[Signature]:
+        """Return who has signed a statement."""
 
     def latest_pending(self) -> dict[Days, SentStatement]:
         """Return by period the last statement that is waiting for a signature."""
         every = sorted((sent for side in SIDES for sent in self.pending(side).values()), key=lambda sent: sent.height)
         return {sent.days: sent for sent in every}
 
-    def find_disputable(self, days: Days) -> bytes | None:
-        """Return the digest of the statement that a dispute about a period names; None if the chain has none."""
-        named = [self.find(digest) for period in self._periods for digest in (*period.digests, period.agreed)]
-        agreed = {statement.digest for statement in self.agreed}
-        fitting = [
-            sent
-            for sent in named
-            if sent and (sent.days == days or (sent.digest in agreed and overlaps(sent.days, days)))
-        ]
-        best = max(fitting, key=lambda sent: (sent.digest in agreed, sent.days == days, sent.height), default=None)
-        return None if best is None else best.digest
 
-    def signatures(self, sent: SentStatement, *, is_agreed: bool) -> list[Signature]:
-        """Return who has sent a statement, and who has agreed to it."""
-        sender = sent.basis.sender
-        recorded = {
-            message.sender: Signature(
-                message.sender, signed.step, signed.actor, signed.time_ms, [*map(comment_text, signed.overrides)]
-            )
-            for _, message, signed in self._mail.account_messages(SignedStep)
-            if signed.subject == sent.digest
-        }
-        if self._mail.is_own_records:
-            return [replace(signature, step="close") for signature in recorded.values()]
-        unrecorded = [
-            Signature(self._members[sender], "send", "", sent.time_ms or None),
-            Signature(self._members[other_side(sender)], "agree", "", None),
-        ]
-        return [recorded.get(signature.member, signature) for signature in unrecorded[: 1 + is_agreed]]
+class ClosingHistory(StatementHistory):
+    """The statements of an own account, each of which closed its period when it was made."""
+
+    is_own_records = True
+
+    def __init__(self, own: str, journal: OwnJournal) -> None:
+        """Raises StoreError."""
+        self._statements, self._signatures = dict[bytes | None, SentStatement](), dict[bytes, Signature]()
+        for entry in journal.entries():
+            if (closing := entry.closing) is not None:
+                digest, overrides = closing.digest, list(map(comment_text, closing.overrides))
+                self._statements[digest] = SentStatement(
+                    digest, closing.statement, closing.details, height=entry.height, time_ms=closing.time_ms
+                )
+                self._signatures[digest] = Signature(own, "close", closing.actor, closing.time_ms, overrides)
+        self.agreed = [sent.billed for sent in self._statements.values()]
+
+    def find(self, digest: bytes | None) -> SentStatement | None:
+        """Return the statement with a digest; None if there is none."""
+        return self._statements.get(digest)
+
+    def list_all(self) -> list[SentStatement]:
+        """Return all statements, the earliest first."""
+        return list(self._statements.values())
+
+    def pending(self, side: Side) -> dict[Days, SentStatement]:  # noqa: ARG002
+        """Return nothing, because no statement waits for a signature."""
+        return {}
+
+    def signatures(self, sent: SentStatement, *, is_agreed: bool) -> list[Signature]:  # noqa: ARG002
+        """Return who has closed the period."""
+        return [self._signatures[sent.digest]]

@@ -28,7 +28,6 @@ from ledger.transaction import Kind, tx_id_of
 from ledger.util.time_units import HOUR_MS
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter, not_final_error
-from ledgerd.settlement.messages.account_log import Step
 from ledgerd.settlement.messages.correspondence import (
     Correspondence,
     MessageSorter,
@@ -51,9 +50,7 @@ NOT_FOUND: Final = 404
 
 
 class ChainAccountLog:
-    """An ``AccountLog`` on a chain, reached through a node."""
-
-    steps = frozenset(Step)
+    """The messages and transactions between one member and the others, read and sent through a node."""
 
     def __init__(self, signer: TransactionSubmitter, key_store: KeyStore, letters: Path) -> None:
         """signer: has the submit key. letters: the directory for downloaded messages."""

@@ -9,7 +9,6 @@ from typing import NamedTuple, TypeVar
 
 from ledger.state.agreements import pair_of
 from ledgerd.rating.periods import DAYS_MAX
-from ledgerd.rating.schedule.rates import Upload
 from ledgerd.rating.schedule.store import Schedule
 from ledgerd.settlement.messages.account_messages import BillingTerms, StatementDetails, statement_salt
 from ledgerd.settlement.messages.agreement_terms import Terms, terms_digest
@@ -64,8 +63,7 @@ class Correspondence:
         conditions: conditions of the price lists that have some, by digest of the list.
         details: the lines of statements, by digest of the statement; release 1.0.0 sends none.
         statement_messages: the first message with each statement, by digest.
-        schedule: the rates of an account in the books.
-        rate_steps: the uploads that changed them or were undone, each with the block from which that counts.
+        schedule: in the view of an own account, its rates.
     """
 
     offers: list[ReceivedOffer]
@@ -77,12 +75,6 @@ class Correspondence:
     details: dict[bytes, StatementDetails] = field(default_factory=dict)
     statement_messages: dict[bytes, ReceivedMessage] = field(default_factory=dict)
     schedule: Schedule | None = None
-    rate_steps: Sequence[tuple[int, Upload]] = ()
-
-    @property
-    def is_own_records(self) -> bool:
-        """Whether the account is in the books, so that all messages are our own."""
-        return self.schedule is not None
 
     def account_messages(self, kind: type[T]) -> Iterator[tuple[bytes, ReceivedMessage, T]]:
         """Yield the messages of one kind about the account, each with its id and contents, the earliest first."""

@@ -19,7 +19,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-from msgspec import Meta, Raw, msgpack
+from msgspec import Meta
 
 from ledger.codec import U32, Bytes32, Wire, decode, encode
 from ledger.crypto import PrivateKey, hmac_sha256
@@ -204,12 +204,6 @@ def split_price_list(
             priced = [row for row in part if isinstance(row, ConditionalPriceRow)]
             yield MessageContents(conditional=ConditionalPrices(digest, first, conditions, priced))
         first += len(part)
-
-
-def is_price_list_part(encoded: bytes) -> bool:
-    """Return whether encoded ``MessageContents`` are part of a price list, without decoding its rows."""
-    fields = dict(zip(MessageContents.__struct_fields__, msgpack.decode(encoded, type=list[Raw]), strict=True))
-    return any(fields[name] != Raw(_NULL) for name in ("prices", "conditional"))
 
 
 def _key_hash(key: bytes) -> bytes:

@@ -1,37 +1,15 @@
-"""Asks a carrier's service for the calls that have not reached an account. A standalone node has no such service.
+"""Asks a carrier's service from when an agreement should apply. A standalone node has no such service.
 
 Source: docs/operate/service.md, "Reconciliation".
 """
 
 from __future__ import annotations
 
-from http import HTTPStatus
-from urllib.parse import urlencode
-
 import msgspec
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.reconciliation import OpenItem, Reconciliation
-from ledgerd.remote import ApiFault
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-
-
-def read_open_items(
-    settlement: SettlementClient, partner: str, span_ms: tuple[int, int] | None = None
-) -> list[OpenItem]:
-    """Return the calls that may be a partner's, but are not in its account. Raises ApiFault.
-
-    span_ms: from when, and until before when, they were set up; None: at any time.
-    """
-    query = {"partner": partner} | ({} if span_ms is None else {"from_ms": span_ms[0], "until_ms": span_ms[1]})
-    try:
-        found = None if settlement.is_standalone else settlement.signer.get(f"/v1/reconciliation?{urlencode(query)}")
-    except ApiFault as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-        found, settlement.is_standalone = None, True
-    return [] if found is None else msgspec.convert(found, Reconciliation).items
 
 
 def oldest_held_ms(settlement: SettlementClient, partner: str) -> int | None:
@@ -43,7 +21,7 @@ def oldest_held_ms(settlement: SettlementClient, partner: str) -> int | None:
     entry = settlement.agreement_with(partner)
     if entry is not None and entry.last_day is None:
         return None
-    items = read_open_items(settlement, partner)
+    items = settlement.read_open_items(partner)
     if entry is None and not settlement.is_standalone and (free_ms := _after_own_account(settlement, partner)):
         return free_ms
     for kind in ("no_agreement", "unassigned") if entry is None else ("no_agreement",):

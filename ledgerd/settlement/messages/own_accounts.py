@@ -5,24 +5,15 @@ Source: docs/operate/carrier-chain.md, "What is stored".
 
 from __future__ import annotations
 
-from hashlib import sha256
 from pathlib import Path
 from threading import Lock
 
-from ledger.codec import decode, encode
 from ledger.errors import ConfigError, StoreError
 from ledger.texts import Setting
 from ledgerd.carrier.own_chains import account_folders, account_names
 from ledgerd.runtime.spelling import suggest_name
-from ledgerd.settlement.messages.correspondence import ReceivedMessage
-from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.settlement.messages.own_schedule import OwnSchedule
-
-
-def message_id(entry: int, index: int, message: bytes) -> bytes:
-    """Return the ID of a message in a journal. entry: the number of its step."""
-    return sha256(encode([entry, index, message])).digest()
 
 
 class OwnAccount:
@@ -31,23 +22,7 @@ class OwnAccount:
     def __init__(self, folder: Path, member_secret: bytes, own: str, partner: str) -> None:
         self.journal = OwnJournal(folder, member_secret)
         self.schedule = OwnSchedule(self.journal, own, partner)
-        self._own = own
-        self._decoded: tuple[int, dict[bytes, ReceivedMessage]] = (0, {})
-        """A number of steps, and their messages."""
-
-    def messages(self) -> dict[bytes, ReceivedMessage]:
-        """Return the messages in the journal by ID, the earliest first. Raises StoreError."""
-        entries, (count, messages) = self.journal.entries(), self._decoded
-        if len(entries) > count:
-            messages = messages | {
-                message_id(number, index, each): ReceivedMessage(
-                    self._own, entry.height, decode(each, MessageContents), entry.time_ms
-                )
-                for number, entry in enumerate(entries[count:], count + 1)
-                for index, each in enumerate(entry.messages)
-            }
-            self._decoded = len(entries), messages
-        return messages
+        self.own, self.partner = own, partner
 
     def verify(self) -> None:
         """Raise StoreError unless the steps and the rates are those that were entered. This changes no file."""

@@ -21,7 +21,6 @@ import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from ledger.codec import decode
 from ledger.errors import StoreDamaged, StoreError
 from ledger.state.statements import StatementDigest
 from ledger.storage.durable_files import store_error_of
@@ -31,8 +30,7 @@ from ledgerd.carrier.books_log import LogContents, LogEntry, make_entry
 from ledgerd.carrier.own_chains import JOURNAL_DIRECTORY, MOVED_FILE, PARTNER_FILE, Standing
 from ledgerd.rating.schedule.database import damaged
 from ledgerd.rating.schedule.store import ScheduleStore
-from ledgerd.settlement.messages.account_messages import Correction
-from ledgerd.settlement.messages.encrypted_messages import MessageContents, is_price_list_part
+from ledgerd.settlement.messages import earlier_journals
 from ledgerd.settlement.messages.link_keys import NONCE_BYTES, lock_directory
 from ledgerd.settlement.messages.logged_steps import (
     LoggedStep,
@@ -41,7 +39,7 @@ from ledgerd.settlement.messages.logged_steps import (
     log_of_account,
     lost_step,
 )
-from ledgerd.settlement.messages.partner_messages import OfferStep, SignedStep
+from ledgerd.settlement.messages.own_steps import Closing, RecordedCorrection, TermsVersion
 from ledgerd.vault.key_files import derive_key
 from ledgerd.vault.reference_secrets import replace_private_file
 
@@ -82,12 +80,10 @@ class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
 
     time_ms: int
     height: int = 0
-    """The block from which its messages count as sent."""
-    messages: list[bytes] = []
-    """Each an encoded ``MessageContents``."""
-    closed: StatementDigest | None = None
-    cut_off: int = 0
-    """With ``closed``, the last block whose records the statement covers."""
+    """The block from which it counts."""
+    terms: list[TermsVersion] = []
+    corrections: list[RecordedCorrection] = []
+    closing: Closing | None = None
     payment_days: int | None = None
     handover: Handover | None = None
     rate_steps: int = 0
@@ -95,30 +91,36 @@ class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     move: Move | None = None
     listing: Listing | None = None
     actor: str = ""
-    """Who took the step, unless its messages say so."""
+    """Who took the step."""
     previous: str = ""
     """The hash of the step before it; empty in the first, and in those that are older than the log."""
     rates_sha256: str = ""
     """With ``rate_steps``, the hash of these steps."""
+    messages: list[bytes] = []
+    """With ``closed``, what releases 1.2.0 and 1.3 wrote instead of terms, corrections and closings."""
+    closed: StatementDigest | None = None
+
+    @property
+    def next_height(self) -> int:
+        """The lowest height of a later step, which must come after all the records that a closing has billed."""
+        cut_off = 0 if self.closing is None else self.closing.details.height
+        return max(self.height, cut_off + 1)
 
     def to_log(self, partner: str, number: int, digest: str) -> LogEntry:
         """Return the entry that names this step in the log of the books."""
-        messages = [decode(message, MessageContents) for message in self.messages]
-        signed = (each.account for each in messages if isinstance(each.account, Correction | OfferStep | SignedStep))
-        actor = self.actor or next((each.actor for each in signed), "")
         parts = {
-            "terms": any(each.offered for each in messages),
+            "terms": self.terms,
             "rates": self.rate_steps,
-            "correction": any(isinstance(each.account, Correction) for each in messages),
-            "statement": any(each.stated for each in messages),
-            "closing": self.closed,
+            "correction": self.corrections,
+            "statement": earlier_journals.has_statement(self.messages),
+            "closing": self.closing,
             "handover": self.handover,
             "move": self.move,
             "settings": self.listing,
         }
         what = " and ".join(name for name, part in parts.items() if part)
-        step = LoggedStep(number, digest, what, statement=self.closed.digest.hex() if self.closed else "")
-        return make_entry("step", step, actor=actor, time_ms=self.time_ms, partner=partner)
+        step = LoggedStep(number, digest, what, statement=self.closing.digest.hex() if self.closing else "")
+        return make_entry("step", step, actor=self.actor, time_ms=self.time_ms, partner=partner)
 
 
 class OwnJournal:
@@ -177,7 +179,7 @@ class OwnJournal:
             _, hashes = self._read_steps()
             linked = msgspec.structs.replace(
                 entry,
-                actor=entry.actor or ("" if entry.messages else present_actor()),
+                actor=entry.actor or present_actor(),
                 previous=hashes[-1] if hashes else "",
                 rates_sha256=self._rates.hash_steps(entry.rate_steps) if entry.rate_steps else "",
             )
@@ -263,10 +265,39 @@ class OwnJournal:
             if entry.previous and [entry.previous] != hashes[-1:]:
                 what = "a step of the account does not follow the previous one"
                 raise StoreDamaged(what, where=str(self.path / name), hint=_RESTORE_HINT)
-            without_decks = [message for message in entry.messages if not is_price_list_part(message)]
-            entries.append(msgspec.structs.replace(entry, messages=without_decks))
+            is_earlier = entry.messages or entry.closed
+            entries.append(self._convert_earlier(entry, entries) if is_earlier else entry)
             hashes.append(sha256(data).hexdigest())
         return entries, hashes
+
+    def _convert_earlier(self, entry: JournalEntry, before: list[JournalEntry]) -> JournalEntry:
+        """Return a step of release 1.2.0 or 1.3 with the fields that steps have now. Raises StoreDamaged."""
+        number = len(before) + 1
+        if entry.closed is None:
+            messages = earlier_journals.without_decks(entry.messages)
+            return msgspec.structs.replace(
+                entry,
+                messages=messages,
+                terms=[each.version for each in earlier_journals.read_terms(messages)],
+                corrections=earlier_journals.read_corrections(number, messages),
+                actor=entry.actor or earlier_journals.read_actor(messages),
+            )
+        latest_first = ((each.height, each.messages) for each in reversed(before))
+        if (stated := earlier_journals.find_closing(entry.closed.digest, latest_first)) is None:
+            what = "a step of the account closes a period whose statement is missing"
+            raise StoreDamaged(what, where=str(self.path / f"{number:08}"), hint=_RESTORE_HINT)
+        height, closing = stated
+        return msgspec.structs.replace(entry, height=height, closing=closing)
+
+    @property
+    def terms(self) -> list[TermsVersion]:
+        """All versions of the terms, in the order in which they were recorded."""
+        return [version for entry in self.entries() for version in entry.terms]
+
+    @property
+    def closings(self) -> list[Closing]:
+        """The statements, in the order in which they closed their periods."""
+        return [entry.closing for entry in self.entries() if entry.closing]
 
     @property
     def handover_ms(self) -> int | None:
@@ -281,7 +312,7 @@ class OwnJournal:
     @property
     def has_closed_period(self) -> bool:
         """Whether anything has been billed."""
-        return any(entry.closed for entry in self.entries())
+        return any(entry.closing for entry in self.entries())
 
     @property
     def payment_days(self) -> int | None:
@@ -304,9 +335,7 @@ class OwnJournal:
 
     def next_height(self, final_height: int = 0) -> int:
         """Return the height of a new step. No block has it, but it must come after all that statements have covered."""
-        return max(
-            [self.account_height(final_height), *(max(each.height, each.cut_off + 1) for each in self.entries())]
-        )
+        return max([self.account_height(final_height), *(entry.next_height for entry in self.entries())])
 
     def write_file(self, name: str, data: bytes) -> None:
         """Store an encrypted file. Raises LedgerError."""

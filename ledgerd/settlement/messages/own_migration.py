@@ -12,9 +12,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from ledger.codec import decode
 from ledger.state.agreements import pair_of
-from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import PriceListConditions
 from ledgerd.rating.decks.rate_table import RateTerms
 from ledgerd.rating.periods import Calendar
@@ -22,20 +20,15 @@ from ledgerd.rating.rate_layers import FOREVER_MS
 from ledgerd.rating.schedule.deck_files import write_deck_file
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
 from ledgerd.rating.schedule.store import ScheduleStore
-from ledgerd.settlement.messages.account_messages import BillingTerms
-from ledgerd.settlement.messages.agreement_terms import Terms
-from ledgerd.settlement.messages.encrypted_messages import ConditionalPrices, MessageContents
+from ledgerd.settlement.messages.earlier_journals import EarlierTerms, read_deck, read_terms
 from ledgerd.settlement.messages.own_journal import OwnJournal
-from ledgerd.settlement.messages.partner_messages import OfferStep
 from ledgerd.settlement.messages.terms import PriceRow, conditions_from_terms, rate_of
 
 
 class _Agreement(NamedTuple):
     entry: int
     start_ms: int
-    terms: Terms
-    billing: BillingTerms
-    step: OfferStep
+    stored: EarlierTerms
 
 
 def copy_decks_to_schedule(journal: OwnJournal, store: ScheduleStore, own: str, partner: str) -> None:
@@ -43,7 +36,7 @@ def copy_decks_to_schedule(journal: OwnJournal, store: ScheduleStore, own: str, 
     # If the journal is lost, this fails before any schedule is replaced.
     journal.read_entry(1)
     agreements = list(_read_agreements(journal))
-    introduced_by = {pin.digest: each for each in reversed(agreements) for pin in each.terms.decks if pin}
+    introduced_by = {pin.digest: each for each in reversed(agreements) for pin in each.stored.decks if pin}
     in_force = [
         each
         for position, each in enumerate(agreements, 1)
@@ -54,38 +47,30 @@ def copy_decks_to_schedule(journal: OwnJournal, store: ScheduleStore, own: str, 
     for side, charged_by in enumerate(pair_of(own, partner)):
         tariff, previous = Tariff(partner, INCOMING if charged_by == own else OUTGOING), None
         for agreement in in_force:
-            if (pin := agreement.terms.decks[side]) is None or pin == previous:
+            if (pin := agreement.stored.decks[side]) is None or pin == previous:
                 continue
             source, previous = introduced_by[pin.digest], pin
             rows, conditions = _read_deck(journal, source.entry, pin.digest)
             file = write_deck_file(staged, _stated_rows(rows, agreement.start_ms), agreement.start_ms)
-            rounding = CallRounding(agreement.terms.call_places, is_up=agreement.billing.rounding == "up")
-            terms = RateTerms(agreement.billing.currencies[side], rounding, conditions)
+            account_terms = agreement.stored.version.terms
+            terms = RateTerms(account_terms.currencies[side], account_terms.rounding, conditions)
             upload = store.read().draft_upload(tariff, "replace", file, terms)
-            store.apply([(replace(upload, actor=source.step.actor, time_ms=source.step.time_ms), file)])
+            store.apply([(replace(upload, actor=source.stored.actor, time_ms=source.stored.time_ms), file)])
             staged.unlink()
 
 
 def _read_agreements(journal: OwnJournal) -> Iterator[_Agreement]:
     for number, entry in enumerate(journal.entries(), 1):
-        messages = [decode(message, MessageContents) for message in entry.messages]
-        for position, message in enumerate(messages):
-            if message.offered is not None:
-                billing, step = messages[position - 1].account, messages[position + 1].account
-                assert isinstance(billing, BillingTerms)
-                assert isinstance(step, OfferStep)
-                start_ms = Calendar(((0, billing.start_zone),)).start_ms(message.offered.offer.first_day)
-                yield _Agreement(number, start_ms, message.offered.terms, billing=billing, step=step)
+        for stored in read_terms(entry.messages):
+            terms = stored.version.terms
+            yield _Agreement(number, Calendar(((0, terms.zone),)).start_ms(terms.first_day), stored)
 
 
 def _read_deck(journal: OwnJournal, entry: int, digest: bytes) -> tuple[list[PriceRow], PriceListConditions]:
-    messages = (decode(message, MessageContents) for message in journal.read_entry(entry).messages)
-    all_parts = (message.prices or message.conditional for message in messages)
-    parts = {part.first: part for part in all_parts if part is not None and part.digest == digest}
-    rows: list[PriceRow] = [row for part in parts.values() for row in part.rows]
-    if isinstance(first_part := parts[0], ConditionalPrices):
-        return rows, conditions_from_terms(first_part.conditions, rows)
-    return rows, PriceListConditions((), "", "UTC", ())
+    rows, conditions = read_deck(journal.read_entry(entry).messages, digest)
+    if conditions is None:
+        return rows, PriceListConditions((), "", "UTC", ())
+    return rows, conditions_from_terms(conditions, rows)
 
 
 def _stated_rows(rows: Sequence[PriceRow], start_ms: int) -> Iterator[tuple[Any, ...]]:

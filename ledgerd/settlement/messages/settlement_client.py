@@ -8,13 +8,12 @@ from __future__ import annotations
 import copy
 import time
 from collections.abc import Sequence
-from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar, Self
 
 import msgspec
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import ConfigError
 from ledger.partner_references import ORIGIN_SINCE
 from ledger.state.agreements import AcceptedOffer, Agreement, Mailbox, Offer, pair_of, signed_offer
 from ledger.state.disputes import DisputeStep
@@ -32,14 +31,12 @@ from ledger.state_entries import (
 from ledger.texts import Command, Setting, Text
 from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.own_chains import keeps_own_accounts
 from ledgerd.rating.periods import Calendar
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter
-from ledgerd.settlement.messages.account_log import AccountLog, Step, step_not_allowed
+from ledgerd.settlement.messages.account_log import Step, step_not_allowed
 from ledgerd.settlement.messages.account_messages import BillingTerms
 from ledgerd.settlement.messages.agreement_terms import Terms, terms_digest
-from ledgerd.settlement.messages.books_account_log import BooksAccountLog
 from ledgerd.settlement.messages.chain_account_log import NOT_FOUND, ChainAccountLog
 from ledgerd.settlement.messages.correspondence import (
     Correspondence,
@@ -52,124 +49,82 @@ from ledgerd.settlement.messages.encrypted_messages import (
     split_price_list,
 )
 from ledgerd.settlement.messages.key_store import KeyStore
-from ledgerd.settlement.messages.own_accounts import OwnAccounts
-from ledgerd.settlement.messages.own_journal import OwnJournal
+from ledgerd.settlement.messages.member_client import MemberClient, create_folder
 from ledgerd.settlement.messages.partner_messages import ProductDecks
 from ledgerd.settlement.messages.terms import PriceConditions, PriceRow, price_list_digest
 
 
-class SettlementClient:
+class SettlementClient(MemberClient):
     """Makes agreements, sends messages and submits statements and disputes for one member, through a node.
 
     Attributes:
-        signer: sends requests to the node, and signs agreements with the govern key, which also changes the membership.
-        submit_signer: signs messages, statements and disputes with the submit key, which also signs records.
-        key_store: the store of private keys.
-        folder: the directory of the keys, the messages and the database.
-        is_standalone: whether the node is known not to be part of a carrier's service.
-        chain: the chain that has the records of calls, and any offers and disputes.
-        log: orders the steps of the accounts: that chain, or the books if the folder has accounts of our own.
+        key_store: also has the private keys for messages and agreements.
+        steps: those that the accounts allow.
+        chain: reads and sends the messages and transactions.
     """
+
+    key_store: KeyStore
+    steps: ClassVar[frozenset[Step]] = frozenset(Step)
 
     def __init__(
         self, signer: TransactionSubmitter, submit_signer: TransactionSubmitter, folder: Path, member_secret: bytes
     ) -> None:
-        """folder: where keys and received messages are stored; created if it does not exist."""
-        try:
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            (folder / "letters").mkdir(mode=0o700, exist_ok=True)
-        except OSError as error:
-            raise ConfigError(f"cannot use the directory: {error.strerror}", where=str(folder)) from None
-        self.signer, self.submit_signer = signer, submit_signer
+        """signer: signs agreements, for which it needs the governance key. Raises ConfigError, StoreDamaged."""
+        super().__init__(signer, submit_signer, folder, member_secret)
+        create_folder(folder / "letters")
         self.key_store = KeyStore(folder, member_secret)
-        self.is_standalone = False
-        self.folder = folder
         self.chain = ChainAccountLog(submit_signer, self.key_store, folder / "letters")
-        self.log: AccountLog = self.chain
-        self._accounts: OwnAccounts | None = None
-        if keeps_own_accounts(folder):
-            self._accounts = OwnAccounts(folder, member_secret, self.member_id)
-            self.log = BooksAccountLog(
-                self._accounts, self.member_id, lambda: signer.get("/v1/head")["final"]["height"]
-            )
 
-    @property
-    def member_id(self) -> str:
-        """Return the name of this member."""
-        return self.signer.member_id
-
-    @property
-    def is_own_records(self) -> bool:
-        """Whether the accounts are based on our records alone, so that there are none to compare them with."""
-        return self._accounts is not None
-
-    def with_signer(self, signer: TransactionSubmitter) -> SettlementClient:
+    def with_signer(self, signer: TransactionSubmitter) -> Self:
         """Return a client that signs agreements with ``signer``, and shares everything else with this one."""
         client = copy.copy(self)
         client.signer = signer
         return client
 
     def allows(self, step: Step) -> bool:
-        """Return whether the log of the accounts allows a step."""
-        return step in self.log.steps
+        """Return whether the accounts allow a step."""
+        return step in self.steps
 
-    def _require(self, step: Step, partner: str) -> None:
+    def require(self, step: Step, partner: str) -> None:
+        """Raise ConfigError unless the accounts allow a step."""
         if not self.allows(step):
             raise step_not_allowed(partner)
 
-    def journal_of(self, partner: str) -> OwnJournal | None:
-        """Return the journal of an account that is based on our records alone; None if the chain has its steps."""
-        return None if self._accounts is None else self._accounts.of(partner).journal
-
-    def changing(self, partner: str) -> AbstractContextManager[None]:
-        """Return the lock to hold while a statement is made. A chain orders steps without one."""
-        journal = self.journal_of(partner)
-        return nullcontext() if journal is None else journal.changing()
-
-    def find_damage(self, partner: str) -> LedgerError | None:
-        """Return why the journal or the rates of an account cannot be read; None if they can, or it has none."""
-        return None if self._accounts is None else self._accounts.find_damage(partner)
-
-    def revisions(self) -> dict[str, int]:
-        """Return, by partner, the number of steps that are not on the chain."""
-        return {} if self._accounts is None else self._accounts.revisions()
-
     def partners(self) -> set[str]:
-        """Return the partners for which the log has messages."""
-        return self.log.partners()
+        """Return the partners with which there are messages."""
+        return self.chain.partners()
 
     def check_member(self, partner: str) -> None:
         """Raise ConfigError if there is no such partner."""
-        self.log.check_member(partner)
+        self.chain.check_member(partner)
 
     def correspondence(self, partner: str) -> Correspondence:
         """Return an account's messages."""
-        return self.log.correspondence(partner)
+        return self.chain.correspondence(partner)
 
     def agreement_with(self, partner: str) -> AgreementEntry | None:
         """Return an account's latest terms; None if it never had any."""
-        return self.log.agreement_with(partner)
+        return self.chain.agreement_with(partner)
 
     def update_reference_keys_with(self, partner: str) -> AgreementEntry | None:
         """Return an account's latest terms, once their partner-reference keys are stored."""
-        return self.log.refresh(partner)
+        return self.chain.refresh(partner)
 
     def statements_with(self, partner: str) -> list[PeriodStatementDigests]:
         """Return the periods for which a statement was signed."""
-        return self.log.statements_with(partner)
+        return self.chain.statements_with(partner)
 
     def send_messages(self, partner: str, contents: Sequence[MessageContents]) -> list[bytes]:
-        """Send messages in order, and return their IDs once they are durable."""
-        return self.log.send_messages(partner, contents)
+        """Send messages in order, and return their IDs once they are final."""
+        self.require(Step.PROPOSE, partner)
+        return self.chain.send_messages(partner, contents)
 
     def submit_statement(self, payload: StatementDigest) -> None:
         """Sign a statement that was sent."""
-        self.log.submit_statement(payload)
+        self.chain.submit_statement(payload)
 
     def has_mailbox(self, member_id: str) -> bool:
-        """Return whether a member has published a key for encrypted messages. Without offers, we need none."""
-        if not self.allows(Step.OFFER):
-            return member_id == self.member_id
+        """Return whether a member has published a key for encrypted messages."""
         return self.mailbox_key_of(member_id) is not None
 
     def mailbox_key_of(self, member_id: str) -> bytes | None:
@@ -182,7 +137,7 @@ class SettlementClient:
 
         Returns False if such a key is already published, and we have its private key.
         """
-        self._require(Step.OFFER, "the partner")
+        self.require(Step.OFFER, "the partner")
         present = self.chain.state_entry(f"mailbox/{self.member_id}", MailboxEntry)
         keys = self.key_store.mailboxes
         if present is not None and any(key.public_key == present.public_key for key in keys):
@@ -210,7 +165,7 @@ class SettlementClient:
         products: for terms of version 3. Raises ConfigError, ApiFault.
         """
         self.check_member(partner)
-        self._require(Step.OFFER, partner)
+        self.require(Step.OFFER, partner)
         if any(conditions is not None for _, conditions in price_lists):
             self._check_chain_supports_origins()
         self.publish_mailbox_key()
@@ -321,7 +276,7 @@ class SettlementClient:
         if entry is None or entry.last_day is not None:
             self.check_member(partner)
             raise ConfigError("there is no agreement with this member", where=partner, hint="No action is needed")
-        self._require(Step.OFFER, partner)
+        self.require(Step.OFFER, partner)
         self.chain.submit_transaction(self.signer, Kind.AGREEMENT, Agreement(partner, None))
         ended = self.update_reference_keys_with(partner)
         assert ended is not None
@@ -329,18 +284,16 @@ class SettlementClient:
 
     def submit_dispute_step(self, payload: DisputeStep) -> bytes:
         """Submit a step in a dispute; return its transaction id once it is final."""
-        self._require(Step.DISPUTE, payload.member_id)
+        self.require(Step.DISPUTE, payload.member_id)
         return self.chain.submit_transaction(self.submit_signer, Kind.DISPUTE, payload)
 
     def disputes_with(self, partner: str) -> list[DisputeState]:
         """Return the disputes with a member from the chain."""
-        if not self.allows(Step.DISPUTE):
-            return []
         key = "/".join(("dispute", *pair_of(self.member_id, partner)))
         entry: DisputeEntry | None = self.chain.state_entry(key, DisputeEntry)
         return [] if entry is None else entry.disputes
 
     def dispute_steps_with(self, partner: str) -> list[dict[str, Any]]:
         """Return all steps in disputes with a member, the earliest first."""
-        steps = self.chain.read_pages("/v1/disputes", "steps") if self.allows(Step.DISPUTE) else []
+        steps = self.chain.read_pages("/v1/disputes", "steps")
         return [step for step in steps if partner in (step["sender"], step["addressee"])]

@@ -9,7 +9,6 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 
-from ledger.state.disputes import is_over
 from ledger.util.time_units import DAY_MS
 from ledgerd.bookkeeping.facts import AccountFacts, BilledPeriod, DayCharges, OpenAmount, OpenState
 from ledgerd.rating.money import round_total, to_call_units
@@ -19,7 +18,6 @@ from ledgerd.settlement.accounts.books import BilledStatement
 from ledgerd.settlement.accounts.entries import Entry, other_side
 from ledgerd.settlement.accounts.lines import charged_total, make_payments
 from ledgerd.settlement.accounts.views import AccountPeriod, Payment
-from ledgerd.settlement.disputes.disputes import summarize_dispute
 from ledgerd.settlement.messages.balance import statement_payments, statement_places
 from ledgerd.settlement.statements.account_state import NO_CURRENCY, AccountState
 from ledgerd.settlement.statements.account_views import list_periods
@@ -35,7 +33,7 @@ def account_facts(
 
     days: its ``day_charges``, if its sums are no longer by day. periods: its ``list_periods``, if they are at hand.
     """
-    open_amounts = *_open_periods(account, periods or list_periods(account)), *_claims(account)
+    open_amounts = *_open_periods(account, periods or list_periods(account)), *account.list_claims()
     unreadable = [format_period(each.days) for each in account.closed.in_force if not each.is_readable]
     return AccountFacts(
         partner=account.partner,
@@ -137,26 +135,6 @@ def _differences(account: AccountState, days: range) -> Counter[str]:
             if not (theirs.unpriced and change < 0):
                 amounts[group.currency] += change if group.charged_by == account.own else -change
     return amounts
-
-
-def _claims(account: AccountState) -> Iterator[OpenAmount]:
-    pending = account.history.latest_pending()
-    for case in account.cases:
-        if is_over(case.state) or case.standing is None:
-            continue
-        dispute = summarize_dispute(account.members[account.own], case)
-        amount = round_total(case.standing.amount, account.places_of(case.currency))
-        sent = None if case.days is None else pending.get(case.days)
-        is_about_calls = case.claim is not None and case.claim.count > 0
-        yield OpenAmount(
-            state="claim",
-            currency=case.currency,
-            amount=-amount if case.opener == account.partner else amount,
-            period="" if case.days is None else format_period(case.days),
-            dispute_id=dispute.id if "accept" in dispute.turn else "",
-            deadline_ms=dispute.due_ms,
-            is_anticipated=is_about_calls and sent is not None and sent.basis.sender == case.state.opened_by,
-        )
 
 
 def day_charges(account: AccountState, first_day: int = 0) -> list[DayCharges]:

@@ -24,10 +24,13 @@ from ledgerd.settlement.accounts.posting import deviation
 from ledgerd.settlement.accounts.views import Approval
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.messages.balance import describe_balance
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.alerts import AlertSender
-from ledgerd.settlement.statements.account_state import AccountState, open_account
-from ledgerd.settlement.statements.statements import StatementMismatch, agree_to_statement, send_statement
+from ledgerd.settlement.statements.account_log import open_account
+from ledgerd.settlement.statements.account_state import AccountState
+from ledgerd.settlement.statements.approval import agree_to_statement
+from ledgerd.settlement.statements.refusals import StatementMismatch
+from ledgerd.settlement.statements.shared_accounts import SharedAccounts
+from ledgerd.settlement.statements.statements import send_statement
 
 RECORDS_DELAY_MS: Final = HOUR_MS
 """Time after the end of a period until its last records have arrived."""
@@ -62,7 +65,7 @@ class AutomaticBalances:
 
     def __init__(
         self,
-        settlement: SettlementClient,
+        settlement: SharedAccounts,
         tables: DatabaseReader,
         alerts: AlertSender,
         period_length: BalancePeriod,

@@ -19,7 +19,7 @@ from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.disputed_calls import find_partners_lacking_prices
 from ledgerd.settlement.messages.claims import CALL_MESSAGES_MAX
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.statements.statements import list_unreported_prices
+from ledgerd.settlement.statements.statement_messages import list_unreported_prices
 
 PAUSE_MS: Final = 480_000
 """Pause after a message to a partner, because the chain accepts only a limited number per day."""

@@ -20,9 +20,9 @@ from ledgerd.audit.statements.record_tree import record_id
 from ledgerd.settlement.accounts.views import PostedCall, StatementReview
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.moved_calls import ALL_DAYS, read_moved_records
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.chain_records import group_by_transaction, read_transactions
+from ledgerd.settlement.statements.account_log import AccountLog
 from ledgerd.settlement.statements.account_views import iter_posted_calls
 from ledgerd.settlement.statements.closed_files import read_closed_calls
 from ledgerd.tables.workbooks import escape_formula
@@ -49,17 +49,17 @@ class ChargedCall(NamedTuple):
 
 
 def read_charged_calls(
-    settlement: SettlementClient, tables: DatabaseReader, review: StatementReview, charged_by: str
+    log: AccountLog, tables: DatabaseReader, review: StatementReview, charged_by: str
 ) -> Iterator[tuple[str, ChargedCall]]:
     """Yield the calls that one party charges, with their records: as closed by us alone, or else as they are now."""
-    journal = settlement.journal_of(review.partner)
+    journal = log.journal_of(review.partner)
     if journal is not None and review.state == "agreed":
         for place, row in read_closed_calls(journal, review.digest):
             if row["charged_by"] == charged_by:
                 cells = (row[name] for name in ("destination", "price", "currency", "record"))
                 yield place, ChargedCall(int(row["seconds"]), *cells)
         return
-    for call in iter_posted_calls(settlement, tables, review):
+    for call in iter_posted_calls(log, tables, review):
         if not isinstance(call, PostedCall) or call.adjusted_period:
             return
         if call.record_ours and call.charged_by == charged_by:
@@ -70,7 +70,7 @@ def read_charged_calls(
 
 def export_cdrs(
     charged: Iterator[tuple[str, ChargedCall]],
-    settlement: SettlementClient,
+    log: AccountLog,
     agents: AgentQueries,
     partner: str,
     *,
@@ -83,7 +83,7 @@ def export_cdrs(
     calls, packed = dict(islice(charged, EXPORT_CALLS_MAX + 1)), io.BytesIO()
     if len(calls) <= EXPORT_CALLS_MAX:
         with gzip.open(packed, "wt", compresslevel=6, encoding="utf-8", newline="") as file:
-            csv.writer(file).writerows(_list_rows(calls, settlement, agents, partner))
+            csv.writer(file).writerows(_list_rows(calls, log, agents, partner))
         if packed.tell() <= bytes_max:
             return packed.getvalue()
     hint = "Open a statement for fewer days, and export the period in parts"
@@ -91,10 +91,10 @@ def export_cdrs(
 
 
 def _list_rows(
-    calls: Mapping[str, ChargedCall], settlement: SettlementClient, agents: AgentQueries, partner: str
+    calls: Mapping[str, ChargedCall], log: AccountLog, agents: AgentQueries, partner: str
 ) -> Iterator[tuple[object, ...]]:
     yield COLUMNS
-    records = _read_records(settlement, partner, calls)
+    records = _read_records(log, partner, calls)
     while batch := dict(islice(records, CALLS_MAX)):
         keys = [record.key.hex() for record in batch.values()]
         for (place, record), parties in zip(batch.items(), agents.look_up_all_parties(partner, keys), strict=True):
@@ -109,18 +109,18 @@ class _Record(NamedTuple):
     answer_ms: int | None
 
 
-def _read_records(settlement: SettlementClient, partner: str, places: Iterable[str]) -> Iterator[tuple[str, _Record]]:
+def _read_records(log: AccountLog, partner: str, places: Iterable[str]) -> Iterator[tuple[str, _Record]]:
     remaining = dict.fromkeys(places)
-    for moved in read_moved_records(settlement.journal_of(partner), ALL_DAYS):
+    for moved in read_moved_records(log.journal_of(partner), ALL_DAYS):
         if moved.place in remaining:
             del remaining[moved.place]
             yield moved.place, _Record(moved.record_key, moved.start_ms, moved.answer_ms)
-    client, wanted = settlement.signer.clients[0], group_by_transaction(remaining)
+    client, wanted = log.signer.clients[0], group_by_transaction(remaining)
     heights = (client.get(f"/v1/records/{tx_id}/{indexes[0]}/receipt")["height"] for tx_id, indexes in wanted.items())
     for tx_id, transaction in read_transactions(client, wanted, min(heights, default=1)):
         for index in wanted[tx_id]:
             record = read_record(transaction.items[index])
-            key = record_key_of(settlement.member_id, record)
+            key = record_key_of(log.member_id, record)
             yield f"{tx_id}/{index}", _Record(key, record.setup_ms, record.answer_ms)
 
 

@@ -33,7 +33,7 @@ from ledgerd.settlement.calls.overview import count_ignored_records
 from ledgerd.settlement.service.page_requests import REQUEST_BYTES_MAX, WebPageRequest, WebPageResponse
 from ledgerd.settlement.service.page_service import PageService
 from ledgerd.settlement.service.remote_database import RemoteReader, serve_queries
-from ledgerd.settlement.statements.account_state import SYNC_WAIT_S
+from ledgerd.settlement.statements.account_log import SYNC_WAIT_S
 
 CONNECTIONS_MAX: Final = 8
 """Number of connections at the same time."""

@@ -33,7 +33,6 @@ from ledgerd.settlement.agreements.rates import (
     describe_notice,
     list_notices,
     notice_periods,
-    read_agreements,
     summarize_notice,
 )
 from ledgerd.settlement.agreements.views import PartnerAgreements, list_agreements
@@ -59,9 +58,9 @@ from ledgerd.settlement.calls.transit_margin import MONTHS_MAX, read_transit_rou
 from ledgerd.settlement.disputes.claim_check import PREVIEW_CALLS, ClaimPreview, compare_claimed_calls, preview_claim
 from ledgerd.settlement.disputes.disputes import REASONS, Dispute, reason_name, summarize_dispute
 from ledgerd.settlement.disputes.evidence import encode_evidence, make_evidence
+from ledgerd.settlement.disputes.signed_steps import read_signatures
 from ledgerd.settlement.history.dispute_history import disputed_records, find_dispute, read_disputes
 from ledgerd.settlement.messages.account_log import Step, step_names
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service import page_responses as responses
 from ledgerd.settlement.service.account_reader import AccountReader
 from ledgerd.settlement.service.agent_queries import AgentQueries
@@ -79,11 +78,12 @@ from ledgerd.settlement.service.page_requests import (
 from ledgerd.settlement.service.page_signing import RATE_CHANGES_MAX, SIGNERS, SigningQueue, reroute
 from ledgerd.settlement.service.proven_statement import write_proven_statement
 from ledgerd.settlement.service.stated_balances import find_digests, read_stated_balances
-from ledgerd.settlement.service.statement_files import read_signatures, render_statement_pdf, write_calls_csv
+from ledgerd.settlement.service.statement_files import render_statement_pdf, write_calls_csv
 from ledgerd.settlement.statements.account_views import iter_posted_calls, read_account, review_statement
 from ledgerd.settlement.statements.balance_pdf import normalize_name_and_address
 from ledgerd.settlement.statements.issuer_keys import IssuerKeys
 from ledgerd.settlement.statements.period_workbook import render_period_workbook
+from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 from ledgerd.vault.call_destinations import CallParties
 
 BALANCE_DAYS: Final = 92
@@ -143,7 +143,7 @@ class ResponseCache:
 class DisputeCache:
     """Caches the disputes with all partners for REFRESH_INTERVAL_S, or until one of them changes on the chain."""
 
-    def __init__(self, settlement: SettlementClient) -> None:
+    def __init__(self, settlement: SharedAccounts) -> None:
         self._settlement = settlement
         self._states: dict[str, list[DisputeState]] = {}
         self._read_s = float("-inf")
@@ -176,7 +176,7 @@ class PageService:
     def __init__(
         self,
         tables: DatabaseReader,
-        settlement: SettlementClient,
+        settlement: SharedAccounts,
         folder: Path,
         agents: AgentQueries | None = None,
         govern_key: Path | None = None,
@@ -333,12 +333,12 @@ class PageService:
         return responses.CorrectedCalls([responses.PairedCall(**call) for call in calls])
 
     def _list_rate_notices(self) -> responses.RateNotices:
-        agreements = read_agreements(self._settlement)
+        agreements = self._settlement.list_terms()
         notices = [summarize_notice(notice) for notice in list_notices(agreements)]
         return responses.RateNotices(notices=notices, notice_days=notice_periods(agreements))
 
     def _read_rate_notice(self, request: WebPageRequest) -> NoticeDetails:
-        for notice in list_notices(read_agreements(self._settlement)):
+        for notice in list_notices(self._settlement.list_terms()):
             if notice.sent.id == request.subject:
                 return describe_notice(self._tables, notice, limit=RATE_CHANGES_MAX)
         raise NoSuchObject("rate notice not found")
@@ -404,7 +404,10 @@ class PageService:
         review = self._review(request)
         if request.file == "balance" and review.state != "agreed":
             raise ConfigError("the balance has not been agreed yet", where=f"{request.partner}, {review.period}")
-        return WebPageResponse(file=render_statement_pdf(self._settlement, review, self._read_names(request)))
+        signatures = read_signatures(self._settlement, review)
+        return WebPageResponse(
+            file=render_statement_pdf(self._settlement, review, signatures, self._read_names(request))
+        )
 
     def _read_names(self, request: WebPageRequest) -> dict[str, str]:
         typed = zip((self._settlement.member_id, request.partner), request.names, strict=True)

@@ -28,12 +28,12 @@ from ledgerd.settlement.disputes.corrections import RecordChange, read_changes, 
 from ledgerd.settlement.disputes.disputes import Dispute, answer_dispute, open_dispute
 from ledgerd.settlement.disputes.notes import answer_note, propose_note
 from ledgerd.settlement.disputes.time_shifts import ShiftRequest, send_shift
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.page_errors import NoSuchObject
 from ledgerd.settlement.service.page_requests import Upload, WebPageRequest
 from ledgerd.settlement.service.rerouting import find_rerouting, preview_rerouting, send_rerouting
 from ledgerd.settlement.service.stated_balances import StatedBalance, send_or_agree_to_statement
+from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 
 FINISHED_TASKS_MAX: Final = 64
 """Number of finished tasks whose results are kept."""
@@ -41,7 +41,7 @@ RATE_CHANGES_MAX: Final = 1_000
 """Number of changes of a rate notice that a page lists."""
 
 
-def _change_statement(settlement: SettlementClient, tables: DatabaseReader, request: WebPageRequest) -> StatedBalance:
+def _change_statement(settlement: SharedAccounts, tables: DatabaseReader, request: WebPageRequest) -> StatedBalance:
     assert request.balance is not None
     balance = send_or_agree_to_statement(settlement, tables, request.balance, request.actor)
     step, partner, period = request.balance.step, request.balance.partner, request.balance.period
@@ -51,7 +51,7 @@ def _change_statement(settlement: SettlementClient, tables: DatabaseReader, requ
     return balance
 
 
-def _change_dispute(settlement: SettlementClient, tables: DatabaseReader, request: WebPageRequest) -> Dispute:
+def _change_dispute(settlement: SharedAccounts, tables: DatabaseReader, request: WebPageRequest) -> Dispute:
     claim, step, actor = request.claim, request.step, request.actor
     if claim is not None:
         dispute = open_dispute(
@@ -77,7 +77,7 @@ def _change_dispute(settlement: SettlementClient, tables: DatabaseReader, reques
     return dispute
 
 
-def _correct(settlement: SettlementClient, tables: DatabaseReader, request: WebPageRequest) -> list[CorrectionView]:
+def _correct(settlement: SharedAccounts, tables: DatabaseReader, request: WebPageRequest) -> list[CorrectionView]:
     """Send the corrections of a request, and return them once they are final."""
     correction = request.correction
     assert correction is not None
@@ -102,7 +102,7 @@ def _correct(settlement: SettlementClient, tables: DatabaseReader, request: WebP
 
 
 def reroute(
-    settlement: SettlementClient, tables: DatabaseReader, agents: AgentQueries, request: WebPageRequest
+    settlement: SharedAccounts, tables: DatabaseReader, agents: AgentQueries, request: WebPageRequest
 ) -> ReroutingView:
     """Apply the current trunks to the calls of a period, or only count them."""
     assert request.reroute is not None
@@ -119,7 +119,7 @@ def reroute(
     return send_rerouting(settlement, found, reason=request.reroute.reason, actor=request.actor)
 
 
-def _change_note(settlement: SettlementClient, _tables: DatabaseReader, request: WebPageRequest) -> NoteView:
+def _change_note(settlement: SharedAccounts, _tables: DatabaseReader, request: WebPageRequest) -> NoteView:
     note, step, actor = request.note, request.note_step, request.actor
     if step is not None:
         return answer_note(settlement, request.partner, request.subject, step.step, amount=step.amount, actor=actor)
@@ -136,7 +136,7 @@ def _change_note(settlement: SettlementClient, _tables: DatabaseReader, request:
     )
 
 
-def _send_rates(settlement: SettlementClient, tables: DatabaseReader, request: WebPageRequest) -> NoticeDetails:
+def _send_rates(settlement: SharedAccounts, tables: DatabaseReader, request: WebPageRequest) -> NoticeDetails:
     rates = request.rates
     assert rates is not None
     with uploaded_file(rates.file) as path:
@@ -168,7 +168,7 @@ def uploaded_file(upload: Upload) -> Iterator[Path]:
             raise
 
 
-SIGNERS: Final[dict[str, Callable[[SettlementClient, DatabaseReader, WebPageRequest], object]]] = {
+SIGNERS: Final[dict[str, Callable[[SharedAccounts, DatabaseReader, WebPageRequest], object]]] = {
     "state": _change_statement,
     "open": _change_dispute,
     "answer": _change_dispute,

@@ -1,4 +1,4 @@
-"""Adds up an account's days by period, so that showing it costs little more after a year than after a week."""
+"""Adds up an own account's days by period, so that showing it costs little more after a year than after a week."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from ledgerd.settlement.statements.account_state import AccountState
 
 
 class PeriodSums:
-    """Keeps the sums of one account's past days, merged as far as its periods allow."""
+    """Keeps the sums of one account's past days, merged as far as its periods allow.
+
+    This would not do for a partner on a chain, whose open statements and disputes may concern any days.
+    """
 
     def __init__(self) -> None:
         self._source: object = None
@@ -21,10 +24,6 @@ class PeriodSums:
 
     def merge(self, account: AccountState, sums: Sequence[CallSums]) -> list[CallSums]:
         """Return fewer sums that give the same amount for each period of the account, but not for each day."""
-        pending = account.history.latest_pending()
-        if not account.mail.is_own_records or any(account.closed.open_parts(days) == [days] for days in pending):
-            # Statements and disputes that are not settled may concern any days.
-            return list(sums)
         today = account.breakdown.today
         past = [each for each in sums if each.day < today]
         if (source := (past, len(account.history.agreed), len(account.terms))) != self._source:

@@ -32,10 +32,10 @@ from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.settlement.accounts.views import StatementReview
 from ledgerd.settlement.messages.own_journal import OwnJournal
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.chain_records import group_by_transaction, read_transactions
 from ledgerd.settlement.service.statement_files import render_statement_pdf
 from ledgerd.settlement.service.timestamping import RecordsStamp, read_records_stamps, read_statement_stamp
+from ledgerd.settlement.statements.account_log import AccountLog
 from ledgerd.settlement.statements.closed_files import (
     Table,
     has_record_tree,
@@ -46,6 +46,7 @@ from ledgerd.settlement.statements.closed_files import (
 )
 from ledgerd.settlement.statements.issuer_keys import IssuerKeys
 from ledgerd.settlement.statements.stamped_records import read_stamp, stamped_days, take_stamped
+from ledgerd.settlement.statements.statement_rows import statement_signatures
 
 _LINE_RECORDS: Final = 1_024
 _HOW_TO_VERIFY: Final = (
@@ -61,10 +62,10 @@ _SIGNED: Final = (
 
 
 def write_proven_statement(
-    path: Path, settlement: SettlementClient, review: StatementReview, names: Mapping[str, str], *, keys: IssuerKeys
+    path: Path, log: AccountLog, review: StatementReview, names: Mapping[str, str], *, keys: IssuerKeys
 ) -> None:
     """Write a new ZIP file. names: as for ``render_statement_pdf``. Raises LedgerError."""
-    journal, client, digest = settlement.journal_of(review.partner), settlement.signer.clients[0], review.digest
+    journal, client, digest = log.journal_of(review.partner), log.signer.clients[0], review.digest
     if journal is None or review.state != "agreed":
         what = "proof is available only for a closed period of an account that is based on your records alone"
         raise ConfigError(what, where=f"{review.partner}, {review.period}")
@@ -73,7 +74,7 @@ def write_proven_statement(
     csv.writer(totals).writerows([files.DESTINATION_COLUMNS, *rows])
     with ZipFile(path, "x", ZIP_DEFLATED) as archive:
         archive.writestr(files.README_FILE, _make_readme(review, closed, journal))
-        archive.writestr(files.PDF_FILE, render_statement_pdf(settlement, review, names))
+        archive.writestr(files.PDF_FILE, render_statement_pdf(log, review, statement_signatures(review), names))
         archive.writestr(files.DESTINATIONS_FILE, totals.getvalue())
         archive.writestr(files.GENESIS_FILE, genesis_to_json(keys.genesis_of(journal)))
         _copy_table(archive, journal, "calls", digest)
@@ -89,7 +90,7 @@ def write_proven_statement(
             _copy_table(archive, journal, "rates", digest)
             if stamp := read_statement_stamp(journal, digest):
                 archive.writestr(files.TIMESTAMP_FILE, stamp)
-            _sign(archive, settlement.submit_signer, keys.prove_submit_key(journal))
+            _sign(archive, log.submit_signer, keys.prove_submit_key(journal))
 
 
 def _make_readme(review: StatementReview, closed: bytes | None, journal: OwnJournal) -> str:

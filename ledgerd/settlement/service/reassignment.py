@@ -20,16 +20,14 @@ from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.remote.exported_chain import height_since, open_export
 from ledgerd.settlement.accounts.views import CorrectionView
-from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
 from ledgerd.settlement.calls.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber, LookUpNumbers
 from ledgerd.settlement.calls.moved_calls import read_moved_records
 from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch
 from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.calls.rereading import EARLY_MS
 from ledgerd.settlement.disputes.corrections import ChangedRecord, check_size, send_changed_records
-from ledgerd.settlement.history.correction_history import find_corrected_durations
 from ledgerd.settlement.messages.account_messages import CorrectionKind
-from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.statements.account_log import AccountLog
 from ledgerd.vault.call_destinations import CALLS_MAX
 
 
@@ -41,7 +39,7 @@ class Reassignment(NamedTuple):
 
 
 def find_reassignable(
-    settlement: SettlementClient,
+    log: AccountLog,
     look_up_numbers: LookUpNumbers,
     partner: str,
     days: Days,
@@ -54,7 +52,7 @@ def find_reassignable(
     named: take exactly these records instead. previous: the partner that they name; empty: none. Raises LedgerError.
     """
     for name in filter(None, (partner, previous)):
-        settlement.check_member(name)
+        log.check_member(name)
     if previous == partner:
         raise ConfigError(
             "the new partner must differ from the current one",
@@ -62,11 +60,11 @@ def find_reassignable(
             actual=previous,
             reason="conflict",
         )
-    links, wanted = settlement.key_store.read_reference_keys(), set(named)
-    starts = read_agreed_terms(settlement, links).starts(links)
+    links, wanted = log.key_store.read_reference_keys(), set(named)
+    starts = log.read_terms(links).starts(links)
     candidates = (
         record
-        for record, names_partner in read_own_records(settlement, days, partner)
+        for record, names_partner in read_own_records(log, days, partner)
         if record.partner == previous
         and not names_partner
         and (not wanted or record.place in wanted)
@@ -91,14 +89,14 @@ def find_reassignable(
     return Reassignment(records, seconds)
 
 
-def read_own_records(settlement: SettlementClient, days: Days, partner: str) -> Iterator[tuple[RecordToMatch, bool]]:
+def read_own_records(log: AccountLog, days: Days, partner: str) -> Iterator[tuple[RecordToMatch, bool]]:
     """Yield our records of the calls that began on some days in UTC, each with whether it counts for a partner."""
-    links, client = settlement.key_store.read_reference_keys(), settlement.signer.clients[0]
-    agreed = read_agreed_terms(settlement, links)
-    yield from ((record, True) for record in read_moved_records(settlement.journal_of(partner), days))
+    links, client = log.key_store.read_reference_keys(), log.signer.clients[0]
+    agreed = log.read_terms(links)
+    yield from ((record, True) for record in read_moved_records(log.journal_of(partner), days))
     with open_export(client, height_since(client, days[0] * DAY_MS - EARLY_MS)) as source:
         genesis = decode(source.genesis() or b"", Genesis)
-        reader = RecordsToMatchReader(settlement.member_id, links, genesis, agreed.reassigned, agreed.starts(links))
+        reader = RecordsToMatchReader(log.member_id, links, genesis, agreed.reassigned, agreed.starts(links))
         for block in source.blocks():
             own = [one for one in reader.read(block).records if one.is_ours and not one.is_stream]
             taken = {record.place for record in own if record.partner == partner}
@@ -112,7 +110,7 @@ def number_key_of(record: RecordToMatch, number: HashedCalledNumber) -> int:
 
 
 def send_reassignment(
-    settlement: SettlementClient,
+    log: AccountLog,
     partner: str,
     records: Sequence[ChangedRecord],
     *,
@@ -123,10 +121,10 @@ def send_reassignment(
     """Reassign records to a partner with their corrected durations, after withdrawing them from any previous one."""
     sent, durations_ms = [], {}
     if previous:
-        durations_ms = find_corrected_durations(settlement.member_id, settlement.correspondence(previous))
+        durations_ms = log.read_corrections(previous).corrected_durations()
         withdrawn = [record._replace(value=0) for record in records]
-        sent += send_changed_records(settlement, previous, withdrawn, CorrectionKind.WITHDRAW, reason, actor)
-    sent += send_changed_records(settlement, partner, records, CorrectionKind.REASSIGN, reason, actor)
+        sent += send_changed_records(log, previous, withdrawn, CorrectionKind.WITHDRAW, reason, actor)
+    sent += send_changed_records(log, partner, records, CorrectionKind.REASSIGN, reason, actor)
     if corrected := [each._replace(value=durations_ms[each.place]) for each in records if each.place in durations_ms]:
-        sent += send_changed_records(settlement, partner, corrected, CorrectionKind.CORRECT, reason, actor)
+        sent += send_changed_records(log, partner, corrected, CorrectionKind.CORRECT, reason, actor)
     return sent

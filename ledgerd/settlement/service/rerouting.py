@@ -23,18 +23,17 @@ from ledgerd.agent.routing.withdrawn_calls import RELEASED_CALLS_MAX, Fate, Rele
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.remote import ApiFault, Client
 from ledgerd.settlement.accounts.views import ReroutingView, StrandedCalls
-from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
 from ledgerd.settlement.calls.account_calls import read_calendar
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber
 from ledgerd.settlement.calls.partner_records import RecordToMatch
 from ledgerd.settlement.calls.partner_terms import Amendment, PartnerTerms
 from ledgerd.settlement.disputes.corrections import ChangedRecord, check_size, normalize_reason, send_changed_records
-from ledgerd.settlement.history.correction_history import DIRECTIONS, find_amendments
+from ledgerd.settlement.history.correction_history import DIRECTIONS
 from ledgerd.settlement.messages.account_messages import CorrectionKind
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.reassignment import number_key_of, read_own_records
+from ledgerd.settlement.statements.account_log import AccountLog
 from ledgerd.vault.call_destinations import CALLS_MAX
 
 _STRANDED: Final[dict[Fate, str]] = {
@@ -108,7 +107,7 @@ class Rerouting:
 
 
 def find_rerouting(
-    settlement: SettlementClient,
+    log: AccountLog,
     tables: DatabaseReader,
     agents: Sequence[Client],
     partner: str,
@@ -120,17 +119,15 @@ def find_rerouting(
 
     Raises LedgerError, also if there is nothing to correct, unless ``may_be_empty``.
     """
-    settlement.check_member(partner)
-    calendar, links = read_calendar(tables, partner), settlement.key_store.read_reference_keys()
+    log.check_member(partner)
+    calendar, links = read_calendar(tables, partner), log.key_store.read_reference_keys()
     from_ms, until_ms = calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1)
-    starts = read_agreed_terms(settlement, links).starts(links)
-    amendments = find_amendments(settlement.member_id, settlement.correspondence(partner))
+    starts = log.read_terms(links).starts(links)
+    amendments = log.read_corrections(partner).amendments()
     directions = {place: amendment.direction for (is_ours, place), amendment in amendments.items() if is_ours}
     records = (
         record._replace(key_number=0, settled_direction=directions.get(record.place, ""))
-        for record, names_partner in read_own_records(
-            settlement, (from_ms // DAY_MS, (until_ms - 1) // DAY_MS), partner
-        )
+        for record, names_partner in read_own_records(log, (from_ms // DAY_MS, (until_ms - 1) // DAY_MS), partner)
         if from_ms <= record.start_ms < until_ms
         and (record.partner == partner if names_partner else not record.partner)
         and secret_at(links, starts, partner, record.start_ms) is not None
@@ -142,20 +139,20 @@ def find_rerouting(
             alike = list(group)
             present = by_trunks.look_up_numbers(terms, alike)
             routed = as_routed.look_up_numbers(terms, alike) if is_named else present
-            states = _query_routes(settlement, RouteQuery.of(partner, list(map(_recorded_call, alike))))
+            states = _query_routes(log, RouteQuery.of(partner, list(map(_recorded_call, alike))))
             for record, before, now, state in zip(alike, routed, present, states, strict=True):
                 found.compare(record, before, now, state=state, amendment=amendments.get((True, record.place)))
         check_size(sum(map(len, found.changes.values())) or 1)
-    if not (found.changes or may_be_empty or _release(settlement, found).keys() - {"unchanged"}):
+    if not (found.changes or may_be_empty or _release(log, found).keys() - {"unchanged"}):
         what = f"the current trunks do not change any call with {partner}"
         hint = _describe("erased", found.erased, partner).text if found.erased else "Correct the trunks first"
         raise ConfigError(what, where=format_period(days), hint=hint)
     return found
 
 
-def _query_routes(settlement: SettlementClient, query: RouteQuery) -> list[RouteState]:
+def _query_routes(log: AccountLog, query: RouteQuery) -> list[RouteState]:
     """Ask the carrier's service about the routes of calls. A standalone agent has no products or number formats."""
-    client, body = settlement.signer.clients[0], msgspec.json.encode(query)
+    client, body = log.signer.clients[0], msgspec.json.encode(query)
     try:
         states: list[RouteState] = client.post("/v1/reconciliation/routes", body, content_type="application/json")[
             "states"
@@ -207,28 +204,28 @@ def _change_of(
     return None if before == (direction, False) else (CorrectionKind.REDIRECT, DIRECTIONS.index(direction))
 
 
-def preview_rerouting(settlement: SettlementClient, found: Rerouting) -> ReroutingView:
+def preview_rerouting(log: AccountLog, found: Rerouting) -> ReroutingView:
     """Return what ``send_rerouting`` would do. Raises LedgerError."""
-    return _make_view(found, _release(settlement, found))
+    return _make_view(found, _release(log, found))
 
 
-def send_rerouting(settlement: SettlementClient, found: Rerouting, *, reason: str, actor: str) -> ReroutingView:
+def send_rerouting(log: AccountLog, found: Rerouting, *, reason: str, actor: str) -> ReroutingView:
     """Pass the withdrawn calls on to their new partners, and send the corrections. Raises LedgerError."""
     normalize_reason(reason)
     # First, so that repeating an interrupted command completes it.
-    view = _make_view(found, _release(settlement, found, is_preview=False, reason=reason, actor=actor))
+    view = _make_view(found, _release(log, found, is_preview=False, reason=reason, actor=actor))
     for first in range(0, len(found.outdated), CALLS_MAX):
-        _query_routes(settlement, RouteQuery.of(found.partner, found.outdated[first : first + CALLS_MAX], store=True))
+        _query_routes(log, RouteQuery.of(found.partner, found.outdated[first : first + CALLS_MAX], store=True))
     for kind, records in sorted(found.changes.items()):
-        view.corrections.extend(send_changed_records(settlement, found.partner, records, kind, reason, actor))
+        view.corrections.extend(send_changed_records(log, found.partner, records, kind, reason, actor))
     return view
 
 
 def _release(
-    settlement: SettlementClient, found: Rerouting, *, is_preview: bool = True, reason: str = "", actor: str = ""
+    log: AccountLog, found: Rerouting, *, is_preview: bool = True, reason: str = "", actor: str = ""
 ) -> Counter[Fate]:
     """Ask the carrier's service to pass the withdrawn calls on; return their numbers by fate."""
-    fates, client = Counter[Fate](), settlement.signer.clients[0]
+    fates, client = Counter[Fate](), log.signer.clients[0]
     calls = found.withdrawn + found.turned + found.earlier
     for first in range(0, len(calls), RELEASED_CALLS_MAX):
         batch = calls[first : first + RELEASED_CALLS_MAX]

@@ -13,10 +13,11 @@ from ledgerd.settlement.accounts.views import Approval, Payment
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.history.statement_history import SentStatement
 from ledgerd.settlement.messages.balance import balance_document, statement_payments
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.page_requests import BalanceRequest
 from ledgerd.settlement.statements.account_views import read_history
-from ledgerd.settlement.statements.statements import agree_to_statement, send_statement
+from ledgerd.settlement.statements.approval import agree_to_statement
+from ledgerd.settlement.statements.shared_accounts import SharedAccounts
+from ledgerd.settlement.statements.statements import send_statement
 
 
 class DisputeCredit(msgspec.Struct, frozen=True):
@@ -61,7 +62,7 @@ class FoundStatement(msgspec.Struct, frozen=True):
     period: str
 
 
-def read_stated_balances(settlement: SettlementClient, partner: str = "") -> list[StatedBalance]:
+def read_stated_balances(settlement: SharedAccounts, partner: str = "") -> list[StatedBalance]:
     """Return the balances with a partner, or with all partners, the latest period first."""
     balances = []
     for name in [partner] if partner else sorted(settlement.partners()):
@@ -81,7 +82,7 @@ def read_stated_balances(settlement: SettlementClient, partner: str = "") -> lis
 
 
 def send_or_agree_to_statement(
-    settlement: SettlementClient, tables: DatabaseReader, request: BalanceRequest, actor: str
+    settlement: SharedAccounts, tables: DatabaseReader, request: BalanceRequest, actor: str
 ) -> StatedBalance:
     """Send our statement of a period, or agree to the partner's; return the balance after that. Raises LedgerError."""
     days = parse_period_days(request.period)
@@ -101,14 +102,13 @@ def send_or_agree_to_statement(
     )
 
 
-def find_digests(settlement: SettlementClient, digits: str) -> list[FoundStatement]:
+def find_digests(settlement: SharedAccounts, digits: str) -> list[FoundStatement]:
     """Return the statements with all partners whose digest begins with these hexadecimal digits."""
     return [
-        FoundStatement(digest.hex(), partner, format_period((period.first_day, period.last_day)))
+        FoundStatement(sent.digest.hex(), partner, format_period(sent.days))
         for partner in sorted(settlement.partners())
-        for digest, sent in settlement.correspondence(partner).statements.items()
-        if digest.hex().startswith(digits)
-        for period in [sent.statement.period]
+        for sent in settlement.read_statements(partner).list_all()
+        if sent.digest.hex().startswith(digits)
     ]
 
 

@@ -14,16 +14,12 @@ from pathlib import Path
 from typing import Final, NamedTuple, TextIO
 
 from ledgerd.settlement.accounts.views import BilledCalls, Payment, PostedCall, StatementReview
-from ledgerd.settlement.disputes.disputes import disputes_with
-from ledgerd.settlement.history.note_history import read_notes
-from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.statements.account_log import AccountLog
 from ledgerd.settlement.statements.balance_pdf import render_balance_pdf
 from ledgerd.settlement.statements.issuer_keys import issuer_chain_id
 from ledgerd.settlement.statements.statement_rows import (
     SignedRow,
-    describe_payments,
     signed_amount,
-    statement_signatures,
 )
 from ledgerd.tables.workbooks import escape_formula
 
@@ -32,43 +28,23 @@ CSV_COLUMNS: Final = (
     *("seconds_ours", "seconds_theirs", "price_ours", "price_theirs", "record_ours", "record_theirs", "period"),
 )
 _NO_PARTNER_RECORD: Final = dict.fromkeys(("outcome", "seconds_theirs", "price_theirs", "record_theirs"), "")
-_STEPS: Final = {
-    "open": "Opened",
-    "accept": "Accepted",
-    "reject": "Rejected",
-    "counter": "Made an offer in",
-    "withdraw": "Withdrew",
-    "refer": "Requested arbitration of",
-    "decide": "Submitted the award in",
-    "propose": "Proposed",
-}
 
 
 def render_statement_pdf(
-    settlement: SettlementClient, review: StatementReview, names: Mapping[str, str], fonts: Sequence[Path] = ()
+    log: AccountLog,
+    review: StatementReview,
+    signatures: Sequence[SignedRow],
+    names: Mapping[str, str],
+    *,
+    fonts: Sequence[Path] = (),
 ) -> bytes:
     """Return the PDF of a statement. names: name, address and account by member; by default the names on the chain."""
-    if (journal := settlement.journal_of(review.partner)) is not None and journal.listing.title:
+    journal = log.journal_of(review.partner)
+    if journal is not None and journal.listing.title:
         names = {review.partner: journal.listing.title, **names}
-    both = {member: names.get(member, member) for member in (settlement.member_id, review.partner)}
-    signatures = read_signatures(settlement, review)
-    chain_id = issuer_chain_id(settlement.journal_of(review.partner), settlement.signer.chain_id)
+    both = {member: names.get(member, member) for member in (log.member_id, review.partner)}
+    chain_id = issuer_chain_id(journal, log.signer.chain_id)
     return render_balance_pdf(review, signatures, both, chain_id=chain_id, user_fonts=fonts)
-
-
-def read_signatures(settlement: SettlementClient, review: StatementReview) -> list[SignedRow]:
-    """Return the signed steps of the disputes and notes on a statement, followed by those of the statement itself."""
-    references, rows = {line.reference for line in review.lines} - {""}, list[SignedRow]()
-    for dispute in disputes_with(settlement, review.partner) if references else ():
-        for step in dispute.course if dispute.id in references else ():
-            amount = dispute.result if step.step == "accept" else step.amount
-            text, money = f"{_STEPS[step.step]} dispute {dispute.id[:8]}", f"{amount} {dispute.currency}"
-            rows.append(SignedRow(step.time_ms, step.by, step.actor, text, money if amount else "", []))
-    for note in read_notes(settlement, review.partner) if references else ():
-        for each in note.signatures if note.id in references else ():
-            text = f"{_STEPS[each.step]} note {note.id[:8]}"
-            rows.append(SignedRow(each.time_ms, each.member, each.actor, text, describe_payments([note.payment]), []))
-    return [*rows, *statement_signatures(review)]
 
 
 class _Charges(NamedTuple):

@@ -33,17 +33,13 @@ from ledgerd.settlement.accounts.views import (
     PostedCall,
     StatementReview,
 )
-from ledgerd.settlement.agreements.reference_key_deletion import deletion_reports
 from ledgerd.settlement.calls.account_calls import iter_calls, read_events, read_left_out
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.call_sums import make_gaps
-from ledgerd.settlement.history.correction_history import list_corrections
-from ledgerd.settlement.history.note_history import summarize_note
 from ledgerd.settlement.history.statement_history import SentStatement, StatementHistory
 from ledgerd.settlement.messages.balance import statement_gaps, statement_lines, statement_payments, statement_places
-from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.statements.account_doubts import find_doubts
-from ledgerd.settlement.statements.account_state import AccountState, find_unfinished, open_account, open_period
+from ledgerd.settlement.statements.account_log import AccountLog, open_account, open_period
+from ledgerd.settlement.statements.account_state import AccountState, find_unfinished
 from ledgerd.settlement.statements.statements import draft_digest
 
 VIEW_WAIT_S: Final = 3.0
@@ -51,34 +47,31 @@ VIEW_WAIT_S: Final = 3.0
 PeriodState = Literal["running", "due", "sent", "received", "agreed", "superseded"]
 
 
-def read_account(settlement: SettlementClient, tables: DatabaseReader, partner: str) -> Account:
+def read_account(log: AccountLog, tables: DatabaseReader, partner: str) -> Account:
     """Return the account with a partner. Raises LedgerError."""
-    with open_account(settlement, tables, partner, wait_s=VIEW_WAIT_S) as account:
-        return describe_account(settlement, account)
+    with open_account(log, tables, partner, wait_s=VIEW_WAIT_S) as account:
+        return describe_account(account)
 
 
-def describe_account(settlement: SettlementClient, account: AccountState) -> Account:
+def describe_account(account: AccountState) -> Account:
     """Return an account as users see it. Raises LedgerError."""
-    partner = account.partner
     today = account.calendar.day_of(now_ms())
     first_day = min((terms.first_day for terms in account.terms), default=today)
     days = first_day - 1, today + 1
-    gaps = [*find_doubts(account), *make_gaps(account.sums, days), *read_left_out(account.tables, days)]
-    reports = [report for member in account.members for report in deletion_reports(account.mail, member)]
-    if (frozen := account.books.frozen_calls(reports)).calls:
+    gaps = [*account.find_doubts(), *make_gaps(account.sums, days), *read_left_out(account.tables, days)]
+    if (frozen := account.books.frozen_calls(account.list_deletion_reports())).calls:
         gaps.append(make_gap("frozen", frozen.calls, frozen.seconds))
-    return Account(
-        partner=partner,
+    common = Account(
+        partner=account.partner,
         cycle=account.billing_on(today).cycle,
         time_zone=account.calendar.zone_on(today),
         periods=sorted(list_periods(account), key=lambda one: (one.last_day, one.first_day), reverse=True),
         adjustments=make_lines(account.adjustments, account.members, account.places_of),
         gaps=gaps if account.is_synced else [UNREAD_GAP, *gaps],
-        notes=[summarize_note(settlement.member_id, partner, case) for case in account.notes],
-        corrections=list_corrections(partner, account.mail),
-        is_own_records=account.mail.is_own_records,
-        payment_days=None if (journal := settlement.journal_of(partner)) is None else journal.payment_days,
+        notes=[],
+        corrections=[],
     )
+    return account.describe(common)
 
 
 def list_periods(account: AccountState) -> Iterator[AccountPeriod]:
@@ -121,13 +114,13 @@ def _undisputed_entries(own: Side, groups: tuple[CallGroup, ...], days: Days) ->
 
 
 def review_statement(
-    settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days, *, ours: bool = False
+    log: AccountLog, tables: DatabaseReader, partner: str, days: Days, *, ours: bool = False
 ) -> StatementReview:
     """Return the agreed statement of a period, else the last one sent, else the one that we would send.
 
     ours: return the one that we would send, even if one was sent. Raises LedgerError.
     """
-    with open_period(settlement, tables, partner, days, wait_s=VIEW_WAIT_S) as account:
+    with open_period(log, tables, partner, days, wait_s=VIEW_WAIT_S) as account:
         left_out = read_left_out(account.tables, days)
         if (agreed := _review_agreed(account.history, account.closed, partner, days, left_out)) is not None:
             return agreed
@@ -152,7 +145,7 @@ def review_statement(
             our_payments=our_payments,
             differences=known_differences(draft, account.threshold_on(days[1])),
             tolerated=list(tolerated_differences(draft)),
-            gaps=[*find_doubts(account, days), *_draft_gaps(account, draft), *left_out],
+            gaps=[*account.find_doubts(days), *_draft_gaps(account, draft), *left_out],
             obstacles=[each for each in obstacles if review.state != "sent" or not each.accept],
         )
 
@@ -180,7 +173,7 @@ def _review_draft(account: AccountState, days: Days, draft: Draft) -> StatementR
     return msgspec.structs.replace(
         _new_review(account.partner, days, zone, members[account.own], draft_digest(draft)),
         lines=make_lines(draft.entries, members, account.places_of),
-        is_own_records=account.mail.is_own_records,
+        is_own_records=account.history.is_own_records,
         payments=make_payments(draft.entries, members, account.places_of),
     )
 
@@ -226,34 +219,33 @@ def _review_agreed(
     return msgspec.structs.replace(review, gaps=[*review.gaps, *left_out], obstacles=obstacles)
 
 
-def read_history(settlement: SettlementClient, partner: str, tables: DatabaseReader | None) -> StatementHistory:
+def read_history(log: AccountLog, partner: str, tables: DatabaseReader | None) -> StatementHistory:
     """Return the statements with a partner. tables: for those that the chain's state no longer has."""
-    settlement.check_member(partner)
-    events, periods = [] if tables is None else read_events(tables, partner), settlement.statements_with(partner)
-    return StatementHistory(pair_of(settlement.member_id, partner), settlement.correspondence(partner), periods, events)
+    log.check_member(partner)
+    return log.read_statements(partner, [] if tables is None else read_events(tables, partner))
 
 
 def find_agreed(
-    settlement: SettlementClient, partner: str, days: Days, tables: DatabaseReader | None = None
+    log: AccountLog, partner: str, days: Days, tables: DatabaseReader | None = None
 ) -> StatementReview | None:
     """Return the agreed statement of a period, None if there is none.
 
     tables: for the records that were left out, and for statements that the chain's state no longer has.
     """
-    history = read_history(settlement, partner, tables)
-    closed = Books(member_index(settlement.member_id, partner), statements=history.agreed)
+    history = read_history(log, partner, tables)
+    closed = Books(member_index(log.member_id, partner), statements=history.agreed)
     return _review_agreed(history, closed, partner, days, [] if tables is None else read_left_out(tables, days))
 
 
 def iter_posted_calls(
-    settlement: SettlementClient, tables: DatabaseReader, review: StatementReview
+    log: AccountLog, tables: DatabaseReader, review: StatementReview
 ) -> Iterator[PostedCall | BilledCalls]:
     """Yield the answered calls of a statement's period, priced as on the statement.
 
     They are followed by all calls of each closed period that it adjusts, and by what was billed for them before.
     """
-    partner, history = review.partner, read_history(settlement, review.partner, tables)
-    own, members = member_index(settlement.member_id, partner), pair_of(settlement.member_id, partner)
+    partner, history = review.partner, read_history(log, review.partner, tables)
+    own, members = member_index(log.member_id, partner), pair_of(log.member_id, partner)
     sent = None if review.state == "draft" else history.find(bytes.fromhex(review.digest))
     basis = Basis(own) if sent is None else sent.basis
     in_force = Books(own, statements=history.agreed).in_force

@@ -23,15 +23,14 @@ from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
 from ledgerd.settlement.calls.call_database import CallDatabase
 from ledgerd.settlement.legs.making import BilledCall
 from ledgerd.settlement.messages.own_journal import OwnJournal
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.closed_files import (
-    closed_digests,
     has_record_tree,
     read_closed_calls,
     read_closed_rates,
     read_repriced_calls,
     repriced_periods,
 )
+from ledgerd.settlement.statements.own_account_log import OwnAccountLog
 
 _BATCH_ROWS: Final = 20_000
 _COLUMNS: Final = {
@@ -43,22 +42,20 @@ _COLUMNS: Final = {
 class BilledPrices:
     """Loads closed statements into a temporary table when they are first needed. Only for the database's writer."""
 
-    def __init__(self, settlement: SettlementClient, tables: CallDatabase) -> None:
-        self._settlement, self._db = settlement, tables.db
+    def __init__(self, log: OwnAccountLog, tables: CallDatabase) -> None:
+        self._log, self._db = log, tables.db
         self._loaded = dict[str, dict[str, Row]]()
         """The rates of each loaded statement."""
 
     def find(self, partner: str, legs: Sequence[Leg]) -> dict[str, BilledCall]:
         """Return by record how calls were last billed, with present durations. Raises StoreError, duckdb.Error."""
-        if (journal := self._settlement.journal_of(partner)) is None:
-            return {}
-        starts = [leg.start_ms for leg in legs]
+        journal, starts = self._log.journal_of(partner), [leg.start_ms for leg in legs]
         # A billing day is at most one day from that in UTC.
         days = min(starts) // DAY_MS - 1, max(starts) // DAY_MS + 1
-        details, billed = self._settlement.correspondence(partner).details, dict[str, tuple[str, BilledCall]]()
+        billed = dict[str, tuple[str, BilledCall]]()
         rates: dict[str, list[Row]] = {}
-        for digest in closed_digests(journal):
-            statement = details[bytes.fromhex(digest)]
+        for closing in journal.closings:
+            digest, statement = closing.digest.hex(), closing.details
             entries, is_before_move = statement.entries, statement.height <= journal.account_height(0)
             if not any(overlaps(entry.days, days) for entry in entries):
                 continue
@@ -100,7 +97,7 @@ class BilledPrices:
             yield {
                 "place": place,
                 "period": row["period"],
-                "direction": INCOMING if row["charged_by"] == self._settlement.member_id else OUTGOING,
+                "direction": INCOMING if row["charged_by"] == self._log.member_id else OUTGOING,
                 "seconds": int(row["seconds"]),
                 "units": to_call_units(Decimal(row["price"])) if row["price"] else None,
                 "destination": row["destination"].removeprefix("'"),

@@ -21,12 +21,12 @@ from ledgerd.audit.statements import files
 from ledgerd.audit.statements.record_tree import StatedRecord, record_id, root_of_set
 from ledgerd.rating.money import format_price
 from ledgerd.rating.periods import Days, format_period
+from ledgerd.rating.schedule.store import Schedule
 from ledgerd.settlement.accounts.entries import Cause, Entry, Side, other_side
 from ledgerd.settlement.calls.account_calls import OwnCall, iter_own_calls
-from ledgerd.settlement.messages.account_messages import StatementDetails
 from ledgerd.settlement.messages.balance import statement_payments
 from ledgerd.settlement.messages.own_journal import OwnJournal
-from ledgerd.settlement.messages.statement import Statement, statement_digest
+from ledgerd.settlement.messages.own_steps import Closing
 from ledgerd.settlement.statements.account_state import AccountState
 from ledgerd.settlement.statements.issuer_keys import issuer_chain_id
 from ledgerd.settlement.statements.used_rates import UsedRates
@@ -38,13 +38,10 @@ _RECORD_COLUMNS: Final = ("place", "start_ms", "answer_ms", "talk_ms")
 _DAY_ZERO: Final = date(1970, 1, 1)
 
 
-def store_closed_files(
-    journal: OwnJournal, account: AccountState, statement: Statement, details: StatementDetails
-) -> None:
+def store_closed_files(journal: OwnJournal, schedule: Schedule, account: AccountState, pending: Closing) -> None:
     """Store the files of a statement that is about to close its period. Raises LedgerError."""
-    digest, period, own = statement_digest(statement).hex(), statement.period, account.members[account.own]
-    schedule = account.terms[-1].schedule
-    assert schedule is not None
+    statement, details = pending.statement, pending.details
+    digest, period, own = pending.digest.hex(), statement.period, account.members[account.own]
     rates = UsedRates(own, account.partner, schedule)
     calls, records, leaves = _TableWriter(files.CALL_COLUMNS), _TableWriter(_RECORD_COLUMNS), list[bytes]()
     with closing(calls), closing(records):
@@ -87,7 +84,7 @@ def store_closed_files(
 
 def closed_digests(journal: OwnJournal) -> list[str]:
     """Return the digests of the account's statements, in the order in which they were closed. Raises StoreError."""
-    return [entry.closed.digest.hex() for entry in journal.entries() if entry.closed]
+    return [each.digest.hex() for each in journal.closings]
 
 
 def read_closed_statement(journal: OwnJournal, digest: str) -> bytes | None:

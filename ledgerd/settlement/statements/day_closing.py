@@ -19,8 +19,7 @@ from ledgerd.settlement.calls.call_sums import (
     reopen_coarse_days,
 )
 from ledgerd.settlement.calls.day_trees import delete_trees, find_days_to_hash, hash_day
-from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.statements.account_state import AccountState
+from ledgerd.settlement.statements.account_log import AccountLog
 
 INTERVAL_MS: Final = HOUR_MS
 STEP_CALLS: Final = 1_000_000
@@ -34,8 +33,8 @@ HASH_FACTOR: Final = 10
 class DayCloser:
     """Closes days in small steps. It must be used by the thread that adds records."""
 
-    def __init__(self, settlement: SettlementClient, tables: CallDatabase) -> None:
-        self._settlement, self._tables = settlement, tables
+    def __init__(self, log: AccountLog, tables: CallDatabase) -> None:
+        self._log, self._tables = log, tables
         self._due_ms = 0
         self.has_more = False
         """Whether the last step ended before all due days were closed."""
@@ -77,9 +76,9 @@ class DayCloser:
         is_checked = partner in self._checked or not tables.closed_days(partner)
         if is_checked and not find_days_to_close(tables, partner, first_day, now_ms()):
             return
-        account = AccountState(self._settlement, tables, partner, 0)
+        account = self._log.open_state(tables, partner, 0)
         # Statements that are not agreed yet count as well, so that agreeing to one reopens no day.
-        sent = filter(None, map(account.history.find, account.mail.statements))
+        sent = account.history.list_all()
         breakdown = account.breakdown._replace(cut_offs={*account.breakdown.cut_offs, *(one.cut_off for one in sent)})
         reopen_coarse_days(tables, breakdown)
         self._checked.add(partner)
@@ -95,4 +94,4 @@ class DayCloser:
             return day not in billed and period_with(day) != (day, day)
 
         for day in find_days_to_hash(tables, partner, account.own, needs_tree):
-            yield HASH_FACTOR * hash_day(tables, partner, account.own, day, period_with(day), self._settlement.folder)
+            yield HASH_FACTOR * hash_day(tables, partner, account.own, day, period_with(day), self._log.folder)

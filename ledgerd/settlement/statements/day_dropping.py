@@ -18,8 +18,7 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.posting import draft_statement
 from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.statements.account_state import AccountState
+from ledgerd.settlement.statements.own_account_log import OwnAccountLog
 from ledgerd.settlement.statements.own_calls import OwnCalls
 
 INTERVAL_MS: Final = HOUR_MS
@@ -31,14 +30,14 @@ class DayDropper:
 
     def __init__(
         self,
-        settlement: SettlementClient,
+        log: OwnAccountLog,
         tables: CallDatabase,
         count: Callable[[Days], Sequence[OwnCalls]],
         keep_days: int,
     ) -> None:
         """Restores the days that ``keep_days`` now includes; 0 keeps all. Raises StoreError."""
-        self._settlement, self._tables, self._count = settlement, tables, count
-        self._keep_days = keep_days if settlement.is_own_records else 0
+        self._log, self._tables, self._count = log, tables, count
+        self._keep_days = keep_days
         self._due_ms, self._partners = 0, list[str]()
         if wanted := tables.fetch_rows(
             "SELECT partner, day FROM book.dropped_day WHERE day >= ?", [self._first_kept()]
@@ -57,7 +56,7 @@ class DayDropper:
     def take_step(self) -> None:
         """Drop the days of the next account, if any are due. Raises LedgerError."""
         if self.is_due and not self._partners:
-            self._due_ms, self._partners = now_ms() + INTERVAL_MS, sorted(self._settlement.partners())
+            self._due_ms, self._partners = now_ms() + INTERVAL_MS, sorted(self._log.partners())
         if self._partners:
             partner = self._partners.pop()
             days = sorted(self._find_billed_days(partner))
@@ -72,9 +71,9 @@ class DayDropper:
         query = """SELECT day FROM book.closed_day ANTI JOIN book.dropped_day USING (partner, day)
             WHERE partner = ? AND day < ?"""
         days = self._tables.fetch_rows(query, [partner, self._first_kept()])
-        if not days or self._settlement.find_damage(partner) is not None:
+        if not days or self._log.find_damage(partner) is not None:
             return
-        account = AccountState(self._settlement, self._tables, partner, 0)
+        account = self._log.open_state(self._tables, partner, 0)
         if not account.is_synced or draft_statement(account.books, None, Basis(account.own)).entries:
             return
         start_ms = account.calendar.start_ms

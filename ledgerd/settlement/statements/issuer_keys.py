@@ -23,8 +23,8 @@ from ledgerd.audit.statements.signature import founding_keys
 from ledgerd.carrier.directory import ChainKeys
 from ledgerd.remote.exported_chain import open_export
 from ledgerd.runtime.keyfile import read_key
+from ledgerd.settlement.messages.member_client import MemberClient
 from ledgerd.settlement.messages.own_journal import OwnJournal
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 
 FIRST_GENESIS_FILE: Final = "first-genesis"
 """In the journal of an account that began on another chain."""
@@ -71,8 +71,8 @@ def read_endorsements(journal: OwnJournal, genesis: Genesis, issuer: str, key: b
 class IssuerKeys:
     """The keys on this machine. Methods raise LedgerError."""
 
-    def __init__(self, settlement: SettlementClient, govern_key: Path | None) -> None:
-        self._settlement, self._govern_key = settlement, govern_key
+    def __init__(self, client: MemberClient, govern_key: Path | None) -> None:
+        self._client, self._govern_key = client, govern_key
         self._genesis: Genesis | None = None
         self._endorsed: dict[Path, list[bytes]] = {}
         """For each account, the keys that were active when it was last checked."""
@@ -80,7 +80,7 @@ class IssuerKeys:
     def genesis_of(self, journal: OwnJournal) -> Genesis:
         """Return the genesis in an account's statements."""
         if self._genesis is None:
-            signer = self._settlement.signer
+            signer = self._client.signer
             with open_export(signer.clients[0], 1 + signer.get("/v1/head")["final"]["height"]) as source:
                 self._genesis = decode(source.genesis() or b"", Genesis)
         return read_first_genesis(journal) or self._genesis
@@ -89,8 +89,8 @@ class IssuerKeys:
         """Endorse all our keys, so that a standby or a successor can sign once this machine's keys are gone."""
         if not journals:
             return
-        issuer = self._settlement.member_id
-        keys = self._settlement.signer.get(f"/v1/keys?member_id={issuer}")["keys"]
+        issuer = self._client.member_id
+        keys = self._client.signer.get(f"/v1/keys?member_id={issuer}")["keys"]
         active = [bytes.fromhex(key["public_key"]) for key in keys if key["standing"] == "active"]
         for journal in journals:
             if self._endorsed.get(journal.path) != active:
@@ -100,18 +100,18 @@ class IssuerKeys:
     def prove_submit_key(self, journal: OwnJournal) -> list[Endorsement]:
         """Return the endorsements for a statement's manifest."""
         self.endorse_active_keys([journal])
-        key = self._settlement.submit_signer.key.public_key
-        endorsements = read_endorsements(journal, self.genesis_of(journal), self._settlement.member_id, key)
+        key = self._client.submit_signer.key.public_key
+        endorsements = read_endorsements(journal, self.genesis_of(journal), self._client.member_id, key)
         if endorsements is None:
             what = "cannot prove the signing key, because none of the earlier keys is on this machine"
             raise ConfigError(what, hint="Put the governance key in the carrier's directory, and retry")
         return endorsements
 
     def _read_signers(self) -> list[PrivateKey]:
-        signers = [self._settlement.submit_signer.key]
+        signers = [self._client.submit_signer.key]
         # The node may run elsewhere, and the governance key may be offline.
         with suppress(LedgerError):
-            signers.append(ChainKeys.read(self._settlement.folder.parent).node)
+            signers.append(ChainKeys.read(self._client.folder.parent).node)
         if self._govern_key is not None:
             with suppress(LedgerError):
                 signers.append(read_key(self._govern_key, is_dev=False))

@@ -22,7 +22,7 @@ from ledgerd.settlement.calls.account_calls import days_sql, text_sql, units_sql
 from ledgerd.settlement.calls.call_database import CallDatabase, DatabaseReader
 from ledgerd.settlement.calls.partner_terms import PartnerTerms, TermsChange
 from ledgerd.settlement.messages.account_messages import SHIFT_DAYS
-from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.statements.account_log import AccountLog
 from ledgerd.settlement.statements.account_views import read_history
 
 
@@ -69,8 +69,8 @@ class _Account:
 class OwnCallCounter:
     """Counts our calls, and keeps the result for each day until its calls change. Any thread can use it."""
 
-    def __init__(self, settlement: SettlementClient, tables: CallDatabase) -> None:
-        self._settlement, self._tables = settlement, tables
+    def __init__(self, log: AccountLog, tables: CallDatabase) -> None:
+        self._log, self._tables = log, tables
         self._accounts: dict[str, _Account] = {}
         self._lock = Lock()
 
@@ -80,7 +80,7 @@ class OwnCallCounter:
         for each in terms:
             changes[each.partner] += each.changes
         with self._lock:
-            versions, revisions = self._tables.read_versions(), self._settlement.revisions()
+            versions, revisions = self._tables.read_versions(), self._log.revisions()
             with self._tables.snapshot() as tables:
                 unknown = defaultdict[Days, list[str]](list)
                 for partner, own in changes.items():
@@ -105,9 +105,9 @@ class OwnCallCounter:
                 if not change.is_rate and change.last_day is not None
                 for day in range(change.first_day - 1, change.last_day + 2)
             }
-            is_readable = self._settlement.find_damage(partner) is None
-            agreed = read_history(self._settlement, partner, tables).agreed if is_readable else []
-            books = Books(member_index(self._settlement.member_id, partner), statements=agreed)
+            is_readable = self._log.find_damage(partner) is None
+            agreed = read_history(self._log, partner, tables).agreed if is_readable else []
+            books = Books(member_index(self._log.member_id, partner), statements=agreed)
             account = self._accounts[partner] = _Account(state if is_readable else None, books, corrected)
         return account
 

@@ -16,7 +16,7 @@ from ledgerd.cli import ledgerctl
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.mail_findings import examine_mail
 from ledgerd.doctor.service_findings import examine_service
-from ledgerd.settlement.service.follower import SettlementFollower
+from ledgerd.settlement.service.follower import AccountFollower
 from tests.carrier_kit import make_carrier
 from tests.integration.service.billing_model import Call
 from tests.integration.service.mail_kit import BILLING, FINANCE, SmtpServer, webhook
@@ -98,7 +98,7 @@ def test_each_event_is_sent_once_despite_an_outage_and_restarts(tmp_path, monkey
     monkeypatch.setattr("ledgerd.programs.settlement_service.DISPUTE_INTERVAL_S", 0.5)
     monkeypatch.setattr("ledgerd.carrier_service.overview.FIRST_READING_S", 3_600)
     rounds = count_calls(monkeypatch, Notifier, "_check_summary")
-    reads = count_calls(monkeypatch, SettlementFollower, "read_money")
+    reads = count_calls(monkeypatch, AccountFollower, "read_money")
     pair, smtp, day = TwoServices(tmp_path, monkeypatch), SmtpServer(tmp_path), str(TODAY - timedelta(5))
     alpha, beta = pair.both
     settlement = {"wait": 1, "webhook_file": str(tmp_path / "hook")}

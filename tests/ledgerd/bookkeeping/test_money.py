@@ -23,8 +23,8 @@ from ledgerd.bookkeeping.positions import find_tasks, sum_days, sum_positions
 from ledgerd.bookkeeping.requests import PaymentRequest
 from ledgerd.bookkeeping.table_files import render_csv, render_workbook
 from ledgerd.settlement.calls import call_sums
-from ledgerd.settlement.service import account_money, account_reader
-from ledgerd.settlement.statements.account_state import open_account
+from ledgerd.settlement.service import account_money
+from ledgerd.settlement.statements.account_log import open_account
 from tests.ledgerd.bookkeeping.kit import Books
 from tests.ledgerd.settlement.accounts import steps
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck
@@ -165,7 +165,7 @@ def check_shared_reading(pair, monkeypatch):
     assert steps.account(pair, alpha) == alpha.service.accounts.read_accounts(["beta"])[0]
     before = compute_in_full()
     with monkeypatch.context() as patch:
-        patch.setattr(account_reader, "AccountState", None)
+        patch.setattr(alpha.client, "open_state", None)
         assert alpha.service.read_money(len(pair.chain.blocks), 0) == before
     alpha.service.accounts.read_accounts(["beta"])
     height = len(pair.chain.blocks)

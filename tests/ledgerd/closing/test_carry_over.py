@@ -23,8 +23,9 @@ from ledgerd.settlement.accounts.lines import balances
 from ledgerd.settlement.accounts.views import Approval
 from ledgerd.settlement.disputes.notes import answer_note
 from ledgerd.settlement.history.note_history import read_notes
-from ledgerd.settlement.statements.account_state import open_account
-from ledgerd.settlement.statements.statements import agree_to_statement, send_statement
+from ledgerd.settlement.statements.account_log import open_account
+from ledgerd.settlement.statements.approval import agree_to_statement
+from ledgerd.settlement.statements.statements import send_statement
 from ledgerd.vault.private_parts import PrivateView
 from tests.ledgerd.settlement import carriers_kit
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck

@@ -7,7 +7,8 @@ from typer.testing import CliRunner
 from ledgerd.cli import ledgerctl
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.settlement.disputes.corrections import RecordChange, send_corrections
-from ledgerd.settlement.statements.statements import Approval, agree_to_statement, send_statement
+from ledgerd.settlement.statements.approval import agree_to_statement
+from ledgerd.settlement.statements.statements import Approval, send_statement
 from tests.carrier_kit import make_carrier
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carrier, Carriers, at, deck
 

@@ -39,13 +39,14 @@ from ledger.transaction import Kind, Transaction, make_transaction, tx_id_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
+from ledgerd.programs.settlement_settings import SettleSettings, open_follower
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.remote import ApiFault
 from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter
 from ledgerd.settlement.messages.agreement_terms import Rounding, Terms
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.messages.terms import PriceRow, price_list_digest
 from ledgerd.settlement.service import follower, reassignment
+from ledgerd.settlement.statements.own_accounts_view import open_accounts
 from ledgerd.vault.call_destinations import find_destinations, parse_query
 from ledgerd.vault.vault import RoutedRecords
 from tests.ledger.ledger_samples import CHAIN_ID, GENESIS, GENESIS_MS, make_record
@@ -181,7 +182,7 @@ class Carrier:
         self.name, self.partner = name, NAMES[name == NAMES[0]]
         self.chain, self.folder, self._secret = chain, folder, secret or name.encode().ljust(32)
         signer = _Submitter([chain], _KEYS[name], chain_id=CHAIN_ID, member_id=name)
-        self.client = SettlementClient(signer, signer, folder, self._secret)
+        self.client = open_accounts(signer, signer, folder, self._secret)
         self.vault: dict[bytes, str] = {}
         self.call_ids: dict[bytes, str] = {}
         self.routes: dict[bytes, str] = {}
@@ -189,8 +190,7 @@ class Carrier:
         self._start()
 
     def _start(self) -> None:
-        settings = follower.SettleSettings(self.client, self.folder, [self], WAIT_MS)
-        self.service = follower.SettlementFollower(settings)
+        self.service = open_follower(SettleSettings(self.client, self.folder, [self], WAIT_MS))
         self.tables = self.service.tables
 
     def restart(self, *, is_rebuilt: bool = False) -> None:
@@ -198,7 +198,7 @@ class Carrier:
         self.tables.close()
         if is_rebuilt:
             (self.folder / "calls.duckdb").unlink()
-        self.client = SettlementClient(self.client.signer, self.client.signer, self.folder, self._secret)
+        self.client = open_accounts(self.client.signer, self.client.signer, self.folder, self._secret)
         self._start()
 
     def restart_agent(self) -> None:

@@ -15,7 +15,8 @@ from ledgerd.settlement.disputes.disputes import answer_dispute, open_dispute
 from ledgerd.settlement.service.call_price_sender import CallPriceSender
 from ledgerd.settlement.service.statement_files import write_calls_csv
 from ledgerd.settlement.statements.account_views import find_agreed, iter_posted_calls, read_account, review_statement
-from ledgerd.settlement.statements.statements import agree_to_statement, send_statement
+from ledgerd.settlement.statements.approval import agree_to_statement
+from ledgerd.settlement.statements.statements import send_statement
 from tests.ledgerd.settlement.carriers_kit import Carrier, Carriers
 
 

@@ -21,9 +21,10 @@ from ledgerd.settlement.disputes.notes import answer_note, propose_note
 from ledgerd.settlement.messages.balance import balance_document
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.reassignment import find_reassignable, send_reassignment
-from ledgerd.settlement.statements.account_state import open_account
+from ledgerd.settlement.statements.account_log import open_account
 from ledgerd.settlement.statements.account_views import iter_posted_calls
-from ledgerd.settlement.statements.statements import Obstructed, StatementMismatch, send_statement
+from ledgerd.settlement.statements.refusals import Obstructed, StatementMismatch
+from ledgerd.settlement.statements.statements import send_statement
 from tests.ledgerd.settlement.accounts.kit import start_with
 from tests.ledgerd.settlement.accounts.steps import (
     account,

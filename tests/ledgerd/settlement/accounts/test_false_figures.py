@@ -23,7 +23,7 @@ from ledgerd.settlement.accounts.obstacles import Threshold, find_unconfirmed
 from ledgerd.settlement.accounts.posting import draft_statement
 from ledgerd.settlement.agreements.reference_key_deletion import request_reference_key_deletion
 from ledgerd.settlement.statements import statements
-from ledgerd.settlement.statements.statements import Obstructed
+from ledgerd.settlement.statements.refusals import Obstructed
 from tests.ledgerd.settlement.accounts.steps import account, adjustments, agree, claim, review, send, settle
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck
 

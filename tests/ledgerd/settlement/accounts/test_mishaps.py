@@ -6,7 +6,8 @@ import pytest
 
 from ledger.errors import LedgerError
 from ledgerd.settlement.disputes.corrections import RecordChange
-from ledgerd.settlement.statements.statements import Obstructed, signed_step
+from ledgerd.settlement.statements.refusals import Obstructed
+from ledgerd.settlement.statements.statement_messages import signed_step
 from tests.ledgerd.settlement.accounts.steps import (
     account,
     adjustments,

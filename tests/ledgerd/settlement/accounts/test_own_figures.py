@@ -14,7 +14,7 @@ from ledgerd.rating.periods import parse_period_days
 from ledgerd.settlement.accounts.lines import describe_payments
 from ledgerd.settlement.accounts.tolerated import Tolerated
 from ledgerd.settlement.accounts.views import StatementReview
-from ledgerd.settlement.agreements.agreed_terms import read_agreed_terms
+from ledgerd.settlement.agreements.terms_reader import read_agreed_terms
 from ledgerd.settlement.calls.overview import CallQuery, read_differences, read_partner_differences
 from ledgerd.settlement.disputes.corrections import RecordChange
 from ledgerd.settlement.disputes.disputes import open_dispute
@@ -22,7 +22,7 @@ from ledgerd.settlement.disputes.time_shifts import ShiftRequest, send_shift
 from ledgerd.settlement.messages.terms import PriceRow
 from ledgerd.settlement.statements.account_views import review_statement
 from ledgerd.settlement.statements.own_calls import OwnCallCounter
-from ledgerd.settlement.statements.statements import Obstructed
+from ledgerd.settlement.statements.refusals import Obstructed
 from tests.ledgerd.settlement.accounts.kit import start_with
 from tests.ledgerd.settlement.accounts.steps import account, agree, answer, claim, correct, review, send, settle, sync
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carrier, Carriers, Cdr, at, deck

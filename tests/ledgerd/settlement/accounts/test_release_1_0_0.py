@@ -25,7 +25,7 @@ from ledger.crypto import PrivateKey
 from ledger.errors import StoreDamaged
 from ledgerd.settlement.agreements.reference_key_deletion import delete_reference_keys
 from ledgerd.settlement.messages.balance import balance_document
-from ledgerd.settlement.statements.statements import Obstructed
+from ledgerd.settlement.statements.refusals import Obstructed
 from tests.ledgerd.settlement.accounts.steps import account, adjustments, agree, review, settle
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers
 

@@ -33,8 +33,10 @@ from ledgerd.settlement.disputes.disputes import answer_dispute, open_dispute, s
 from ledgerd.settlement.disputes.notes import answer_note, propose_note
 from ledgerd.settlement.messages.claims import Award, SignedAward, award_document_digest
 from ledgerd.settlement.messages.terms import PriceRow
-from ledgerd.settlement.statements.account_state import open_account
-from ledgerd.settlement.statements.statements import Obstructed, agree_to_statement, send_statement
+from ledgerd.settlement.statements.account_log import open_account
+from ledgerd.settlement.statements.approval import agree_to_statement
+from ledgerd.settlement.statements.refusals import Obstructed
+from ledgerd.settlement.statements.statements import send_statement
 from tests.ledger.ledger_samples import CHAIN_ID
 from tests.ledgerd.settlement.accounts.model import Call, Model
 from tests.ledgerd.settlement.accounts.steps import sync

@@ -12,7 +12,8 @@ from ledger.partner_references import ReferenceSecret
 from ledger.state.agreements import Offer
 from ledger.state.decision import KeySignature
 from ledger.state_entries import AgreementEntry, DisputeRules, OverdueOutcome
-from ledgerd.settlement.agreements.agreed_terms import AgreedTerms, read_agreed_terms, update_keys_and_read_terms
+from ledgerd.settlement.agreements.agreed_terms import AgreedTerms
+from ledgerd.settlement.agreements.terms_reader import read_agreed_terms, update_keys_and_read_terms
 from ledgerd.settlement.messages.agreement_terms import Rounding, Terms, terms_digest
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedOffer
 from ledgerd.settlement.messages.encrypted_messages import OfferWithTerms
@@ -32,14 +33,6 @@ class FakeClient:
     """What a node and the letters tell ``alba``."""
 
     member_id = "alba"
-
-    is_own_records = False
-
-    def find_damage(self, _partner):
-        return None
-
-    def journal_of(self, _partner):
-        return None
 
     def __init__(self, agreed: Terms, *sent: Terms, prices: dict[bytes, list[PriceRow]], number: int = 1) -> None:
         self._entry = AgreementEntry(number, 20_000, None, terms_digest(agreed), [bytes(33)] * 2, RULES)

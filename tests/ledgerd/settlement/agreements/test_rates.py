@@ -12,7 +12,6 @@ from ledgerd.settlement.agreements.rates import (
     describe_notice,
     draft_notice,
     list_notices,
-    read_agreements,
     send_notice,
 )
 from ledgerd.settlement.statements.account_views import review_statement
@@ -58,7 +57,7 @@ def test_both_carriers_bill_the_new_rate_from_its_day_also_after_a_rebuild(carri
     carriers.sync()
     send_notice(beta.client, draft(carriers, tmp_path / "rates.csv", "44,2.00,1/1,EUR\n44207,4.00,1/1,EUR"))
     carriers.sync()
-    details = describe_notice(alpha.tables, *list_notices(read_agreements(alpha.client)))
+    details = describe_notice(alpha.tables, *list_notices(alpha.client.list_terms()))
     assert (details.notice.increases, details.impact.before, details.impact.after) == (2, "1.00", "4.00")
 
     carriers.chain.now_ms = at(12)

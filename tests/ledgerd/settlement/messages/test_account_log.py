@@ -34,10 +34,9 @@ def test_each_second_is_billed_once_despite_late_calls_corrections_and_a_rebuild
     with pytest.raises(LedgerError, match=r"already|overlaps"):
         account.bill(2, 3)
     assert account.bill(3) == 11
-    log = account.alpha.client.log
-    periods = log.statements_with("beta")
-    assert [(each.first_day, each.last_day) for each in periods] == [days_of(day) for day in (1, 2, 3)]
-    assert {each.agreed for each in periods} == log.correspondence("beta").statements.keys()
+    history = account.alpha.client.read_statements("beta")
+    assert [each.days for each in history.agreed] == [days_of(day) for day in (1, 2, 3)]
+    assert [each.digest for each in history.agreed] == [sent.digest for sent in history.list_all()]
 
 
 def test_a_log_takes_only_the_steps_that_it_allows_and_only_with_its_partners(account):
@@ -46,7 +45,7 @@ def test_a_log_takes_only_the_steps_that_it_allows_and_only_with_its_partners(ac
     def outcome(step):
         return nullcontext() if client.allows(step) else pytest.raises(ConfigError, match="needs a response from beta")
 
-    assert client.log.steps == (set(Step) if isinstance(account, OnChain) else set())
+    assert client.steps == (set(Step) if isinstance(account, OnChain) else set())
     before = len(client.correspondence("beta").others)
     with outcome(Step.PROPOSE):
         propose_note(client, "beta", days_of(1), kind="credit", amount="1.00", comment="goodwill")

@@ -43,7 +43,6 @@ def test_any_damage_is_reported_and_prevents_closing_until_it_is_repaired(accoun
         ("beta", "terms and rates", getpass.getuser()),
         ("beta", "correction", "bob"),
         ("gamma", "terms and rates", getpass.getuser()),
-        ("beta", "statement", "ann"),
         ("beta", "closing", "ann"),
     ]
     beta, gamma, log = folder_of(account, "beta"), folder_of(account, "gamma"), account.home.books
@@ -82,8 +81,7 @@ def test_a_closing_that_was_lost_and_repeated_is_booked_once(account):
         return [period.cost for period in books.read().periods_in_force]
 
     assert booked_costs() == [8_000]
-    for name in ("00000003", "00000004"):
-        (folder_of(account, "beta") / name).unlink()
+    (folder_of(account, "beta") / "00000003").unlink()
     account.alpha.restart()
     with pytest.raises(StoreError, match="step 3 of the account with beta"):
         account.bill(1)
@@ -92,7 +90,7 @@ def test_a_closing_that_was_lost_and_repeated_is_booked_once(account):
     assert (account.bill(1), booked_costs(), list(examine_files(account.home))) == (80, [8_000], [])
 
 
-@pytest.mark.parametrize("kept_lines", [0, 4], ids=["written before there was a log", "crash before the last entry"])
+@pytest.mark.parametrize("kept_lines", [0, 3], ids=["written before there was a log", "crash before the last entry"])
 def test_the_service_enters_the_steps_that_the_log_lacks(account, kept_lines):
     expected, log = sorted(step[:2] for step in logged_steps(account)), account.home.books
     log.write_bytes(b"".join(log.read_bytes().splitlines(keepends=True)[:kept_lines]))

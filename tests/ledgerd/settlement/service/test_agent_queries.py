@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from ledger.errors import LedgerError
+from ledgerd.programs.settlement_settings import SettleSettings, open_follower
 from ledgerd.remote import ApiFault
-from ledgerd.settlement.service.follower import SettlementFollower, SettleSettings
 from tests.ledgerd.settlement.accounts.steps import settle
 from tests.ledgerd.settlement.carriers_kit import WAIT_MS, Carrier, Carriers, at, deck
 
@@ -18,7 +18,7 @@ PRICES = "SELECT price_ours::INT FROM book.call ORDER BY start"
 
 def restart_with(carrier: Carrier, *agents: object) -> None:
     carrier.tables.close()
-    carrier.service = SettlementFollower(SettleSettings(carrier.client, carrier.folder, agents, WAIT_MS))
+    carrier.service = open_follower(SettleSettings(carrier.client, carrier.folder, agents, WAIT_MS))
     carrier.tables = carrier.service.tables
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import cast
 
-from ledgerd.settlement.agreements.agreed_terms import find_reported_prices
+from ledgerd.settlement.agreements.terms_reader import find_reported_prices
 from ledgerd.settlement.calls.difference_totals import read_balances_by_partner
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedMessage
 from ledgerd.settlement.messages.encrypted_messages import MessageContents

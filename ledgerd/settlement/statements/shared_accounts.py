@@ -1,0 +1,89 @@
+"""The accounts with the other members of a chain, whose steps are their messages and transactions.
+
+Source: docs/settle/partners.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+
+from msgspec.structs import replace
+
+from ledger.partner_references import ReferenceSecret
+from ledger.state.agreements import pair_of
+from ledgerd.settlement.agreements.agreed_terms import AgreedTerms
+from ledgerd.settlement.agreements.terms_reader import read_agreed_terms, update_keys_and_read_terms
+from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.calls.partner_records import ChainEvent
+from ledgerd.settlement.history.correction_history import CorrectionHistory
+from ledgerd.settlement.history.shared_corrections import SharedCorrections
+from ledgerd.settlement.history.shared_statements import SharedStatements
+from ledgerd.settlement.history.statement_history import StatementHistory
+from ledgerd.settlement.messages.account_log import step_not_allowed
+from ledgerd.settlement.messages.account_messages import Correction, CorrectionKind
+from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.own_journal import OwnJournal
+from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.statements.account_log import AccountLog, open_account
+from ledgerd.settlement.statements.account_state import AccountState
+from ledgerd.settlement.statements.shared_state import SharedAccountState
+
+
+class SharedAccounts(SettlementClient, AccountLog):
+    """A settlement client that also reads its accounts for billing."""
+
+    def read_terms(self, links: Sequence[ReferenceSecret], events: Sequence[ChainEvent] = ()) -> AgreedTerms:
+        """Return the terms of the agreements whose link keys are in ``links``."""
+        return read_agreed_terms(self, links, events)
+
+    def refresh_terms(self, events: Sequence[ChainEvent]) -> tuple[list[ReferenceSecret], AgreedTerms]:
+        """Derive the link keys of new agreements; return all link keys, and their terms."""
+        return update_keys_and_read_terms(self, events)
+
+    def read_statements(self, partner: str, events: Sequence[ChainEvent] = ()) -> StatementHistory:
+        """Return the statements of both carriers. events: for those that the chain's state no longer has."""
+        periods = self.statements_with(partner)
+        return SharedStatements(pair_of(self.member_id, partner), self.correspondence(partner), periods, events)
+
+    def read_corrections(self, partner: str) -> CorrectionHistory:
+        """Return the corrections of both carriers."""
+        return SharedCorrections(self.member_id, partner, self.correspondence(partner))
+
+    def add_corrections(self, partner: str, corrections: Sequence[Correction]) -> list[bytes]:
+        """Send corrections to a partner, and return their IDs once they are final."""
+        return self.send_messages(partner, [MessageContents(account=_as_sent(each)) for each in corrections])
+
+    def open_state(self, tables: DatabaseReader, partner: str, final_height: int) -> AccountState:
+        """Return an account with its final messages, and the calls of a snapshot."""
+        return SharedAccountState(self, tables, partner, final_height)
+
+    def changing(self, partner: str) -> AbstractContextManager[None]:  # noqa: ARG002
+        """Return no lock, because the chain orders the steps."""
+        return nullcontext()
+
+    def revisions(self) -> dict[str, int]:
+        """Return nothing, because the chain has all steps."""
+        return {}
+
+    def journal_of(self, partner: str) -> OwnJournal | None:  # noqa: ARG002
+        """Return None."""
+        return None
+
+
+def _as_sent(correction: Correction) -> Correction:
+    """Return a correction for a partner. The protocol requires 0 where a journal keeps a withdrawn call's duration."""
+    if correction.kind is not CorrectionKind.WITHDRAW:
+        return correction
+    return replace(correction, records=[replace(record, value=0) for record in correction.records])
+
+
+@contextmanager
+def open_shared_account(
+    settlement: SharedAccounts, tables: DatabaseReader, partner: str
+) -> Iterator[SharedAccountState]:
+    """Like ``open_account``, for a step that needs the partner. Raises ConfigError for an own account."""
+    with open_account(settlement, tables, partner) as account:
+        if not isinstance(account, SharedAccountState):
+            raise step_not_allowed(partner)
+        yield account

@@ -1,0 +1,62 @@
+"""Makes the messages that accompany a statement to a partner: prices that it lacks, and who signed.
+
+Source: docs/settle/balances.md, "Agree on a balance".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import chain, islice
+from typing import Any, Final, cast
+
+from ledgerd.rating.periods import Days
+from ledgerd.rating.schedule.rates import INCOMING
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.accounts.entries import member_index, other_side
+from ledgerd.settlement.agreements.terms_reader import find_reported_prices
+from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.settlement.calls.disputed_calls import iter_calls_unknown_to_partner
+from ledgerd.settlement.messages.account_messages import (
+    clean_actor,
+)
+from ledgerd.settlement.messages.claims import CallList, split_for_messages
+from ledgerd.settlement.messages.comments import normalize_comment
+from ledgerd.settlement.messages.correspondence import Correspondence
+from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.partner_messages import SignedStep
+
+PRICE_MESSAGES_MAX: Final = 256
+"""Largest number of messages with prices before a statement; each has about 700 calls."""
+MESSAGE_CALLS_MAX: Final = 1_000
+
+
+def signed_step(subject: bytes, step: str, actor: str, overrides: Sequence[str] = ()) -> MessageContents:
+    """Return the message that records who takes a step."""
+    accepted = [normalize_comment(text) for text in overrides]
+    return MessageContents(account=SignedStep(subject, cast("Any", step), clean_actor(actor), now_ms(), accepted))
+
+
+def list_unreported_prices(
+    tables: DatabaseReader, own: str, partner: str, read_mail: Callable[[], Correspondence], days: Days
+) -> list[MessageContents]:
+    """Return messages with the destination and price of the calls whose called number the partner does not know.
+
+    Calls are left out that the partner already has with their present price and direction. The most expensive come
+    first, and no more than fit into PRICE_MESSAGES_MAX messages: the others follow once those have been sent.
+    """
+    side = member_index(own, partner)
+    unknown = iter_calls_unknown_to_partner(tables, partner, days, own=side)
+    if (first := next(unknown, None)) is None:
+        return []
+    reported = {
+        one.place: (one.units, other_side(side) if one.direction == INCOMING else side)
+        for one in find_reported_prices(partner, own, read_mail())
+    }
+    unreported = (
+        call
+        for call in chain([first], unknown)
+        if (record := call.sides[side]) is not None
+        and reported.get(record.record_place) != (record.amount, call.charged_by)
+    )
+    calls = list(islice(unreported, PRICE_MESSAGES_MAX * MESSAGE_CALLS_MAX))
+    return [MessageContents(calls=CallList(part)) for part in split_for_messages(calls) if part]
