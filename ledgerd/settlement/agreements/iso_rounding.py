@@ -6,9 +6,9 @@ Source: docs/spec/protocol.md, "Accounts".
 from __future__ import annotations
 
 from ledgerd.rating.currencies import has_unusual_places
-from ledgerd.settlement.messages.account_messages import IsoSupport
 from ledgerd.settlement.messages.correspondence import Correspondence
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.partner_messages import IsoSupport
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 
 
@@ -17,8 +17,8 @@ def _supporters(mail: Correspondence) -> set[str]:
 
 
 def is_iso_agreed(mail: Correspondence) -> bool:
-    """Return whether everyone who signs the account's statements supports ISO 4217 decimals."""
-    return mail.is_own_records or len(_supporters(mail)) == 2
+    """Return whether both carriers support ISO 4217 decimals."""
+    return len(_supporters(mail)) == 2
 
 
 def must_announce_iso(own: str, mail: Correspondence) -> bool:
