@@ -44,16 +44,16 @@ from ledgerd.config.options import (
 )
 from ledgerd.http.local_api import LocalApi
 from ledgerd.programs.ledger_agent import MIB, read_join_timeouts
+from ledgerd.programs.settlement_settings import SettleSettings
 from ledgerd.rating.money import format_amount, parse_amount
 from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.runtime.spelling import suggest_name
 from ledgerd.settlement.messages.account_log import Step
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.alert_texts import AlertDelivery
 from ledgerd.settlement.service.alerts import Webhook, read_webhook
-from ledgerd.settlement.service.follower import SettleSettings
 from ledgerd.settlement.service.timestamping import TimestampAuthority
+from ledgerd.settlement.statements.own_accounts_view import open_accounts
 from ledgerd.vault.reference_secrets import read_reference_secrets
 
 SETTLEMENT_POLL_S: Final = 10.0
@@ -225,7 +225,7 @@ def settlement_settings(chain: Chain, node: Client, *, outbox: MailOutbox | None
         [node], keys.submit, chain_id=chain_id_of(chain.read_genesis()), member_id=carrier.name
     )
     limit = options.alert_over and format_amount(parse_amount(options.alert_over, f"{where}.alert_over"))
-    settlement = SettlementClient(signer, signer, chain.settlement, keys.secret)
+    settlement = open_accounts(signer, signer, chain.settlement, keys.secret)
     return SettleSettings(
         settlement=settlement,
         folder=chain.settlement,

@@ -41,7 +41,7 @@ from ledgerd.rating.schedule.stored_rates import StoredRates
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.agreements.deck_terms import describe_rounding
-from ledgerd.settlement.agreements.proposal import parse_day
+from ledgerd.settlement.agreements.entered_terms import parse_day
 from ledgerd.settlement.messages.file_errors import errors_about
 from ledgerd.tables.guesses import Guess
 

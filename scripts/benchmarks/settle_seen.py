@@ -27,8 +27,9 @@ from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import new_token, read_key, read_secret, read_tokens
+from ledgerd.settlement.messages.agreement_terms import Rounding, Terms
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.terms import PriceRow, Rounding, Terms, price_list_digest
+from ledgerd.settlement.messages.terms import PriceRow, price_list_digest
 from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 from ledgerd.setup.cluster import ClusterAgent, ClusterNode, add_agent, make_cluster
 from ledgerd.setup.local_processes import LocalAgent, LocalNode, LocalProcess, LocalSettlement, stop_all

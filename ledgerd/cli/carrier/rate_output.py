@@ -17,7 +17,7 @@ from ledgerd.rating.decks.deck_questions import describe_answers
 from ledgerd.rating.schedule.rates import OUTGOING, Tariff
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.count_format import format_count
-from ledgerd.settlement.agreements.rates import RateView
+from ledgerd.settlement.agreements.rate_views import RateView
 from ledgerd.tables.time_columns import format_utc
 
 CHANGES_PRINTED_MAX = 20
