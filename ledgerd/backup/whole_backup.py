@@ -14,6 +14,7 @@ from itertools import groupby
 from pathlib import Path, PurePosixPath
 from typing import IO
 
+from ledger.genesis import genesis_from_json
 from ledger.storage.durable_files import store_error_of
 from ledgerd.backup.backup import copy_source, finish_store, mark_gaps, restore_rows, restoring, write_member
 from ledgerd.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter
@@ -46,8 +47,7 @@ def write_whole_backup(
             copy.unlink()
     skipped = set[Path | None]()
     for directory in (*found.agents, *found.nodes):
-        # No peer has a closed chain.
-        is_whole = with_chain or (directory / CLOSED_FILE).exists()
+        is_whole = with_chain or _has_no_peer(directory)
         skipped.add(_copy_service(writer, found, directory, with_chain=is_whole))
         if not is_whole:
             # A node does not create its store among other files, and learns what these have again.
@@ -65,6 +65,14 @@ def write_whole_backup(
             with suppress(FileNotFoundError):
                 _copy_file(writer, path, f"{found.name_of(path.parent)}/{path.name}")
     writer.finish()
+
+
+def _has_no_peer(directory: Path) -> bool:
+    """Return whether a node's chain is closed, or is a carrier's chain that it founded alone. Raises OSError."""
+    if (directory / CLOSED_FILE).exists():
+        return True
+    is_of_carrier = directory.with_name("chain.toml").exists()
+    return is_of_carrier and len(genesis_from_json(directory.with_name("genesis.json").read_bytes()).members) == 1
 
 
 def _copy_file(writer: BackupWriter, path: Path, name: str) -> None:
