@@ -20,6 +20,7 @@ from ledger.errors import StoreLocked
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.building.build_results import content_hash_input
 from ledgerd.agent.call_counts import DELIVERED, read_call_counts
+from ledgerd.agent.routing.overlaps.erased_sides import ErasedSides
 from ledgerd.agent.routing.shared_vaults import shared_vault
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.cdr.account_tags import commitment_in_account
@@ -43,6 +44,8 @@ class ChainVault(NamedTuple):
     """Those of the carrier's chain, where a record's key depends on its account."""
     is_spooling: Callable[[], bool] = bool
     """Returns whether the chain has calls that are not in its vault yet."""
+    read_transaction: Callable[[bytes], bytes | None] = lambda _tx_id: None
+    """Returns an encoded transaction if the chain runs and its node has it. Raises StoreError."""
 
     @property
     def exists(self) -> bool:
@@ -71,6 +74,7 @@ class ChainVaults:
     Attributes:
         by_chain: the present state of each.
         unread: the chains whose calls the router has forgotten, each with the time at which it noticed that.
+        erased: the sides of those calls whose CDRs the chains no longer had.
     """
 
     def __init__(self, own: Vault, by_chain: Mapping[str, ChainVault], *, counted_since_ms: int, now_ms: int) -> None:
@@ -85,17 +89,27 @@ class ChainVaults:
         self._beginning = msgspec.json.decode(stored, type=_Beginning)
         self._earlier_by_day: dict[int, frozenset[str]] = {}
         self.unread: Mapping[str, int] = {}
+        self.erased = ErasedSides(own, now_ms)
 
     def earlier_chains(self, call: SourceCall) -> frozenset[str]:
         """Return the chains that may have a call although the router does not remember it. Raises StoreError."""
         chains = self._chains_before_beginning(call)
+        if with_erased := self.erased.chains_near(call.setup_ms):
+            chains = chains.union(with_erased)
         if self.unread:
             return chains.union(chain for chain, noticed_ms in self.unread.items() if call.setup_ms < noticed_ms)
         return chains
 
-    def is_counted(self, call: SourceCall) -> bool:
+    def remembered_chains(self, now_ms: int) -> list[str]:
+        """Return the chains that may have got calls since the router began to remember them. Raises StoreError."""
+        began_ms, earlier = self._beginning.time_ms, self._beginning.chains
+        counts = read_call_counts(self._own, 0, now_ms // DAY_MS) if earlier else ()
+        unused = earlier - {count.chain for count in counts if count.changed_ms >= began_ms}
+        return [name for name, vault in self.by_chain.items() if vault.exists and name not in unused]
+
+    def is_counted(self, setup_ms: int) -> bool:
         """Return whether the router's counts of a call began together with its memory of it."""
-        return not self._beginning.chains or call.setup_ms >= self._beginning.time_ms
+        return not self._beginning.chains or setup_ms >= self._beginning.time_ms
 
     def _chains_before_beginning(self, call: SourceCall) -> frozenset[str]:
         chains, day = self._beginning.chains, call.setup_ms // DAY_MS

@@ -1,7 +1,8 @@
-"""Remembers calls again after the router's vault was lost or replaced with an older copy.
+"""Remembers calls again after the router's vault was lost, replaced with an older copy, or restored.
 
 The chains' vaults still have the CDR and the route of every record, so the fingerprints are computed from these, the
-newest first. Until a chain has been read, the calls that it may have are held.
+newest first. Of a record whose CDR was erased, only the times are remembered. Until a chain has been read, the calls
+that it may have are held.
 
 Source: docs/operate/troubleshooting.md, "A file is damaged".
 """
@@ -10,11 +11,15 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from ledger.cdr import CallRecord, read_records, talk_ms
+from ledger.codec import decode
 from ledger.errors import LedgerError
+from ledger.transaction import Transaction
 from ledgerd.agent import call_counts
 from ledgerd.agent.call_counts import CountChanges
 from ledgerd.agent.routing.call_ends import CallEnds
@@ -22,15 +27,18 @@ from ledgerd.agent.routing.chain_vaults import ChainVaults, open_vault
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.examination import ReadCall
 from ledgerd.agent.routing.fingerprints import make_fingerprints
+from ledgerd.agent.routing.overlaps.erased_sides import ErasedSide
 from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
 from ledgerd.agent.routing.sightings import Sighting, name_of
 from ledgerd.agent.routing.table import Delivery, RoutingTable
 from ledgerd.agent.routing.trunks import trunks_of_call
 from ledgerd.cdr.call_routes import CallRoute, decode_routes, talk_seconds
+from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.runtime.logs import get_log
-from ledgerd.vault.vault import NumberedRecord, Vault
+from ledgerd.runtime.spool_gap import read_gap
+from ledgerd.vault.vault import NumberedRecord, Vault, VaultRow
 
 STEP_RECORDS: Final = 1_000
 SPOOL_WAIT_MS: Final = 60_000
@@ -48,6 +56,13 @@ class _Side(NamedTuple):
 
     call: SourceCall
     route: CallRoute
+
+
+class _ErasedRecord(NamedTuple):
+    """A record whose CDR was erased, or can no longer be parsed."""
+
+    row: VaultRow
+    routes: tuple[CallRoute, ...]
 
 
 class _Progress(NamedTuple):
@@ -69,10 +84,22 @@ class ForgottenCalls:
 
     def __init__(self, own: Vault, vaults: ChainVaults, delivered: DeliveredCalls, recovery: CdrRecovery) -> None:
         self._own, self._vaults, self._delivered, self._recovery = own, vaults, delivered, recovery
+        self._notice_restore()
         with own.transaction() as db:
             db.execute(_SCHEMA)
             self._chains = {chain: _Progress(*row) for chain, *row in db.execute("SELECT * FROM forgotten")}
         self._publish()
+
+    def _notice_restore(self) -> None:
+        """Mark the chains once after a restore. A backup copies them after the router, and may be put back in part."""
+        if (gap := read_gap(self._own.directory.parent)) is None or gap.lost_file:
+            return
+        chains = self._vaults.remembered_chains(gap.until_ms)
+        with self._own.transaction() as db:
+            noted = db.execute("SELECT 1 FROM routing WHERE name = 'restored' AND value = ?", (gap.until_ms,))
+            if noted.fetchone() is None:
+                db.execute("INSERT OR REPLACE INTO routing VALUES ('restored', ?)", (gap.until_ms,))
+                mark_forgotten(db, chains, gap.until_ms)
 
     def _publish(self) -> None:
         self._vaults.unread = {chain: progress.noticed_ms for chain, progress in self._chains.items()}
@@ -105,28 +132,37 @@ class ForgottenCalls:
         if is_spooling and progress.next is None:
             return False
         records = vault.records_before(progress.next, STEP_RECORDS)
-        sides = list(self._read_sides(vault, records))
+        sides, erased_records = self._read_sides(vault, records)
         sightings, counts = self._find_forgotten(chain, sides, table, now_ms)
-        has_reached_known = bool(sides) and not sightings and records[0].number <= progress.newest
+        erased = list(_read_erased_sides(chain, erased_records, self._vaults.by_chain[chain].read_transaction))
+        newly_erased = self._select_forgotten(erased)
+        self._count_erased(newly_erased, counts)
+        is_all_known = bool(sides or erased) and not (sightings or newly_erased)
+        has_reached_known = is_all_known and records[0].number <= progress.newest
         is_finished = has_reached_known or not records
 
         def save(db: sqlite3.Connection) -> None:
             self._delivered.save(db, sightings, ())
+            self._vaults.erased.save(db, erased)
             counts.save(db, now_ms)
 
         self._save(chain, None if is_finished else progress._replace(next=records[-1].number), save)
         return True
 
-    def _read_sides(self, vault: Vault, records: Sequence[NumberedRecord]) -> Iterator[_Side]:
-        """Yield the call and the route of each record that has both; an erased one has no CDR."""
+    def _read_sides(self, vault: Vault, records: Sequence[NumberedRecord]) -> tuple[list[_Side], list[_ErasedRecord]]:
+        """Return the sides of the records that have a route and a CDR, and the records that have only a route."""
         rows, routes = vault.find_by_number(records), vault.routes_of([record.record_key for record in records])
-        for number, key, _ in records:
-            view = vault.private_view(key, number) if routes.get(key) else None
-            if view is None or "raw" not in view.fields:
-                continue
-            raw, call_id = view.fields["raw"].value, view.fields["call_id"].value
-            if call := self._recovery.recover_by_hash(raw, call_id, rows[key].content, vault.content_hash):
-                yield from (_Side(call, route) for route in decode_routes(routes[key]))
+        sides, erased = list[_Side](), list[_ErasedRecord]()
+        for number, key, _ in (record for record in records if routes.get(record.record_key)):
+            view, call = vault.private_view(key, number), None
+            if view is not None and "raw" in view.fields:
+                raw, call_id = view.fields["raw"].value, view.fields["call_id"].value
+                call = self._recovery.recover_by_hash(raw, call_id, rows[key].content, vault.content_hash)
+            if call is None:
+                erased.append(_ErasedRecord(rows[key], decode_routes(routes[key])))
+            else:
+                sides += (_Side(call, route) for route in decode_routes(routes[key]))
+        return sides, erased
 
     def _find_forgotten(
         self, chain: str, sides: Sequence[_Side], table: RoutingTable, now_ms: int
@@ -135,6 +171,8 @@ class ForgottenCalls:
         trunks = [trunks_of_call(side.call) for side in sides]
         cdrs = make_fingerprints(self._delivered.keys, [side.call for side in sides], trunks)
         known = self._delivered.find({cdr.key for cdr in cdrs}, {})
+        # A record may have been made from another CDR than the one that was counted, such as a corrected dead letter.
+        counted = {(each.cdr.key, name) for each in known.values() if each.cdr.is_answered for name in _partners(each)}
         ends, forgotten, counts = CallEnds(table, self._delivered.keys.cdrs), list[Sighting](), CountChanges()
         # ``ends`` recognises these by their identity, so they must outlive it.
         reads, deliveries = list[ReadCall](), list[Delivery]()
@@ -144,7 +182,7 @@ class ForgottenCalls:
             remembered = (pair for passage in sighting.passages for pair in ends.routes_in(passage, call))
             if any((route.partner, end.direction) == (stored.partner, direction) for route, end in remembered):
                 continue
-            if self._vaults.is_counted(call):
+            if self._vaults.is_counted(call.setup_ms) and (cdr.key, stored.partner) not in counted:
                 entered = call_counts.TRANSIT if sighting.passages else call_counts.RECEIVED
                 counts.add(entered, call.setup_ms, talk_seconds(call))
                 counts.add(call_counts.DELIVERED, call.setup_ms, talk_seconds(call), stored.partner, chain)
@@ -156,6 +194,29 @@ class ForgottenCalls:
             sighting.passages.append(passage)
             forgotten.append(Sighting(cdr, [passage]))
         return forgotten, counts
+
+    def _select_forgotten(self, sides: Sequence[ErasedSide]) -> list[ErasedSide]:
+        """Return the erased sides of which the router has neither the fingerprint nor the times."""
+        if not sides:
+            return []
+        slots, talks_ms = {side.setup_ms >> NUMBER_SLOT_BITS for side in sides}, str([side.talk_ms for side in sides])
+        keys = self._delivered.keys_in_slots(slots, "talk_ms IN (SELECT value FROM json_each(?))", [talks_ms])
+        sightings = self._delivered.find(keys, {}).values()
+        known = {(each.cdr.setup_ms, each.cdr.talk_ms, name) for each in sightings for name in _partners(each)}
+        return [
+            side
+            for side in sides
+            if (side.setup_ms, side.talk_ms, side.partner) not in known
+            and side not in self._vaults.erased.between(side.setup_ms, side.setup_ms)
+        ]
+
+    def _count_erased(self, sides: Iterable[ErasedSide], counts: CountChanges) -> None:
+        calls = set[tuple[int, int]]()
+        for side in (side for side in sides if self._vaults.is_counted(side.setup_ms)):
+            call, seconds = (side.setup_ms, side.talk_ms), -(-side.talk_ms // 1000)
+            counts.add(call_counts.TRANSIT if call in calls else call_counts.RECEIVED, side.setup_ms, seconds)
+            counts.add(call_counts.DELIVERED, side.setup_ms, seconds, side.partner, side.chain)
+            calls.add(call)
 
     def _save(
         self, chain: str, progress: _Progress | None, also: Callable[[sqlite3.Connection], None] | None = None
@@ -172,3 +233,31 @@ class ForgottenCalls:
         else:
             self._chains[chain] = progress
         self._publish()
+
+
+def _partners(sighting: Sighting) -> set[str]:
+    return {route.partner for passage in sighting.passages for route in passage.delivery.routes}
+
+
+def _read_erased_sides(
+    chain: str, records: Iterable[_ErasedRecord], read_transaction: Callable[[bytes], bytes | None]
+) -> Iterator[ErasedSide]:
+    """Yield the sides of the answered calls among some records, with the times that the chain has."""
+
+    @cache
+    def records_in(tx_id: bytes) -> list[CallRecord]:
+        encoded = read_transaction(tx_id)
+        return [] if encoded is None else read_records(decode(encoded, Transaction).items)
+
+    for row, routes in records:
+        in_transaction = records_in(row.tx_id) if row.tx_id is not None else []
+        if in_transaction and (record := in_transaction[row.index]).answer_ms:
+            for route in routes:
+                yield ErasedSide(
+                    setup_ms=record.setup_ms,
+                    ring_s=round((record.answer_ms - record.setup_ms) / 1000),
+                    talk_ms=talk_ms(record),
+                    partner=route.partner,
+                    direction=route.direction(record.leg),
+                    chain=chain,
+                )

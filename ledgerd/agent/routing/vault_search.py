@@ -16,7 +16,7 @@ from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import trunks_of_call
 from ledgerd.cdr.call_routes import CallRoute
 from ledgerd.cdr.identity.fingerprint import Fingerprint
-from ledgerd.cdr.identity.same_call import is_copy
+from ledgerd.cdr.identity.same_call import Doubt, is_copy
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 Recover = Callable[[bytes, Callable[[SourceCall], bool]], object | None]
@@ -28,6 +28,7 @@ class VaultSearch:
 
     Attributes:
         recorded: the routes of each call's records.
+        doubts: about the calls that may be ones whose CDRs were erased.
         undecided: the calls that may be in a vault which could not be searched.
         unreadable: why that was so, by chain.
     """
@@ -35,6 +36,7 @@ class VaultSearch:
     def __init__(self, vaults: ChainVaults, recover: Recover, keys: FingerprintKeys, ends: CallEnds) -> None:
         self._vaults, self._recover, self._keys, self._ends = vaults, recover, keys, ends
         self.recorded: dict[int, list[CallRoute]] = {}
+        self.doubts: dict[int, Doubt] = {}
         self.undecided: set[int] = set()
         self.unreadable: dict[str, str] = {}
 
@@ -50,6 +52,9 @@ class VaultSearch:
             for side in sides:
                 if side.routes and (not side.other_cdr or self._is_copy_of_record(read, cdr, side)):
                     self.recorded.setdefault(index, []).extend(side.routes)
+            ends = zip((route.partner for route in read.route.routes), read.route.directions, strict=True)
+            if (doubt := self._vaults.erased.find_doubt(cdr, ends)) is not None:
+                self.doubts[index] = doubt
 
     def _is_copy_of_record(self, read: ReadCall, cdr: Fingerprint, side: RecordedSide) -> bool:
         def partners(routes: Iterable[CallRoute]) -> set[tuple[str, str]]:

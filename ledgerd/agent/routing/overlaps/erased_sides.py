@@ -1,0 +1,81 @@
+"""Remembers the recorded sides whose CDRs are gone, so that their fingerprints cannot be computed again.
+
+Only the partner and the times of such a side are known, and these are public in its record. That does not prove that a
+CDR describes it, so a person decides.
+
+Source: docs/operate/troubleshooting.md, "A file is damaged".
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Collection, Iterable
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from ledgerd.agent.routing.delivered_calls import KEEP_MS
+from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, Fingerprint
+from ledgerd.cdr.identity.same_call import NEAR_MS, Doubt, Verdict, are_equally_long, are_simultaneous
+from ledgerd.vault.vault import Vault
+
+_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS erased_side (
+    setup_ms INTEGER, ring_s INTEGER, talk_ms INTEGER, partner TEXT, direction TEXT, chain TEXT,
+    PRIMARY KEY (setup_ms, ring_s, talk_ms, partner, direction, chain)
+) WITHOUT ROWID"""
+
+
+class ErasedSide(NamedTuple):
+    """One side of an answered call."""
+
+    setup_ms: int
+    ring_s: int
+    talk_ms: int
+    partner: str
+    direction: str
+    chain: str
+
+
+class ErasedSides:
+    """The sides in the router's vault. Methods block, and raise StoreError."""
+
+    def __init__(self, vault: Vault, now_ms: int) -> None:
+        self._vault, self._chains_by_slot = vault, dict[int, set[str]]()
+        with vault.transaction() as db:
+            db.execute(_SCHEMA)
+            db.execute("DELETE FROM erased_side WHERE setup_ms < ?", (now_ms - KEEP_MS,))
+            for slot, chain in db.execute("SELECT DISTINCT setup_ms >> ?, chain FROM erased_side", (NUMBER_SLOT_BITS,)):
+                self._add_slot(slot, chain)
+
+    def _add_slot(self, slot: int, chain: str) -> None:
+        for near in (slot - 1, slot, slot + 1):
+            self._chains_by_slot.setdefault(near, set()).add(chain)
+
+    def save(self, db: sqlite3.Connection, sides: Collection[ErasedSide]) -> None:
+        """Add sides in the open transaction of ``db``."""
+        db.executemany("INSERT OR IGNORE INTO erased_side VALUES (?, ?, ?, ?, ?, ?)", sides)
+        for side in sides:
+            self._add_slot(side.setup_ms >> NUMBER_SLOT_BITS, side.chain)
+
+    def chains_near(self, setup_ms: int) -> Collection[str]:
+        """Return the chains that have such a side within minutes of a time. This reads nothing."""
+        return self._chains_by_slot.get(setup_ms >> NUMBER_SLOT_BITS, ())
+
+    def between(self, first_ms: int, last_ms: int) -> list[ErasedSide]:
+        """Return the sides that were set up within a span."""
+        with self._vault.read_connection() as db:
+            rows = db.execute("SELECT * FROM erased_side WHERE setup_ms BETWEEN ? AND ?", (first_ms, last_ms))
+            return list(map(ErasedSide._make, rows))
+
+    def find_doubt(self, cdr: Fingerprint, ends: Iterable[tuple[str, str]]) -> Doubt | None:
+        """Return the doubt about a CDR that may describe such a side. ends: its partners, each with its direction."""
+        if not (cdr.is_answered and self.chains_near(cdr.setup_ms)):
+            return None
+        own_ends = set(ends)
+        for side in self.between(cdr.setup_ms - NEAR_MS, cdr.setup_ms + NEAR_MS):
+            at_its_time = cdr.shifted(side.setup_ms - cdr.setup_ms)
+            earlier = replace(at_its_time, ring_s=side.ring_s, talk_ms=side.talk_ms)
+            is_alike = are_simultaneous(cdr, earlier) and are_equally_long(cdr, earlier)
+            if is_alike and (side.partner, side.direction) in own_ends:
+                return Doubt(Verdict.MISSING_NUMBER, cdr, earlier)
+        return None
