@@ -17,7 +17,7 @@ from ledgerd.backup.books_gap import REMEDY, read_books_gap
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.carrier.books_log import open_books_log
 from ledgerd.carrier.directory import Carrier, Chain
-from ledgerd.carrier.own_chains import keeps_own_accounts
+from ledgerd.carrier.own_chains import account_names, keeps_own_accounts
 from ledgerd.carrier.trunks_file import read_declared_trunks, read_trunks
 from ledgerd.config.options import load_agent_config
 from ledgerd.doctor.findings import Finding, bad, warn
@@ -29,7 +29,10 @@ from ledgerd.settlement.messages.logged_steps import check_no_account_is_lost
 from ledgerd.settlement.messages.own_accounts import OwnAccounts
 from ledgerd.vault.key_files import check_key_file_lengths
 
-RESTORE: Final = "Restore this file from your latest backup. See docs/operate/troubleshooting.md, A file is damaged"
+RESTORE: Final = (
+    "Restore this file from your latest backup, and repeat any later changes to it. See "
+    "docs/operate/troubleshooting.md, A file is damaged"
+)
 _SQLITE_HEAD: Final = b"SQLite format 3\0"
 
 _Checks = dict[Path, Callable[[], object]]
@@ -54,6 +57,7 @@ def examine_files(carrier: Carrier) -> Iterator[Finding]:
         except StoreDamaged as error:
             yield bad("files", str(error.where), error.summary(), error.hint)
     yield from _check_accounts(carrier)
+    yield from _check_link_keys(carrier.own_chain)
     yield from _check_watches(carrier)
     if (gap := read_books_gap(carrier.path)) is not None:
         yield warn("files", "books", f"may be incomplete {gap.interval}", f"{REMEDY} with ledgerctl books confirm")
@@ -156,6 +160,26 @@ def _check_accounts(carrier: Carrier) -> Iterator[Finding]:
             check()
         except LedgerError as error:
             yield bad("files", str(folder), f"{error.where}: {error.summary()}", error.hint or RESTORE)
+
+
+def _check_link_keys(chain: Chain) -> Iterator[Finding]:
+    """Yield a finding if an own account lacks its link key, of which no partner has a copy."""
+    try:
+        partners, secret = account_names(chain.settlement), read_secret(chain.member_secret)
+    except LedgerError:
+        return
+    try:
+        links = KeyStore(chain.settlement, secret).read_reference_keys()
+    except LedgerError as error:
+        yield damaged_file(chain.links, error)
+        return
+    if lost := set(partners).difference(link.member_id for link in links):
+        what = f"the link key of the account with {min(lost)} is missing, so its calls are not billed"
+        todo = (
+            "Restore this file from a backup that was made after you added the partner. Without one, restore the whole "
+            "directory. See docs/operate/upkeep.md, Backup and restore"
+        )
+        yield bad("files", str(chain.links), what, todo)
 
 
 def _watch_names(carrier: Carrier) -> set[str]:

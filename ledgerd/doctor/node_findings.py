@@ -39,6 +39,7 @@ _PEERS_TODO: Final = (
     "Check that they are up. Then check the peers option on both sides and the firewall, and look "
     "for 'peer connection failed' in the logs"
 )
+STORE_DAMAGED: Final = "the store is damaged: the node still serves intact data, but exits if it needs a damaged part"
 CONNECTION_ADVICE: Final = frozenset({SYNC_TODO["alone"], _PEERS_TODO})
 """The advice that names the ``peers`` option, which a carrier's service replaces with a command."""
 _SHORT_WAIT: Final = "With two or three producers that are all connected, this takes about two minutes"
@@ -209,7 +210,6 @@ def _check_signing(node: NodeAnswers) -> Iterator[Finding]:
 
 def _check_damage(node: NodeAnswers) -> Iterator[Finding]:
     if node.status.is_store_damaged:
-        what = "the store is damaged: the node still serves intact data, but exits if it needs a damaged part"
         todo = (
             "The node fetches damaged transactions from its peers within a minute, and rebuilds a damaged index as "
             "soon as the chain can run without this node. If the problem persists, check the node's log. "
@@ -218,7 +218,7 @@ def _check_damage(node: NodeAnswers) -> Iterator[Finding]:
             "member joined after genesis). Otherwise restore a backup. See "
             "docs/operate/troubleshooting.md, The store is damaged"
         )
-        yield bad("disk", node.name, what, todo)
+        yield bad("disk", node.name, STORE_DAMAGED, todo)
 
 
 def _check_disk(node: NodeAnswers, answers: Answers) -> Finding:

@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import LedgerError
+from ledger.storage.segments import FROM_PEERS
 from ledgerd.backup.installation import STANDBY_LINK_FILE
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.service_status import ChainStatus, ServiceStatus, WaitingStatus
@@ -24,8 +25,9 @@ from ledgerd.doctor.file_findings import examine_files
 from ledgerd.doctor.findings import Finding, Level, bad, duration_text, good, sort_findings, warn
 from ledgerd.doctor.gather import gather
 from ledgerd.doctor.mail_findings import examine_mail
-from ledgerd.doctor.node_findings import CONNECTION_ADVICE
+from ledgerd.doctor.node_findings import CONNECTION_ADVICE, STORE_DAMAGED
 from ledgerd.doctor.reconciliation_findings import examine_reconciliation
+from ledgerd.doctor.sole_copy import RESTORE_EVERYTHING, is_sole_copy
 from ledgerd.doctor.standby_findings import examine_standby
 from ledgerd.doctor.time_left import EXPIRY_ADVICE, check_disk, expiry_level, expiry_text
 from ledgerd.doctor.worker_findings import findings_of_workers
@@ -43,6 +45,8 @@ _WAITING_ADVICE: Final = {
     "catching up": "The calls will be delivered as soon as the chain with {0}'s account has a new block",
     "no link keys": "The calls will be delivered as soon as you have recovered the link keys",
 }
+_STORE_HINTS: Final = ("Restore the data directory from a backup", FROM_PEERS, RESTORE_EVERYTHING)
+"""How the hints of a damaged store begin."""
 _CONSEQUENCES: Final = frozenset({"sync", "finality", "votes", "slots", "peers"})
 """The checks that fail without a connection to the partner, and then blame its node or the network."""
 
@@ -108,7 +112,7 @@ def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
     for partner in status.without_trunks:
         todo = (
             f"Assign one on the service's web page, or with ledgerctl trunks assign {partner} TRUNK. If you had "
-            "assigned one, restore trunks.toml from a backup"
+            "assigned one, restore trunks.toml from a backup, and repeat its later changes"
         )
         yield warn("routing", partner, "no trunk is assigned, so no calls are recorded for this partner", todo)
     for partner, waiting in status.waiting.items():
@@ -143,7 +147,7 @@ def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, i
     if status.state == "starting":
         return [warn("chain", about, "the chain is starting", "Run this command again in a minute")]
     if status.state != "running":
-        return [bad("chain", about, f"not running: {status.error}", "Fix the cause; the service retries automatically")]
+        return [_not_running(chain, about, status.error)]
     if status.awaits_admission:
         todo = (
             "Ask the other members to approve the proposal (ledgerctl proposals). The service then "
@@ -165,6 +169,8 @@ def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, i
             f"run ledgerctl address {status.name} HOST:PORT"
         )
         findings = [replace(each, todo=todo) if each.todo in CONNECTION_ADVICE else each for each in findings]
+    if any(each.what == STORE_DAMAGED for each in findings) and is_sole_copy(chain):
+        findings = [replace(each, todo=RESTORE_EVERYTHING) if each.what == STORE_DAMAGED else each for each in findings]
     findings += [_missing_link_keys(chain, partner) for partner in status.missing_link_keys]
     if status.settlement_error:
         what = f"settlement is not running: {status.settlement_error}"
@@ -173,6 +179,14 @@ def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, i
         return findings
     summary = f"{status.kind}, {format_count(status.peers, 'peer')}, block {status.final_height:,} is final"
     return [finding for finding in findings if finding.level is not Level.OK] or [good("chain", about, summary)]
+
+
+def _not_running(chain: Chain, about: str, error: str) -> Finding:
+    """Return the finding about a chain that has failed, without advice that needs peers which it does not have."""
+    for hint in _STORE_HINTS:
+        if f". {hint}" in error and is_sole_copy(chain):
+            return bad("chain", about, f"not running: {error.partition(f'. {hint}')[0]}", RESTORE_EVERYTHING)
+    return bad("chain", about, f"not running: {error}", "Fix the cause; the service retries automatically")
 
 
 def _cause_of_disconnection(chain: Chain, status: ChainStatus) -> Finding | None:

@@ -1,0 +1,145 @@
+"""The doctor's advice for each damaged file, followed as written, ends at the right amounts.
+
+Without ``LEDGERD_REPAIRS=all``, only the repairs that could bill a call twice or lose a block are tried.
+"""
+
+import os
+import shutil
+
+import pytest
+from typer.testing import CliRunner
+
+from ledgerd.cli.verify import verify
+from tests.integration.legs.kit import DAY
+from tests.integration.legs.repair_kit import EVE, OAK_ADDRESS, OWN, prepare_operator
+from tests.integration.service.whole_way_kit import RefusedError, until
+
+BETA = f"{OWN}/settlement/accounts/beta"
+SIGNING_WAIT_S = 130
+wider = pytest.mark.skipif(not os.environ.get("LEDGERD_REPAIRS"), reason="LEDGERD_REPAIRS is not set")
+
+
+@pytest.fixture(scope="module")
+def operator(tmp_path_factory):
+    return prepare_operator(tmp_path_factory.mktemp("repairs"))
+
+
+@pytest.fixture
+def alpha(operator):
+    with operator.stopped_copy():
+        yield operator
+
+
+@wider
+@pytest.mark.parametrize("has_backup", [True, False])
+def test_books_are_completed_with_the_later_payments(alpha, has_backup):
+    log = alpha.carrier.path / "books.log"
+    alpha.truncate("books.log")
+    assert "books.log: the books are missing or damaged" in alpha.advice()
+    if has_backup:
+        alpha.copy_from_backup("books.log", "books.head")
+    else:
+        log.with_suffix(".head").unlink()
+        log.write_text(log.read_text().rpartition("\n")[0] + "\n")
+    alpha.restart()
+    alpha.record_payment()
+    alpha.fill_gap()
+    alpha.check_amounts()
+
+
+@wider
+@pytest.mark.parametrize("file", ["rates.sqlite", "00000001"])
+def test_an_account_from_the_backup_gets_its_lost_steps_again(alpha, file):
+    alpha.truncate(f"{BETA}/own-records/{file}")
+    assert "Restore the directory from a backup" in alpha.advice()
+    alpha.copy_from_backup(BETA)
+    alpha.restart()
+    assert "run ledgerctl books confirm --account beta" in alpha.advice()
+    with pytest.raises(RefusedError, match="missing or differs from the books"):
+        alpha.close(DAY, "beta")
+
+    lost = alpha.command("books", "confirm", "--account", "beta", "--yes")
+    assert "closing" in lost
+    assert "rates" in lost
+    alpha.restart()
+    until(lambda: alpha.close(EVE, "beta"))
+    alpha.upload_deck()
+    alpha.fill_gap()
+    alpha.check_amounts()
+
+
+@wider
+def test_calls_on_a_trunk_that_the_backup_lacks_stop_the_closing(alpha):
+    (alpha.carrier.path / "trunks.toml").write_text("[")
+    assert "Restore this file from your latest backup, and repeat any later changes" in alpha.advice()
+    alpha.copy_from_backup("trunks.toml")
+    alpha.restart()
+    alpha.fill_gap()
+    with pytest.raises(RefusedError, match="no known customer"):
+        alpha.close(DAY, "beta")
+    alpha.command("trunks", "assign", "oak", OAK_ADDRESS)
+    alpha.wait_until_idle()
+    alpha.check_amounts()
+
+
+@wider
+@pytest.mark.parametrize(
+    "part", [f"{OWN}/settlement/calls.duckdb", f"{OWN}/agent", f"{OWN}/data/FORMAT", "agent/FORMAT"]
+)
+def test_a_part_from_the_backup_catches_up(alpha, part):
+    alpha.copy_from_backup(part)
+    alpha.restart()
+    alpha.fill_gap()
+    alpha.check_amounts()
+
+
+def test_link_keys_from_before_a_partner_was_added_are_reported(alpha):
+    assert "link key" not in alpha.advice()
+    alpha.copy_from_backup(f"{OWN}/settlement/links")
+    assert "links: the link key of the account with oak is missing" in alpha.advice()
+
+
+@wider
+def test_a_key_file_that_is_still_too_short_is_given_up(alpha):
+    keys = f"{OWN}/data/vault/keys-*"
+    alpha.truncate(keys)
+    assert "restore this file from the latest backup" in alpha.advice()
+    alpha.copy_from_backup(keys)
+    for note in alpha.carrier.path.glob(f"{OWN}/data/vault/length-*"):
+        if f"delete {note}" in alpha.advice():
+            note.unlink()
+    alpha.restart()
+    alpha.fill_gap()
+    alpha.check_amounts()
+
+
+def test_a_backup_without_chains_has_the_blocks_that_no_peer_has(operator):
+    chain = operator.folder / "restored" / OWN
+    result = CliRunner().invoke(verify.app, f"chain {chain}/data --genesis {chain}/genesis.json")
+    assert result.exit_code == 0, result.output
+    assert "26 records" in result.output
+
+
+@wider
+def test_the_whole_directory_is_restored_and_its_changes_are_repeated(alpha):
+    shutil.rmtree(alpha.carrier.path)
+    alpha.run("restore", alpha.folder / "carrier.backup")
+    alpha.restart()
+    alpha.advance(SIGNING_WAIT_S)
+    alpha.add_oak()
+    alpha.upload_deck()
+    alpha.fill_gap()
+    alpha.erase()
+    with pytest.raises(RefusedError, match="the books may be incomplete"):
+        alpha.close(DAY, "beta")
+    alpha.command("books", "confirm", "--yes")
+    alpha.close(EVE, "beta")
+    alpha.record_payment()
+    alpha.check_amounts()
+
+
+def test_the_advice_for_a_damaged_store_of_the_carriers_chain_needs_no_peers(alpha):
+    alpha.truncate(f"{OWN}/data/segments/*.seg")
+    alpha.restart()
+    advice = until(alpha.advice, lambda text: "No other node has this chain" in text)
+    assert "peers" not in advice
