@@ -5,11 +5,12 @@ Source: docs/operate/carrier-chain.md, "Accounts from release 1.2.0".
 
 from __future__ import annotations
 
+import asyncio
 import time
 from typing import Final
 
 import msgspec
-from aiohttp import web
+from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
 from ledger.readable_json import parse_json
@@ -18,30 +19,47 @@ from ledgerd.carrier.directory import Chain
 from ledgerd.carrier_service.migration.former_chains import POLL_S
 from ledgerd.carrier_service.service import SERVICE
 from ledgerd.http.errors import ServiceDown
-from ledgerd.runtime.ticks import poll_until
 from ledgerd.settlement.service.former_vaults import open_vault
 from ledgerd.vault.vault import Vault
 
 WAIT_S: Final = 30.0
 _FORMER_CURSOR: Final = "former:"
+_WITHOUT_ACCOUNTS: Final = ("/v1/chains", "/v1/session", "/v1/tokens", "/v1/uploads", "/v1/erasure-requests")
+"""The service's routes that add up no accounts. The first also shows how a move is going."""
 
 
 @web.middleware
 async def wait_for_moving_account(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Delay a request for a chain while its account is between that chain and the carrier's."""
-    service, name = request.app[SERVICE], request.match_info.get("chain", "")
-    # They follow the account in a step of their own.
-    needs_checks = "/invoice-checks" in request.path
+    """Delay a request while an account that it concerns is between its former chain and the carrier's."""
+    former, deadline_s = request.app[SERVICE].former, time.monotonic() + WAIT_S
+    while time.monotonic() <= deadline_s:
+        if await _must_wait(request):
+            await asyncio.sleep(POLL_S)
+            continue
+        move_count, response = former.move_count, await handler(request)
+        if request.method != hdrs.METH_GET or response.prepared or not _reads_all_accounts(request):
+            return response
+        # An account may have moved while the chains were read.
+        if not await former.is_any_between_chains() and move_count == former.move_count:
+            return response
+    where = request.match_info.get("chain", "")
+    raise ServiceDown("an account is moving to the carrier's chain", where=where, hint="Retry in a minute")
 
-    def is_waiting() -> bool:
-        return service.former.is_arriving(name) or (needs_checks and service.former.lacks_checks(name))
 
-    if name and is_waiting():
-        deadline_s = time.monotonic() + WAIT_S
-        await poll_until(lambda: not is_waiting() or time.monotonic() > deadline_s, POLL_S)
-        if is_waiting():
-            raise ServiceDown("this account is moving to the carrier's chain", where=name, hint="Retry in a minute")
-    return await handler(request)
+def _reads_all_accounts(request: web.Request) -> bool:
+    return request.path.startswith("/v1/") and not request.path.startswith(_WITHOUT_ACCOUNTS)
+
+
+async def _must_wait(request: web.Request) -> bool:
+    former = request.app[SERVICE].former
+    if name := request.match_info.get("chain"):
+        # They follow the account in a step of their own.
+        needs_checks = "/invoice-checks" in request.path
+        return former.is_arriving(name) or (needs_checks and former.lacks_checks(name))
+    # Only the carrier's chain has these.
+    if request.path.endswith("/settings") and former.is_about_to_move(request.match_info.get("partner", "")):
+        return True
+    return _reads_all_accounts(request) and await former.is_any_between_chains()
 
 
 def find_with_earlier_calls(vault: Vault, former: Chain, region: str, body: bytes, partner: str) -> bytes:

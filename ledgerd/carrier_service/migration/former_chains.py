@@ -72,6 +72,7 @@ class FormerChains:
 
     Attributes:
         failures: by chain, why its last move failed.
+        move_count: grows with each account that leaves its chain.
     """
 
     def __init__(self, host: MoveHost) -> None:
@@ -82,6 +83,9 @@ class FormerChains:
         self._unfinished = host.carrier.former_chains()
         self._arriving = {chain.path.name for chain in self._unfinished if _has_account(chain)}
         self.failures: dict[str, str] = {}
+        self.move_count = 0
+        self._unread = set[str]()
+        """The partners whose accounts have moved, and whose calls the carrier's chain may not have read yet."""
         self._retry_s: dict[str, float] = {}
         self._retention_s = 0.0
         self._stop = asyncio.Event()
@@ -108,6 +112,20 @@ class FormerChains:
         if name in self._arriving and own is not None and any(move.chain == name for move in own.moves.values()):
             self._arriving.remove(name)
         return name in self._arriving
+
+    def is_about_to_move(self, partner: str) -> bool:
+        """Return whether a partner's account is still on a chain of its own, and its move has not failed."""
+        runners = (runner for name, runner in self._host.chains.items() if name not in self.failures)
+        return any(partner in runner.partners and runner.chain.has_single_account for runner in runners)
+
+    async def is_any_between_chains(self) -> bool:
+        """Return whether a sum over all chains would count an account twice, or lack it."""
+        own = self._host.chains.get(self._host.carrier.own_chain.name)
+        for partner in list(self._unread):
+            if own is None or await asyncio.to_thread(_has_arrived, own, partner):
+                self._unread.discard(partner)
+        is_leaving = any(runner.is_moving and runner.chain.has_moved for runner in self._host.chains.values())
+        return is_leaving or bool(self._unread)
 
     def lacks_checks(self, name: str) -> bool:
         """Return whether the invoice checks of a former chain may not have followed its account yet."""
@@ -209,6 +227,8 @@ class FormerChains:
         runner.stop.set()
         self._unfinished.append(runner.chain.as_former())
         self._arriving.add(runner.chain.name)
+        self._unread |= runner.partners
+        self.move_count += 1
         self._log.info("account moved to the carrier's chain", chain=runner.chain.name)
         self._host.routes_changed.set()
         await poll_until(lambda: runner.api is None, POLL_S)
@@ -258,6 +278,18 @@ def _has_account(former: Chain) -> bool:
     """Return whether the account of a former chain is on the carrier's chain, and was not removed since."""
     with suppress(StoreError, ValueError):
         return read_own_partner(former.settlement) in account_names(former.carrier.own_chain.settlement)
+    return False
+
+
+def _has_arrived(own: ChainRunner, partner: str) -> bool:
+    """Return whether the carrier's chain has a moved account's calls, or itself reports that it lacks them. Blocks."""
+    import duckdb
+
+    follower = own.settlement.follower
+    if follower is None or partner in own.unreadable:
+        return True
+    with suppress(duckdb.Error):
+        return partner in own.moves and partner in follower.billing_zones() and follower.wait_until_synced(0, 0)
     return False
 
 
