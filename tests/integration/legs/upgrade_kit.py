@@ -27,6 +27,11 @@ EARLIER = CALLS[:7]
 ERASED = CALLS[1]
 EVE = DAY - timedelta(1)
 EVE_CALLS = [call._replace(serial=call.serial + 100, setup_s=call.setup_s - 86_400) for call in CALLS[2:5]]
+OUTCOMES = {
+    "in_account": (2 * len(EVE_CALLS + EARLIER), 2 * sum(call.talk_s for call in EVE_CALLS + EARLIER)),
+    "duplicates": (2, 2 * EARLIER[0].talk_s),
+}
+"""The reconciliation counts each call for both partners."""
 PAID = Decimal("0.10")
 BETA = "/chains/beta-own/v1/settlement"
 SERVE = "ledgerd.cli.ledgerd", "serve", "--home"
@@ -70,7 +75,7 @@ class UpgradedCarrier(Carrier):
         (self.folder / "earlier.zip").write_bytes(self.download_statement(EVE))
         erasure = self.request("POST", "/v1/erasure-requests", {"subject": ERASED.called, "reason": "letter"})
         assert erasure["report"]["erased"]
-        self.earlier_outcomes = self.outcomes()
+        until_equal(self.outcomes, OUTCOMES)
 
     def read_amounts(self):
         reviews = {
@@ -134,7 +139,7 @@ class UpgradedCarrier(Carrier):
     def check_books(self):
         """Compare with the earlier release, resend all its CDRs with some new ones, and close the day."""
         assert self.read_amounts() == amounts_of(EARLIER)
-        assert self.outcomes() == self.earlier_outcomes
+        assert (outcomes := self.outcomes()) == OUTCOMES, outcomes
         (period,) = self.request("GET", "/v1/payments")["periods"]
         assert Decimal(period["outstanding"]) == amounts_of(EVE_CALLS)["beta"] - PAID
         earlier = unzip((self.folder / "earlier.zip").read_bytes())
