@@ -37,11 +37,11 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import make_private_directory, read_key, read_secret
 from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.moved_calls import ALL_DAYS, store_moved_calls
-from ledgerd.settlement.messages.key_store import KeyStore
+from ledgerd.settlement.messages.link_keys import LinkKeys
 from ledgerd.settlement.messages.own_journal import JournalEntry, Move, OwnJournal
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.reassignment import read_own_records
-from ledgerd.settlement.statements.account_state import AccountState, open_account
+from ledgerd.settlement.statements.account_log import AccountLog, open_account
+from ledgerd.settlement.statements.account_state import AccountState
 from ledgerd.settlement.statements.issuer_keys import FIRST_GENESIS_FILE, endorse, read_endorsements
 from ledgerd.vault.reference_secrets import replace_private_file
 from ledgerd.vault.vault import Vault
@@ -59,7 +59,7 @@ def adopt_retention(former: Vault, own: Vault, own_chain: Chain) -> None:
     own.erasure.set_retention(policy)
 
 
-def move_account(chain: Chain, settlement: SettlementClient, tables: DatabaseReader, vault: Vault) -> None:
+def move_account(chain: Chain, settlement: AccountLog, tables: DatabaseReader, vault: Vault) -> None:
     """Move the account of a running chain that has recorded all its calls, and receives no more. Raises LedgerError."""
     carrier, partner = chain.carrier, read_own_partner(chain.settlement)
     own, staging, former = carrier.own_chain, carrier.chains_path / _STAGING, settlement.journal_of(partner)
@@ -119,7 +119,7 @@ def _keep_identity(chain: Chain, journal: OwnJournal) -> None:
 
 
 def _store_calls(
-    chain: Chain, settlement: SettlementClient, account: AccountState, journal: OwnJournal, vault: Vault
+    chain: Chain, settlement: AccountLog, account: AccountState, journal: OwnJournal, vault: Vault
 ) -> Move:
     partner = account.partner
     records = (record for record, _ in read_own_records(settlement, ALL_DAYS, partner) if record.partner == partner)
@@ -132,8 +132,8 @@ def _store_calls(
     )
 
 
-def _copy_link_keys(former: KeyStore, own: Chain, partner: str) -> None:
-    keys = KeyStore(own.settlement, read_secret(own.member_secret))
+def _copy_link_keys(former: LinkKeys, own: Chain, partner: str) -> None:
+    keys = LinkKeys(own.settlement, read_secret(own.member_secret))
     with keys.changing:
         others = [link for link in keys.read_reference_keys() if link.member_id != partner]
         keys.write_reference_keys([*others, *former.read_reference_keys()])
