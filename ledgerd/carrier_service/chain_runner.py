@@ -40,6 +40,7 @@ from ledgerd.carrier_service.routed_intake import RoutedIntake
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import Partner
 from ledgerd.config.options import Address, AgentConfig, NodeConfig
+from ledgerd.doctor.sole_copy import check_no_block_is_lost
 from ledgerd.http.client_limits import ClientLimits
 from ledgerd.http.connection_limits import PortLimits
 from ledgerd.http.local_api import LocalApi
@@ -296,6 +297,8 @@ class ChainRunner:
     async def _run_once(self) -> None:
         is_rebuild_off = self.config is not None and self.config.rebuild == "no"
         self._read_files()
+        async with self._database_lock:
+            await asyncio.to_thread(check_no_block_is_lost, self.chain)
         config = node_config(self.chain, self.platform)
         self.config = config = replace(config, rebuild="no") if is_rebuild_off else config
         try:

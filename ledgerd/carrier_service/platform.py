@@ -42,6 +42,7 @@ class RunningIntake(NamedTuple):
 def vault_of(chain: Chain, runner: ChainRunner | None = None, *, is_retired: bool = False) -> ChainVault:
     """Return a chain's vault, in which the router looks for repeated calls."""
     agent = None if runner is None else runner.agent
+    running = None if runner is None else runner.running
     accounts = runner.partners if runner is not None and chain.is_carriers_own else ()
     return ChainVault(
         chain.data / "vault",
@@ -50,6 +51,7 @@ def vault_of(chain: Chain, runner: ChainRunner | None = None, *, is_retired: boo
         opened=None if agent is None else agent.vault,
         accounts=accounts,
         is_spooling=lambda: agent is not None and agent.unrecorded_count > 0,
+        read_transaction=lambda tx_id: None if running is None else running.node.store.body(tx_id),
     )
 
 

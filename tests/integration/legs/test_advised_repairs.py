@@ -143,3 +143,32 @@ def test_the_advice_for_a_damaged_store_of_the_carriers_chain_needs_no_peers(alp
     alpha.restart()
     advice = until(alpha.advice, lambda text: "No other node has this chain" in text)
     assert "peers" not in advice
+
+
+@pytest.mark.parametrize("part", ["agent/vault", "agent"])
+def test_the_copy_of_a_call_that_was_erased_after_the_backup_stops_the_closing(alpha, part):
+    alpha.copy_from_backup(part)
+    alpha.restart()
+    alpha.fill_gap()
+    with pytest.raises(RefusedError, match="1 call"):
+        alpha.close(DAY, "beta")
+    (group,) = alpha.request("GET", "/v1/rejected-calls")["groups"]
+    assert group["may_be_duplicates"]
+    decision = {"action": "discard", "cause": group["cause"], "last_ms": group["last_ms"]}
+    alpha.request("POST", "/v1/rejected-calls", decision)
+    alpha.check_amounts()
+
+
+@pytest.mark.parametrize("is_from_backup", [True, pytest.param(False, marks=wider)])
+def test_the_carriers_chain_does_not_continue_from_fewer_blocks(alpha, is_from_backup):
+    if is_from_backup:
+        alpha.copy_from_backup(f"{OWN}/data")
+    else:
+        for path in set(alpha.carrier.own_chain.data.iterdir()) - {alpha.carrier.own_chain.data / "vault"}:
+            path.rename(alpha.folder / f"moved-{path.name}")
+    alpha.restart()
+    alpha.advance(300)
+    assert "the store lacks blocks that the accounts have read" in (advice := alpha.advice())
+    assert "-> No other node has this chain" in advice
+    with pytest.raises(RefusedError, match="not running"):
+        alpha.close(DAY, "beta")
