@@ -42,11 +42,6 @@ CREATE OR REPLACE VIEW seen AS
         recorded_talk_ms AS talk_ms, origin, outcome = 'duplicate' AS is_duplicate, NULL::BIGINT AS shift_ms
     FROM leg;
 """
-PAIR_KEY_SQL: Final = """CASE
-    WHEN call_id IS NOT NULL
-        AND min(direction) OVER (PARTITION BY call_id) <> max(direction) OVER (PARTITION BY call_id)
-    THEN -1 - call_id ELSE transit_key END"""
-"""What the two legs of a transit call have in common: the call's ID if both have it, else their times and numbers."""
 _INTEGERS: Final = (
     "call_id", "agreement", "call_key", "number_key", "transit_key", "height", "start_ms", "answer_ms",
     "talk_ms", "corrected_talk_ms", "origin", "units",

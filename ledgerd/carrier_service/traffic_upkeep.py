@@ -1,4 +1,4 @@
-"""Keeps the traffic database in step with the service's chains, and runs the queries on it."""
+"""Runs the queries of the Traffic page and the alarms on the legs of the service's chains, and keeps their sums."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from threading import Lock
-from typing import Final, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 from ledger.errors import LedgerError, StoreError
-from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.runtime.clock import now_ms
@@ -20,15 +19,21 @@ from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.ticks import until_tick_s
 from ledgerd.settlement.calls.call_database import FILE_NAME, open_read_only
 from ledgerd.settlement.calls.rereading import reread_height
-from ledgerd.traffic.legs import legs_sql
-from ledgerd.traffic.table import TrafficDatabase, TrafficTable, delete_database
-from ledgerd.traffic.updates import QUIET_S, Source, TrafficUpdater
+from ledgerd.traffic.alarms.recent_calls import LegCalls, RecentCalls
+from ledgerd.traffic.exchange_rates import ExchangeRates
+from ledgerd.traffic.leg_reader import Source, Sources, current_sources, read_until_ms
+from ledgerd.traffic.summing import QUIET_S, Summer
+from ledgerd.traffic.table import (
+    TrafficDatabase,
+    TrafficTable,
+    delete_database,
+    delete_earlier_database,
+    delete_temporary_files,
+)
 
 UPDATE_INTERVAL_S: Final = 15.0
 WAIT_S: Final = 3.0
-"""How long a request waits for the newest calls."""
-STEP_S: Final = 2.0
-"""How long old hours are read before the new legs get their turn."""
+"""How long a request waits for the sums of the newest calls."""
 T = TypeVar("T")
 
 
@@ -37,37 +42,52 @@ class _Host(Protocol):
     chains: dict[str, ChainRunner]
 
 
+class _PausedError(Exception):
+    """The chains' databases must be left alone, so the work begins again later."""
+
+
+class _Opened(NamedTuple):
+    database: TrafficDatabase
+    summer: Summer
+    recent: RecentCalls
+
+
 class TrafficService:
-    """The traffic database of a running service.
+    """The traffic of a running service.
 
     Attributes:
-        updated: set after each update that changed calls.
-        missing_chains: those whose newest calls could not be read.
-        is_behind: whether changed hours are still being read.
-        problem: why the last update failed; empty if it did not.
+        updated: set when legs have changed.
+        missing_chains: those that cannot be read, are catching up or are being read again.
+        problem: why the last update of the sums failed; empty if it did not.
     """
 
     def __init__(self, host: _Host) -> None:
         self._host, self._path = host, host.carrier.traffic
         self.updated = asyncio.Event()
         self.missing_chains: list[str] = []
-        self.is_behind, self.problem = True, ""
-        self._opened: tuple[TrafficDatabase, TrafficUpdater] | None = None
+        self.problem = ""
+        self._opened: _Opened | None = None
         # A thread that needs several of these locks takes them in this order.
-        self._writing, self._reading, self._opening = Lock(), Lock(), Lock()
+        self._writing, self._checking, self._reading, self._opening = Lock(), Lock(), Lock(), Lock()
         self._closed_sources: dict[Path, Source | None] = {}
-        self._state: Hashable = None
+        self._seen: Hashable = None
+        self._announced: Hashable = None
+        """The state of the chains when ``updated`` was last set."""
+        self._compared: object = None
+        """The state of the chains and the exchange rates when they were last compared with the sums."""
         self._used_s: float | None = None
         """When the database was last used; None once it has released its memory."""
         self._wanted, self._waiting = asyncio.Event(), list[asyncio.Event]()
-        self._is_paused = self._is_stopped = False
+        self._resumed, self._is_stopped = asyncio.Event(), False
+        self._resumed.set()
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """Update the database while the context is open. Enter it before the chains start."""
-        if any(self._host.carrier.chains_path.glob(f"*/settlement/{FILE_NAME}.deleted")):
-            # A chain is about to remove the traces of deleted prefixes, which this file has too.
-            delete_database(self._path)
+        """Update the sums while the context is open. Enter it before the chains start."""
+        # A chain may be about to remove the traces of deleted prefixes, which the sums have too.
+        has_deleted = any(self._host.carrier.chains_path.glob(f"*/settlement/{FILE_NAME}.deleted"))
+        delete_earlier_database(self._path)
+        (delete_database if has_deleted else delete_temporary_files)(self._path)
         task = run_in_background(self._run())
         try:
             yield
@@ -78,96 +98,117 @@ class TrafficService:
 
     @asynccontextmanager
     async def paused(self) -> AsyncIterator[None]:
-        """Read no chain's database while the context is open."""
-        self._is_paused = True
+        """Read no chain's database while the context is open. Requests wait."""
+        self._resumed.clear()
         try:
             await asyncio.to_thread(self._close, is_deleted=False)
             yield
         finally:
-            self._is_paused = False
+            self._resumed.set()
 
     def delete(self) -> None:
-        """Delete the database, which the next update rebuilds. This blocks. Raises OSError."""
+        """Delete the sums, which the next update rebuilds. This blocks. Raises OSError."""
         self._close(is_deleted=True)
 
-    async def catch_up(self) -> None:
-        """Wait briefly until the database has the calls that the accounts have now."""
+    async def catch_up(self) -> bool:
+        """Wait briefly until the sums have the calls that the accounts have now; return whether they do."""
+        await self._resumed.wait()
         self._waiting.append(done := asyncio.Event())
         self._wanted.set()
         with suppress(TimeoutError):
             async with asyncio.timeout(WAIT_S):
                 await done.wait()
+        return done.is_set()
 
     async def read(self, read: Callable[[TrafficTable], T]) -> T:
-        """Return ``read(table)``, called in a thread. Queries take turns, which limits memory. Raises StoreError."""
-        return await asyncio.to_thread(self.read_blocking, read)
+        """Return ``read(table)``, called in a thread. Views take turns, which limits memory. Raises StoreError."""
 
-    def read_blocking(self, read: Callable[[TrafficTable], T]) -> T:
-        """Do the same as ``read`` in the calling thread."""
-        with self._reading, self._open()[0].transaction() as table:
-            self._used_s = time.monotonic()
-            return read(table)
+        def run() -> T:
+            with self._reading, self._open().database.transaction(self._list_sources(), self._check_paused) as table:
+                self._used_s = time.monotonic()
+                return read(table)
+
+        return await self._in_thread(run)
+
+    async def check(self, check: Callable[[LegCalls, bool], T]) -> T:
+        """Return ``check(calls, is_complete)``, called in a thread. Views do not wait for it. Raises StoreError."""
+
+        def run() -> T:
+            with self._checking:
+                (database, _, recent), sources = self._open(), self._list_sources()
+                with database.reading_legs(sources, self._check_paused) as legs, recent.source(legs) as calls:
+                    return check(calls, len(current_sources(sources)) == len(sources))
+
+        return await self._in_thread(run)
+
+    def read_rates(self) -> ExchangeRates:
+        """Return the exchange rates; none if they are damaged, because fraud must still be found."""
+        try:
+            return ExchangeRates.load(self._host.carrier.exchange_rates)
+        except LedgerError:
+            return ExchangeRates()
+
+    async def _in_thread(self, run: Callable[[], T]) -> T:
+        while True:
+            await self._resumed.wait()
+            with suppress(_PausedError):
+                return await asyncio.to_thread(run)
 
     async def _run(self) -> None:
-        has_work = False
+        has_work, waiting = False, list[asyncio.Event]()
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(0 if has_work else until_tick_s(UPDATE_INTERVAL_S)):
                     await self._wanted.wait()
             self._wanted.clear()
-            waiting, self._waiting = self._waiting, []
+            # Otherwise a burst would keep outdating the sums, long after the request that wanted them.
+            is_finishing = bool(waiting) and not self._waiting
+            waiting, self._waiting = waiting + self._waiting, []
             try:
-                if await asyncio.to_thread(self._update):
-                    self.updated.set()
-                has_work = self.is_behind and not self._is_paused
-                if not has_work and not waiting:
-                    has_work = await asyncio.to_thread(self._tidy)
+                has_work = await self._in_thread(
+                    partial(self._update, is_wanted=bool(waiting), is_finishing=is_finishing)
+                )
                 self.problem = ""
             except (LedgerError, OSError) as error:
                 text = error.sentence() if isinstance(error, LedgerError) else str(error)
                 if text != self.problem:
                     get_log("service").warning("traffic update failed", error=text)
                 self.problem, has_work = text, False
-            for done in waiting:
-                done.set()
+            if self._seen != self._announced:
+                self._announced = self._seen
+                self.updated.set()
+            while waiting and not has_work:
+                waiting.pop().set()
 
-    def _update(self) -> bool:
-        """Read what has changed, for a limited time; return whether anything had."""
-        if self._opened is not None and self._opened[0].is_damaged:
+    def _update(self, *, is_wanted: bool, is_finishing: bool) -> bool:
+        """Sum some outdated periods, or release unused memory; return whether more is left to do.
+
+        Args:
+            is_wanted: a view needs all periods, even those that are still changing.
+            is_finishing: it does not need the legs that have arrived since the last update.
+        """
+        if self._opened is not None and self._opened.database.is_damaged:
             self._close(is_deleted=True)
         with self._writing:
-            if self._is_paused:
-                return False
-            sources = self._list_sources()
-            self.missing_chains = sorted(name for name, source in sources.items() if source is None)
-            state = tuple((name, source and source[1:]) for name, source in sources.items())
-            if state == self._state and not self.is_behind:
-                return False
-            updater, self._used_s = self._open()[1], time.monotonic()
-            self.is_behind, until_s = True, self._used_s + STEP_S
-            has_changed = updater.read_changes(sources)
-            while updater.read_stale_hours(sources):
-                has_changed = True
-                if time.monotonic() > until_s:
-                    return True
-            self._state, self.is_behind = state, False
-            return has_changed
-
-    def _tidy(self) -> bool:
-        """Sum some days, or else release unused memory; return whether more may be left to do."""
-        with self._writing:
-            if self._opened is None or self._used_s is None:
-                return False
-            (database, updater), is_unused = self._opened, time.monotonic() - self._used_s > 2 * QUIET_S
-            if updater.sum_quiet_days(now_ms() // DAY_MS):
-                return True
-            if is_unused:
+            (database, summer, _), sources, rates = self._open(), self._list_sources(), self.read_rates()
+            self._seen = tuple((name, source and source[1:]) for name, source in sources.items())
+            state = self._seen, rates.rates
+            if state != self._compared and not (is_finishing and self._compared):
+                self._used_s = time.monotonic()
+                summer.find_outdated(sources, rates, now_ms())
+                self._compared = state
+            quiet = [] if is_wanted or self.missing_chains else summer.find_quiet(now_ms())
+            if quiet or (is_wanted and not summer.is_current):
+                self._used_s = time.monotonic()
+                summer.sum_latest(sources, quiet, self._check_paused)
+                return not summer.is_current
+            if self._used_s is not None and time.monotonic() - self._used_s > 2 * QUIET_S:
                 with self._reading:
                     database.release_memory()
                     self._used_s = None
             return False
 
-    def _list_sources(self) -> dict[str, Source | None]:
+    def _list_sources(self) -> Sources:
         sources = dict[str, Source | None]()
         for chain in self._host.carrier.chains():
             path, runner = chain.settlement / FILE_NAME, self._host.chains.get(chain.name)
@@ -176,43 +217,52 @@ class TrafficService:
             if runner is None and chain.is_closed:
                 self._closed_sources[path] = self._closed_sources.get(path) or _closed_source(path)
             sources[chain.name] = self._closed_sources.get(path) if runner is None else _source_of(runner)
+        self.missing_chains = sorted(sources.keys() - current_sources(sources).keys())
         return sources
 
-    def _open(self) -> tuple[TrafficDatabase, TrafficUpdater]:
+    def _check_paused(self) -> None:
+        if self._is_stopped:
+            raise StoreError("the service is stopping")
+        if not self._resumed.is_set():
+            raise _PausedError
+
+    def _open(self) -> _Opened:
         with self._opening:
-            if self._is_stopped:
-                raise StoreError("the service is stopping")
+            self._check_paused()
             if self._opened is None:
                 database = TrafficDatabase(self._path)
-                self._opened = database, TrafficUpdater(database)
+                self._opened = _Opened(database, Summer(database), RecentCalls(Path(f"{self._path}.tmp-recent")))
             return self._opened
 
     def _close(self, *, is_deleted: bool) -> None:
-        with self._writing, self._reading, self._opening:
+        with self._writing, self._checking, self._reading, self._opening:
             if self._opened is not None:
-                self._opened[0].close()
-            self._opened, self.is_behind = None, True
+                self._opened.database.close()
+            self._opened = self._compared = None
             if is_deleted:
                 delete_database(self._path)
+            else:
+                delete_temporary_files(self._path)
 
 
 def _source_of(runner: ChainRunner) -> Source | None:
     import duckdb
 
-    if (follower := runner.settlement.follower) is None or not follower.caught_up.is_set():
+    if (follower := runner.settlement.follower) is None:
         return None
     tables, messages, changes = follower.tables, follower.message_version, follower.change_count
     try:
         dropped = tables.fetch_cached("SELECT count(*) FROM book.dropped_day")[0]
-        return None if reread_height(tables) else Source(tables.snapshot, (tables, messages, dropped), changes)
+        if follower.caught_up.is_set() and not reread_height(tables):
+            return Source(tables.snapshot, (tables, messages, dropped), changes)
     except duckdb.Error:
         return None
+    return Source(tables.snapshot, None, None)
 
 
 def _closed_source(path: Path) -> Source | None:
     import duckdb
 
     with suppress(StoreError, duckdb.Error), open_read_only(path) as tables:
-        tables.fetch_rows(f"FROM {legs_sql(tables)} LIMIT 0")
-        return Source(partial(open_read_only, path), path, None)
+        return Source(partial(open_read_only, path), path, None, until_ms=read_until_ms(tables))
     return None

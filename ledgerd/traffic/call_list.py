@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 import msgspec
 
 from ledgerd.rating.money import format_price
+from ledgerd.settlement.calls.account_calls import text_sql
 from ledgerd.traffic.figures import MJ_PER_WH, UG_PER_G
-from ledgerd.traffic.selection import Selection
+from ledgerd.traffic.leg_reader import SLOT_MS, Span
+from ledgerd.traffic.selection import Extent, Selection
 from ledgerd.traffic.table import TrafficTable
 
 PAGE_CALLS: Final = 100
-_LATEST_FIRST: Final = "start_ms DESC, is_failover, customer_tx, customer_index, supplier_tx, supplier_index"
+_LATEST_FIRST: Final = "start_ms DESC, is_failover DESC, customer_record, supplier_record"
+_SAFETY_FACTOR: Final = 1.3
+_GROWTH_FACTOR: Final = 4
 
 
 class TrafficSide(msgspec.Struct, frozen=True):
@@ -55,31 +59,50 @@ class TrafficCall(msgspec.Struct, frozen=True, kw_only=True):
 def list_calls(table: TrafficTable, selection: Selection, *, offset: int, is_answered: bool) -> list[TrafficCall]:
     """Return a page of attempts, the latest first, and one more if there are further ones."""
     selection = selection.as_spelt_in(table)
-    condition = selection.condition + (" AND seconds > 0" if is_answered else "")
-    # Finding the page's times first avoids reading all columns of a month.
-    latest = f"SELECT start_ms FROM call WHERE {condition} ORDER BY start_ms DESC LIMIT {offset + PAGE_CALLS + 1:d}"
-    ((first_ms,),) = table.fetch_rows(f"SELECT coalesce(min(start_ms), 0) FROM ({latest})", selection.values)
-    query = f"""FROM call WHERE {condition} AND start_ms >= {first_ms:d}
-        ORDER BY {_LATEST_FIRST} LIMIT {PAGE_CALLS + 1} OFFSET {offset:d}"""
-    return list(map(_call_of, table.fetch_dicts(query, selection.values)))
+    if (extent := selection.read_extent(table, "answered" if is_answered else "attempts")) is None:
+        return []
+    seed, condition = selection.seed(table), selection.condition + (" AND seconds > 0" if is_answered else "")
+    spans = _widening(extent, offset + PAGE_CALLS + 1)
+    parts = (part for span in spans for part in table.legs.latest_first(span, seed))
+    return _read_page(table, parts, condition, selection.values, offset)
 
 
 def find_calls(table: TrafficTable, selection: Selection, records: Collection[str], offset: int) -> list[TrafficCall]:
     """Return as ``list_calls`` does the attempts that have one of some records, each given as ``TX_ID/INDEX``."""
-    selection = selection.as_spelt_in(table)
-    sides = (
-        f"""SELECT rowid, start_ms FROM call SEMI JOIN wanted ON {side}_tx = tx AND {side}_index = index
-            WHERE {selection.condition}"""
-        for side in ("customer", "supplier")
-    )
-    query = f"""WITH wanted AS (
-            SELECT left(record, 64) AS tx, try_cast(record[66:] AS INTEGER) AS index
-            FROM (SELECT unnest(string_split($records, ' ')) AS record)
-        ) {" UNION ".join(sides)} ORDER BY 2 DESC, 1 LIMIT {PAGE_CALLS + 1} OFFSET {offset:d}"""
-    if not (rows := table.fetch_rows(query, selection.values | {"records": " ".join(records)})):
+    if not records:
         return []
-    query = f"FROM call WHERE rowid IN ({', '.join(str(number) for number, _ in rows)}) ORDER BY start_ms DESC, rowid"
-    return list(map(_call_of, table.fetch_dicts(query)))
+    selection = selection.as_spelt_in(table)
+    wanted = f"(SELECT unnest(string_split({text_sql(' '.join(records))}, ' ')))"
+    parts = table.legs.latest_first(Span.of_days(selection.days), f"place IN {wanted}")
+    condition = f"{selection.condition} AND (customer_record IN {wanted} OR supplier_record IN {wanted})"
+    return _read_page(table, parts, condition, selection.values, offset)
+
+
+def _widening(extent: Extent, wanted: int) -> Iterator[Span]:
+    """Yield ever longer spans that cover an extent, the latest first. The first is likely to have enough calls."""
+    from_ms, until_ms = extent.span
+    length_ms = max(SLOT_MS, round(_SAFETY_FACTOR * wanted * (until_ms - from_ms) / extent.calls))
+    while until_ms > from_ms:
+        yield Span(max(from_ms, until_ms - length_ms), until_ms)
+        until_ms, length_ms = until_ms - length_ms, _GROWTH_FACTOR * length_ms
+
+
+def _read_page(
+    table: TrafficTable, parts: Iterable[str], condition: str, values: Mapping[str, str], offset: int
+) -> list[TrafficCall]:
+    """Return a page of the attempts that meet a condition. parts: subqueries, the latest first."""
+    page = list[TrafficCall]()
+    for part in parts:
+        limit = f"LIMIT {PAGE_CALLS + 1 - len(page)} OFFSET {offset:d}"
+        rows = table.fetch_dicts(f"FROM {part} WHERE {condition} ORDER BY {_LATEST_FIRST} {limit}", values)
+        page += map(_call_of, rows)
+        if len(page) > PAGE_CALLS:
+            break
+        if rows:
+            offset = 0
+        elif offset:
+            offset -= table.fetch_rows(f"SELECT count(*) FROM {part} WHERE {condition}", values)[0][0]
+    return page
 
 
 def _call_of(row: Mapping[str, Any]) -> TrafficCall:
@@ -103,7 +126,6 @@ def _call_of(row: Mapping[str, Any]) -> TrafficCall:
 def _side_of(row: Mapping[str, Any], role: str, product: str, amount: str) -> TrafficSide | None:
     if not row[role]:
         return None
-    tx_id, index = row[f"{role}_tx"], row[f"{role}_index"]
     return TrafficSide(
         partner=row[role],
         trunk=row[f"{role}_trunk"],
@@ -111,5 +133,5 @@ def _side_of(row: Mapping[str, Any], role: str, product: str, amount: str) -> Tr
         price=None if row[amount] is None else format_price(row[amount]),
         currency=row[f"{amount}_currency"],
         chain=row[f"{role}_chain"],
-        record=f"{tx_id}/{index}" if tx_id else "",
+        record=row[f"{role}_record"],
     )

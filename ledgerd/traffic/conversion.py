@@ -20,7 +20,7 @@ WITH_FACTORS: Final = """
     LEFT JOIN (SELECT day, currency AS cost_currency, factor AS cost_factor FROM factor) bought
         USING (day, cost_currency)"""
 """Follows a table of calls or sums. A factor is NULL without an exchange rate, so ``sum`` leaves the amount out."""
-MARGIN: Final = "paired_revenue * revenue_factor - paired_cost * cost_factor"
+MARGIN: Final = "(revenue - unpaired_revenue) * revenue_factor - (cost - unpaired_cost) * cost_factor"
 
 
 def prepare_factors(table: TrafficTable, days: Days, rates: ExchangeRates, currency: str) -> tuple[str, list[str]]:
@@ -28,10 +28,11 @@ def prepare_factors(table: TrafficTable, days: Days, rates: ExchangeRates, curre
 
     currency: empty for the one in which most calls are sold. All days count, so that it does not vary with the view.
     """
-    sums = table.sums_sql((), days if currency else _ALL_DAYS)
-    query = f"SELECT day, revenue_currency, cost_currency, sum(attempts) FROM {sums} GROUP BY ALL"
+    query = (
+        "SELECT day, revenue_currency, cost_currency, sum(attempts) FROM sums WHERE day BETWEEN ? AND ? GROUP BY ALL"
+    )
     sold, bought, needed = Counter[str](), Counter[str](), set[tuple[int, str]]()
-    for day, sold_in, bought_in, attempts in table.fetch_rows(query):
+    for day, sold_in, bought_in, attempts in table.fetch_rows(query, days if currency else _ALL_DAYS):
         sold[sold_in] += attempts
         bought[bought_in] += attempts
         if days[0] <= day <= days[1]:
@@ -41,6 +42,19 @@ def prepare_factors(table: TrafficTable, days: Days, rates: ExchangeRates, curre
     factors = [{"day": day, "currency": name, "factor": rates.factor(name, currency, day)} for day, name in needed]
     create_table(table.cursor, "factor", {"day": "INTEGER", "currency": "VARCHAR", "factor": "DOUBLE"}, factors)
     return currency, used
+
+
+def prepare_cost_factors(table: TrafficTable, condition: str, rates: ExchangeRates) -> None:
+    """Create the table ``cost_factor``, which converts a cost into the currency of its revenue.
+
+    condition: selects the rows of ``sums`` whose days and currencies it has.
+    """
+    pairs = table.fetch_dicts(f"""SELECT DISTINCT day, revenue_currency, cost_currency FROM sums
+        WHERE {condition} AND revenue_currency <> '' AND cost_currency <> ''""")
+    for pair in pairs:
+        pair["factor"] = rates.factor(pair["cost_currency"], pair["revenue_currency"], pair["day"])
+    columns = {"day": "INTEGER", "revenue_currency": "VARCHAR", "cost_currency": "VARCHAR", "factor": "DOUBLE"}
+    create_table(table.cursor, "cost_factor", columns, pairs)
 
 
 def format_sum(units: float, currency: str) -> str:

@@ -25,10 +25,10 @@ _SUMS: Final = {name: name for name in _PLAIN.split()} | {
     "revenue": "revenue * revenue_factor",
     "cost": "cost * cost_factor",
     "margin": MARGIN,
-    "margin_revenue": f"if({_IS_CONVERTED}, paired_revenue * revenue_factor, 0)",
-    "margin_calls": f"if({_IS_CONVERTED}, paired, 0)",
-    "sold_seconds": "if(revenue_factor IS NULL, 0, sold_seconds)",
-    "bought_seconds": "if(cost_factor IS NULL, 0, bought_seconds)",
+    "margin_revenue": f"if({_IS_CONVERTED}, (revenue - unpaired_revenue) * revenue_factor, 0)",
+    "margin_calls": f"if({_IS_CONVERTED}, answered - unpaired, 0)",
+    "sold_seconds": "if(revenue_factor IS NULL, 0, seconds - unsold_seconds)",
+    "bought_seconds": "if(cost_factor IS NULL, 0, seconds - unbought_seconds)",
     "unconverted": "if(revenue <> 0 AND revenue_factor IS NULL OR cost <> 0 AND cost_factor IS NULL, 1, 0)",
 }
 

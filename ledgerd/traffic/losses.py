@@ -19,9 +19,11 @@ from ledgerd.rating.schedule.met_conditions import PriceError
 from ledgerd.rating.schedule.pricer import Pricer, charge_for
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Rate, Tariff
 from ledgerd.rating.schedule.tariff_rates import TariffRates
-from ledgerd.traffic.conversion import MARGIN, WITH_FACTORS, format_sum, prepare_factors
+from ledgerd.traffic.conversion import MARGIN, WITH_FACTORS, format_sum, prepare_cost_factors, prepare_factors
 from ledgerd.traffic.exchange_rates import ExchangeRates
+from ledgerd.traffic.leg_reader import Span
 from ledgerd.traffic.selection import Selection
+from ledgerd.traffic.sums import losses_sql
 from ledgerd.traffic.table import TrafficTable
 
 DESTINATIONS_MAX: Final = 25
@@ -87,23 +89,27 @@ def read_losses(
     """Return the destinations at a loss: first those that lost money as a whole, then by their losing calls."""
     selection = selection.as_spelt_in(table)
     currency, _ = prepare_factors(table, selection.days, rates, currency)
-    sums = selection.sums_sql(table, ["destination"], with_failovers=False)
+    if selection.has_long_prefix:
+        calls = f"(FROM {selection.read_calls(table)} WHERE {selection.condition})"
+        prepare_cost_factors(table, Span.of_days(selection.days).condition, rates)
+        sums, losses = selection.sums_of_calls_sql(calls), f"({losses_sql(calls, 0)})"
+    else:
+        sums, losses = selection.stored_sums_sql(["destination"]), f"(FROM loss_sums WHERE {selection.condition})"
     query = f"""WITH losing AS (
-            SELECT destination, sum(lost) AS loss, count(*) AS calls, min(day) AS first_day,
-                arg_max(number, lost) AS worst
-            FROM (SELECT *, call.rowid AS number, cost * cost_factor - revenue * revenue_factor AS lost
-                FROM call {WITH_FACTORS} WHERE {selection.condition} AND cost > 0)
-            WHERE lost >= 1 GROUP BY 1
-        ), whole AS (SELECT destination, sum({MARGIN}) AS margin FROM {sums} sums {WITH_FACTORS} GROUP BY 1)
-        SELECT *, count(*) OVER () AS destinations FROM losing JOIN whole USING (destination)
+            SELECT destination, sum(lost) AS loss, sum(calls) AS calls, min(day) AS first_day,
+                arg_max(struct_pack(
+                    customer, product, supplier, supplier_product, prefix := worst.prefix, answer_ms := worst.answer_ms,
+                    seconds := worst.seconds, revenue_factor, cost_factor
+                ), worst.cost * cost_factor - worst.revenue * revenue_factor) AS worst
+            FROM (SELECT *, cost * cost_factor - revenue * revenue_factor AS lost FROM {losses} losses {WITH_FACTORS})
+            WHERE lost > 0 GROUP BY 1
+        ), whole AS (
+            SELECT destination, sum({MARGIN}) AS margin FROM {sums} sums {WITH_FACTORS} WHERE NOT is_failover GROUP BY 1
+        ) SELECT *, count(*) OVER () AS destinations FROM losing JOIN whole USING (destination)
         ORDER BY least(margin, 0), loss DESC, destination LIMIT {DESTINATIONS_MAX}"""
     if not (rows := table.fetch_dicts(query, selection.values)):
         return TrafficLosses(currency, [], 0)
-    query = f"""SELECT destination, {", ".join(_LosingCall._fields)} FROM (
-            SELECT *, start_ms + greatest(0, span_ms - 1000 * (seconds - 1)) AS answer_ms FROM call
-            WHERE rowid IN ({", ".join(str(row["worst"]) for row in rows)})
-        ) worst {WITH_FACTORS}"""
-    worst = {destination: _LosingCall(*call) for destination, *call in table.fetch_rows(query)}
+    worst = {row["destination"]: _LosingCall(**row["worst"]) for row in rows}
     destinations = [
         LosingDestination(
             destination=row["destination"],

@@ -136,19 +136,23 @@ def _prepare_sums(
     table: TrafficTable, selection: Selection, by: Sequence[str], *, is_hourly: bool
 ) -> tuple[str, dict[str, str]]:
     """Create the table ``whole`` with the sums by time alone; return the groups' subquery, and its parameters."""
-    dimensions, times = [name for name in by if name in DIMENSIONS], ["start_ms"] if is_hourly else []
+    dimensions = [name for name in by if name in DIMENSIONS]
     hours = [f"start_ms // {HOUR_MS} * {HOUR_MS} AS start_ms"] if is_hourly else []
-    with_failovers = selection.counts_failovers(by)
+    counted = "true" if selection.counts_failovers(by) else "NOT is_failover"
 
     def create(name: str, columns: Sequence[str], source: str, values: dict[str, str]) -> None:
         keys = ", ".join((*columns, *hours, KEPT_APART))
-        table.fetch_rows(f"CREATE TEMP TABLE {name} AS SELECT {keys}, {ADDED} FROM {source} GROUP BY ALL", values)
+        query = f"SELECT {keys}, {ADDED} FROM {source} WHERE {counted} GROUP BY ALL"
+        table.fetch_rows(f"CREATE TEMP TABLE {name} AS {query}", values)
 
-    grouped = selection.sums_sql(table, [*dimensions, *times], with_failovers=with_failovers)
-    if table_for([*times, *selection.filters]) is not None:
-        create("whole", (), selection.sums_sql(table, (), with_failovers=with_failovers), selection.values)
-        return grouped, selection.values
-    # No stored sums fit, so the calls are read, but only once.
+    if not selection.is_summed(table, dimensions if "hour" in by else (), is_hourly=is_hourly):
+        grouped = selection.sums_of_calls_sql(selection.read_calls(table))
+    elif table_for(selection.filters) == table_for({*dimensions, *selection.filters}):
+        grouped = selection.stored_sums_sql(dimensions)
+    else:
+        create("whole", (), selection.stored_sums_sql(()), selection.values)
+        return f"(FROM {selection.stored_sums_sql(dimensions)} WHERE {counted})", selection.values
+    # The groups and the course over time have the same source, which is read only once.
     create("grouped", dimensions, grouped, selection.values)
     create("whole", (), "grouped", {})
     return "grouped", {}
@@ -177,12 +181,12 @@ def _find_unconverted(table: TrafficTable, currency: str) -> list[Omission]:
 
 
 def _find_unpaired(table: TrafficTable) -> list[Omission]:
-    ((calls,),) = table.fetch_rows("SELECT sum(answered - paired) FROM whole")
+    ((calls,),) = table.fetch_rows("SELECT sum(unpaired) FROM whole")
     if not calls:
         return []
     text = f"The margin excludes {format_count(calls, 'answered call')} without a partner or a price on one side."
     for amount in ("revenue", "cost"):
-        query = f"""SELECT sum({amount} - paired_{amount}) AS units, {amount}_currency FROM whole
+        query = f"""SELECT sum(unpaired_{amount}) AS units, {amount}_currency FROM whole
             GROUP BY 2 HAVING units <> 0 ORDER BY 2"""
         if sums := [f"{format_sum(units, currency)} {currency}" for units, currency in table.fetch_rows(query)]:
             text += f" Their {amount} is {' and '.join(sums)}."
@@ -195,13 +199,15 @@ def _find_moved(table: TrafficTable, selection: Selection, by: Sequence[str]) ->
     if not is_moved:
         return []
     ((calls,),) = table.fetch_rows(
-        f"SELECT count(*) FROM call WHERE day BETWEEN ? AND ? AND ({is_moved})", selection.days
+        f"SELECT sum(calls) FROM moved_sums WHERE day BETWEEN ? AND ? AND ({is_moved})", selection.days
     )
+    if not calls:
+        return []
     text = (
         f"You moved {format_count(calls, 'answered call')} in this period to another partner. Unanswered attempts "
         "are not moved, so ASR and NER may be too high for the new partner and too low for the previous one."
     )
-    return [Omission("moved", text)] if calls else []
+    return [Omission("moved", text)]
 
 
 def _read_energy(table: TrafficTable) -> tuple[list[EnergyByMethod], list[Omission]]:
@@ -223,7 +229,7 @@ def read_names(table: TrafficTable, selection: Selection, limit: int) -> dict[st
     """Return for each filter its most frequent values on the selected days."""
     names = {}
     for name in DIMENSIONS:
-        query = f"""SELECT {name} FROM {table.sums_sql([name], selection.days)} WHERE {name} <> ''
+        query = f"""SELECT {name} FROM {table_for([name])} WHERE day BETWEEN ? AND ? AND {name} <> ''
             GROUP BY 1 ORDER BY sum(attempts) DESC LIMIT {limit:d}"""
-        names[name] = sorted(value for (value,) in table.fetch_rows(query))
+        names[name] = sorted(value for (value,) in table.fetch_rows(query, selection.days))
     return names

@@ -5,14 +5,26 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.rating.periods import Days
-from ledgerd.traffic.spellings import stored_spelling
-from ledgerd.traffic.sums import DIMENSIONS, SIDES
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
+from ledgerd.settlement.calls.account_calls import text_sql
+from ledgerd.traffic.leg_reader import Span
+from ledgerd.traffic.legs import NAME, NO_CALLS
+from ledgerd.traffic.sums import DIMENSIONS, KEPT_APART, OF_A_CALL, PREFIX_DIGITS, SIDES, table_for
 from ledgerd.traffic.table import TrafficTable
 
 FILTERS: Final = (*DIMENSIONS, "prefix")
 NONE: Final = "-"
 """As the value of a filter, selects the calls that lack a customer, a product, and so on."""
+_DIRECTIONS: Final = {"customer": INCOMING, "supplier": OUTGOING}
+
+
+class Extent(NamedTuple):
+    """What the sums show of some calls: when they began, and at most how many they are."""
+
+    span: Span
+    calls: int
 
 
 class Selection(NamedTuple):
@@ -36,17 +48,69 @@ class Selection(NamedTuple):
         """The parameters of ``condition``."""
         return {name: "" if value == NONE else value for name, value in self.filters.items()}
 
+    @property
+    def has_long_prefix(self) -> bool:
+        """Whether the filters need more digits than the sums have."""
+        return len(self.filters.get("prefix", "")) > PREFIX_DIGITS
+
     def as_spelt_in(self, table: TrafficTable) -> Selection:
         """Return the selection with the table's spelling of its destination."""
-        if (name := self.filters.get("destination")) is None:
+        if (name := self.filters.get("destination", NONE)) == NONE:
             return self
-        return self._replace(filters={**self.filters, "destination": stored_spelling(table, name)})
+        return self._replace(filters={**self.filters, "destination": table.legs.spellings.variants(name)[0]})
 
     def counts_failovers(self, columns: Collection[str]) -> bool:
         """Return whether a view by some columns is about suppliers, whose failed attempts then count."""
         return not {*columns, *self.filters}.isdisjoint(SIDES["supplier"])
 
-    def sums_sql(self, table: TrafficTable, columns: Collection[str], *, with_failovers: bool) -> str:
-        """Return ``TrafficTable.sums_sql`` for these calls."""
-        sums = table.sums_sql(sorted({*columns, *self.filters}), self.days)
-        return f"(FROM {sums} WHERE {self.condition}{'' if with_failovers else ' AND NOT is_failover'})"
+    def is_summed(self, table: TrafficTable, columns: Collection[str], *, is_hourly: bool) -> bool:
+        """Return whether the stored sums can give these calls by some columns."""
+        needs_hours = is_hourly and bool(columns or self.filters)
+        return not (self.has_long_prefix or (needs_hours and self.days[0] * DAY_MS < table.read_days_until_ms()))
+
+    def stored_sums_sql(self, columns: Collection[str]) -> str:
+        """Return a subquery with some columns, ``start_ms``, ``KEPT_APART`` and ``MEASURES``, yet to be added up."""
+        return f"(FROM {table_for({*columns, *self.filters})} WHERE {self.condition})"
+
+    def sums_of_calls_sql(self, calls: str) -> str:
+        """Return the same from a subquery of attempts, with all columns."""
+        return (
+            f"(SELECT start_ms, {', '.join(DIMENSIONS)}, {KEPT_APART}, {OF_A_CALL} FROM {calls} WHERE {self.condition})"
+        )
+
+    def read_extent(self, table: TrafficTable, measure: str = "attempts") -> Extent | None:
+        """Return where to look for the legs of these calls; None if there are none. measure: counts the calls."""
+        wider = self
+        if self.has_long_prefix:
+            wider = self._replace(filters={**self.filters, "prefix": self.filters["prefix"][:PREFIX_DIGITS]})
+        query = (
+            f"SELECT min(start_ms), max(start_ms), sum({measure}) FROM {wider.stored_sums_sql(())} WHERE {measure} > 0"
+        )
+        ((first_ms, last_ms, calls),) = table.fetch_rows(query, wider.values)
+        if not calls:
+            return None
+        is_by_day = bool(self.filters) and last_ms < table.read_days_until_ms()
+        return Extent(Span(first_ms, last_ms + (DAY_MS if is_by_day else HOUR_MS)), calls)
+
+    def read_calls(self, table: TrafficTable) -> str:
+        """Pair the legs of these calls. Return a subquery that also has other attempts."""
+        extent = self.read_extent(table)
+        return NO_CALLS if extent is None else table.legs.calls_sql(extent.span, self.seed(table))
+
+    def seed(self, table: TrafficTable) -> str:
+        """Return a condition that one of the legs of each of these calls meets, as ``LegReader`` takes it."""
+        values = {name: value for name, value in self.values.items() if value}
+        if prefix := values.get("prefix"):
+            return f"starts_with(prefix, {text_sql(prefix)})"
+        # A destination without a name is shown as its code.
+        if (destination := values.get("destination")) and not destination.startswith("+"):
+            return f"{NAME} IN ({', '.join(map(text_sql, table.legs.spellings.variants(destination)))})"
+        for side, direction in _DIRECTIONS.items():
+            partner, trunk, product = map(values.get, SIDES[side])
+            tests = [
+                f"{name} = {text_sql(value)}" for name, value in (("partner", partner), ("product", product)) if value
+            ]
+            tests += [f"contains(trunk, {text_sql(trunk)})"] if trunk else []
+            if tests:
+                return " AND ".join((f"direction = '{direction}'", *tests))
+        return ""

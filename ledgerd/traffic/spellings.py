@@ -2,27 +2,46 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from ledgerd.traffic.table import TrafficTable
-
-# Digits stay apart, because "Zone 1-2" is not "Zone 12".
-_KEY: Final = r"array_to_string(regexp_extract_all(lower({}), '\d+|[^\pP\pZ]'), ' ')"
+import re
+import unicodedata
+from collections.abc import Iterable
+from threading import Lock
 
 
-def unify_spellings(table: TrafficTable) -> None:
-    """Respell the destinations in the temporary table ``joined``. For a new one, customers' decks take precedence."""
-    table.fetch_rows(f"""CREATE TEMP TABLE written AS
-            SELECT destination AS name, {_KEY.format("destination")} AS key, count_if(customer <> '') AS sold
-            FROM joined WHERE destination <> '' GROUP BY destination;
-        INSERT INTO spelling SELECT key, first(name ORDER BY sold DESC, name)
-            FROM written ANTI JOIN spelling USING (key) GROUP BY key;
-        UPDATE joined SET destination = spelling.name FROM written JOIN spelling USING (key)
-            WHERE destination = written.name AND written.name <> spelling.name;
-        DROP TABLE written""")
+def _key_of(name: str) -> tuple[str, ...]:
+    # Digits stay together, because "Zone 1-2" is not "Zone 12".
+    parts = re.findall(r"[0-9]+|.", name.lower(), re.DOTALL)
+    return tuple(part for part in parts if unicodedata.category(part[0])[0] not in "PZ") or (name,)
 
 
-def stored_spelling(table: TrafficTable, name: str) -> str:
-    """Return a destination's name as its calls have it."""
-    rows = table.fetch_rows(f"SELECT name FROM spelling WHERE key <> '' AND key = {_KEY.format('?')}", [name])
-    return str(rows[0][0]) if rows else name
+class Spellings:
+    """The names that legs have had. Any thread can use it."""
+
+    def __init__(self, names: Iterable[str] = ()) -> None:
+        self._lock = Lock()
+        self._by_key: dict[tuple[str, ...], list[str]] = {}
+        self._shown: dict[str, str] = {}
+        self.add(names)
+
+    def add(self, names: Iterable[str]) -> dict[str, str]:
+        """Note some names, the preferred ones first. Return how each is shown, if that differs."""
+        with self._lock:
+            respelt = {}
+            for name in names:
+                if name not in self._shown:
+                    variants = self._by_key.setdefault(_key_of(name), [])
+                    variants.append(name)
+                    self._shown[name] = variants[0]
+                if self._shown[name] != name:
+                    respelt[name] = self._shown[name]
+            return respelt
+
+    def names(self) -> list[str]:
+        """Return all names in the order in which they were added."""
+        with self._lock:
+            return list(self._shown)
+
+    def variants(self, name: str) -> list[str]:
+        """Return the known spellings of a name, beginning with the one that is shown."""
+        with self._lock:
+            return list(self._by_key.get(_key_of(name), [name]))

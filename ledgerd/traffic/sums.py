@@ -1,15 +1,11 @@
-"""What is summed for each day, and by which columns.
-
-With hundreds of partners, nearly every call of a day has its own combination of customer, supplier and destination.
-Sums are therefore stored for each of these alone, and for the suppliers of each destination. Other views read the
-calls that match their filters.
-"""
+"""What is summed for each period, and by which columns. Views that need other columns read the legs."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 from typing import Final
 
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.settlement.calls.call_quality import POOR_MILLI
 
 SIDES: Final = {
@@ -18,18 +14,21 @@ SIDES: Final = {
     "destination": ("destination",),
 }
 DIMENSIONS: Final = tuple(column for columns in SIDES.values() for column in columns)
+PREFIX_DIGITS: Final = 4
+"""Of the column ``prefix`` in the sums."""
 SUM_TABLES: Final = {
     "sums": (),
     "customer_sums": SIDES["customer"],
     "supplier_sums": SIDES["supplier"],
     "destination_sums": SIDES["destination"],
     "route_sums": SIDES["supplier"] + SIDES["destination"],
+    "transit_sums": (*DIMENSIONS, "prefix"),
 }
-"""The columns of each table of sums, the smallest table first."""
+"""The columns of each table of sums, the smallest table first. That one is by hour; the others are by period."""
 KEPT_APART: Final = "day, is_failover, revenue_currency, cost_currency, mos_scale, energy_method"
 """Calls that differ in one of these columns are never added up before they are shown."""
 
-_IS_PAIRED: Final = "revenue IS NOT NULL AND cost IS NOT NULL"
+_IS_PAIRED: Final = "(revenue IS NOT NULL AND cost IS NOT NULL)"
 _IS_MEASURED: Final = "seconds > 0 AND mos_milli > 0"
 MEASURES: Final = {
     "attempts": "1",
@@ -41,31 +40,66 @@ MEASURES: Final = {
     "post_dial_ms": "coalesce(post_dial_ms, 0)",
     "revenue": "coalesce(revenue, 0)",
     "cost": "coalesce(cost, 0)",
-    "sold_seconds": "if(revenue IS NULL, 0, seconds)",
-    "bought_seconds": "if(cost IS NULL, 0, seconds)",
-    "paired": f"seconds > 0 AND {_IS_PAIRED}",
-    "paired_revenue": f"if({_IS_PAIRED}, revenue, 0)",
-    "paired_cost": f"if({_IS_PAIRED}, cost, 0)",
+    "unsold_seconds": "if(revenue IS NULL, seconds, 0)",
+    "unbought_seconds": "if(cost IS NULL, seconds, 0)",
+    "unpaired": f"seconds > 0 AND NOT {_IS_PAIRED}",
+    "unpaired_revenue": f"if({_IS_PAIRED}, 0, coalesce(revenue, 0))",
+    "unpaired_cost": f"if({_IS_PAIRED}, 0, coalesce(cost, 0))",
     "measured": _IS_MEASURED,
     "mos_milli": f"if({_IS_MEASURED}, mos_milli, 0)",
     "bad": f"{_IS_MEASURED} AND mos_milli < {POOR_MILLI}",
     "energy_mj": "energy_mj",
     "co2_ug": "co2_ug",
 }
-"""What one call adds to each sum. A call is paired if both its sides have a price."""
+"""What one call adds to each sum. A call is paired if both its sides have a price. The exceptions are counted
+rather than the rule, because zeros take no space."""
 OF_A_CALL: Final = ", ".join(f"({value})::BIGINT AS {name}" for name, value in MEASURES.items())
 ADDED: Final = ", ".join(f"sum({name})::BIGINT AS {name}" for name in MEASURES)
+_SHORT_PREFIX: Final = f"left(prefix, {PREFIX_DIGITS})"
 
 
-def table_for(columns: Collection[str]) -> str | None:
-    """Return the smallest table of sums that has some columns; None if only the calls have them all."""
-    return next((name for name, own in SUM_TABLES.items() if {*columns} <= {*own}), None)
+def table_for(columns: Collection[str]) -> str:
+    """Return the smallest table of sums that has some columns."""
+    return next(name for name, own in SUM_TABLES.items() if {*columns} <= {*own})
 
 
-def summing_sql(table: str, condition: str) -> str:
-    """Return the query for the rows of a table of sums, from the calls that meet a condition."""
+def _period_sql(hours_from_ms: int) -> str:
+    return f"start_ms - start_ms % if(start_ms < {hours_from_ms:d}, {DAY_MS}, {HOUR_MS})"
+
+
+def summing_sql(table: str, calls: str, condition: str, hours_from_ms: int) -> str:
+    """Return the query for the rows of a table of sums. Any wider table must already have its rows.
+
+    Args:
+        table: one of ``SUM_TABLES``.
+        calls: a subquery of attempts.
+        condition: selects their times.
+        hours_from_ms: from this midnight on, a period is an hour; before it, a day.
+    """
     columns = SUM_TABLES[table]
-    keys = ", ".join((*columns, KEPT_APART))
-    wider = next((name for name, own in SUM_TABLES.items() if {*columns} < {*own}), None)
-    source = wider or f"(SELECT {keys}, {OF_A_CALL} FROM call)"
-    return f"SELECT {keys}, {ADDED} FROM {source} WHERE {condition} GROUP BY ALL ORDER BY day, {keys}"
+    keys = ", ".join(("start_ms", *columns, KEPT_APART))
+    source = next((name for name, own in SUM_TABLES.items() if columns and {*columns} < {*own}), None)
+    if source is None:
+        period = _period_sql(hours_from_ms if columns else 0)
+        shortened = f"SELECT * REPLACE ({period} AS start_ms, {_SHORT_PREFIX} AS prefix) FROM {calls}"
+        source = f"(SELECT {keys}, {OF_A_CALL} FROM ({shortened}))"
+    return f"SELECT {keys}, {ADDED} FROM {source} WHERE {condition} GROUP BY ALL ORDER BY {keys}"
+
+
+def losses_sql(calls: str, hours_from_ms: int) -> str:
+    """Return the query for the sums of the calls that lost money at the rates in the table ``cost_factor``."""
+    return f"""SELECT {_period_sql(hours_from_ms)} AS start_ms, day, {", ".join(DIMENSIONS)}, {_SHORT_PREFIX} AS prefix,
+            revenue_currency, cost_currency, count(*) AS calls,
+            sum(revenue)::BIGINT AS revenue, sum(cost)::BIGINT AS cost,
+            arg_max(struct_pack(
+                prefix, seconds, revenue, cost,
+                answer_ms := start_ms + greatest(0, span_ms - 1000 * (seconds - 1))
+            ), cost * factor - revenue) AS worst
+        FROM {calls} calls JOIN cost_factor USING (day, revenue_currency, cost_currency)
+        WHERE cost * factor - revenue >= 1 GROUP BY ALL ORDER BY 1"""
+
+
+def moves_sql(calls: str) -> str:
+    """Return the query for the number of calls that were moved to another partner."""
+    return f"""SELECT {_period_sql(0)} AS start_ms, day, is_customer_moved, is_supplier_moved, count(*) AS calls
+        FROM {calls} WHERE is_customer_moved OR is_supplier_moved GROUP BY ALL"""

@@ -1,55 +1,61 @@
-"""The traffic database. It is derived from the chains' databases, and is replaced if it cannot be read.
+"""The database of sums. It has no single calls, is derived from the legs, and is replaced if it cannot be read.
 
-call         one row for each attempt; see ``legs``
-single       the attempts whose CDR has only one side; see ``separate_cdrs``
-..._sums     the sums of the days that are not in ``open_day``; see ``sums``
-spelling     the name that is used for each destination; see ``spellings``
-source       for each chain, the last leg that was read
-source_hour  for each chain and hour, a checksum of those legs, by which changes are found
-stale_hour   the hours whose calls must be read again
+..._sums     see ``sums``
+stamp        for each chain and period, the legs that were summed; see ``stamps``
+used_factor  the exchange rates by which the calls in ``loss_sums`` were chosen
+spelling     the names of destinations; see ``spellings``
 """
 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Final
 from zlib import crc32
 
 from ledger.errors import StoreError
-from ledgerd.rating.periods import Days, runs_of
+from ledger.storage.durable_files import store_error_of
+from ledger.util.time_units import DAY_MS
+from ledgerd.settlement.calls.account_calls import text_sql
 from ledgerd.settlement.calls.damaged_database import is_damage
-from ledgerd.traffic.legs import CALL_COLUMNS, JOIN_LEGS
-from ledgerd.traffic.sums import KEPT_APART, MEASURES, OF_A_CALL, SUM_TABLES, summing_sql, table_for
+from ledgerd.traffic.leg_reader import MEMORY_MIB, THREADS, LegReader, Sources, first_line
+from ledgerd.traffic.legs import ATTEMPTS, NO_CALLS
+from ledgerd.traffic.spellings import Spellings
+from ledgerd.traffic.sums import SUM_TABLES, losses_sql, moves_sql, summing_sql
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-MEMORY_MIB: Final = 384
 IDLE_MEMORY_MIB: Final = 8
-THREADS: Final = 2
-_RUNS_MAX: Final = 8
+BLOCK_BYTES: Final = 65_536
+"""With DuckDB's default, each table would take 256 kB. In smaller blocks, it does not pack integers."""
+_FACTORS: Final = "day INTEGER, revenue_currency VARCHAR, cost_currency VARCHAR, factor DOUBLE"
 _SCHEMA: Final = f"""
-CREATE TABLE call ({", ".join(f"{name} {kind}" for name, kind in CALL_COLUMNS.items())});
-CREATE TABLE single AS FROM call;
-CREATE TABLE spelling (key VARCHAR, name VARCHAR);
-CREATE TABLE open_day (day INTEGER);
-CREATE TABLE source (chain VARCHAR, last_id BIGINT);
-CREATE TABLE source_hour (chain VARCHAR, hour BIGINT, legs BIGINT, checksum UBIGINT);
-CREATE TABLE stale_hour (hour BIGINT);
-{"".join(f"CREATE TABLE {name} AS {summing_sql(name, 'false')};" for name in reversed(SUM_TABLES))}
+CREATE TABLE stamp (start_ms BIGINT, until_ms BIGINT, chain VARCHAR, legs BIGINT, checksum BIGINT);
+CREATE TABLE used_factor (start_ms BIGINT, {_FACTORS});
+CREATE TABLE spelling (position BIGINT, name VARCHAR);
+CREATE TEMP TABLE cost_factor ({_FACTORS});
+CREATE TABLE loss_sums AS {losses_sql(NO_CALLS, 0)};
+CREATE TABLE moved_sums AS {moves_sql(NO_CALLS)};
+{"".join(f"CREATE TABLE {name} AS {summing_sql(name, NO_CALLS, 'false', 0)};" for name in reversed(SUM_TABLES))}
 """
-_FORMAT: Final = crc32((_SCHEMA + JOIN_LEGS).encode())
-"""Changes with the meaning of any column, so that a new release rebuilds the database."""
+_FORMAT: Final = crc32((_SCHEMA + ATTEMPTS).encode())
+"""Changes with the meaning of any column, so that a new release sums the legs again."""
 
 
 class TrafficTable:
-    """Reads or changes the database in one transaction, in one thread."""
+    """Reads or changes the sums in one transaction, in one thread.
 
-    def __init__(self, cursor: DuckDBPyConnection) -> None:
-        self.cursor = cursor
+    Attributes:
+        legs: for what the sums cannot answer.
+    """
+
+    def __init__(self, cursor: DuckDBPyConnection, legs: LegReader) -> None:
+        self.cursor, self.legs = cursor, legs
 
     def fetch_rows(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> list[Any]:
         """Return the result of a query."""
@@ -61,40 +67,10 @@ class TrafficTable:
         names = [column[0] for column in self.cursor.description]
         return [dict(zip(names, row, strict=True)) for row in rows]
 
-    def sums_sql(self, columns: Collection[str], days: Days) -> str:
-        """Return a subquery with some columns, ``KEPT_APART`` and ``MEASURES``. Its rows still have to be added up."""
-        keys, within = ", ".join((*columns, KEPT_APART)), "day BETWEEN {:d} AND {:d}".format
-        calls = f"SELECT {keys}, {OF_A_CALL} FROM call WHERE "
-        if (table := table_for(columns)) is None:
-            return f"({calls} {within(*days)})"
-        parts = [f"SELECT {keys}, {', '.join(MEASURES)} FROM {table} WHERE {within(*days)}"]
-        runs = runs_of([day for (day,) in self.fetch_rows(f"SELECT DISTINCT day FROM open_day WHERE {within(*days)}")])
-        if len(runs) > _RUNS_MAX:
-            parts.append(f"{calls} {within(*days)} AND day IN (FROM open_day)")
-        else:
-            parts += [calls + within(*run) for run in runs]
-        return f"({' UNION ALL '.join(parts)})"
-
-    def open_days(self, days: set[int]) -> None:
-        """Delete the sums of days whose calls change."""
-        if summed := days.difference(day for (day,) in self.fetch_rows("FROM open_day")):
-            self.cursor.execute("INSERT INTO open_day SELECT unnest(?)", [sorted(summed)])
-            for name in SUM_TABLES:
-                self.cursor.execute(f"DELETE FROM {name} WHERE {among('day', summed)}")
-
-    def sum_days(self, days: Collection[int]) -> None:
-        """Store the sums of open days."""
-        for name in reversed(SUM_TABLES):
-            self.cursor.execute(f"INSERT INTO {name} {summing_sql(name, among('day', days))}")
-        self.cursor.execute(f"DELETE FROM open_day WHERE {among('day', days)}")
-
-
-def among(column: str, values: Collection[int], width: int = 1) -> str:
-    """Return the condition that a column, divided by a width, has one of some values. Its range skips other rows."""
-    first, last = min(values) * width, (max(values) + 1) * width - 1
-    listed = f"SELECT unnest(string_split('{' '.join(map(str, values))}', ' '))::BIGINT"
-    slot = column if width == 1 else f"{column} // {width}"
-    return f"{column} BETWEEN {first} AND {last} AND {slot} IN ({listed})"
+    def read_days_until_ms(self) -> int:
+        """Return the end of the last day that is summed as a whole. Later sums are by hour."""
+        query = f"SELECT coalesce(max(until_ms), 0) FROM stamp WHERE until_ms - start_ms = {DAY_MS}"
+        return int(self.fetch_rows(query)[0][0])
 
 
 class TrafficDatabase:
@@ -109,38 +85,59 @@ class TrafficDatabase:
         import duckdb
 
         self.path, self.is_damaged = path, False
+        limits = {"threads": str(THREADS), "memory_limit": f"{MEMORY_MIB}MiB", "temp_directory": f"{path}.spill"}
+        self._db = duckdb.connect(config={**limits, "autoinstall_known_extensions": False})
+        attach = f"ATTACH {text_sql(str(path))} AS traffic (BLOCK_SIZE {BLOCK_BYTES})"
         with suppress(duckdb.Error):
-            self._db = _connect(path)
-            with suppress(duckdb.Error):
-                if self._db.execute("FROM about").fetchall() == [(_FORMAT,)]:
-                    return
-            self._db.close()
+            if self._db.execute(f"{attach}; FROM traffic.about").fetchall() == [(_FORMAT,)]:
+                names = self._db.execute("SELECT name FROM traffic.spelling ORDER BY position").fetchall()
+                self.spellings = Spellings(name for (name,) in names)
+                return
+        self._db.close()
+        self._db, self.spellings = duckdb.connect(config={**limits, "autoinstall_known_extensions": False}), Spellings()
         try:
             delete_database(path)
-            self._db = _connect(path)
+            self._db.execute(attach)
             path.chmod(0o600)
-            self._db.execute(f"BEGIN; {_SCHEMA} CREATE TABLE about AS SELECT {_FORMAT} AS format; COMMIT")
+            self._db.execute(f"USE traffic; BEGIN; {_SCHEMA} CREATE TABLE about AS SELECT {_FORMAT} AS format; COMMIT")
         except (duckdb.Error, OSError) as error:
-            raise StoreError(f"cannot create the traffic database: {_first_line(error)}", where=str(path)) from None
+            self._db.close()
+            raise StoreError(f"cannot create the traffic database: {first_line(error)}", where=str(path)) from None
 
     @contextmanager
-    def transaction(self) -> Iterator[TrafficTable]:
-        """Yield the database as it is now. Only one thread at a time may change it. Raises StoreError."""
+    def reading_legs(self, sources: Sources, before_step: Callable[[], None] = lambda: None) -> Iterator[LegReader]:
+        """Yield a reader for one request, and then delete its temporary files. Raises StoreError."""
+        path = self.path
+        try:
+            with ExitStack() as stack:
+
+                @cache
+                def folder() -> Path:
+                    return Path(stack.enter_context(TemporaryDirectory(prefix=f"{path.name}.tmp-", dir=path.parent)))
+
+                yield LegReader(sources, self.spellings, folder, before_step)
+        except OSError as error:
+            raise store_error_of(error, path.parent) from None
+
+    @contextmanager
+    def transaction(self, sources: Sources, before_step: Callable[[], None] = lambda: None) -> Iterator[TrafficTable]:
+        """Yield the sums as they are now. Only one thread at a time may change them. Raises StoreError."""
         import duckdb
 
         try:
-            with self._db.cursor() as cursor:
-                yield TrafficTable(cursor.execute("BEGIN"))
+            with self.reading_legs(sources, before_step) as legs, self._db.cursor() as cursor:
+                yield TrafficTable(cursor.execute("USE traffic; BEGIN"), legs)
                 cursor.execute("COMMIT")
-        except (duckdb.Error, OSError) as error:
+        except duckdb.Error as error:
             self.is_damaged |= is_damage(error) or isinstance(error, duckdb.FatalException)
-            raise StoreError(f"cannot use the traffic database: {_first_line(error)}", where=str(self.path)) from None
+            raise StoreError(f"cannot use the traffic database: {first_line(error)}", where=str(self.path)) from None
 
     def release_memory(self) -> None:
         """Give back the cache. No query may be running."""
         import duckdb
 
-        for statement in ("CHECKPOINT", *(f"SET memory_limit = '{size}MiB'" for size in (IDLE_MEMORY_MIB, MEMORY_MIB))):
+        limits = (f"SET memory_limit = '{size}MiB'" for size in (IDLE_MEMORY_MIB, MEMORY_MIB))
+        for statement in ("CHECKPOINT traffic", *limits):
             with suppress(duckdb.Error):
                 self._db.execute(statement)
 
@@ -150,20 +147,24 @@ class TrafficDatabase:
 
 
 def delete_database(path: Path) -> None:
-    """Delete a database that is not open, with its temporary files. Raises OSError."""
-    for file in path.parent.glob(f"{path.name}*"):
+    """Delete a database that is not open, and all else that was derived from legs. Raises OSError."""
+    delete_earlier_database(path)
+    _delete(path.parent, f"{path.name}*")
+
+
+def delete_earlier_database(path: Path) -> None:
+    """Delete the file that release 1.3 had beside this one, with its copy of every call. Raises OSError."""
+    _delete(path.parent, "traffic.duckdb*")
+
+
+def delete_temporary_files(path: Path) -> None:
+    """Delete what requests and alarms have left beside a database that is not open. Raises OSError."""
+    _delete(path.parent, f"{path.name}.tmp-*")
+
+
+def _delete(folder: Path, pattern: str) -> None:
+    for file in list(folder.glob(pattern)):
         if file.is_dir():
             shutil.rmtree(file)
         else:
             file.unlink()
-
-
-def _connect(path: Path) -> DuckDBPyConnection:
-    import duckdb
-
-    limits = {"threads": str(THREADS), "memory_limit": f"{MEMORY_MIB}MiB"}
-    return duckdb.connect(path, config={**limits, "autoinstall_known_extensions": False})
-
-
-def _first_line(error: Exception) -> str:
-    return str(error).partition("\n")[0]

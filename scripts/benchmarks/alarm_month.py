@@ -1,4 +1,4 @@
-"""A synthetic month of a carrier with 50 partners, as rows of the traffic table, with or without incidents.
+"""A synthetic month of a carrier with 50 partners, as attempts, with or without incidents.
 
 Customers are offices, households and diallers in several time zones, and some join during the month. Their volume
 varies by day and by hour, and so do the ASR and MOS of routes. Day 0 is a Saturday, and day 18 a holiday.
@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import csv
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from random import Random
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
+
+import duckdb
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.traffic.table import TrafficTable
+from ledgerd.traffic.legs import NO_CALLS
 
 START_MS: Final = 20_820 * DAY_MS
 DAYS: Final = 31
@@ -163,16 +165,41 @@ class Month:
             self.rows += [make_row(start, customer, self._random.choice(prefixes), seconds) for start in starts]
 
 
-def store_rows(table: TrafficTable, rows: list[Row], directory: Path) -> None:
-    """Add attempts to the traffic table, by way of a file in a directory."""
-    with (directory / "rows.csv").open("w", newline="") as file:
-        csv.writer(file).writerows([Row._fields, *sorted(rows)])
-    table.fetch_rows(
-        """INSERT INTO call BY NAME SELECT *, 'Zone ' || prefix AS destination, false AS is_failover,
-            'main' AS customer_trunk, 'main' AS supplier_trunk, 'g107' AS mos_scale, 'EUR' AS revenue_currency,
-            if(supplier LIKE '%1', 'USD', 'EUR') AS cost_currency FROM read_csv(?, header = true)""",
-        [file.name],
-    )
+class StoredCalls:
+    """A ``CallSource`` for the table ``attempt``. The detectors see only the part that they have loaded."""
+
+    def __init__(self) -> None:
+        self._db = duckdb.connect(config={"threads": "2"})
+        self._db.execute(f"CREATE TABLE attempt AS FROM {NO_CALLS}")
+
+    def add(self, rows: list[Row], directory: Path) -> None:
+        """Add attempts, by way of a file in a directory."""
+        with (directory / "rows.csv").open("w", newline="") as file:
+            csv.writer(file).writerows([Row._fields, *sorted(rows)])
+        self._db.execute(
+            """INSERT INTO attempt BY NAME SELECT *, 'Zone ' || prefix AS destination, false AS is_failover,
+                'main' AS customer_trunk, 'main' AS supplier_trunk, 'g107' AS mos_scale, 'EUR' AS revenue_currency,
+                if(supplier LIKE '%1', 'USD', 'EUR') AS cost_currency FROM read_csv(?, header = true)""",
+            [file.name],
+        )
+
+    def count_legs(self, from_ms: int, until_ms: int) -> tuple[int, int]:
+        """Return the number of legs that began in a period, and of those with a price."""
+        query = "SELECT 2 * count(*), count(revenue) + count(cost) FROM attempt WHERE start_ms >= ? AND start_ms < ?"
+        ((legs, priced),) = self.fetch_rows(query, [from_ms, until_ms])
+        return legs, priced
+
+    def load(self, from_ms: int, now_ms: int) -> None:
+        """Show the attempts of a period as ``call``."""
+        self._db.execute(f"CREATE OR REPLACE VIEW call AS FROM attempt WHERE start_ms BETWEEN {from_ms} AND {now_ms}")
+
+    def fetch_rows(self, query: str, values: Sequence[Any] = ()) -> Sequence[Any]:
+        """Return the result of a query."""
+        return self._db.execute(query, values).fetchall()
+
+    def close(self) -> None:
+        """Free the table."""
+        self._db.close()
 
 
 def exchange_factor(source: str, _target: str, _day: int) -> float:

@@ -8,14 +8,13 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
-from benchmarks.alarm_month import CUSTOMERS, DAYS, Incident, Month, Row, at, exchange_factor, store_rows
+from benchmarks.alarm_month import CUSTOMERS, DAYS, Incident, Month, Row, StoredCalls, at, exchange_factor
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.traffic.alarms.alarm_log import Alarm, update_alarms
 from ledgerd.traffic.alarms.detectors import Detectors
 from ledgerd.traffic.alarms.findings import Calls
-from ledgerd.traffic.table import TrafficDatabase, TrafficTable
 
 SEED: Final = 101
 MONTH_STEP_MS: Final = scaled(20 * MINUTE_MS, 12 * HOUR_MS)
@@ -42,27 +41,22 @@ def run() -> list[Figure]:
 
 
 @contextmanager
-def table_of(rows: list[Row]) -> Iterator[TrafficTable]:
-    """Yield a traffic table with some attempts. The detectors see only those that have ended."""
-    with (
-        tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory,
-        closing(TrafficDatabase(Path(directory) / "traffic.duckdb")) as database,
-    ):
-        with database.transaction() as table:
-            store_rows(table, rows, Path(directory))
-        with database.transaction() as table:
-            yield table
+def table_of(rows: list[Row]) -> Iterator[StoredCalls]:
+    """Yield a table with some attempts. The detectors see only those that have ended."""
+    with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory, closing(StoredCalls()) as table:
+        table.add(rows, Path(directory))
+        yield table
 
 
-def sent_alarms(table: TrafficTable, times_ms: Iterable[int]) -> Iterator[Alarm]:
+def sent_alarms(table: StoredCalls, times_ms: Iterable[int]) -> Iterator[Alarm]:
     """Check at each time, and yield the alarms that a service would send."""
     detectors, alarms = Detectors("44"), list[Alarm]()
     for now_ms in times_ms:
-        alarms = update_alarms(alarms, *detectors.check(Calls(table.fetch_rows, exchange_factor, now_ms)), now_ms)
+        alarms = update_alarms(alarms, *detectors.check(Calls(table, exchange_factor, now_ms)), now_ms)
         yield from (alarm for alarm in alarms if alarm.sent_ms == now_ms)
 
 
-def delay_ms(table: TrafficTable, incident: Incident, step_ms: int) -> int | None:
+def delay_ms(table: StoredCalls, incident: Incident, step_ms: int) -> int | None:
     """Return the time from the start of an incident to its alarm; None if there is none while it lasts."""
     for alarm in sent_alarms(table, range(incident.from_ms, incident.until_ms + 1, step_ms)):
         if alarm.finding.kind in incident.kinds.split() and alarm.finding.partner == incident.partner:

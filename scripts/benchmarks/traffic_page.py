@@ -1,7 +1,7 @@
 """The views of the Traffic page, for a month with 200 partners and 30 million legs.
 
 Recording so many calls would take hours, so the legs are written straight into a settlement database, with the
-reference carrier's shares of answers and failovers. The service's code then builds the table and answers each view.
+reference carrier's shares of answers and failovers. The service's code then sums them and answers each view.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from collections.abc import Callable
 from contextlib import closing
 from datetime import timedelta
 from functools import partial
+from hashlib import sha256
 from pathlib import Path
 from statistics import median
 from typing import Final
-from unittest.mock import patch
 
 import msgspec
 from harness.reference_carrier.traffic import ANSWERED_SHARE, FAILOVER_SHARE
@@ -26,12 +26,13 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.rating.periods import EPOCH
 from ledgerd.settlement.calls.call_database import CallDatabase
 from ledgerd.settlement.calls.call_prices import account_rates
-from ledgerd.traffic import updates
 from ledgerd.traffic.call_list import find_calls, list_calls
 from ledgerd.traffic.exchange_rates import ExchangeRate, ExchangeRates
+from ledgerd.traffic.leg_reader import Source, Sources
 from ledgerd.traffic.losses import read_losses
 from ledgerd.traffic.report import read_names, read_report
 from ledgerd.traffic.selection import Selection
+from ledgerd.traffic.summing import Summer
 from ledgerd.traffic.sums import DIMENSIONS
 from ledgerd.traffic.table import TrafficDatabase, TrafficTable
 
@@ -45,23 +46,24 @@ BUSIEST: Final = {"customer": "partner-1", "supplier": "partner-1", "destination
 # The share of a partner or a destination is about 1 / its rank.
 _INSERT: Final = f"""CREATE TEMP MACRO chance(n, salt) AS hash(n * 16 + salt) % 1000003 / 1000003;
     CREATE TEMP MACRO ranked(n, salt, most) AS floor(pow(most + 1, chance(n, salt)))::INTEGER;
-    INSERT INTO book.settled BY NAME
+    INSERT INTO book.leg BY NAME
     SELECT 'partner-' || who AS partner, 'matched' AS outcome, if(side = 0, 'incoming', 'outgoing') AS direction,
-        {DAYS[0] * DAY_MS} + n * {30 * DAY_MS} // {CALLS} AS start_ms, (100 + place) || (10000 + code) AS prefix,
+        {DAYS[0] * DAY_MS} + n * {30 * DAY_MS} // {CALLS} AS start_ms, (100 + zone) || (10000 + code) AS prefix,
         partner || '-' || hash(n, side) % 2 AS trunk, if(who % 4 = 2, 'USD', 'EUR') AS currency,
-        1000 * talk_s AS talk_ms_ours,
-        talk_s * if(side = 0, 12, 4 + (who + place) % 10) * 0.0001 AS price_ours, hash(n) >> 1 AS transit_key,
-        lpad((n // 400)::VARCHAR, 64, 'c') || '/' || n % 400 * 3 + side AS record_ours, 3 * n + side + 1 AS id,
+        1000 * talk_s AS recorded_talk_ms,
+        talk_s * if(side = 0, 12, 4 + (who + zone) % 10) * 0.0001 AS price,
+        hash(n) >> 1 AS transit_key, hash(n, side = 2) >> 1 AS call_id,
+        sha256((n // 400)::VARCHAR) || '/' || n % 400 * 3 + side AS place, 3 * n + side + 1 AS id,
         struct_pack(
             span_ms := 1000 * talk_s + hash(n) % 20000, sip_code := if(talk_s > 0, 200, 486), is_delivered := side < 2,
             mos_milli := if(talk_s > 0, 3300 + hash(n) % 1100, NULL),
             mos_scale := if(talk_s > 0, 'g107,cq,narrowband', NULL),
             energy_mj := 1013 * talk_s, co2_ug := 61 * talk_s, energy_method := 'power_marginal,core,GB,ember-2026',
             post_dial_ms := hash(n) % 4000, is_failover := side = 2, is_withdrawn := false,
-            block := hash(place, code) >> 32, destination := 'Destination ' || place, code_digits := 5
+            block := hash(zone, code) >> 32, destination := 'Destination ' || zone, code_digits := 5
         ) AS facts
     FROM (
-        SELECT i // 3 AS n, i % 3 AS side, ranked(n, side, {PARTNERS}) AS who, ranked(n, 3, {DESTINATIONS}) AS place,
+        SELECT i // 3 AS n, i % 3 AS side, ranked(n, side, {PARTNERS}) AS who, ranked(n, 3, {DESTINATIONS}) AS zone,
             hash(n) % 100 AS code,
             if(side < 2 AND chance(n, 4) < {ANSWERED_SHARE}, 1 + (300 * chance(n, 5))::INTEGER, 0) AS talk_s
         FROM range({3 * CALLS}) numbers(i) WHERE side < 2 OR chance(n, 6) < {FAILOVER_SHARE});
@@ -70,15 +72,17 @@ View = Callable[[TrafficTable], object]
 
 
 def run() -> list[Figure]:
-    """Build the table, and take the median time of each view."""
+    """Sum the legs, and take the median time of each view."""
     with (
         tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as folder,
-        closing(TrafficDatabase(Path(folder, "traffic.duckdb"))) as database,
+        closing(TrafficDatabase(Path(folder, "traffic-sums.duckdb"))) as database,
+        closing(CallDatabase(Path(folder, "calls.duckdb"), b"", "hub", 0)) as tables,
     ):
-        with closing(CallDatabase(Path(folder, "calls.duckdb"), b"", "hub", 0)) as tables:
-            tables.db.execute(_INSERT)
-            build_s = _build(database, tables)
-        times = {name: _measure(database, view) for name, view in _views().items()}
+        tables.use_legs()
+        tables.db.execute(_INSERT)
+        sources = {"hub-own": Source(tables.snapshot, 0, 0)}
+        build_s = _build(database, sources)
+        times = {name: _measure(database, sources, view) for name, view in _views().items()}
         stored = database.path.stat().st_size
     slowest = max(times, key=times.__getitem__)
     return [
@@ -98,18 +102,16 @@ def run() -> list[Figure]:
             at_most=True,
         ),
         Figure("traffic_call_us", "CPU time to join and sum a call", 1e6 * build_s / CALLS, "us"),
-        Figure("traffic_call_bytes", "what the table stores for a call", stored / CALLS, "bytes"),
+        Figure("traffic_call_bytes", "what the sums take for a call", stored / CALLS, "bytes"),
     ]
 
 
-def _build(database: TrafficDatabase, tables: CallDatabase) -> float:
-    """Return the CPU time to read all legs. The last day stays without sums, as today does."""
-    began_s, updater = time.process_time(), updates.TrafficUpdater(database)
-    sources = {"hub-own": updates.Source(tables.snapshot, 0, 0)}
-    updater.read_changes(sources)
-    with patch.object(updates, "QUIET_S", 0):
-        while updater.read_stale_hours(sources) or updater.sum_quiet_days(today=DAYS[1]):
-            pass
+def _build(database: TrafficDatabase, sources: Sources) -> float:
+    """Return the CPU time to sum all legs. The last day counts as today."""
+    began_s, summer = time.process_time(), Summer(database)
+    summer.find_outdated(sources, RATES, (DAYS[1] + 1) * DAY_MS - 1)
+    while not summer.is_current:
+        summer.sum_latest(sources)
     database.release_memory()
     return time.process_time() - began_s
 
@@ -139,17 +141,17 @@ def _views() -> dict[str, View]:
         ),
         "calls": partial(list_calls, selection=month, offset=0, is_answered=False),
         "calls of a route": partial(list_calls, selection=Selection(DAYS, BUSIEST), offset=0, is_answered=True),
-        "calls of a number": partial(find_calls, selection=month, records=[f"{0:c>64}/3"], offset=0),
+        "calls of a number": partial(find_calls, selection=month, records=[f"{sha256(b'0').hexdigest()}/3"], offset=0),
         "names": partial(read_names, selection=month, limit=3_000),
     }
 
 
-def _measure(database: TrafficDatabase, view: View) -> tuple[float, int]:
+def _measure(database: TrafficDatabase, sources: Sources, view: View) -> tuple[float, int]:
     """Return the milliseconds until a view's JSON is ready, and its size."""
     times = []
     for _ in range(scaled(3, 1)):
         began_s = time.perf_counter()
-        with database.transaction() as table:
+        with database.transaction(sources) as table:
             size = len(msgspec.json.encode(view(table)))
         times.append(1e3 * (time.perf_counter() - began_s))
     return median(times), size

@@ -6,10 +6,10 @@ Source: docs/operate/alarms.md.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import cache
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -31,13 +31,17 @@ from ledgerd.traffic.alarms.credit import CREDIT_KINDS, CREDIT_LOW, find_low_cre
 from ledgerd.traffic.alarms.detectors import Detectors
 from ledgerd.traffic.alarms.findings import Calls, Finding
 from ledgerd.traffic.alarms.fraud_patterns import TITLES, describe_pattern
+from ledgerd.traffic.alarms.recent_calls import LegCalls
 from ledgerd.traffic.exchange_rates import ExchangeRates
 
 POLL_S: Final = 35.0
-"""The interval without new calls. Silence, payments and announced calls do not change the table."""
+"""The interval without new calls. Silence, payments and announced calls do not change the legs."""
 MONEY_WAIT_S: Final = 5.0
 CATCH_UP_MS: Final = 5 * MINUTE_MS
-"""How long checks wait while history is being read, without which established customers would look new."""
+"""How long checks wait for a missing chain, without which established customers would look new."""
+LEGS_PER_PAUSE_MS: Final = 2
+PAUSE_MS_MAX: Final = 2 * MINUTE_MS
+"""After pairing many legs, as in a burst, checks pause, which limits their share of the CPU time."""
 RESEND_MS: Final = DAY_MS
 """After a restart, older alarms are no longer sent to a webhook that has not received them."""
 
@@ -56,7 +60,7 @@ class AlarmWatch:
         self.alarms = self._saved = self._load()
         self.failures: dict[str, str] = {}
         self._saving, self._caught_up_ms = asyncio.Lock(), steady_ms()
-        self._rates = ExchangeRates()
+        self._rates, self._paused_until_ms = ExchangeRates(), 0
         self._changed_ms = now_ms()
         """When the calls or the exchange rates last changed."""
         self._credit_books: object = None
@@ -92,35 +96,27 @@ class AlarmWatch:
 
     async def _check_calls(self) -> None:
         traffic, announced = self._service.traffic, list(self._new_call_alarms())
-        if not traffic.is_behind:
+        if not traffic.missing_chains:
             self._caught_up_ms = steady_ms()
         elif steady_ms() < self._caught_up_ms + CATCH_UP_MS:
             return
-        if self.detectors.is_idle and not announced and all(alarm.has_ended for alarm in self.alarms):
+        is_quiet = self.detectors.is_idle and all(alarm.has_ended for alarm in self.alarms)
+        if not announced and (is_quiet or steady_ms() < self._paused_until_ms):
             return
 
-        def fetch_rows(query: str, values: Sequence[Any]) -> list[Any]:
-            # Each query takes its own turn, so that pages do not wait while the baselines are learned.
-            return traffic.read_blocking(lambda table: table.fetch_rows(query, values))
-
-        def check() -> tuple[list[Finding], frozenset[str]]:
-            if (rates := self._read_rates()).rates != self._rates.rates:
+        def check(source: LegCalls, is_complete: bool) -> tuple[list[Finding], frozenset[str]]:
+            if (rates := traffic.read_rates()).rates != self._rates.rates:
                 self._rates, self._changed_ms = rates, now_ms()
-            calls = Calls(fetch_rows, cache(rates.factor), now_ms())
-            if traffic.missing_chains or traffic.is_behind:
-                findings, kinds = self.detectors.check(calls, is_complete=False)
-            else:
+            calls = Calls(source, cache(rates.factor), now_ms())
+            if is_complete:
                 findings, kinds = self.detectors.check_unchanged(calls, self._changed_ms)
-            return findings + [_describe_call_alarm(calls, *entry) for entry in announced], kinds
+            else:
+                findings, kinds = self.detectors.check(calls, is_complete=False)
+            findings += [_describe_call_alarm(calls, *entry) for entry in announced]
+            self._paused_until_ms = steady_ms() + min(source.paired_legs // LEGS_PER_PAUSE_MS, PAUSE_MS_MAX)
+            return findings, kinds
 
-        self._update(*await asyncio.to_thread(check))
-
-    def _read_rates(self) -> ExchangeRates:
-        try:
-            return ExchangeRates.load(self._service.carrier.exchange_rates)
-        except LedgerError:
-            # Fraud must still be found. The routes that need a rate are reported as unchecked.
-            return ExchangeRates()
+        self._update(*await traffic.check(check))
 
     def _new_call_alarms(self) -> Iterator[tuple[str, str, CallAlarm]]:
         """Yield the chain, the incident and the alarm for each new fraud that a node has found in announced calls."""

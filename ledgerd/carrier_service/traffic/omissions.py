@@ -1,4 +1,4 @@
-"""Names the calls that the traffic database does not have."""
+"""Names the calls that the views of the traffic leave out."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from ledgerd.rating.periods import Days, format_day
 from ledgerd.traffic.report import Omission
 
 
-async def find_omissions(service: CarrierService, days: Days) -> list[Omission]:
-    """Return what every view of some days leaves out."""
+async def find_omissions(service: CarrierService, days: Days, *, is_summed: bool) -> list[Omission]:
+    """Return what every view of some days leaves out. is_summed: whether the sums have caught up."""
     traffic, omissions = service.traffic, []
     if traffic.problem:
         omissions.append(Omission("updating", f"Calls may be missing, because the update failed: {traffic.problem}"))
-    elif traffic.is_behind:
+    elif not is_summed:
         omissions.append(Omission("updating", "Calls are still being added or repriced, so the figures may change."))
     if chains := ", ".join(traffic.missing_chains):
-        omissions.append(Omission("chain", f"The latest calls and prices of these chains are missing: {chains}."))
+        omissions.append(Omission("chain", f"Calls and prices of these chains may be missing: {chains}."))
     omissions += await asyncio.to_thread(_find_dropped, service, days)
     if calls := await service.read_router(partial(_count_unrecorded, service, days)):
         text = f"Held or rejected calls of these days are missing, wholly or on one side: {calls:,} with all partners."

@@ -137,8 +137,7 @@ def _authorise(request: web.Request) -> CarrierService:
 
 
 async def _catch_up(service: CarrierService, selection: Selection) -> list[Omission]:
-    await service.traffic.catch_up()
-    return await find_omissions(service, selection.days)
+    return await find_omissions(service, selection.days, is_summed=await service.traffic.catch_up())
 
 
 async def _read_report(service: CarrierService, query: _Grouped, limit: int) -> TrafficReport:
@@ -217,6 +216,7 @@ def _page_of(service: CarrierService, calls: list[TrafficCall], omissions: list[
 async def get_names(request: web.Request) -> TrafficNames:
     """Return the customers, suppliers, trunks, products and destinations that have calls."""
     service, selection = _authorise(request), read_query(request, _Selected).selection()
+    await service.traffic.catch_up()
     return TrafficNames(await service.traffic.read(lambda table: read_names(table, selection, NAMES_MAX)))
 
 

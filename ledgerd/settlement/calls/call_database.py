@@ -35,6 +35,7 @@ from ledgerd.settlement.calls.database_schema import (
     UPGRADES,
     VIEWS,
     compress_references,
+    our_legs_sql,
 )
 from ledgerd.settlement.calls.duplicates import DuplicateFinder
 
@@ -125,10 +126,9 @@ class DatabaseReader(ABC):
         )
 
     @property
-    def call_id_sql(self) -> str:
-        """The column ``call_id``, or its substitute in a database that keeps an earlier format."""
-        ((form,),) = self.fetch_cached("SELECT format FROM book.about")
-        return "call_id" if form >= 7 else "NULL::BIGINT AS call_id"
+    def legs_sql(self) -> str:
+        """A subquery of our sides of calls, whether or not they have the partner's record."""
+        return our_legs_sql(self.fetch_cached("SELECT format FROM book.about")[0][0])
 
     def wait_until_synced(self, height: int, timeout_s: float) -> bool:
         """Return whether the calls reflect all records and messages up to a block; wait for that if necessary."""

@@ -175,6 +175,20 @@ CREATE OR REPLACE VIEW difference AS SELECT * FROM call WHERE outcome NOT IN ('m
 """
 
 
+def our_legs_sql(form: int) -> str:
+    """Return a subquery of our legs in a database of some format. That of a closed chain keeps its earlier one."""
+    product = "product" if form >= 5 else "NULL AS product"
+    facts = "id, facts" if form >= 6 else f"NULL::BIGINT AS id, NULL::{FACTS_TYPE} AS facts"
+    call_id = "call_id" if form >= 7 else "NULL::BIGINT AS call_id"
+    common = f"""partner, direction, start_ms, prefix, destination, currency, trunk, transit_key, is_corrected,
+        {product}, {facts}, {call_id}"""
+    is_waiting = "standing IS NULL" if form >= 4 else "true"
+    return f"""(
+        SELECT {common}, record_ours AS place, talk_ms_ours AS talk_ms, price_ours AS price
+            FROM book.settled WHERE outcome <> 'duplicate' OR {"id IS NOT NULL" if form >= 6 else "false"}
+        UNION ALL SELECT {common}, place, talk_ms, price FROM book.record WHERE is_ours AND {is_waiting})"""
+
+
 def compress_references(statements: str) -> str:
     """Return statements in which ``settled``, ``seen`` and ``leg`` compress their record references with Zstandard.
 

@@ -15,43 +15,25 @@ from typing import Any, Final
 import msgspec
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.billing.leg_table import PAIR_KEY_SQL
+from ledgerd.billing.leg_pairs import PAIRING_COLUMNS, pairs_sql
 from ledgerd.rating.money import format_total, to_call_units
 from ledgerd.rating.periods import Days
 from ledgerd.settlement.calls.call_database import DatabaseReader
 
 MONTHS_MAX: Final = 6
 """Number of months that the page offers."""
-_LEGS: Final = """SELECT transit_key, partner, direction, start_ms, seconds_ours AS seconds, price_ours AS price,
-        coalesce(currency, '') AS currency, nullif(destination, '') AS destination, prefix, {call_id},
-        left(record_ours, 64) AS tx, try_cast(record_ours[66:] AS INTEGER) AS index
-    FROM book.call_row WHERE transit_key IS NOT NULL AND outcome <> 'duplicate'
-        AND start_ms >= {from_ms:d} AND start_ms < {until_ms:d} AND (seconds_ours > 0 OR price_ours > 0)"""
-_PAIRS: Final = """SELECT a.partner AS source, b.partner AS target, a.seconds, a.transit_key, a.rank,
+# A leg whose number is unknown has no price either, so pairing it wrongly does not change the margin.
+_LEGS: Final = f"""SELECT {PAIRING_COLUMNS}, prefix IS NULL AND price IS NULL AS is_unknown, partner, price, prefix,
+        coalesce(currency, '') AS currency, nullif(destination, '') AS destination
+    FROM {{legs}} WHERE transit_key IS NOT NULL AND start_ms >= {{from_ms:d}} AND start_ms < {{until_ms:d}}
+        AND (talk_ms > 0 OR price > 0)"""
+_ROUTES: Final = f"""WITH leg AS MATERIALIZED (SELECT row_number() OVER () AS number, * FROM ({{legs}})),
+    {pairs_sql(with_shifted=True)}, transit AS (
+        SELECT a.partner AS source, b.partner AS target, a.seconds,
             coalesce(a.destination, b.destination, a.prefix, b.prefix, '') AS destination,
             a.price AS revenue, a.currency AS revenue_currency, b.price AS cost, b.currency AS cost_currency,
             a.price IS NOT NULL AND b.price IS NOT NULL AS is_priced, a.is_unknown OR b.is_unknown AS is_unknown
-        FROM {table} a JOIN {table} b USING ({columns})
-        WHERE a.direction = 'incoming' AND b.direction = 'outgoing' AND a.partner <> b.partner"""
-# Without the call's ID, simultaneous calls to neighbouring numbers may have the same key. They are numbered in the
-# order of their records, which are adjacent on one chain.
-# A leg without a called number has no key in common with another chain, so it is paired by its times. It has no price
-# either, so a wrong pair does not change the margin.
-_ROUTES: Final = f"""WITH leg AS MATERIALIZED (
-        SELECT *, prefix IS NULL AND price IS NULL AS is_unknown,
-            row_number() OVER (PARTITION BY transit_key, direction ORDER BY tx, index, partner, prefix) AS rank
-        FROM (SELECT * REPLACE ({PAIR_KEY_SQL} AS transit_key) FROM ({{legs}}))
-    ), by_key AS MATERIALIZED (
-        {_PAIRS.format(table="leg", columns="transit_key, rank")}
-    ), single AS MATERIALIZED (
-        SELECT *, row_number() OVER (
-                PARTITION BY start_ms, seconds, direction ORDER BY is_unknown DESC, partner, transit_key, rank
-            ) AS turn
-        FROM leg SEMI JOIN (FROM leg WHERE is_unknown) unknown_leg USING (start_ms, seconds)
-            ANTI JOIN by_key USING (transit_key, rank)
-    ), transit AS (
-        FROM by_key UNION ALL
-        {_PAIRS.format(table="single", columns="start_ms, seconds, turn")} AND (a.is_unknown OR b.is_unknown)
+        FROM pair JOIN leg a ON a.number = sold JOIN leg b ON b.number = bought WHERE a.partner <> b.partner
     )
     SELECT source, target, destination, revenue_currency, cost_currency, count(*), sum(seconds),
         coalesce(sum(revenue) FILTER (is_priced), 0), coalesce(sum(cost) FILTER (is_priced), 0),
@@ -97,7 +79,7 @@ def transit_key_of(setup_ms: int, talk_ms: int, block: int) -> int:
 
 def _read_rows(chains: Sequence[DatabaseReader], days: Days) -> list[Any]:
     def legs_in(tables: DatabaseReader) -> str:
-        return _LEGS.format(from_ms=days[0] * DAY_MS, until_ms=(days[1] + 1) * DAY_MS, call_id=tables.call_id_sql)
+        return _LEGS.format(from_ms=days[0] * DAY_MS, until_ms=(days[1] + 1) * DAY_MS, legs=tables.legs_sql)
 
     if len(chains) < 2:
         return [row for tables in chains for row in tables.fetch_rows(_ROUTES.format(legs=legs_in(tables)))]

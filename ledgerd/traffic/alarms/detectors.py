@@ -1,4 +1,4 @@
-"""Runs the detectors that read calls. All that they know is derived from the table, so nothing needs to be saved."""
+"""Runs the detectors that read calls. All that they know is derived from the legs, so nothing needs to be saved."""
 
 from __future__ import annotations
 
@@ -17,8 +17,9 @@ from ledgerd.traffic.alarms.spending import UNUSUAL_SPENDING, SpendingDetector, 
 RELEARN_MS: Final = 12 * HOUR_MS
 LATE_SHARE: Final = 0.0001
 """So few late CDRs do not change what is usual."""
-CALLS_PER_PAUSE_MS: Final = 50
-"""Limits the cost of learning while history keeps changing: with 30 million calls, it pauses for ten minutes."""
+LEGS_PER_PAUSE_MS: Final = 10
+"""Limits the cost of learning while history keeps changing: with 30 million legs, it pauses for 50 minutes."""
+LEGS_PER_ROUTES_PAUSE_MS: Final = 100
 ROUTES_PAUSE_MS_MAX: Final = MINUTE_MS
 SKEW_MS: Final = 30_000
 """By a switch's clock, new calls may end in the future, where the first check does not see them."""
@@ -31,7 +32,8 @@ ROUTE_KINDS: Final = frozenset({BELOW_COST, ASR_DROP, MOS_DROP, SILENT_TRUNK})
 class _Baselines(NamedTuple):
     learned_ms: int
     period: Period
-    counts: tuple[int, ...]
+    counts: tuple[int, int]
+    """Of the period's legs. They change when calls are imported or get their first price."""
     spending: SpendingDetector
     quality: RouteQualityDetector
     trunks: TrunkHistory
@@ -39,7 +41,11 @@ class _Baselines(NamedTuple):
 
     @property
     def pause_ms(self) -> int:
-        return self.counts[0] // CALLS_PER_PAUSE_MS
+        return self.counts[0] // LEGS_PER_PAUSE_MS
+
+    @property
+    def routes_pause_ms(self) -> int:
+        return min(self.counts[0] // LEGS_PER_ROUTES_PAUSE_MS, ROUTES_PAUSE_MS_MAX)
 
 
 class Detectors:
@@ -63,15 +69,16 @@ class Detectors:
 
         is_complete: False while calls are missing from the table, which would look like failing routes.
         """
-        self.is_idle = not calls.query(f"SELECT 1 FROM call WHERE start_ms > {calls.now_ms - DAY_MS} LIMIT 1")
+        self.is_idle = not calls.source.count_legs(calls.now_ms - DAY_MS, calls.now_ms + DAY_MS)[0]
         if self.is_idle:
             self.unchecked = set()
             return [], MONEY_KINDS | ROUTE_KINDS if is_complete else frozenset()
         self._baselines = usual = self._learn(calls)
+        calls.load_recent()
         recent, kinds = read_spending(calls), MONEY_KINDS
         findings = list(usual.spending.find(calls, recent))
         findings += usual.fraud.find(calls, recent, usual.spending, usual.trunks, reported=tuple(findings))
-        if abs(calls.now_ms - self._routes_checked_ms) >= min(usual.pause_ms, ROUTES_PAUSE_MS_MAX):
+        if abs(calls.now_ms - self._routes_checked_ms) >= usual.routes_pause_ms:
             self._routes_checked_ms = calls.now_ms
             losses, self.unchecked = find_losses(calls)
             findings += losses
@@ -86,7 +93,8 @@ class Detectors:
         is_checked = since_ms + SKEW_MS <= self._all_checked_ms <= calls.now_ms < self._all_checked_ms + RECHECK_MS
         if not is_checked or self._baselines is None:
             return self.check(calls)
-        return _largest_first(calls, self._silence.find(calls, self._baselines.trunks)), frozenset({SILENT_TRUNK})
+        findings = self._silence.find(calls, self._baselines.trunks, is_unchanged=True)
+        return _largest_first(calls, findings), frozenset({SILENT_TRUNK})
 
     def _learn(self, calls: Calls) -> _Baselines:
         """Return the baselines, which are read again twice a day and after an import."""
@@ -95,16 +103,19 @@ class Detectors:
             age_ms = abs(calls.now_ms - known.learned_ms)
             if age_ms < known.pause_ms:
                 return known
-            changes = (abs(now - then) for now, then in zip(known.period.count_calls(calls), known.counts, strict=True))
+            counts = calls.source.count_legs(*known.period)
+            changes = (abs(now - then) for now, then in zip(counts, known.counts, strict=True))
             if max(changes) <= LATE_SHARE * known.counts[0]:
                 if age_ms < RELEARN_MS:
                     return known
                 fraud = known.fraud
         period = Period.before(calls.now_ms)
+        counts = calls.source.count_legs(*period)
+        calls.source.load(period.from_ms, calls.now_ms)
         return _Baselines(
             learned_ms=calls.now_ms,
             period=period,
-            counts=period.count_calls(calls),
+            counts=counts,
             spending=SpendingDetector(calls, period),
             quality=RouteQualityDetector(calls, period),
             trunks=TrunkHistory(calls, period),

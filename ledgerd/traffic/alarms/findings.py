@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from decimal import Decimal
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 
@@ -16,6 +16,8 @@ CURRENT_MS: Final = 6 * HOUR_MS
 """Calls that ended earlier are history: they teach what is usual, but raise no alarm."""
 CALL_MS_MAX: Final = 12 * HOUR_MS
 """How long before a window its calls may have started. The table is ordered by start, so this bounds each scan."""
+RECENT_MS: Final = DAY_MS + CALL_MS_MAX
+"""How far back a check reads, unless it learns the history."""
 END: Final = "(start_ms + span_ms)"
 AMOUNT: Final = "coalesce(revenue, cost, 0)"
 CURRENCY: Final = "(CASE WHEN revenue IS NOT NULL THEN revenue_currency WHEN cost IS NOT NULL THEN cost_currency END)"
@@ -66,17 +68,34 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     """Separates findings of one kind and partner that must not share an alarm."""
 
 
+class CallSource(Protocol):
+    """Provides the table ``call``, which has the ``CALL_COLUMNS`` of attempts."""
+
+    def count_legs(self, from_ms: int, until_ms: int) -> tuple[int, int]:
+        """Return the number of legs that began in a period, and of those with a price."""
+
+    def load(self, from_ms: int, now_ms: int) -> None:
+        """Make the table have at least the attempts from some time until now."""
+
+    def fetch_rows(self, query: str, values: Sequence[Any] = ()) -> Sequence[Any]:
+        """Return the result of a query."""
+
+
 class Calls(NamedTuple):
     """The table ``call`` at one instant."""
 
-    fetch_rows: Callable[[str, Sequence[Any]], Sequence[Any]]
+    source: CallSource
     exchange_factor: Callable[[str, str, int], float | None]
     """Takes the source currency, the target currency and a day."""
     now_ms: int
 
     def query(self, sql: str, *parameters: object) -> Sequence[Any]:
         """Return the rows of a query."""
-        return self.fetch_rows(sql, parameters)
+        return self.source.fetch_rows(sql, parameters)
+
+    def load_recent(self) -> None:
+        """Prepare the queries for calls that ended in the last day."""
+        self.source.load(self.now_ms - RECENT_MS, self.now_ms)
 
     def ended_within(self, window_ms: int) -> str:
         """Return the SQL condition for the calls that ended in the last ``window_ms``."""

@@ -124,6 +124,7 @@ def describe_pattern(calls: Calls, kind: str, why: str, *, customer: str, countr
     """Return a fraud pattern with the recent charges of its customer and country code, either of which may be empty."""
     stake = Amounts()
     if customer or country:
+        calls.load_recent()
         for currency, units in calls.query(
             f"""SELECT {CURRENCY}, sum({AMOUNT}) FROM call
             WHERE {calls.ended_within(CURRENT_MS)} AND ? IN ('', customer) AND starts_with(prefix, ?) GROUP BY ALL""",

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.traffic.alarms.findings import Calls
 
 HISTORY_DAYS: Final = 28
 
@@ -30,7 +29,3 @@ class Period(NamedTuple):
     def days(self, count: int) -> list[Period]:
         """Return its last days, for queries that would need too much memory for all of them."""
         return [Period(self.until_ms - (age + 1) * DAY_MS, self.until_ms - age * DAY_MS) for age in range(count)]
-
-    def count_calls(self, calls: Calls) -> tuple[int, ...]:
-        """Return counts that change when calls are imported or get their first price."""
-        return tuple(calls.query(f"SELECT count(*), count(revenue), count(cost) FROM call WHERE {self.condition}")[0])

@@ -121,19 +121,16 @@ class SilenceDetector:
 
     def __init__(self) -> None:
         self._live = set[Trunk]()
+        self._latest: dict[Trunk, tuple[int, int]] = {}
         self._prompt_since_ms: int | None = None
         self._is_fed_continuously = False
 
-    def find(self, calls: Calls, history: TrunkHistory) -> Iterator[Finding]:
-        """Yield the trunks that are silent while others are not, and the whole company if all CDRs have stopped."""
-        rows = calls.query(
-            f"""SELECT side, partner, name, max(last_ms), sum(calls) FILTER (slot > last_slot - {SLOTS_PER_HOUR}) FROM (
-                SELECT side, partner, name, start_ms // {SLOT_MS} AS slot, max(start_ms) AS last_ms, count(*) AS calls,
-                    max(slot) OVER (PARTITION BY side, partner, name) AS last_slot
-                FROM ({_sides_sql(calls.ended_within(DAY_MS))}) GROUP BY side, partner, name, slot
-            ) GROUP BY ALL"""
-        )
-        latest = {Trunk(*names): (last_ms, calls_before) for *names, last_ms, calls_before in rows}
+    def find(self, calls: Calls, history: TrunkHistory, *, is_unchanged: bool = False) -> Iterator[Finding]:
+        """Yield the trunks that are silent while others are not, and the whole company if all CDRs have stopped.
+
+        is_unchanged: the calls are those of the previous check, and need not be read.
+        """
+        latest = self._latest = self._latest if is_unchanged else _read_latest(calls)
         newest_ms = max((last_ms for last_ms, _ in latest.values()), default=0)
         self._watch_feed(calls.now_ms, newest_ms)
         self._live &= latest.keys()
@@ -152,6 +149,18 @@ class SilenceDetector:
         self._prompt_since_ms = (self._prompt_since_ms or now_ms) if is_prompt else None
         if self._prompt_since_ms is not None and now_ms - self._prompt_since_ms >= HOUR_MS:
             self._is_fed_continuously = True
+
+
+def _read_latest(calls: Calls) -> dict[Trunk, tuple[int, int]]:
+    """Return the start of each trunk's last attempt, and the number of attempts in the hour before it."""
+    rows = calls.query(
+        f"""SELECT side, partner, name, max(last_ms), sum(calls) FILTER (slot > last_slot - {SLOTS_PER_HOUR}) FROM (
+            SELECT side, partner, name, start_ms // {SLOT_MS} AS slot, max(start_ms) AS last_ms, count(*) AS calls,
+                max(slot) OVER (PARTITION BY side, partner, name) AS last_slot
+            FROM ({_sides_sql(calls.ended_within(DAY_MS))}) GROUP BY side, partner, name, slot
+        ) GROUP BY ALL"""
+    )
+    return {Trunk(*names): (last_ms, calls_before) for *names, last_ms, calls_before in rows}
 
 
 def _describe(calls: Calls, trunk: Trunk, last_ms: int, *, missing: int, stake: Amounts) -> Finding:

@@ -17,7 +17,7 @@ from harness.reference_carrier.partners import REGION, Shape, make_partners
 from harness.reference_carrier.traffic import CARRIER_ADDRESS, Traffic
 
 from ledgerd.carrier_service import traffic_upkeep
-from ledgerd.traffic import updates
+from ledgerd.traffic import summing
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, speed_up, until_equal
 
 TODAY = datetime.now(UTC).date()
@@ -58,7 +58,7 @@ def carrier(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         speed_up(patch)
         patch.setattr(traffic_upkeep, "UPDATE_INTERVAL_S", 0.5)
-        patch.setattr(updates, "QUIET_S", 0.5)
+        patch.setattr(summing, "QUIET_S", 0.5)
         two = TwoServices(tmp_path_factory.mktemp("traffic"), patch, partner=joined.name)
         (alpha := two.alpha).carrier.agent_config.write_text(f'region = "{REGION}"\n{ENERGY}')
         with two:
@@ -77,6 +77,7 @@ def carrier(tmp_path_factory):
             rows = [["Date", *codes], *([day, *(per_euro(code, day) for code in codes)] for day in days)]
             data = base64.b64encode("".join(",".join(map(str, row)) + ",\n" for row in rows).encode()).decode()
             alpha.request("POST", "/v1/exchange-rates/import", {"name": "eurofxref-hist.csv", "data": data})
+            until_equal(lambda: read(alpha, currency="EUR")["left_out"], [])
             yield SimpleNamespace(alpha=alpha, calls=calls, unconverted=unconverted)
 
 

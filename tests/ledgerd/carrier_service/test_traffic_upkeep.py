@@ -1,5 +1,7 @@
 """The traffic of chains that do not run."""
 
+import asyncio
+from operator import methodcaller
 from types import SimpleNamespace
 
 import duckdb
@@ -8,6 +10,7 @@ import pytest
 from ledgerd.carrier_service import traffic_upkeep
 from ledgerd.settlement.calls import database_schema as schema
 from ledgerd.settlement.calls.call_database import FILE_NAME
+from ledgerd.traffic.leg_reader import Span
 
 
 def chain_of_release_1_2(folder, direction, price):
@@ -29,14 +32,26 @@ async def test_closed_chains_are_read_and_an_unreadable_one_is_named(tmp_path, m
     sides = {"beta": ("incoming", 3), "gamma": ("outgoing", 1), "delta": ("outgoing", 9)}
     chains = [chain_of_release_1_2(tmp_path / name, *side) for name, side in sides.items()]
     (tmp_path / "delta" / FILE_NAME).write_bytes(b"damaged")
-    carrier = SimpleNamespace(traffic=tmp_path / "traffic.duckdb", chains_path=tmp_path, chains=lambda: chains)
+    carrier = SimpleNamespace(
+        traffic=tmp_path / "traffic-sums.duckdb",
+        exchange_rates=tmp_path / "exchange-rates.json",
+        chains_path=tmp_path,
+        chains=lambda: chains,
+    )
+    for name in ("traffic.duckdb", "traffic.duckdb.wal"):
+        (tmp_path / name).write_bytes(b"of release 1.3")
     traffic = traffic_upkeep.TrafficService(SimpleNamespace(carrier=carrier, chains={}))
     async with traffic.running():
+        assert not list(tmp_path.glob("traffic.duckdb*"))
         for _ in range(2):
-            await traffic.catch_up()
-            rows = await traffic.read(
-                lambda table: table.fetch_rows("SELECT customer, supplier, revenue - cost FROM call")
-            )
+            assert await traffic.catch_up()
+            query = "SELECT customer, supplier, revenue - cost FROM transit_sums"
+            rows = await traffic.read(methodcaller("fetch_rows", query))
             assert (rows, traffic.missing_chains, traffic.problem) == ([("beta", "gamma", 20_000)], ["delta"], "")
-            traffic.delete()
-            assert not list(tmp_path.glob("traffic*"))
+            await traffic.check(lambda calls, _: calls.load(0, 1_000))
+            async with traffic.paused():
+                waiting = asyncio.create_task(traffic.read(lambda table: table.legs.count_legs(Span(0, 9))))
+                traffic.delete()
+                await asyncio.sleep(0)
+                assert not list(tmp_path.glob("traffic*"))
+            assert await waiting == (2, 2)

@@ -1,7 +1,7 @@
-"""The detectors on a real traffic table, with incidents planted in synthetic traffic."""
+"""The detectors on a table of attempts, with incidents planted in synthetic traffic."""
 
 import pytest
-from benchmarks.alarm_month import Month, at, exchange_factor, make_row, store_rows
+from benchmarks.alarm_month import Month, at, exchange_factor, make_row
 from benchmarks.alarms import delay_ms, sent_alarms, table_of
 
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
@@ -49,9 +49,9 @@ def test_fraud_is_reported_before_two_percent_of_its_cost(planted):
 def test_imported_history_becomes_the_baseline(tmp_path):
     rows = steady(at(3, 0), prefix="2526", seconds=120)
     with table_of(rows[-500:]) as table:
-        detectors, calls = Detectors("44"), Calls(table.fetch_rows, exchange_factor, at(3, 0))
+        detectors, calls = Detectors("44"), Calls(table, exchange_factor, at(3, 0))
         assert len(detectors.check(calls)[0]) == 1
-        store_rows(table, rows[:-500], tmp_path)
+        table.add(rows[:-500], tmp_path)
         assert detectors.check(calls)[0] == []
 
 
@@ -73,8 +73,8 @@ def test_end_of_all_cdrs_is_an_alarm_only_after_a_continuous_feed():
 @pytest.mark.slow
 def test_silent_trunk_is_reported_without_a_number_unless_its_chain_is_missing():
     with table_of(steady(at(6, 0)) + steady(at(6, 1), customer="c1", from_ms=at(6, 0))) as table:
-        calls = Calls(table.fetch_rows, exchange_factor, at(6, 1))
-        table.fetch_rows("UPDATE call SET customer_trunk = 'user=442079460123'")
+        calls = Calls(table, exchange_factor, at(6, 1))
+        table.fetch_rows("UPDATE attempt SET customer_trunk = 'user=442079460123'")
         (finding,), _ = Detectors("44").check(calls)
         assert (finding.partner, "2079460123" in repr(finding)) == ("c0", False)
         assert Detectors("44").check(calls, is_complete=False)[0] == []
@@ -83,27 +83,27 @@ def test_silent_trunk_is_reported_without_a_number_unless_its_chain_is_missing()
 def test_loss_across_currencies_needs_an_exchange_rate():
     with table_of([row._replace(revenue=10_000, cost=20_000) for row in steady(at(0, 1))[:10]]) as table:
         detectors = Detectors("44")
-        assert detectors.check(Calls(table.fetch_rows, lambda *_: None, at(0, 1)))[0] == []
+        assert detectors.check(Calls(table, lambda *_: None, at(0, 1)))[0] == []
         assert detectors.unchecked == {"Calls bought in USD and sold in EUR are not checked for losses"}
-        (finding,), _ = detectors.check(Calls(table.fetch_rows, exchange_factor, at(0, 1)))
+        (finding,), _ = detectors.check(Calls(table, exchange_factor, at(0, 1)))
         assert (finding.stake, detectors.unchecked) == (Money(10 * (18_000 - 10_000), "EUR"), set())
 
 
 def test_calls_without_a_customer_count_at_cost_and_yen_are_not_euros():
     with table_of(steady(at(0, 1), prefix="2526", seconds=900)[:20]) as table:
-        table.fetch_rows("UPDATE call SET customer = '', revenue = NULL, revenue_currency = '', cost = 100000")
-        calls = Calls(table.fetch_rows, lambda *_: None, at(0, 1))
+        table.fetch_rows("UPDATE attempt SET customer = '', revenue = NULL, revenue_currency = '', cost = 100000")
+        calls = Calls(table, lambda *_: None, at(0, 1))
         (finding,), _ = Detectors("44").check(calls)
         assert (finding.title, str(finding.stake)) == ("Unusual spending by your own network", "200.00 USD")
-        table.fetch_rows("UPDATE call SET cost_currency = 'JPY'")
+        table.fetch_rows("UPDATE attempt SET cost_currency = 'JPY'")
         assert Detectors("44").check(calls)[0] == []
 
 
 def test_amount_at_stake_includes_all_currencies():
     rows = [row._replace(revenue=10_000, cost=20_000) for row in steady(at(0, 1))[:20]]
     with table_of(rows) as table:
-        table.fetch_rows("UPDATE call SET customer = 'c1', revenue_currency = 'USD' WHERE rowid < 5")
-        (finding,), _ = Detectors("44").check(Calls(table.fetch_rows, exchange_factor, at(0, 1)))
+        table.fetch_rows("UPDATE attempt SET customer = 'c1', revenue_currency = 'USD' WHERE rowid < 5")
+        (finding,), _ = Detectors("44").check(Calls(table, exchange_factor, at(0, 1)))
         assert finding.stake == Money(15 * 8_000 + 5 * 9_000, "EUR")
 
 
@@ -111,9 +111,9 @@ def test_amount_at_stake_includes_all_currencies():
 def test_moving_a_trunks_answered_calls_is_no_drop_in_asr(side):
     rows = steady(at(2, 6), from_ms=at(0, 20))
     with table_of([row._replace(seconds=0) if number % 3 else row for number, row in enumerate(rows)]) as table:
-        table.fetch_rows(f"""UPDATE call SET {side} = 'new', is_{side}_moved = start_ms < {at(2, 4)}
+        table.fetch_rows(f"""UPDATE attempt SET {side} = 'new', is_{side}_moved = start_ms < {at(2, 4)}
             WHERE seconds > 0 OR start_ms >= {at(2, 4)}""")
-        findings, _ = Detectors("44").check(Calls(table.fetch_rows, exchange_factor, at(2, 6)))
+        findings, _ = Detectors("44").check(Calls(table, exchange_factor, at(2, 6)))
         assert "asr-drop" not in {finding.kind for finding in findings}
 
 
@@ -122,7 +122,7 @@ def test_unchanged_calls_are_checked_for_money_only_every_few_minutes():
     with table_of(steady(at(0, 1), prefix="2526", seconds=900)) as table:
         detectors, full_checks_s = Detectors("44"), []
         for after_s in range(0, 700, 35):
-            calls = Calls(table.fetch_rows, exchange_factor, at(0, 2) + 1_000 * after_s)
+            calls = Calls(table, exchange_factor, at(0, 2) + 1_000 * after_s)
             findings, checked = detectors.check_unchanged(calls, at(0, 2))
             assert "silent-trunk" in checked
             assert findings == [each for each in Detectors("44").check(calls)[0] if each.kind in checked]
@@ -137,7 +137,7 @@ def test_end_of_all_cdrs_is_found_as_early_in_unchanged_calls():
     with table_of(steady(at(6, 0))) as table:
         thorough, sparing = Detectors("44"), Detectors("44")
         for now_ms in (at(5, 22), at(5, 23), *range(at(6, 0.25), at(6, 0.5), MINUTE_MS)):
-            calls = Calls(table.fetch_rows, exchange_factor, now_ms)
+            calls = Calls(table, exchange_factor, now_ms)
             findings, _ = sparing.check_unchanged(calls, min(now_ms, at(6, 0)))
             assert findings == thorough.check(calls)[0]
         assert [finding.title for finding in findings] == ["No CDRs are arriving"]

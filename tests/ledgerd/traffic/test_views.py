@@ -1,7 +1,9 @@
-"""Whatever happens to the chains' legs, and whenever the table is updated, each leg ends up counted exactly once."""
+"""Whatever happens to the chains' legs, and whenever they are summed, each leg ends up counted exactly once."""
 
+import os
 from collections import Counter, defaultdict
 from contextlib import ExitStack, closing
+from datetime import date
 from random import Random
 
 import pytest
@@ -9,14 +11,19 @@ import pytest
 from ledger.util.time_units import DAY_MS
 from ledgerd.billing.leg_facts import LegFacts
 from ledgerd.settlement.calls.call_database import CallDatabase
+from ledgerd.settlement.calls.call_prices import account_rates
 from ledgerd.settlement.calls.step_results import SettledCall, StepResults
-from ledgerd.traffic import updates
-from ledgerd.traffic.exchange_rates import ExchangeRates
+from ledgerd.traffic import call_list, leg_reader, summing
+from ledgerd.traffic.alarms.recent_calls import RecentCalls
+from ledgerd.traffic.exchange_rates import ExchangeRate, ExchangeRates
+from ledgerd.traffic.leg_reader import Source
+from ledgerd.traffic.losses import read_losses
 from ledgerd.traffic.report import read_report
 from ledgerd.traffic.selection import Selection
+from ledgerd.traffic.summing import Summer
 from ledgerd.traffic.table import TrafficDatabase
-from ledgerd.traffic.updates import Source, TrafficUpdater
 
+NO_RATES = ExchangeRates()
 CHAIN_OF = {"a": "own", "b": "own", "c": "private"}
 SCALES = {"g107,cq,narrowband": 3_000, "g107_1,cq,wideband": 4_000}
 
@@ -31,7 +38,8 @@ class Chains:
     def put(self, call, direction, partner, euros, *, is_answered=True, columns=(), **facts):
         """Add a leg, or replace it as reading it again does. Every two calls have the same start.
 
-        Every third call has a CDR for each leg, whose times differ a little, across the end of an hour.
+        Every third call has a CDR for each leg, whose times differ a little, across the end of an hour or
+        a day. Another third have no ID.
         """
         self.remove(call, direction, partner)
         self.last_id += 1
@@ -44,11 +52,12 @@ class Chains:
             "outcome": "matched",
             "direction": direction,
             "start_ms": (1 + call // 2) * DAY_MS // 4 - 20 + delay_ms,
-            "prefix": "44",
+            "prefix": "44201",
             "talk_ms_ours": (1000 + 3000 * call) * is_answered,
             "units_ours": 10_000 * euros,
             "currency": "EUR",
             "transit_key": call,
+            "call_id": call if call % 3 == 1 else 100 + self.last_id if call % 3 == 0 else None,
             "record_ours": f"{'0' * 64}/{self.last_id}",
             "id": self.last_id,
             "facts": LegFacts(**usual | facts),
@@ -76,23 +85,19 @@ class Chains:
 @pytest.fixture
 def parts(tmp_path):
     with ExitStack() as stack:
-        yield Chains(stack), stack.enter_context(closing(TrafficDatabase(tmp_path / "traffic.duckdb")))
+        yield Chains(stack), stack.enter_context(closing(TrafficDatabase(tmp_path / "sums.duckdb")))
 
 
-def report_of(chains, database, updater, by=("customer", "supplier"), days=(0, 9), **filters):
-    updater.read_changes(chains.sources())
-    while updater.read_stale_hours(chains.sources()):
-        pass
-    with database.transaction() as table:
-        return read_report(
-            table,
-            Selection(days, filters),
-            ExchangeRates(),
-            by=by,
-            currency="",
-            sort="name",
-            limit=99,
-        )
+def sum_all(chains, summer, *, today=2, rates=NO_RATES):
+    summer.find_outdated(chains.sources(), rates, today * DAY_MS)
+    while not summer.is_current:
+        summer.sum_latest(chains.sources())
+
+
+def report_of(chains, database, summer, by=("customer", "supplier"), days=(0, 9), **filters):
+    sum_all(chains, summer)
+    with database.transaction(chains.sources()) as table:
+        return read_report(table, Selection(days, filters), NO_RATES, by=by, currency="", sort="name", limit=99)
 
 
 def check(chains, report):
@@ -113,12 +118,12 @@ def check(chains, report):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("LEDGERD_TRAFFIC_HISTORIES", "1"))))
 def test_any_history_ends_equal_to_the_legs(parts, monkeypatch, seed):
-    for name, value in {"NEW_LEGS_MAX": 3, "STEP_LEGS": 3 + 9 * seed, "QUIET_S": 0}.items():
-        monkeypatch.setattr(updates, name, value)
+    for module in (leg_reader, summing):
+        monkeypatch.setattr(module, "STEP_LEGS", 12 - 9 * (seed % 2))
     (chains, database), draw = parts, Random(seed)
-    updater, partners = TrafficUpdater(database), defaultdict(lambda: draw.choice("abc"))
+    summer, partners = Summer(database), defaultdict(lambda: draw.choice("abc"))
     for step in range(1, 13):
         for _ in range(draw.randrange(1, 9)):
             side = draw.randrange(14), draw.choice(["incoming", "outgoing"])
@@ -126,14 +131,98 @@ def test_any_history_ends_equal_to_the_legs(parts, monkeypatch, seed):
                 chains.remove(*side, partners[side])
             else:
                 chains.put(*side, partners[side], draw.randrange(1, 50))
-        sources = chains.sources(stopped=draw.choice(["", "", "own", "private"]))
-        updater = TrafficUpdater(database) if draw.random() < 0.2 else updater
-        updater.read_changes(sources)
-        updater.read_stale_hours(sources) if draw.random() < 0.5 else updater.sum_quiet_days(today=9)
+        summer = Summer(database) if draw.random() < 0.2 else summer
+        # The clock may go back, and a chain may stop between the two steps.
+        before, after = (chains.sources(stopped=draw.choice(["", "", "own", "private"])) for _ in range(2))
+        summer.find_outdated(before, NO_RATES, draw.randrange(1 + step // 3) * DAY_MS)
+        if not summer.is_current:
+            summer.sum_latest(after)
         if step % 6 == 0:
-            check(chains, report_of(chains, database, updater))
-    while updater.sum_quiet_days(today=9):
-        check(chains, report_of(chains, database, updater))
+            check(chains, report_of(chains, database, summer))
+    check(chains, report_of(chains, database, summer, prefix="44201"))
+
+
+@pytest.mark.slow
+def test_a_late_leg_changes_the_sums_of_the_day_on_which_its_call_began(parts):
+    chains, database = parts
+    summer = Summer(database)
+    chains.put(6, "incoming", "a", 3)
+    assert report_of(chains, database, summer, days=(0, 0)).total.margin is None
+    chains.put(6, "outgoing", "c", 1)
+    assert report_of(chains, database, summer, days=(0, 0)).total.margin == "2.00"
+    assert report_of(chains, database, summer, days=(1, 1)).total.attempts == 0
+
+
+@pytest.mark.slow
+def test_only_periods_whose_legs_have_changed_are_summed_again(parts):
+    chains, database = parts
+    chains.put(1, "incoming", "a", 3)
+    chains.put(1, "outgoing", "c", 1)
+    sum_all(chains, Summer(database))
+    for sources in (chains.sources(), chains.sources(stopped="private")):
+        (restarted := Summer(database)).find_outdated(sources, NO_RATES, 2 * DAY_MS)
+        assert restarted.is_current
+    del sources["private"]
+    restarted.find_outdated(sources, NO_RATES, 2 * DAY_MS)
+    assert not restarted.is_current
+
+
+@pytest.mark.slow
+def test_pages_and_hours_of_a_filter_have_each_of_its_calls_with_both_sides(parts, monkeypatch):
+    monkeypatch.setattr(leg_reader, "STEP_LEGS", 4)
+    monkeypatch.setattr(call_list, "PAGE_CALLS", 2)
+    chains, database = parts
+    for call in range(9):
+        chains.put(call, "incoming", "a", call)
+        chains.put(call, "outgoing", "b" if call % 4 == 1 else "c", 1)
+    report = report_of(chains, database, Summer(database), by=["hour"], days=(0, 1), supplier="c")
+    hours = {each.key["hour"][8:13]: each.revenue for each in report.groups}
+    assert hours == {"01T05": "0.00", "01T11": "5.00", "01T17": "4.00", "01T23": "13.00", "02T05": "8.00"}
+    with database.transaction(chains.sources()) as table:
+        selection = Selection((0, 1), {"supplier": "c"})
+        pages = [call_list.list_calls(table, selection, offset=offset, is_answered=True) for offset in (0, 3, 6)]
+    assert [len(page) for page in pages] == [3, 3, 1]
+    assert sorted(float(call.customer.price) for page in pages for call in page) == [0, 2, 3, 4, 6, 7, 8]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("filters", [{}, {"prefix": "44201"}])
+def test_losses_follow_the_exchange_rates(parts, filters):
+    chains, database = parts
+    summer, losses = Summer(database), []
+    for call, dollars in ((1, 12), (2, 30)):
+        chains.put(call, "incoming", "a", 10)
+        chains.put(call, "outgoing", "b", dollars, columns={"currency": "USD"})
+    for rate in ("", "2", "1"):
+        rates = ExchangeRates([ExchangeRate(date(1970, 1, 1), "EUR", "USD", rate)])
+        sum_all(chains, summer, rates=rates)
+        with database.transaction(chains.sources()) as table:
+            found = read_losses(
+                table, Selection((0, 0), filters), rates, lambda tariff, _: account_rates([], tariff), currency="EUR"
+            )
+        losses.append([(each.loss_calls, each.loss, each.margin) for each in found.destinations])
+    assert losses == [[], [(1, "5.00", "-1.00")], [(2, "22.00", "-22.00")]]
+
+
+@pytest.mark.slow
+def test_alarms_read_the_present_legs_but_pair_only_the_hours_that_have_changed(parts, tmp_path):
+    chains, database = parts
+    recent = RecentCalls(tmp_path / "recent")
+
+    def read(from_ms=DAY_MS):
+        with database.reading_legs(chains.sources()) as legs, recent.source(legs) as calls:
+            calls.load(from_ms, 2 * DAY_MS)
+            return calls.fetch_rows("SELECT count(*), sum(revenue - cost) // 10000 FROM call")[0], calls.paired_legs
+
+    for call in (1, 4, 10):
+        chains.put(call, "incoming", "a", 3)
+        chains.put(call, "outgoing", "c", 1)
+    assert [read(), read(), read(from_ms=0)] == [((2, 4), 4), ((2, 4), 0), ((3, 6), 0)]
+    chains.put(10, "outgoing", "c", 2)
+    assert read() == ((2, 3), 2)
+    chains.remove(4, "incoming", "a")
+    chains.remove(4, "outgoing", "c")
+    assert read() == ((1, 1), 0)
 
 
 @pytest.mark.slow
@@ -142,7 +231,7 @@ def test_a_call_that_moved_to_another_customer_keeps_its_energy(parts):
     chains.put(0, "incoming", "a", 0, is_withdrawn=True)
     chains.put(0, "outgoing", "b", 1, energy_mj=0, energy_method="")
     chains.put(0, "incoming", "c", 3, energy_mj=0, energy_method="")
-    (group,) = report_of(chains, database, TrafficUpdater(database)).groups
+    (group,) = report_of(chains, database, Summer(database)).groups
     assert (group.key, group.attempts, group.margin, group.energy_wh) == (
         {"customer": "c", "supplier": "b"},
         1,
@@ -154,12 +243,12 @@ def test_a_call_that_moved_to_another_customer_keeps_its_energy(parts):
 @pytest.mark.slow
 def test_a_failed_leg_with_its_own_cdr_counts_only_against_its_supplier(parts):
     chains, database = parts
-    updater = TrafficUpdater(database)
+    summer = Summer(database)
     chains.put(0, "outgoing", "c", 0, is_answered=False, span_ms=400)
-    updater.read_changes(chains.sources())
+    sum_all(chains, summer)
     chains.put(0, "outgoing", "b", 1)
     chains.put(0, "incoming", "a", 3)
-    groups = report_of(chains, database, updater).groups
+    groups = report_of(chains, database, summer).groups
     assert [(*each.key.values(), each.asr_percent, each.margin) for each in groups] == [
         ("a", "b", 100, "2.00"),
         ("a", "c", 0, None),
@@ -167,19 +256,30 @@ def test_a_failed_leg_with_its_own_cdr_counts_only_against_its_supplier(parts):
 
 
 @pytest.mark.slow
+def test_a_failover_belongs_to_the_call_with_its_id_among_simultaneous_ones(parts):
+    chains, database = parts
+    for call, customer in ((4, "a"), (5, "b")):
+        chains.put(call, "incoming", customer, 3, columns={"call_id": call})
+        chains.put(call, "outgoing", "b", 1, columns={"call_id": call})
+        chains.put(call, "outgoing", "c", 0, columns={"call_id": call}, is_answered=False, is_failover=True)
+    groups = report_of(chains, database, Summer(database), supplier="c").groups
+    assert [(each.key["customer"], each.attempts) for each in groups] == [("a", 1), ("b", 1)]
+
+
+@pytest.mark.slow
 def test_spellings_of_a_destination_are_one_group_and_one_filter(parts):
     chains, database = parts
-    updater = TrafficUpdater(database)
+    summer = Summer(database)
     for call, name in enumerate(["Réunion Mobile", "RÉUNION - MOBILE", "réunion(mobile)", "Zone 1-2", "Zone 12"]):
         chains.put(call, "incoming", "a", 1, destination=name)
-        updater.read_changes(chains.sources())
-    groups = report_of(chains, database, updater, by=["destination"]).groups
+        sum_all(chains, summer)
+    groups = report_of(chains, database, summer, by=["destination"]).groups
     assert {each.key["destination"]: each.attempts for each in groups} == {
         "Réunion Mobile": 3,
         "Zone 1-2": 1,
         "Zone 12": 1,
     }
-    assert report_of(chains, database, updater, destination="RÉUNION - MOBILE").total.attempts == 3
+    assert report_of(chains, database, summer, destination="RÉUNION - MOBILE").total.attempts == 3
 
 
 @pytest.mark.parametrize("side", ["incoming", "outgoing"])
@@ -188,7 +288,7 @@ def test_a_corrected_leg_with_its_own_cdr_stays_paired(parts, side):
     correction = {side: {"talk_ms_ours": 2_000, "is_corrected": True}}
     for direction, partner, euros in (("incoming", "a", 3), ("outgoing", "b", 1)):
         chains.put(6, direction, partner, euros, columns=correction.get(direction, ()))
-    total = report_of(chains, database, TrafficUpdater(database)).total
+    total = report_of(chains, database, Summer(database)).total
     assert (total.attempts, total.margin, total.energy_wh) == (1, "2.00", 1)
 
 
@@ -196,10 +296,10 @@ def test_a_corrected_leg_with_its_own_cdr_stays_paired(parts, side):
 @pytest.mark.parametrize("call", [0, 1])
 def test_views_of_partners_warn_of_moved_calls_but_not_of_withdrawn_ones(parts, call):
     chains, database = parts
-    updater = TrafficUpdater(database)
+    summer = Summer(database)
 
     def warns(by):
-        return "moved" in {each.kind for each in report_of(chains, database, updater, by=[by]).left_out}
+        return "moved" in {each.kind for each in report_of(chains, database, summer, by=[by]).left_out}
 
     chains.put(call, "incoming", "a", 3)
     chains.put(call, "outgoing", "b", 0, is_withdrawn=True, energy_mj=0, energy_method="")
@@ -213,14 +313,14 @@ def test_one_days_calls_do_not_change_the_currency(parts):
     chains, database = parts
     for call, currency in {0: "USD", 1: "USD", 2: "EUR", 10: "EUR", 11: "EUR"}.items():
         chains.put(call, "incoming", "a", 1, columns={"currency": currency})
-    assert report_of(chains, database, TrafficUpdater(database), days=(0, 0)).currency == "EUR"
+    assert report_of(chains, database, Summer(database), days=(0, 0)).currency == "EUR"
 
 
 @pytest.mark.slow
 def test_unrecorded_energy_is_not_zero(parts):
     chains, database = parts
     chains.put(0, "incoming", "a", 1, energy_mj=0, energy_method="")
-    total = report_of(chains, database, TrafficUpdater(database)).total
+    total = report_of(chains, database, Summer(database)).total
     assert (total.energy_wh, total.co2e_g) == (None, None)
 
 
@@ -230,7 +330,7 @@ def test_simultaneous_calls_keep_their_partners_in_whatever_order_accounts_are_r
     for index, partner in ((0, "a"), (3, "a"), (1, "b"), (2, "b")):
         record = {"record_ours": f"{'0' * 64}/{index}"}
         chains.put(1, "outgoing" if index % 2 else "incoming", partner, 1, columns=record)
-    groups = report_of(chains, database, TrafficUpdater(database)).groups
+    groups = report_of(chains, database, Summer(database)).groups
     assert [tuple(each.key.values()) for each in groups] == [("a", "b"), ("b", "a")]
 
 
@@ -240,4 +340,4 @@ def test_the_ner_needs_the_causes_of_failures(parts, is_delivered, ner):
     chains, database = parts
     chains.put(1, "incoming", "a", 3)
     chains.put(2, "incoming", "a", 0, is_answered=False, is_delivered=is_delivered)
-    assert report_of(chains, database, TrafficUpdater(database)).total.ner_percent == ner
+    assert report_of(chains, database, Summer(database)).total.ner_percent == ner

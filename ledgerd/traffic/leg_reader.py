@@ -1,0 +1,275 @@
+"""Reads attempts from the legs of all chains, for one request.
+
+Each chain's database is open in its own instance of DuckDB, so rows pass between them in temporary files. Legs are
+paired in yet another instance, where they cannot take the memory that billing needs.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from itertools import count
+from pathlib import Path
+from threading import Lock
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+
+from ledger.errors import StoreError
+from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.billing.bulk_insert import create_table
+from ledgerd.rating.periods import Days
+from ledgerd.settlement.calls.account_calls import text_sql
+from ledgerd.settlement.calls.call_database import FOREVER_MS, DatabaseReader
+from ledgerd.traffic.legs import ATTEMPTS, LEG_COLUMNS, NO_CALLS
+from ledgerd.traffic.spellings import Spellings
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+MEMORY_MIB: Final = 384
+THREADS: Final = 2
+STEP_LEGS: Final = 200_000
+"""About so many legs are paired at once."""
+SLOT_MS: Final = 10 * MINUTE_MS
+"""An attempt depends only on the legs that began in its own slot of time, or in an adjacent one."""
+_LEGS_PER_SEED: Final = 2
+_PAIRING: Final = Lock()
+"""Steps take turns, which limits their memory."""
+T = TypeVar("T")
+
+
+class Span(NamedTuple):
+    """The calls that began at or after one time, and before another."""
+
+    from_ms: int
+    until_ms: int
+
+    @classmethod
+    def of_days(cls, days: Days) -> Span:
+        """Return some days in UTC."""
+        return cls(days[0] * DAY_MS, (days[1] + 1) * DAY_MS)
+
+    @property
+    def condition(self) -> str:
+        """The span in SQL."""
+        return f"start_ms >= {self.from_ms:d} AND start_ms < {self.until_ms:d}"
+
+    @property
+    def with_margin(self) -> Span:
+        """The span of the legs on which these calls depend."""
+        return Span(self.from_ms - SLOT_MS, self.until_ms + SLOT_MS)
+
+    def contains(self, other: Span) -> bool:
+        """Return whether all of another span is in this one."""
+        return self.from_ms <= other.from_ms and other.until_ms <= self.until_ms
+
+    def within(self, other: Span) -> Span:
+        """Return the part that is also in another span."""
+        return Span(max(self.from_ms, other.from_ms), min(self.until_ms, other.until_ms))
+
+
+class Source(NamedTuple):
+    """The database of a chain."""
+
+    open: Callable[[], AbstractContextManager[DatabaseReader]]
+    """Returns a snapshot."""
+    edition: Hashable
+    """Differs after legs were changed or removed; None while the chain is catching up or being read again."""
+    version: Hashable
+    """Differs after legs were added."""
+    until_ms: int = FOREVER_MS
+    """All its legs began before this time."""
+
+    @contextmanager
+    def reading(self, chain: str) -> Iterator[DatabaseReader]:
+        """Yield a snapshot. Raises StoreError."""
+        import duckdb
+
+        try:
+            with self.open() as tables:
+                yield tables
+        except duckdb.Error as error:
+            raise StoreError(f"cannot read the settlement database: {first_line(error)}", where=chain) from None
+
+
+Sources = Mapping[str, Source | None]
+"""By chain; None while its database cannot be read."""
+
+
+def read_until_ms(tables: DatabaseReader) -> int:
+    """Return a time before which all legs of a chain began."""
+    return int(tables.fetch_rows(f"SELECT coalesce(max(start_ms), 0) + 1 FROM {tables.legs_sql}")[0][0])
+
+
+def current_sources(sources: Sources) -> dict[str, Source]:
+    """Return the chains that have all their legs."""
+    return {chain: source for chain, source in sources.items() if source is not None and source.edition is not None}
+
+
+class LegReader:
+    """Pairs the legs that a request needs. Its methods raise StoreError.
+
+    A ``seed`` is a condition on ``DatabaseReader.legs_sql``, which limits the work. The result then has the attempts
+    with a leg that meets it, and their failovers. It also has others, which may lack a side.
+    """
+
+    def __init__(
+        self, sources: Sources, spellings: Spellings, folder: Callable[[], Path], before_step: Callable[[], None]
+    ) -> None:
+        """Prepare to read.
+
+        Args:
+            sources: the chains.
+            spellings: is given any new names of destinations.
+            folder: returns the directory for temporary files, which the caller deletes after the request.
+            before_step: may raise an error to end a long request.
+        """
+        self._sources = {chain: source for chain, source in sources.items() if source is not None}
+        self.spellings, self._folder, self.before_step = spellings, folder, before_step
+        self._numbers = count()
+
+    def read_chains(self, span: Span, read: Callable[[str, DatabaseReader], T]) -> dict[str, T]:
+        """Return ``read(chain, tables)`` for each chain that may have legs in a span."""
+        results = {}
+        for chain, source in self._sources.items():
+            if span.from_ms < source.until_ms:
+                with source.reading(chain) as tables:
+                    results[chain] = read(chain, tables)
+        return results
+
+    def count_legs(self, span: Span) -> tuple[int, int]:
+        """Return the number of legs, and of those that have a price."""
+        rows = list(self._query(span, lambda _, legs: f"SELECT count(*), count(price) FROM {legs}").values())
+        return sum(own[0][0] for own in rows), sum(own[0][1] for own in rows)
+
+    def calls_sql(self, span: Span, seed: str = "") -> str:
+        """Return a subquery with the attempts of a span, without their records. Any instance of DuckDB can read it."""
+        files = [self._pair(step, seeds, with_records=False) for step, seeds in self._plan(span, seed)]
+        return files_sql(files[::-1]) if files else NO_CALLS
+
+    def latest_first(self, span: Span, seed: str = "") -> Iterator[str]:
+        """Yield such subqueries for the parts of a span, with the records. Each is read only when it is needed."""
+        for step, seeds in self._plan(span, seed):
+            yield files_sql([self._pair(step, seeds, with_records=True)])
+
+    def _plan(self, span: Span, seed: str) -> list[tuple[Span, str]]:
+        """Return the steps in which to read a span, the latest first, each with the subquery of any seeds."""
+        by_slot = f"SELECT start_ms // {SLOT_MS}, count(*) FROM {{}} GROUP BY 1"
+        sizes, seeds = Counter[int](), ""
+        if not seed:
+            for rows in self._query(span, lambda _, legs: by_slot.format(legs)).values():
+                sizes.update(dict(rows))
+        elif files := self._export(
+            span.with_margin, lambda _, legs: f"SELECT start_ms, facts.block FROM {legs} WHERE {seed}"
+        ):
+            seeds = files_sql(files)
+            with self.working() as db:
+                sizes.update({slot: _LEGS_PER_SEED * legs for slot, legs in db.sql(by_slot.format(seeds)).fetchall()})
+            # A failover begins after the call whose leg is the seed, and a call before its outgoing leg.
+            sizes.update(dict.fromkeys((slot + step for slot in list(sizes) for step in (-1, 1)), 0))
+        steps = (step.within(span) for step in _split(sizes))
+        return [(step, seeds) for step in steps if step.from_ms < step.until_ms]
+
+    def _pair(self, step: Span, seeds: str, *, with_records: bool) -> Path:
+        """Write the attempts of a step to a file."""
+        span, result = step.with_margin, self._new_path()
+
+        def legs_of(chain: str, legs: str) -> str:
+            record = f"{text_sql(chain)} AS chain, place AS record" if with_records else "'' AS chain, '' AS record"
+            return f"SELECT {record}, {LEG_COLUMNS} FROM {legs} WHERE {chosen}"
+
+        with _PAIRING:
+            self.before_step()
+            chosen = self._choose_near(span, seeds) if seeds else "true"
+            files = self._export(span, legs_of)
+            with self.working() as db:
+                if files:
+                    db.execute(f"CREATE TABLE leg AS SELECT row_number() OVER () AS number, * FROM {files_sql(files)}")
+                    self._respell(db)
+                db.execute(copy_sql(f"FROM ({ATTEMPTS if files else NO_CALLS}) WHERE {step.condition}", result))
+        for file in files:
+            file.unlink()
+        return result
+
+    def _choose_near(self, span: Span, seeds: str) -> str:
+        """Return the condition for the legs that may belong to the same calls as some others, or compete for them.
+
+        Legs of separate CDRs are related by the block of their number, and those of one CDR by their start.
+        """
+        seeds = f"(FROM {seeds} WHERE {span.condition})"
+        slots = f"(SELECT block, start_ms // {SLOT_MS} + unnest([-1, 0, 1]) AS slot FROM {seeds})"
+        files = self._export(
+            span,
+            lambda _, legs: (
+                f"""SELECT start_ms FROM (SELECT start_ms, facts.block, start_ms // {SLOT_MS} AS slot FROM {legs}) leg
+                SEMI JOIN {slots} near USING (block, slot)"""
+            ),
+        )
+        starts = [f"SELECT start_ms FROM {source}" for source in (seeds, *([files_sql(files)] if files else []))]
+        return f"start_ms IN ({' UNION ALL '.join(starts)})"
+
+    def _respell(self, db: DuckDBPyConnection) -> None:
+        """Give each destination in the table ``leg`` one name. For a new one, customers' decks take precedence."""
+        query = "SELECT name FROM leg WHERE name <> '' GROUP BY 1 ORDER BY count_if(direction = 'incoming') DESC, 1"
+        if respelt := self.spellings.add([name for (name,) in db.execute(query).fetchall()]):
+            rows = [{"written": written, "shown": shown} for written, shown in respelt.items()]
+            create_table(db, "spelling", {"written": "VARCHAR", "shown": "VARCHAR"}, rows)
+            db.execute("UPDATE leg SET name = shown FROM spelling WHERE name = written")
+
+    def _export(self, span: Span, query_of: Callable[[str, str], str]) -> list[Path]:
+        """Write the result of ``_query`` to a file for each chain, and return the files that have rows."""
+        files = {chain: self._new_path() for chain in self._sources}
+        results = self._query(span, lambda chain, legs: copy_sql(query_of(chain, legs), files[chain]))
+        return [files[chain] for chain, ((rows,),) in results.items() if rows]
+
+    def _query(self, span: Span, query_of: Callable[[str, str], str]) -> dict[str, list[Any]]:
+        """Return the result of a query by chain. query_of: takes the chain, and a subquery of its legs in the span."""
+        return self.read_chains(
+            span,
+            lambda chain, tables: tables.fetch_rows(
+                query_of(chain, f"(FROM {tables.legs_sql} WHERE {span.condition})")
+            ),
+        )
+
+    @contextmanager
+    def working(self) -> Iterator[DuckDBPyConnection]:
+        """Yield a new instance of DuckDB in memory."""
+        import duckdb
+
+        limits = {"threads": str(THREADS), "memory_limit": f"{MEMORY_MIB}MiB", "temp_directory": str(self._new_path())}
+        try:
+            with duckdb.connect(config={**limits, "autoinstall_known_extensions": False}) as db:
+                yield db
+        except duckdb.Error as error:
+            raise StoreError(f"cannot read the calls: {first_line(error)}") from None
+
+    def _new_path(self) -> Path:
+        return self._folder() / str(next(self._numbers))
+
+
+def _split(sizes: Mapping[int, int]) -> Iterator[Span]:
+    """Yield spans that cover some slots, each with about ``STEP_LEGS`` or one slot. sizes: the legs by slot."""
+    slots, total = list[int](), 0
+    for slot in sorted(sizes, reverse=True):
+        if total and total + sizes[slot] > STEP_LEGS:
+            yield Span(slots[-1] * SLOT_MS, (slots[0] + 1) * SLOT_MS)
+            slots, total = [], 0
+        slots.append(slot)
+        total += sizes[slot]
+    if slots:
+        yield Span(slots[-1] * SLOT_MS, (slots[0] + 1) * SLOT_MS)
+
+
+def copy_sql(query: str, file: Path) -> str:
+    """Return the statement that writes the result of a query to a temporary file."""
+    return f"COPY ({query}) TO {text_sql(str(file))} (FORMAT parquet, WRITE_BLOOM_FILTER false)"
+
+
+def files_sql(files: Sequence[Path]) -> str:
+    """Return the SQL for the rows of such files."""
+    return f"read_parquet([{', '.join(text_sql(str(file)) for file in files)}], hive_partitioning = false)"
+
+
+def first_line(error: Exception) -> str:
+    """Return an error of DuckDB without the query that it quotes."""
+    return str(error).partition("\n")[0]
