@@ -10,8 +10,7 @@ from typing import Final
 from ledger.util.time_units import MINUTE_MS
 
 PAIRING_COLUMNS: Final = """direction, start_ms, call_id, transit_key, is_corrected,
-    if(place IS NULL, NULL, hash(split_part(place, '/', 1))) AS tx,
-    try_cast(split_part(place, '/', 2) AS INTEGER) AS index, (talk_ms + 999) // 1000 AS seconds,
+    if(tx IS NULL, NULL, hash(tx)) AS tx, index, (talk_ms + 999) // 1000 AS seconds,
     coalesce(facts.is_failover, false) AS is_failover, coalesce(facts.is_withdrawn, false) AS is_withdrawn,
     facts.span_ms, facts.sip_code, facts.post_dial_ms, facts.block"""
 """What ``pairs_sql`` reads of a leg, besides a unique ``number``, and ``is_unknown`` if it has no called number."""

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
+from ledgerd.billing.leg_table import SPLIT_PLACE
 from ledgerd.rating.money import format_price
 from ledgerd.settlement.calls.account_calls import text_sql
 from ledgerd.traffic.figures import MJ_PER_WH, UG_PER_G
@@ -72,8 +73,9 @@ def find_calls(table: TrafficTable, selection: Selection, records: Collection[st
     if not records:
         return []
     selection = selection.as_spelt_in(table)
-    wanted = f"(SELECT unnest(string_split({text_sql(' '.join(records))}, ' ')))"
-    parts = table.legs.latest_first(Span.of_days(selection.days), f"place IN {wanted}")
+    wanted = f"(SELECT unnest(string_split({text_sql(' '.join(records))}, ' ')) AS place)"
+    seed = f"(tx, index) IN (SELECT {SPLIT_PLACE} FROM {wanted})"
+    parts = table.legs.latest_first(Span.of_days(selection.days), seed)
     condition = f"{selection.condition} AND (customer_record IN {wanted} OR supplier_record IN {wanted})"
     return _read_page(table, parts, condition, selection.values, offset)
 

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from itertools import count
+from heapq import nlargest
+from itertools import count, pairwise
 from pathlib import Path
 from threading import Lock
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
@@ -33,6 +34,9 @@ STEP_LEGS: Final = 200_000
 SLOT_MS: Final = 10 * MINUTE_MS
 """An attempt depends only on the legs that began in its own slot of time, or in an adjacent one."""
 _LEGS_PER_SEED: Final = 2
+_RANGES_MAX: Final = 24
+_GAP_SLOTS_MIN: Final = 36
+"""Skipping a shorter time saves less than it costs to begin another range."""
 _PAIRING: Final = Lock()
 """Steps take turns, which limits their memory."""
 T = TypeVar("T")
@@ -66,6 +70,15 @@ class Span(NamedTuple):
     def within(self, other: Span) -> Span:
         """Return the part that is also in another span."""
         return Span(max(self.from_ms, other.from_ms), min(self.until_ms, other.until_ms))
+
+
+class _Step(NamedTuple):
+    """What is paired at once."""
+
+    calls: Span
+    legs: list[Span]
+    seeds: str
+    """A subquery of their starts and blocks; empty if all legs are read."""
 
 
 class Source(NamedTuple):
@@ -139,40 +152,44 @@ class LegReader:
 
     def count_legs(self, span: Span) -> tuple[int, int]:
         """Return the number of legs, and of those that have a price."""
-        rows = list(self._query(span, lambda _, legs: f"SELECT count(*), count(price) FROM {legs}").values())
+        rows = list(self._query([span], lambda _, legs: f"SELECT count(*), count(price) FROM {legs}").values())
         return sum(own[0][0] for own in rows), sum(own[0][1] for own in rows)
 
     def calls_sql(self, span: Span, seed: str = "") -> str:
         """Return a subquery with the attempts of a span, without their records. Any instance of DuckDB can read it."""
-        files = [self._pair(step, seeds, with_records=False) for step, seeds in self._plan(span, seed)]
-        return files_sql(files[::-1]) if files else NO_CALLS
+        files = [self._pair(step, with_records=False) for step in reversed(self._plan(span, seed))]
+        return files_sql(files) if files else NO_CALLS
 
     def latest_first(self, span: Span, seed: str = "") -> Iterator[str]:
         """Yield such subqueries for the parts of a span, with the records. Each is read only when it is needed."""
-        for step, seeds in self._plan(span, seed):
-            yield files_sql([self._pair(step, seeds, with_records=True)])
+        for step in self._plan(span, seed):
+            yield files_sql([self._pair(step, with_records=True)])
 
-    def _plan(self, span: Span, seed: str) -> list[tuple[Span, str]]:
-        """Return the steps in which to read a span, the latest first, each with the subquery of any seeds."""
+    def _plan(self, span: Span, seed: str) -> list[_Step]:
+        """Return the steps in which to read a span, the latest first."""
         by_slot = f"SELECT start_ms // {SLOT_MS}, count(*) FROM {{}} GROUP BY 1"
         sizes, seeds = Counter[int](), ""
         if not seed:
-            for rows in self._query(span, lambda _, legs: by_slot.format(legs)).values():
+            for rows in self._query([span], lambda _, legs: by_slot.format(legs)).values():
                 sizes.update(dict(rows))
         elif files := self._export(
-            span.with_margin, lambda _, legs: f"SELECT start_ms, facts.block FROM {legs} WHERE {seed}"
+            [span.with_margin], lambda _, legs: f"SELECT start_ms, facts.block FROM {legs} WHERE {seed}"
         ):
             seeds = files_sql(files)
             with self.working() as db:
                 sizes.update({slot: _LEGS_PER_SEED * legs for slot, legs in db.sql(by_slot.format(seeds)).fetchall()})
             # A failover begins after the call whose leg is the seed, and a call before its outgoing leg.
             sizes.update(dict.fromkeys((slot + step for slot in list(sizes) for step in (-1, 1)), 0))
-        steps = (step.within(span) for step in _split(sizes))
-        return [(step, seeds) for step in steps if step.from_ms < step.until_ms]
+        steps = []
+        for slots in _split(sizes):
+            calls = Span(slots[0] * SLOT_MS, (slots[-1] + 1) * SLOT_MS).within(span)
+            if calls.from_ms < calls.until_ms:
+                steps.append(_Step(calls, _ranges_of(slots) if seeds else [calls.with_margin], seeds))
+        return steps
 
-    def _pair(self, step: Span, seeds: str, *, with_records: bool) -> Path:
+    def _pair(self, step: _Step, *, with_records: bool) -> Path:
         """Write the attempts of a step to a file."""
-        span, result = step.with_margin, self._new_path()
+        result = self._new_path()
 
         def legs_of(chain: str, legs: str) -> str:
             record = f"{text_sql(chain)} AS chain, place AS record" if with_records else "'' AS chain, '' AS record"
@@ -180,33 +197,31 @@ class LegReader:
 
         with _PAIRING:
             self.before_step()
-            chosen = self._choose_near(span, seeds) if seeds else "true"
-            files = self._export(span, legs_of)
+            chosen = self._choose_near_seeds(step) if step.seeds else "true"
+            files = self._export(step.legs, legs_of)
             with self.working() as db:
                 if files:
                     db.execute(f"CREATE TABLE leg AS SELECT row_number() OVER () AS number, * FROM {files_sql(files)}")
                     self._respell(db)
-                db.execute(copy_sql(f"FROM ({ATTEMPTS if files else NO_CALLS}) WHERE {step.condition}", result))
+                db.execute(copy_sql(f"FROM ({ATTEMPTS if files else NO_CALLS}) WHERE {step.calls.condition}", result))
         for file in files:
             file.unlink()
         return result
 
-    def _choose_near(self, span: Span, seeds: str) -> str:
-        """Return the condition for the legs that may belong to the same calls as some others, or compete for them.
+    def _choose_near_seeds(self, step: _Step) -> str:
+        """Return the condition for the legs that may belong to the same calls as the seeds, or compete for them.
 
         Legs of separate CDRs are related by the block of their number, and those of one CDR by their start.
         """
-        seeds = f"(FROM {seeds} WHERE {span.condition})"
+        seeds = f"(FROM {step.seeds} WHERE {step.calls.with_margin.condition})"
         slots = f"(SELECT block, start_ms // {SLOT_MS} + unnest([-1, 0, 1]) AS slot FROM {seeds})"
-        files = self._export(
-            span,
-            lambda _, legs: (
-                f"""SELECT start_ms FROM (SELECT start_ms, facts.block, start_ms // {SLOT_MS} AS slot FROM {legs}) leg
-                SEMI JOIN {slots} near USING (block, slot)"""
-            ),
-        )
-        starts = [f"SELECT start_ms FROM {source}" for source in (seeds, *([files_sql(files)] if files else []))]
-        return f"start_ms IN ({' UNION ALL '.join(starts)})"
+
+        def near(_: str, legs: str) -> str:
+            own = f"(SELECT start_ms, facts.block, start_ms // {SLOT_MS} AS slot FROM {legs})"
+            return f"SELECT start_ms FROM {own} leg SEMI JOIN {slots} near USING (block, slot)"
+
+        sources = [seeds, files_sql(files)] if (files := self._export(step.legs, near)) else [seeds]
+        return f"start_ms IN ({' UNION ALL '.join(f'SELECT start_ms FROM {source}' for source in sources)})"
 
     def _respell(self, db: DuckDBPyConnection) -> None:
         """Give each destination in the table ``leg`` one name. For a new one, customers' decks take precedence."""
@@ -216,20 +231,21 @@ class LegReader:
             create_table(db, "spelling", {"written": "VARCHAR", "shown": "VARCHAR"}, rows)
             db.execute("UPDATE leg SET name = shown FROM spelling WHERE name = written")
 
-    def _export(self, span: Span, query_of: Callable[[str, str], str]) -> list[Path]:
+    def _export(self, spans: Sequence[Span], query_of: Callable[[str, str], str]) -> list[Path]:
         """Write the result of ``_query`` to a file for each chain, and return the files that have rows."""
         files = {chain: self._new_path() for chain in self._sources}
-        results = self._query(span, lambda chain, legs: copy_sql(query_of(chain, legs), files[chain]))
+        results = self._query(spans, lambda chain, legs: copy_sql(query_of(chain, legs), files[chain]))
         return [files[chain] for chain, ((rows,),) in results.items() if rows]
 
-    def _query(self, span: Span, query_of: Callable[[str, str], str]) -> dict[str, list[Any]]:
-        """Return the result of a query by chain. query_of: takes the chain, and a subquery of its legs in the span."""
-        return self.read_chains(
-            span,
-            lambda chain, tables: tables.fetch_rows(
-                query_of(chain, f"(FROM {tables.legs_sql} WHERE {span.condition})")
-            ),
-        )
+    def _query(self, spans: Sequence[Span], query_of: Callable[[str, str], str]) -> dict[str, list[Any]]:
+        """Return the result of a query by chain. query_of: takes the chain, and a subquery of its legs in the spans."""
+
+        def fetch(chain: str, tables: DatabaseReader) -> list[Any]:
+            # DuckDB skips the rows outside a single range, but not those outside several.
+            legs = " UNION ALL ".join(f"FROM {tables.legs_sql} WHERE {span.condition}" for span in spans)
+            return tables.fetch_rows(query_of(chain, f"({legs})"))
+
+        return self.read_chains(min(spans), fetch)
 
     @contextmanager
     def working(self) -> Iterator[DuckDBPyConnection]:
@@ -247,17 +263,27 @@ class LegReader:
         return self._folder() / str(next(self._numbers))
 
 
-def _split(sizes: Mapping[int, int]) -> Iterator[Span]:
-    """Yield spans that cover some slots, each with about ``STEP_LEGS`` or one slot. sizes: the legs by slot."""
+def _split(sizes: Mapping[int, int]) -> Iterator[list[int]]:
+    """Yield slots in groups of about ``STEP_LEGS``, the latest group first. sizes: the legs by slot."""
     slots, total = list[int](), 0
     for slot in sorted(sizes, reverse=True):
         if total and total + sizes[slot] > STEP_LEGS:
-            yield Span(slots[-1] * SLOT_MS, (slots[0] + 1) * SLOT_MS)
+            yield slots[::-1]
             slots, total = [], 0
         slots.append(slot)
         total += sizes[slot]
     if slots:
-        yield Span(slots[-1] * SLOT_MS, (slots[0] + 1) * SLOT_MS)
+        yield slots[::-1]
+
+
+def _ranges_of(slots: Sequence[int]) -> list[Span]:
+    """Return separate spans that cover some sorted slots and their margins, but not the longest gaps between them."""
+    gaps = nlargest(_RANGES_MAX - 1, pairwise(slots), key=lambda gap: gap[1] - gap[0])
+    edges = [slots[0], *sorted(slot for gap in gaps if gap[1] - gap[0] >= _GAP_SLOTS_MIN for slot in gap), slots[-1]]
+    return [
+        Span(first * SLOT_MS, (last + 1) * SLOT_MS).with_margin
+        for first, last in zip(edges[::2], edges[1::2], strict=True)
+    ]
 
 
 def copy_sql(query: str, file: Path) -> str:

@@ -21,6 +21,7 @@ from ledger.errors import StoreError
 from ledger.storage.durable_files import store_error_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.settlement.calls.account_calls import text_sql
+from ledgerd.settlement.calls.call_database import BLOCK_BYTES
 from ledgerd.settlement.calls.damaged_database import is_damage
 from ledgerd.traffic.leg_reader import MEMORY_MIB, THREADS, LegReader, Sources, first_line
 from ledgerd.traffic.legs import ATTEMPTS, NO_CALLS
@@ -31,8 +32,6 @@ if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
 IDLE_MEMORY_MIB: Final = 8
-BLOCK_BYTES: Final = 65_536
-"""With DuckDB's default, each table would take 256 kB. In smaller blocks, it does not pack integers."""
 _FACTORS: Final = "day INTEGER, revenue_currency VARCHAR, cost_currency VARCHAR, factor DOUBLE"
 _SCHEMA: Final = f"""
 CREATE TABLE stamp (start_ms BIGINT, until_ms BIGINT, chain VARCHAR, legs BIGINT, checksum BIGINT);

@@ -53,7 +53,7 @@ _INSERT: Final = f"""CREATE TEMP MACRO chance(n, salt) AS hash(n * 16 + salt) % 
         1000 * talk_s AS recorded_talk_ms,
         talk_s * if(side = 0, 12, 4 + (who + zone) % 10) * 0.0001 AS price,
         hash(n) >> 1 AS transit_key, hash(n, side = 2) >> 1 AS call_id,
-        sha256((n // 400)::VARCHAR) || '/' || n % 400 * 3 + side AS place, 3 * n + side + 1 AS id,
+        sha256((n // 400)::VARCHAR) AS tx, n % 400 * 3 + side AS index, 3 * n + side + 1 AS id,
         struct_pack(
             span_ms := 1000 * talk_s + hash(n) % 20000, sip_code := if(talk_s > 0, 200, 486), is_delivered := side < 2,
             mos_milli := if(talk_s > 0, 3300 + hash(n) % 1100, NULL),

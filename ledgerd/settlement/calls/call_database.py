@@ -31,6 +31,7 @@ from ledgerd.settlement.calls.database_schema import (
     PORTED_CALLS,
     PUBLIC_COLUMNS,
     SCHEMA,
+    SPLIT_PLACES,
     TO_LEGS,
     UPGRADES,
     VIEWS,
@@ -49,6 +50,9 @@ FILE_NAME: Final = "calls.duckdb"
 KEYS_SUFFIX: Final = ".index"
 """Of the file by which duplicates are found."""
 _DEFINITIONS_SQL: Final = "SELECT sql FROM duckdb_tables() WHERE database_name = 'book'"
+_LEG_COLUMNS_SQL: Final = "SELECT column_name FROM duckdb_columns() WHERE database_name = 'book' AND table_name = 'leg'"
+BLOCK_BYTES: Final = 65_536
+"""Of a new file. With DuckDB's default, each table takes 256 kB. In smaller blocks, it does not pack integers."""
 COPY_STORAGE_VERSION: Final = "v1.0.0"
 """The format of copies. DuckDB 1.1 and later can open them."""
 FOREVER_MS: Final = 9_000_000_000_000
@@ -121,13 +125,17 @@ class DatabaseReader(ABC):
     @property
     def has_legs(self) -> bool:
         """Whether the database has own accounts, whose calls are in the table ``leg``."""
-        return bool(
-            self.fetch_cached("SELECT 1 FROM duckdb_tables() WHERE database_name = 'book' AND table_name = 'leg'")
-        )
+        return bool(self._leg_columns)
+
+    @property
+    def _leg_columns(self) -> set[str]:
+        return {name for (name,) in self.fetch_cached(_LEG_COLUMNS_SQL)}
 
     @property
     def legs_sql(self) -> str:
         """A subquery of our sides of calls, whether or not they have the partner's record."""
+        if "tx" in self._leg_columns:
+            return leg_table.LEGS
         return our_legs_sql(self.fetch_cached("SELECT format FROM book.about")[0][0])
 
     def wait_until_synced(self, height: int, timeout_s: float) -> bool:
@@ -244,7 +252,10 @@ class LocalReader(DatabaseReader):
                 # That storage version lacks the compression of record references.
                 for (definition,) in cursor.execute(_DEFINITIONS_SQL).fetchall():
                     cursor.execute(f"USE copied; {definition.replace(COMPRESSION, '')}")
-                cursor.execute(leg_table.VIEWS + VIEWS if self.has_legs else VIEWS)
+                legs = leg_table.VIEWS if self.has_legs else ""
+                cursor.execute(
+                    (legs.replace(leg_table.PLACE, "place") if "place" in self._leg_columns else legs) + VIEWS
+                )
                 cursor.execute("COPY FROM DATABASE book TO copied (DATA)")
             except duckdb.Error as error:
                 raise StoreError(f"cannot write the database copy: {_first_line(error)}", where=str(path)) from None
@@ -335,7 +346,8 @@ class CallDatabase(LocalReader):
             if path is not None and self._deleted is not None and self._deleted.exists():
                 _compact(path)
                 self._deleted.unlink()
-            self.db.execute(f"ATTACH '{_quote(where)}' AS book")
+            options = "" if path is None or path.exists() else f"(BLOCK_SIZE {BLOCK_BYTES})"
+            self.db.execute(f"ATTACH '{_quote(where)}' AS book {options}")
             self._create_or_check_tables(where, chain_id.hex(), member_id)
             self.db.execute(f"{DROPPED_DAYS}; {PORTED_CALLS}")
             self.db.execute("UPDATE book.about SET wait_ms = ?", [wait_ms])
@@ -380,6 +392,8 @@ class CallDatabase(LocalReader):
                 actual=f"{member} on chain {chain[:16]}, format {form}",
                 hint="Move the file elsewhere; the service then rebuilds it from the chain",
             )
+        if ("place",) in self.db.execute(_LEG_COLUMNS_SQL).fetchall():
+            self.db.execute(f"USE book; BEGIN; {SPLIT_PLACES} {leg_table.VIEWS} {VIEWS} COMMIT; USE memory")
 
     def use_legs(self) -> None:
         """Keep the calls in the table ``leg``, and move earlier ones there, all or none. Raises StoreError."""
@@ -387,7 +401,7 @@ class CallDatabase(LocalReader):
             return
         try:
             with self.transaction():
-                self.db.execute(f"USE book; {self._for_this_file(leg_table.TABLE)} {TO_LEGS} {leg_table.VIEWS} {VIEWS}")
+                self.db.execute(f"USE book; {leg_table.TABLE} {TO_LEGS} {leg_table.VIEWS} {VIEWS}")
         finally:
             self.db.execute("USE memory")
 
@@ -620,7 +634,8 @@ def _compact(path: Path) -> None:
     made = path.with_name(f"{path.name}.new")
     made.unlink(missing_ok=True)
     with _connect(f"{path}.spill") as db:
-        db.execute(f"ATTACH '{_quote(str(path))}' AS old; CHECKPOINT old; ATTACH '{_quote(str(made))}' AS made")
+        db.execute(f"ATTACH '{_quote(str(path))}' AS old; CHECKPOINT old")
+        db.execute(f"ATTACH '{_quote(str(made))}' AS made (BLOCK_SIZE {BLOCK_BYTES})")
         db.execute("COPY FROM DATABASE old TO made; DETACH made; DETACH old")
     made.chmod(0o600)
     made.replace(path)

@@ -32,6 +32,7 @@ import re
 from typing import Final
 
 from ledgerd.billing.leg_facts import FACTS_TYPE
+from ledgerd.billing.leg_table import SPLIT_PLACE, TABLE
 
 FORMAT_VERSION: Final = 7
 ACCOUNTS_SINCE_FORMAT: Final = 4
@@ -117,10 +118,10 @@ ALTER TABLE record ADD COLUMN call_id BIGINT;
 ALTER TABLE settled ADD COLUMN call_id BIGINT;
 """
 UPGRADES: Final = SINCE_FORMAT_1, SINCE_FORMAT_2, SINCE_FORMAT_3, SINCE_FORMAT_4, SINCE_FORMAT_5, SINCE_FORMAT_6
-TO_LEGS: Final = """
+TO_LEGS: Final = f"""
 INSERT INTO leg BY NAME
-    SELECT id, call_id, partner, agreement, outcome, place, call_key, number_key, transit_key, height_ours AS height,
-        found_ms, calls.start_ms, answer_ms - calls.start_ms AS recorded_ring_ms,
+    SELECT id, call_id, partner, agreement, outcome, {SPLIT_PLACE}, call_key, number_key, transit_key,
+        height_ours AS height, found_ms, calls.start_ms, answer_ms - calls.start_ms AS recorded_ring_ms,
         coalesce(talk_ms, talk_ms_ours) AS recorded_talk_ms,
         CASE WHEN talk_ms <> talk_ms_ours THEN talk_ms_ours END AS corrected_talk_ms,
         is_corrected, direction, trunk, product, origin, prefix, destination, price_ours AS price, currency, facts
@@ -130,6 +131,13 @@ DROP TABLE settled;
 DROP TABLE seen;
 """
 """Converts the own accounts in a database that has them in the tables of a private chain, as release 1.3 wrote it."""
+SPLIT_PLACES: Final = f"""
+ALTER TABLE leg RENAME TO earlier_leg;
+{TABLE}
+INSERT INTO leg BY NAME SELECT * EXCLUDE (place), {SPLIT_PLACE} FROM earlier_leg;
+DROP TABLE earlier_leg;
+"""
+"""Converts the first form of the table ``leg``, which had each record's place in one column."""
 DROPPED_DAYS: Final = "CREATE TABLE IF NOT EXISTS book.dropped_day (partner VARCHAR, day BIGINT, counts BLOB)"
 PORTED_COLUMNS: Final = {
     "partner": "VARCHAR", "place": "VARCHAR", "start_ms": "BIGINT", "direction": "VARCHAR", "product": "VARCHAR",
@@ -183,14 +191,14 @@ def our_legs_sql(form: int) -> str:
     common = f"""partner, direction, start_ms, prefix, destination, currency, trunk, transit_key, is_corrected,
         {product}, {facts}, {call_id}"""
     is_waiting = "standing IS NULL" if form >= 4 else "true"
-    return f"""(
+    return f"""(SELECT *, {SPLIT_PLACE} FROM (
         SELECT {common}, record_ours AS place, talk_ms_ours AS talk_ms, price_ours AS price
             FROM book.settled WHERE outcome <> 'duplicate' OR {"id IS NOT NULL" if form >= 6 else "false"}
-        UNION ALL SELECT {common}, place, talk_ms, price FROM book.record WHERE is_ours AND {is_waiting})"""
+        UNION ALL SELECT {common}, place, talk_ms, price FROM book.record WHERE is_ours AND {is_waiting}))"""
 
 
 def compress_references(statements: str) -> str:
-    """Return statements in which ``settled``, ``seen`` and ``leg`` compress their record references with Zstandard.
+    """Return statements in which ``settled`` and ``seen`` compress their record references with Zstandard.
 
     Hundreds of references begin with the same transaction id. With DuckDB's own choice, they are half of the file.
     """

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.billing.bulk_insert import create_table
+from ledgerd.billing.leg_table import PLACE
 from ledgerd.settlement.calls.call_database import FOREVER_MS, CallDatabase, DatabaseReader
 from ledgerd.settlement.calls.open_records import SHIFT_MS_MAX
 from ledgerd.settlement.calls.partner_records import RecordToMatch
@@ -181,7 +182,7 @@ def _remove_legs(tables: CallDatabase, partner: str, first_day: int, last_day: i
     """Remove the legs of an own account that began on some days."""
     span = [partner, first_day * DAY_MS, (last_day + 1) * DAY_MS - 1]
     chosen = "FROM book.leg WHERE partner = ? AND start_ms BETWEEN ? AND ?"
-    known = "partner, place, start_ms, prefix, direction, trunk, transit_key, product"
+    known = f"partner, {PLACE}, start_ms, prefix, direction, trunk, transit_key, product"
     tables.db.execute(f"INSERT INTO book.known_number SELECT {known} {chosen} AND prefix IS NOT NULL", span)
     tables.db.execute(f"DELETE {chosen}", span)
     tables.db.execute("INSERT INTO book.reread VALUES (?, ?, ?, ?, ?)", [*span, first_day, last_day])

@@ -186,6 +186,20 @@ def test_pages_and_hours_of_a_filter_have_each_of_its_calls_with_both_sides(part
 
 
 @pytest.mark.slow
+def test_a_search_finds_the_calls_of_records_that_are_days_apart(parts):
+    chains, database = parts
+    for call in range(16):
+        chains.put(call, "incoming", "a", call)
+        chains.put(call, "outgoing", "c", 1)
+    outgoing = [f"{'0' * 64}/{2 * call + 2}" for call in (1, 6, 14)]
+    with database.transaction(chains.sources()) as table:
+        found = call_list.find_calls(table, Selection((0, 9), {}), outgoing, 0)
+    assert [(float(call.customer.price), call.supplier.record) for call in found[::-1]] == list(
+        zip((1, 6, 14), outgoing, strict=True)
+    )
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("filters", [{}, {"prefix": "44201"}])
 def test_losses_follow_the_exchange_rates(parts, filters):
     chains, database = parts

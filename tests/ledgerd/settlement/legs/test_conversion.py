@@ -6,7 +6,9 @@ import duckdb
 import pytest
 
 from ledger.errors import StoreError
-from ledgerd.settlement.calls.call_database import CallDatabase
+from ledgerd.billing import leg_table
+from ledgerd.settlement.calls.call_database import CallDatabase, open_read_only
+from ledgerd.settlement.calls.database_schema import VIEWS
 
 CALLS = """
     INSERT INTO book.settled BY NAME SELECT 'beta' AS partner, 'matched' AS outcome, 'incoming' AS direction,
@@ -40,3 +42,23 @@ def test_a_failed_conversion_changes_nothing_and_the_next_one_keeps_every_call(t
         assert copy.execute("SELECT count(*), sum(price_ours), sum(seconds_ours) FROM call").fetchall() == [
             (3, 4.5, 120)
         ]
+
+
+def test_legs_that_have_their_place_in_one_column_are_read_as_they_are_and_then_converted(tmp_path, monkeypatch):
+    path = tmp_path / "calls.duckdb"
+    with closing(CallDatabase(path, b"1", "alpha", 0)) as tables:
+        tables.db.execute(CALLS)
+        tables.use_legs()
+        before = contents(tables)
+        tables.db.execute(f"""USE book;
+            CREATE OR REPLACE TABLE leg AS SELECT * EXCLUDE (tx, index), {leg_table.PLACE} AS place FROM leg;
+            {leg_table.VIEWS.replace(leg_table.PLACE, "place")} {VIEWS}""")
+    with monkeypatch.context() as patch, pytest.raises(StoreError):
+        patch.setattr(leg_table, "VIEWS", "SELECT error('the disk is full');")
+        CallDatabase(path, b"1", "alpha", 0)
+    with open_read_only(path) as tables:
+        legs = tables.fetch_rows(f"SELECT place, tx, index, talk_ms, price FROM {tables.legs_sql} ORDER BY ALL")
+        tables.copy_to(tmp_path / "copy.duckdb")
+    with closing(CallDatabase(path, b"1", "alpha", 0)) as tables, open_read_only(tmp_path / "copy.duckdb") as copy:
+        assert contents(tables) == contents(copy) == before
+        assert tables.fetch_rows(f"SELECT place, tx, index, talk_ms, price FROM {leg_table.LEGS} ORDER BY ALL") == legs
