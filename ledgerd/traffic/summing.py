@@ -24,6 +24,7 @@ QUIET_S: Final = 60.0
 _STAMP_COLUMNS: Final = {
     "start_ms": "BIGINT", "until_ms": "BIGINT", "chain": "VARCHAR", "legs": "BIGINT", "checksum": "BIGINT",
 }  # fmt: skip
+_UNKNOWN: Final = Stamp(checksum=-1)
 _ByChain = dict[str, Stamp]
 
 
@@ -96,7 +97,7 @@ class Summer:
         span = latest_run(periods or self._outdated, sizes, legs_max=STEP_LEGS, gap_legs_max=STEP_LEGS)
         with self._database.transaction(sources, before_step) as table:
             self._replace_sums(table, span)
-            self._store_stamps(table, span, current_sources(sources))
+            self._store_stamps(table, span, sources)
         self._outdated = {period: since for period, since in self._outdated.items() if not span.contains(period)}
 
     def _replace_sums(self, table: TrafficTable, span: Span) -> None:
@@ -116,15 +117,21 @@ class Summer:
             with json_rows({"position": "BIGINT", "name": "VARCHAR"}, names) as rows:
                 table.fetch_rows(f"INSERT INTO spelling FROM {rows}")
 
-    def _store_stamps(self, table: TrafficTable, span: Span, current: Collection[str]) -> None:
-        """Note what was summed. A chain that is no longer current gets no stamp, so its periods are summed again."""
-        rows = [
-            dict(zip(_STAMP_COLUMNS, (*period, chain, *stamp), strict=True))
+    def _store_stamps(self, table: TrafficTable, span: Span, sources: Sources) -> None:
+        """Note what was summed. A chain that was not current gets stamps that no legs have."""
+        stamped = self._chains.keys() & current_sources(sources).keys()
+        stamps = [
+            (period, chain, stamp)
             for period, own in self._stamps.items()
             if span.contains(period)
             for chain, stamp in own.items()
-            if chain in current
+            if chain in stamped
         ]
+        if unstamped := sources.keys() - stamped:
+            starts = table.fetch_rows(f"SELECT DISTINCT start_ms FROM sums WHERE {span.condition}")
+            periods = {_period_of(start_ms, self._hours_from_ms) for (start_ms,) in starts}
+            stamps += [(period, chain, _UNKNOWN) for period in periods for chain in unstamped]
+        rows = [dict(zip(_STAMP_COLUMNS, (*period, chain, *stamp), strict=True)) for period, chain, stamp in stamps]
         with json_rows(_STAMP_COLUMNS, rows) as source:
             table.fetch_rows(f"INSERT INTO stamp FROM {source}")
 

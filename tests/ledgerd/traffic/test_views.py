@@ -168,6 +168,19 @@ def test_only_periods_whose_legs_have_changed_are_summed_again(parts):
 
 
 @pytest.mark.slow
+def test_legs_that_were_summed_while_their_chain_was_read_again_go_when_it_has_finished(parts):
+    chains, database = parts
+    chains.put(1, "incoming", "a", 3)
+    chains.put(1, "outgoing", "c", 1)
+    summer, sources = Summer(database), chains.sources()
+    sources["private"] = sources["private"]._replace(edition=None)
+    summer.find_outdated(sources, NO_RATES, 2 * DAY_MS)
+    summer.sum_latest(sources)
+    chains.remove(1, "outgoing", "c")
+    assert [each.key for each in report_of(chains, database, summer).groups] == [{"customer": "a", "supplier": ""}]
+
+
+@pytest.mark.slow
 def test_pages_and_hours_of_a_filter_have_each_of_its_calls_with_both_sides(parts, monkeypatch):
     monkeypatch.setattr(leg_reader, "STEP_LEGS", 4)
     monkeypatch.setattr(call_list, "PAGE_CALLS", 2)
