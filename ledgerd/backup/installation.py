@@ -29,8 +29,9 @@ PACKAGE_DIRECTORIES: Final = tuple(
 )
 """Where the Debian package's separate services have their files."""
 SETTLEMENT_DATABASE: Final = "calls.duckdb"
-TRAFFIC_DATABASE: Final = "traffic.duckdb"
-"""Derived from the settlement databases, and therefore never copied."""
+TRAFFIC_DATABASE: Final = "traffic-sums.duckdb"
+TRAFFIC_FILES: Final = "traffic*.duckdb*"
+"""These, and the ``traffic.duckdb`` of release 1.3, are derived from the settlement databases and never copied."""
 STANDBY_LINK_FILE: Final = "standby.json"
 BOOKS_LOG_FILE: Final = "books.log"
 BOOKS_HEAD_FILE: Final = "books.head"
@@ -86,7 +87,7 @@ class Installation:
                 "this directory is reachable through more than one path", where=str(directory), actual=real, hint=hint
             )
         self._names[real] = name
-        kind, skipped = kind_of(directory), ["lost+found", f"{TRAFFIC_DATABASE}*"]
+        kind, skipped = kind_of(directory), ["lost+found", TRAFFIC_FILES]
         if kind == "agent":
             self.agents.append(directory)
             return

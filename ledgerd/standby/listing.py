@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, REBUILD_DIRECTORY
-from ledgerd.backup.installation import SETTLEMENT_DATABASE, STANDBY_LINK_FILE, TRAFFIC_DATABASE
+from ledgerd.backup.installation import SETTLEMENT_DATABASE, STANDBY_LINK_FILE, TRAFFIC_FILES
 
 
 def compile_patterns(*patterns: str) -> re.Pattern[str]:
@@ -27,7 +27,7 @@ _NOT_COPIED: Final = compile_patterns(
     *(f"chains/*/data/{name}" for name in ("records", "agent-spool", REBUILD_DIRECTORY, DAMAGED_DIRECTORY)),
     *(f"*/{SETTLEMENT_DATABASE}.{suffix}*" for suffix in ("index", "spill", "erasing", "new", "damaged")),
     "*/copy-*.duckdb*",
-    f"{TRAFFIC_DATABASE}*",
+    TRAFFIC_FILES,
 )
 _SERVICE_FOLDER: Final = re.compile(r"agent/|chains/[^/]+/(agent|data)/")
 

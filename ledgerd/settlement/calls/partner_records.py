@@ -294,18 +294,18 @@ def _make_record(
     hashes: _Hashes,
     height: int,
 ) -> RecordToMatch:
-    (call, announced, number, origin), (mos_milli, mos_scale) = hashes, _mos_of(record.quality)
+    (call, announced, number, origin), (mos_milli, mos_scale) = hashes, mos_of(record.quality)
     is_timed_out = record.answer_ms > 0 and record.q850_cause == TIMER_EXPIRED
     transit_key = short_token(record.call_commitment) if is_ours else None
     return RecordToMatch._make((
         key.partner, agreement, is_ours, place, record_key, record.leg, record.setup_ms, record.answer_ms or None,
         talk_ms(record), call >> 1 or None, number >> 1 or None, announced >> 1 or None, origin, mos_milli, mos_scale,
         is_timed_out, False, transit_key, height, key.key_number, key.link_number, "", None,
-        record.end_ms - record.setup_ms, record.sip_code, is_delivered(record), *_energy_of(record.energy), False,
+        record.end_ms - record.setup_ms, record.sip_code, is_delivered(record), *energy_of(record.energy), False,
     ))  # fmt: skip
 
 
-def _energy_of(energy: Energy | None) -> tuple[int, int, str]:
+def energy_of(energy: Energy | None) -> tuple[int, int, str]:
     """Return energy, CO2e and their method, such as ``power_marginal,core,GB,ember-2026``."""
     if energy is None:
         return 0, 0, ""
@@ -314,7 +314,7 @@ def _energy_of(energy: Energy | None) -> tuple[int, int, str]:
     return energy_mj, energy.co2_ug, method
 
 
-def _mos_of(quality: Quality | None) -> tuple[int, str]:
+def mos_of(quality: Quality | None) -> tuple[int, str]:
     """Return MOS x 1000 and its scale, such as ``g107,cq,narrowband``; 0 and an empty text without a MOS."""
     if quality is None:
         return 0, ""

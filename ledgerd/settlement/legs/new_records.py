@@ -40,9 +40,7 @@ from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.ported_numbers import read_lrn_at
 from ledgerd.rating.call_matching import DUPLICATE_MS
 from ledgerd.settlement.calls.called_numbers import HashedCalledNumber
-from ledgerd.settlement.calls.partner_records import TOKEN_BYTES, short_token
-from ledgerd.settlement.calls.partner_records import _energy_of as energy_of
-from ledgerd.settlement.calls.partner_records import _mos_of as mos_of
+from ledgerd.settlement.calls.partner_records import TOKEN_BYTES, energy_of, mos_of, short_token
 from ledgerd.settlement.calls.transit_margin import transit_key_of
 from ledgerd.settlement.legs.making import LegMaker
 from ledgerd.vault.call_destinations import shown_digits
