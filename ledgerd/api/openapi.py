@@ -16,13 +16,13 @@ from ledgerd.api.governance.routes import ROUTES as GOVERNANCE_ROUTES
 from ledgerd.api.ingest.routes import ROUTES as INGEST_ROUTES
 from ledgerd.api.records.routes import ROUTES as RECORD_ROUTES
 from ledgerd.api.settlement.routes import ROUTES as SETTLEMENT_ROUTES
+from ledgerd.billing.sums.billing_totals import Balance
+from ledgerd.billing.sums.overview import TopDifference
 from ledgerd.http.openapi import make_document
 from ledgerd.http.routes import Content, Route
 from ledgerd.node.monitoring.node_status import NodeStatus
 from ledgerd.schemas import calls
 from ledgerd.schemas.types import JsonObject
-from ledgerd.settlement.calls.billing_totals import Balance
-from ledgerd.settlement.calls.overview import TopDifference
 from ledgerd.settlement.disputes.claim_check import ClaimPreview
 from ledgerd.settlement.disputes.disputes import Dispute
 from ledgerd.settlement.service import page_responses

@@ -1,1 +1,1 @@
-"""The legs of a carrier's own accounts: what they are, how they are priced, and where they are stored."""
+"""Bills calls from a carrier's own records. Settlement builds on it for partners that run ledgerd."""

@@ -23,10 +23,10 @@ from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSideGroup
 from ledgerd.agent.routing.quotes import Quote
 from ledgerd.agent.routing.recent_deliveries import RECENT_MS
 from ledgerd.agent.routing.table import HOLD_MS, RoutingTable
+from ledgerd.billing.statements.own_calls import OwnCalls
 from ledgerd.carrier.reconciliation import OUTCOMES, ItemKind, Outcome, ReconciledDay, Size
 from ledgerd.carrier_service.dead_calls import DeadCall
 from ledgerd.rating.periods import Days, format_day
-from ledgerd.settlement.statements.own_calls import OwnCalls
 
 PASSING_MS: Final = RECENT_MS
 """Calls that have been on their way for less than this are taken to have just ended."""

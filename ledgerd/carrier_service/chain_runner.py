@@ -26,6 +26,10 @@ from ledgerd.agent.routing.chain_inlets import ChainInlet, Committer
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import ChainReferences, Cover, RoutingTable
 from ledgerd.api.context import CDR_INTAKE, CONTEXT
+from ledgerd.billing.journal.own_accounts import OwnAccounts
+from ledgerd.billing.journal.own_journal import Listing, Move
+from ledgerd.billing.legs.new_legs import NewLegs
+from ledgerd.billing.service.former_vaults import find_all_destinations
 from ledgerd.carrier.directory import Chain
 from ledgerd.carrier.mail_outbox import MailOutbox
 from ledgerd.carrier.own_chains import (
@@ -55,10 +59,6 @@ from ledgerd.runtime.keyfile import Token, make_private_directory, read_secret
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.threads import run_in_thread
 from ledgerd.runtime.ticks import poll_until
-from ledgerd.settlement.messages.own_accounts import OwnAccounts
-from ledgerd.settlement.messages.own_journal import Listing, Move
-from ledgerd.settlement.service.former_vaults import find_all_destinations
-from ledgerd.settlement.service.new_legs import NewLegs
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.vault.call_destinations import CallDestinations, DestinationQuery
 from ledgerd.vault.key_files import derive_key

@@ -24,6 +24,7 @@ from ledgerd.agent.building.record_builder import genesis_rules
 from ledgerd.agent.delivery.node_client import LocalNode
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import table_of, trunks_in
+from ledgerd.billing.service.timestamping import TimestampAuthority
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys
 from ledgerd.carrier.mail_outbox import MailOutbox
 from ledgerd.carrier.trunks_file import read_declared_trunks, read_one_sided_calls, read_trunks
@@ -49,10 +50,9 @@ from ledgerd.rating.money import format_amount, parse_amount
 from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.runtime.spelling import suggest_name
-from ledgerd.settlement.messages.account_log import Step
+from ledgerd.settlement.messages.steps import Step
 from ledgerd.settlement.service.alert_texts import AlertDelivery
 from ledgerd.settlement.service.alerts import Webhook, read_webhook
-from ledgerd.settlement.service.timestamping import TimestampAuthority
 from ledgerd.settlement.statements.own_accounts_view import open_accounts
 from ledgerd.vault.reference_secrets import read_reference_secrets
 

@@ -23,6 +23,7 @@ from ledgerd.agent.http_api import AgentHttpApi
 from ledgerd.agent.routing.route_corrections import RouteQuery, RouteState, correct_routes
 from ledgerd.agent.routing.withdrawn_calls import Release
 from ledgerd.api.records.agent_vault_search import find_calls
+from ledgerd.billing.service.former_vaults import query_vaults, vaults_of
 from ledgerd.carrier.own_chains import FORMER_SUFFIX
 from ledgerd.carrier.reconciliation import Reconciliation
 from ledgerd.carrier.service_status import ServiceStatus
@@ -67,7 +68,6 @@ from ledgerd.http.openapi import make_document
 from ledgerd.http.routes import Content, Parameter, Route, add_routes, file_response
 from ledgerd.programs.agent_call_queries import QUERIES, READING_ROLE
 from ledgerd.schemas.types import Count, JsonObject, MemberName
-from ledgerd.settlement.service.former_vaults import query_vaults, vaults_of
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 

@@ -14,12 +14,12 @@ from typing import Final
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.journal.own_journal import Handover, JournalEntry
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.rating.periods import format_day
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.messages.own_journal import Handover, JournalEntry
 
 DRAIN_S: Final = 20.0
 """How long to wait for the calls that are on their way to the account."""

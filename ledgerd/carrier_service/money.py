@@ -16,6 +16,7 @@ import msgspec
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.billing.service.follower import AccountFollower
 from ledgerd.bookkeeping.balances import compute_balances
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
@@ -29,7 +30,6 @@ from ledgerd.carrier_service.service import CarrierService
 from ledgerd.rating.money import to_call_units
 from ledgerd.rating.periods import EPOCH, format_day
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.service.follower import AccountFollower
 
 PAGE_WAIT_S: Final = 0.2
 """How long the overview waits for changed chains, before it answers with their previous amounts."""

@@ -12,11 +12,11 @@ from types import MappingProxyType
 from typing import Final
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.statements.own_calls import OwnCalls
 from ledgerd.carrier.reconciliation import ItemKind, OpenItem, Size, Worth
 from ledgerd.carrier_service.call_flow import Missing
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import DAYS_MAX, Calendar, Days, format_day, format_period, runs_of
-from ledgerd.settlement.statements.own_calls import OwnCalls
 
 NAMED_PARTNERS_MAX: Final = 3
 _IF_UNNAMED: Final = "If their CDRs name none, resend them with it, or confirm that such calls are your subscribers'"

@@ -23,6 +23,19 @@ from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.agent.routing.trunks import Trunk
+from ledgerd.billing.journal.logged_steps import lost_step
+from ledgerd.billing.journal.own_journal import JournalEntry, Listing, OwnJournal
+from ledgerd.billing.journal.own_schedule import OwnSchedule
+from ledgerd.billing.journal.own_steps import OwnTerms, in_name_order
+from ledgerd.billing.link_keys import LinkKeys
+from ledgerd.billing.terms.entered_terms import (
+    check_proposal,
+    choose_currencies,
+    parse_billing_zone,
+    parse_first_day,
+)
+from ledgerd.billing.terms.own_terms import store_terms
+from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys, ChainSettings, find_own_chain, locked
 from ledgerd.carrier.own_chains import (
     ACCOUNTS_DIRECTORY,
@@ -49,20 +62,7 @@ from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
 from ledgerd.rating.schedule.store import Schedule
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import make_private_directory, read_secret
-from ledgerd.settlement.agreements.entered_terms import (
-    check_proposal,
-    choose_currencies,
-    parse_billing_zone,
-    parse_first_day,
-)
-from ledgerd.settlement.agreements.own_terms import store_terms
-from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.messages.key_store import KeyStore
-from ledgerd.settlement.messages.link_keys import LinkKeys
-from ledgerd.settlement.messages.logged_steps import lost_step
-from ledgerd.settlement.messages.own_journal import JournalEntry, Listing, OwnJournal
-from ledgerd.settlement.messages.own_schedule import OwnSchedule
-from ledgerd.settlement.messages.own_steps import OwnTerms, in_name_order
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 
 RECORD_WINDOW_MS: Final = HISTORY_MS + DAY_MS

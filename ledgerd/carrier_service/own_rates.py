@@ -13,6 +13,13 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
+from ledgerd.billing.journal.own_journal import OwnJournal
+from ledgerd.billing.journal.own_schedule import OwnSchedule
+from ledgerd.billing.journal.own_steps import in_name_order
+from ledgerd.billing.link_keys import LinkKeys
+from ledgerd.billing.terms.entered_terms import check_proposal, parse_day
+from ledgerd.billing.terms.own_terms import read_present_terms, store_terms
+from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.own_chains import (
     account_folders,
@@ -34,13 +41,6 @@ from ledgerd.rating.schedule.rates import Mode, RatingAnswer, Tariff
 from ledgerd.rating.schedule.store import Schedule
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
-from ledgerd.settlement.agreements.entered_terms import check_proposal, parse_day
-from ledgerd.settlement.agreements.own_terms import read_present_terms, store_terms
-from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
-from ledgerd.settlement.messages.link_keys import LinkKeys
-from ledgerd.settlement.messages.own_journal import OwnJournal
-from ledgerd.settlement.messages.own_schedule import OwnSchedule
-from ledgerd.settlement.messages.own_steps import in_name_order
 
 
 class RateUpload(msgspec.Struct, frozen=True):

@@ -9,6 +9,8 @@ from typing import Protocol
 
 from ledger.partner_references import caller_prefix
 from ledgerd.agent.routing.quotes import Quote, QuotedCall
+from ledgerd.billing.terms.call_prices import account_rates, account_tariffs
+from ledgerd.billing.terms.partner_terms import PartnerTerms
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.rating.decks.deck_choices import BY_LRN
 from ledgerd.rating.schedule.met_conditions import PriceError
@@ -16,8 +18,6 @@ from ledgerd.rating.schedule.pricer import charge_for
 from ledgerd.rating.schedule.rates import Tariff
 from ledgerd.rating.schedule.tariff_rates import TariffRates
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.calls.call_prices import account_rates, account_tariffs
-from ledgerd.settlement.calls.partner_terms import PartnerTerms
 
 _Account = list[PartnerTerms]
 

@@ -16,6 +16,7 @@ from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError
 from ledgerd.api.settlement.endpoints import READING_ROLE
+from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.trunks_file import parse_trunk
 from ledgerd.carrier_service.handover import cancel_handover, hand_over, own_runner_of
 from ledgerd.carrier_service.json_requests import read_json
@@ -33,7 +34,6 @@ from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.rating.decks.deck_choices import DeckChoices, RateBy
 from ledgerd.rating.schedule.rates import Mode
 from ledgerd.schemas.types import Count
-from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.service.page_requests import UPLOAD_BYTES_MAX, Upload
 from ledgerd.settlement.service.page_signing import uploaded_file
 

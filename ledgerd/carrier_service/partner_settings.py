@@ -15,6 +15,10 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError, FieldError
 from ledger.texts import Setting
+from ledgerd.billing.journal.own_journal import JournalEntry, Listing
+from ledgerd.billing.journal.own_steps import in_name_order
+from ledgerd.billing.link_keys import LinkKeys
+from ledgerd.billing.terms.own_terms import read_present_terms, store_terms
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.records import FeeEnd, MonthlyFee
 from ledgerd.carrier.activity import record_activity
@@ -29,10 +33,6 @@ from ledgerd.http.errors import NotFound
 from ledgerd.http.routes import Content, Route
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
-from ledgerd.settlement.agreements.own_terms import read_present_terms, store_terms
-from ledgerd.settlement.messages.link_keys import LinkKeys
-from ledgerd.settlement.messages.own_journal import JournalEntry, Listing
-from ledgerd.settlement.messages.own_steps import in_name_order
 
 _CURRENCY_FIELDS: Final = ("currency", "their_currency")
 

@@ -21,6 +21,9 @@ from msgspec.structs import asdict, replace
 
 from ledger.errors import ConfigError
 from ledger.texts import Command, Setting, Text
+from ledgerd.billing.formats.file_errors import errors_about
+from ledgerd.billing.terms.deck_terms import describe_rounding
+from ledgerd.billing.terms.entered_terms import parse_day
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.partner_profiles import PartnerProfile
 from ledgerd.file_checks.verdict.choices import Choices, add_options
@@ -40,9 +43,6 @@ from ledgerd.rating.schedule.store import Schedule, ScheduleStore
 from ledgerd.rating.schedule.stored_rates import StoredRates
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
-from ledgerd.settlement.agreements.deck_terms import describe_rounding
-from ledgerd.settlement.agreements.entered_terms import parse_day
-from ledgerd.settlement.messages.file_errors import errors_about
 from ledgerd.tables.guesses import Guess
 
 Direction = Literal["incoming", "outgoing"]

@@ -20,6 +20,7 @@ from ledgerd.agent.routing.held_calls import AMBIGUOUS
 from ledgerd.agent.routing.table import HISTORY_MS, HOLD_MS
 from ledgerd.api.context import CONTEXT
 from ledgerd.backup.books_gap import REMEDY, read_books_gap
+from ledgerd.billing.journal.own_journal import Listing
 from ledgerd.bookkeeping.reminders import token_reminders
 from ledgerd.carrier.reconciliation import Reconciliation, Size
 from ledgerd.carrier.service_status import ChainStatus, ServiceStatus, ServiceTask, WaitingStatus
@@ -29,7 +30,6 @@ from ledgerd.carrier_service.reconcile import reconcile
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.program_version import program_version
-from ledgerd.settlement.messages.own_journal import Listing
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from p2p.farewells import CHAIN_CLOSED, CHAIN_NOT_RUNNING
 

@@ -12,13 +12,13 @@ from threading import Lock
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from ledger.errors import LedgerError, StoreError
+from ledgerd.billing.legs.call_database import FILE_NAME, open_read_only
+from ledgerd.billing.legs.rereading import reread_height
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.ticks import until_tick_s
-from ledgerd.settlement.calls.call_database import FILE_NAME, open_read_only
-from ledgerd.settlement.calls.rereading import reread_height
 from ledgerd.traffic.alarms.recent_calls import LegCalls, RecentCalls
 from ledgerd.traffic.exchange_rates import ExchangeRates
 from ledgerd.traffic.leg_reader import Source, Sources, current_sources, read_until_ms

@@ -13,14 +13,14 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import StoreError
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.legs.transit_margin import MONTHS_MAX, TransitRoute, read_transit_routes
+from ledgerd.billing.sums.overview import read_recent_months
 from ledgerd.carrier_service.json_requests import as_invalid_input
 from ledgerd.carrier_service.service import SERVICE
 from ledgerd.http.routes import Parameter, Route
 from ledgerd.rating.periods import format_period, parse_period_days
 from ledgerd.runtime.clock import now_utc
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.overview import read_recent_months
-from ledgerd.settlement.calls.transit_margin import MONTHS_MAX, TransitRoute, read_transit_routes
 
 
 class TransitMargin(msgspec.Struct, frozen=True):

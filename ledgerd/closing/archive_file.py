@@ -15,9 +15,9 @@ from ledger.crypto import PrivateKey
 from ledger.errors import EncodingError
 from ledgerd.audit.chain.export import FRAME_BYTES_MAX
 from ledgerd.audit.frames import VERSION_BYTES, Frame, FrameReader, make_frame
-from ledgerd.settlement.accounts.entries import Change, Currency
-from ledgerd.settlement.messages.account_messages import IsoStatementDetails, StatementDetails
-from ledgerd.settlement.messages.statement import StatementWithSecret
+from ledgerd.billing.accounts.entries import Change, Currency
+from ledgerd.billing.formats.account_parts import IsoStatementDetails, StatementDetails
+from ledgerd.billing.formats.statement import StatementWithSecret
 
 T = TypeVar("T")
 

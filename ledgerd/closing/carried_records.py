@@ -29,14 +29,14 @@ from ledger.partner_references import (
 from ledger.readable_json import to_readable
 from ledger.transaction import Transaction, tx_id_of
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
+from ledgerd.billing.accounts.books import Books
+from ledgerd.billing.legs.called_numbers import ASSUMED_MARK
+from ledgerd.billing.statements.account_state import AccountState
 from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.cdr.partner_references import announcement_id
 from ledgerd.cdr.sensitive_calls import is_reduced
 from ledgerd.closing.closed_chain import ClosedChain
 from ledgerd.closing.unfinal_records import IndexedRecord, UnfinalRecords, indexed_records
-from ledgerd.settlement.accounts.books import Books
-from ledgerd.settlement.calls.called_numbers import ASSUMED_MARK
-from ledgerd.settlement.statements.account_state import AccountState
 from ledgerd.vault.private_parts import PrivateView
 
 BATCH_ROWS: Final = 10_000

@@ -18,6 +18,13 @@ import ledgerd
 from ledger.errors import ConfigError, LedgerError
 from ledger.partner_references import secret_at
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.accounts.books import BilledStatement, Books
+from ledgerd.billing.accounts.lines import ID_DIGITS_SHOWN, describe_payments, make_payment
+from ledgerd.billing.accounts.posting import Difference
+from ledgerd.billing.corrections.corrections import ChangedRecord, send_changed_records
+from ledgerd.billing.formats.account_parts import CorrectionKind
+from ledgerd.billing.formats.comments import comment_text
+from ledgerd.billing.terms.partner_terms import PartnerTerms
 from ledgerd.closing.carried_records import CarriedRecord, RecordConverter, Selection, select_records
 from ledgerd.closing.close import ALL_DAYS
 from ledgerd.closing.closed_chain import ClosedChain
@@ -28,18 +35,11 @@ from ledgerd.rating.periods import format_day, format_period
 from ledgerd.remote.governance import not_final_error, wait_until_final
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
-from ledgerd.settlement.accounts.books import BilledStatement, Books
-from ledgerd.settlement.accounts.lines import ID_DIGITS_SHOWN, describe_payments, make_payment
-from ledgerd.settlement.accounts.posting import Difference
 from ledgerd.settlement.agreements.terms_reader import read_agreed_terms
-from ledgerd.settlement.calls.partner_terms import PartnerTerms
-from ledgerd.settlement.disputes.corrections import ChangedRecord, send_changed_records
 from ledgerd.settlement.disputes.notes import answer_note, propose_note
 from ledgerd.settlement.history.note_history import NoteCase, find_notes
 from ledgerd.settlement.history.shared_corrections import SharedCorrections
-from ledgerd.settlement.messages.account_messages import CorrectionKind
 from ledgerd.settlement.messages.chain_account_log import TIMEOUT_S
-from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.partner_messages import CarryOver
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts

@@ -16,6 +16,7 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file, store_error_of, sync_directory
 from ledgerd.audit.chain.export import export_chain
 from ledgerd.backup.files_to_copy import CLOSED_FILE
+from ledgerd.billing.service.account_money import billed_periods
 from ledgerd.bookkeeping.facts import FINAL_PERIODS_FILE
 from ledgerd.closing.archive_file import ArchivedStatement, Closing, write_closing_archive
 from ledgerd.closing.closed_chain import ChainFiles, ClosedChain, open_closed_chain
@@ -23,7 +24,6 @@ from ledgerd.closing.final_account import open_adjustments, open_calls, open_fin
 from ledgerd.closing.verification import ClosingReport, verify_closing_archive
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.file_owner import keep_owner
-from ledgerd.settlement.service.account_money import billed_periods
 from ledgerd.settlement.statements.shared_state import SharedAccountState
 
 ALL_DAYS: Final = range(1 << 32)

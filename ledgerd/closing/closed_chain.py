@@ -32,6 +32,7 @@ from ledgerd.agent.spool.spool import Spool
 from ledgerd.agent.spool_processor import align_spool_with_outbox
 from ledgerd.api.app import make_app
 from ledgerd.api.context import ApiParts
+from ledgerd.billing.legs.call_database import FILE_NAME
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.config.options import Address, NodeConfig
 from ledgerd.node_service.node import Node
@@ -41,7 +42,6 @@ from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_key, read_secret
 from ledgerd.runtime.spool_files import spool_id
-from ledgerd.settlement.calls.call_database import FILE_NAME
 from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 from ledgerd.vault.call_destinations import find_destinations, parse_query

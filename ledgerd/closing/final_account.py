@@ -13,22 +13,22 @@ from ledger.block import BodyItem
 from ledger.codec import encode
 from ledger.transaction import tx_id_of
 from ledgerd.audit.chain.raw_blocks import RawBlock, read_raw_block
+from ledgerd.billing.accounts.books import Basis, Books, CallGroup
+from ledgerd.billing.accounts.entries import Cause, Entry
+from ledgerd.billing.accounts.lines import balances
+from ledgerd.billing.accounts.posting import Difference, draft_statement
+from ledgerd.billing.legs.agent_queries import AgentQueries
+from ledgerd.billing.legs.call_database import CallDatabase
+from ledgerd.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch
+from ledgerd.billing.service.block_steps import STEP_RECORDS
+from ledgerd.billing.service.follower import FollowerSettings
+from ledgerd.billing.sums.account_calls import read_events
 from ledgerd.closing.archive_file import OpenAmount
 from ledgerd.closing.closed_chain import ClosedChain
 from ledgerd.closing.unfinal_records import UnfinalRecords
-from ledgerd.programs.matching_follower import MatchingFollower
-from ledgerd.settlement.accounts.books import Basis, Books, CallGroup
-from ledgerd.settlement.accounts.entries import Cause, Entry
-from ledgerd.settlement.accounts.lines import balances
-from ledgerd.settlement.accounts.posting import Difference, draft_statement
 from ledgerd.settlement.agreements.terms_reader import read_agreed_terms
-from ledgerd.settlement.calls.account_calls import read_events
-from ledgerd.settlement.calls.call_database import CallDatabase
 from ledgerd.settlement.calls.live_matching import LiveMatcher
-from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch
-from ledgerd.settlement.service.agent_queries import AgentQueries
-from ledgerd.settlement.service.block_steps import STEP_RECORDS
-from ledgerd.settlement.service.follower import FollowerSettings
+from ledgerd.settlement.service.matching_follower import MatchingFollower
 from ledgerd.settlement.statements.shared_state import SharedAccountState
 
 NO_WAIT_MS: Final = 0

@@ -26,16 +26,16 @@ from ledger.transaction import Kind, Transaction, read_envelope, tx_id_of
 from ledgerd.audit.chain.auditor import ChainAuditor
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.audit.chain.source import ExportSource, file_from_pieces
+from ledgerd.billing.accounts.books import Basis, BilledStatement, Books
+from ledgerd.billing.accounts.lines import describe_payments, make_payment
+from ledgerd.billing.accounts.views import Payment
+from ledgerd.billing.formats.account_parts import statement_salt
+from ledgerd.billing.formats.balance import is_consistent, statement_payments
+from ledgerd.billing.formats.statement import statement_digest
 from ledgerd.closing.archive_file import ArchivedStatement, Closing, ClosingReader, FrameType, OpenAmount
 from ledgerd.closing.unfinal_records import UnfinalRecords
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.runtime.count_format import format_count
-from ledgerd.settlement.accounts.books import Basis, BilledStatement, Books
-from ledgerd.settlement.accounts.lines import describe_payments, make_payment
-from ledgerd.settlement.accounts.views import Payment
-from ledgerd.settlement.messages.account_messages import statement_salt
-from ledgerd.settlement.messages.balance import is_consistent, statement_payments
-from ledgerd.settlement.messages.statement import statement_digest
 
 _RULES: Final = RuleSetCache()
 

@@ -14,6 +14,8 @@ from typing import Final
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledgerd.backup.books_gap import REMEDY, read_books_gap
+from ledgerd.billing.journal.logged_steps import check_no_account_is_lost
+from ledgerd.billing.journal.own_accounts import OwnAccounts
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.carrier.books_log import open_books_log
 from ledgerd.carrier.directory import Carrier, Chain
@@ -25,8 +27,6 @@ from ledgerd.http.certificates import read_certificate
 from ledgerd.runtime.keyfile import read_key, read_secret, read_token, read_tokens
 from ledgerd.runtime.spool_files import FORMAT_LINE
 from ledgerd.settlement.messages.key_store import KeyStore
-from ledgerd.settlement.messages.logged_steps import check_no_account_is_lost
-from ledgerd.settlement.messages.own_accounts import OwnAccounts
 from ledgerd.vault.key_files import check_key_file_lengths
 
 RESTORE: Final = (

@@ -15,8 +15,8 @@ from typing import Final
 from consensus.rows import read_final_point, read_unfinal_ids
 from ledger.errors import StoreDamaged, StoreError
 from ledger.storage.leveldb import LevelStore
+from ledgerd.billing.legs.call_database import FILE_NAME, open_read_only
 from ledgerd.carrier.directory import Chain
-from ledgerd.settlement.calls.call_database import FILE_NAME, open_read_only
 
 RESTORE_EVERYTHING: Final = (
     "No other node has this chain, so stop the service, move the carrier's directory aside, and restore all of it "

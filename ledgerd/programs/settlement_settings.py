@@ -8,18 +8,18 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Final
 
+from ledgerd.billing.legs.agent_queries import FindDestinations
+from ledgerd.billing.legs.new_legs import NewLegs
+from ledgerd.billing.service.follower import AccountFollower, FollowerSettings
+from ledgerd.billing.service.leg_follower import LegFollower
+from ledgerd.billing.service.timestamping import TimestampAuthority
+from ledgerd.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.config.options import Address
-from ledgerd.programs.leg_follower import LegFollower
-from ledgerd.programs.matching_follower import MatchingFollower
 from ledgerd.remote import Client
-from ledgerd.settlement.service.agent_queries import FindDestinations
 from ledgerd.settlement.service.alert_texts import AlertDelivery
 from ledgerd.settlement.service.alerts import Webhook
 from ledgerd.settlement.service.automatic_balances import BalancePeriod
-from ledgerd.settlement.service.follower import AccountFollower, FollowerSettings
-from ledgerd.settlement.service.new_legs import NewLegs
-from ledgerd.settlement.service.timestamping import TimestampAuthority
-from ledgerd.settlement.statements.own_account_log import OwnAccountLog
+from ledgerd.settlement.service.matching_follower import MatchingFollower
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 
 POLL_INTERVAL_S: Final = 1.0

@@ -1,1 +1,1 @@
-"""The accounts with partners, kept from the records and messages on the ledger."""
+"""Settles calls with partners that run ledgerd: agreements, matching, disputes and two signatures."""

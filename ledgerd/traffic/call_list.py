@@ -7,9 +7,9 @@ from typing import Any, Final
 
 import msgspec
 
-from ledgerd.billing.leg_table import SPLIT_PLACE
+from ledgerd.billing.legs.leg_table import SPLIT_PLACE
+from ledgerd.billing.sums.account_calls import text_sql
 from ledgerd.rating.money import format_price
-from ledgerd.settlement.calls.account_calls import text_sql
 from ledgerd.traffic.figures import MJ_PER_WH, UG_PER_G
 from ledgerd.traffic.leg_reader import SLOT_MS, Span
 from ledgerd.traffic.selection import Extent, Selection

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-from ledgerd.billing.bulk_insert import create_table
+from ledgerd.billing.legs.bulk_insert import create_table
 from ledgerd.rating.currencies import iso_places
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import Days

@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
-from ledgerd.billing.bulk_insert import create_table
+from ledgerd.billing.legs.bulk_insert import create_table
+from ledgerd.billing.legs.call_database import FOREVER_MS, DatabaseReader
+from ledgerd.billing.sums.account_calls import text_sql
 from ledgerd.rating.periods import Days
-from ledgerd.settlement.calls.account_calls import text_sql
-from ledgerd.settlement.calls.call_database import FOREVER_MS, DatabaseReader
 from ledgerd.traffic.legs import ATTEMPTS, LEG_COLUMNS, NO_CALLS
 from ledgerd.traffic.spellings import Spellings
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Final
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.billing.leg_pairs import PAIRING_COLUMNS, SETUP_MS_MAX, pairs_sql
-from ledgerd.settlement.calls.called_numbers import ASSUMED_MARK
+from ledgerd.billing.legs.called_numbers import ASSUMED_MARK
+from ledgerd.billing.legs.leg_pairs import PAIRING_COLUMNS, SETUP_MS_MAX, pairs_sql
 
 CALL_COLUMNS: Final = {
     "start_ms": "BIGINT", "day": "INTEGER", "span_ms": "BIGINT", "destination": "VARCHAR", "prefix": "VARCHAR",

@@ -6,9 +6,9 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.billing.sums.account_calls import text_sql
 from ledgerd.rating.periods import Days
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
-from ledgerd.settlement.calls.account_calls import text_sql
 from ledgerd.traffic.leg_reader import Span
 from ledgerd.traffic.legs import NAME, NO_CALLS
 from ledgerd.traffic.sums import DIMENSIONS, KEPT_APART, OF_A_CALL, PREFIX_DIGITS, SIDES, table_for

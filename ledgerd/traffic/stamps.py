@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.traffic.leg_reader import SLOT_MS, Span
 
 _CHECKSUMS: Final = 2**63

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Hashable, Mapping
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.billing.bulk_insert import json_rows
+from ledgerd.billing.legs.bulk_insert import json_rows
 from ledgerd.traffic.conversion import prepare_cost_factors
 from ledgerd.traffic.exchange_rates import ExchangeRates
 from ledgerd.traffic.leg_reader import STEP_LEGS, Source, Sources, Span, current_sources

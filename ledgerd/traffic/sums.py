@@ -6,7 +6,7 @@ from collections.abc import Collection
 from typing import Final
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.settlement.calls.call_quality import POOR_MILLI
+from ledgerd.billing.legs.call_quality import POOR_MILLI
 
 SIDES: Final = {
     "customer": ("customer", "customer_trunk", "product"),

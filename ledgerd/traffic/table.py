@@ -20,9 +20,9 @@ from zlib import crc32
 from ledger.errors import StoreError
 from ledger.storage.durable_files import store_error_of
 from ledger.util.time_units import DAY_MS
-from ledgerd.settlement.calls.account_calls import text_sql
-from ledgerd.settlement.calls.call_database import BLOCK_BYTES
-from ledgerd.settlement.calls.damaged_database import is_damage
+from ledgerd.billing.legs.call_database import BLOCK_BYTES
+from ledgerd.billing.legs.damaged_database import is_damage
+from ledgerd.billing.sums.account_calls import text_sql
 from ledgerd.traffic.leg_reader import MEMORY_MIB, THREADS, LegReader, Sources, first_line
 from ledgerd.traffic.legs import ATTEMPTS, NO_CALLS
 from ledgerd.traffic.spellings import Spellings

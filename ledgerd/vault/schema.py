@@ -35,7 +35,7 @@ TX_ID_SQL: Final = "iif(typeof(r.tx_id) = 'integer', (SELECT id FROM tx WHERE nu
 PENDING_LEGS_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS pending_legs (
     number INTEGER PRIMARY KEY, tx_id BLOB NOT NULL UNIQUE, batch BLOB NOT NULL
 )"""
-"""The table of ``ledgerd.billing.batches``. Erasing the name of a trunk empties it, because legs have such names."""
+"""The table of ``billing.legs.batches``. Erasing the name of a trunk empties it, because legs have such names."""
 
 _SCHEMA: Final = """
 CREATE TABLE vault (name TEXT PRIMARY KEY, value BLOB NOT NULL);

@@ -24,6 +24,7 @@ from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.intake.file_feed import AgentConnection
+from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier_service.chain_settings import settlement_settings
 from ledgerd.carrier_service.main import THREADS_MAX, running_service
@@ -35,7 +36,6 @@ from ledgerd.runtime.file_limit import raise_file_limit
 from ledgerd.runtime.keyfile import read_key
 from ledgerd.runtime.python_process import run_main
 from ledgerd.settlement.agreements.proposal import draft_offer, send_offer
-from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 
 PARTNERS = scaled(20, 1)

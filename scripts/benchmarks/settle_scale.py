@@ -34,17 +34,17 @@ from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_r
 from ledger.state.validation import record_keys
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
+from ledgerd.billing.accounts.books import Basis, Books
+from ledgerd.billing.accounts.posting import draft_statement
+from ledgerd.billing.formats.statement import new_period
+from ledgerd.billing.legs.call_database import FILE_NAME, KEYS_SUFFIX, CallDatabase
+from ledgerd.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch, short_token
+from ledgerd.billing.sums.call_sums import Breakdown, close_day, make_call_groups, read_call_sums
+from ledgerd.billing.sums.day_trees import find_days_to_hash, hash_day, sum_calls
+from ledgerd.billing.terms.partner_terms import PartnerTerms
 from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.commands import GC_OBJECTS
-from ledgerd.settlement.accounts.books import Basis, Books
-from ledgerd.settlement.accounts.posting import draft_statement
-from ledgerd.settlement.calls.call_database import FILE_NAME, KEYS_SUFFIX, CallDatabase
-from ledgerd.settlement.calls.call_sums import Breakdown, close_day, make_call_groups, read_call_sums
-from ledgerd.settlement.calls.day_trees import find_days_to_hash, hash_day, sum_calls
 from ledgerd.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
-from ledgerd.settlement.calls.partner_records import RecordsToMatchReader, RecordToMatch, short_token
-from ledgerd.settlement.calls.partner_terms import PartnerTerms
-from ledgerd.settlement.messages.statement import new_period
 from ledgerd.settlement.service.database_socket import open_database, serve_socket
 from ledgerd.setup.cluster import make_cluster
 

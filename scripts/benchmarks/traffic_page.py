@@ -23,9 +23,9 @@ from harness.reference_carrier.traffic import ANSWERED_SHARE, FAILOVER_SHARE
 from benchmarks.report import Figure
 from benchmarks.scale import scaled, sized
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.legs.call_database import CallDatabase
+from ledgerd.billing.terms.call_prices import account_rates
 from ledgerd.rating.periods import EPOCH
-from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.call_prices import account_rates
 from ledgerd.traffic.call_list import find_calls, list_calls
 from ledgerd.traffic.exchange_rates import ExchangeRate, ExchangeRates
 from ledgerd.traffic.leg_reader import Source, Sources

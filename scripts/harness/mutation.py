@@ -41,7 +41,7 @@ GROUPS: Final = {
         "test_rounding.py test_rate_layers.py test_charges.py test_periods.py schedule/test_met_conditions.py",
     ),
     "accounts": Group(
-        "ledgerd/settlement/accounts", "lines books rulings posting obstacles", "test_amounts.py test_obstacles.py"
+        "ledgerd/billing/accounts", "lines books rulings posting obstacles", "test_amounts.py test_obstacles.py"
     ),
     "bookkeeping": Group(
         "ledgerd/bookkeeping",

@@ -16,10 +16,10 @@ from prometheus_client.core import Metric
 
 from ledgerd.agent import http_api as agent
 from ledgerd.api import metrics as node
+from ledgerd.billing.service import metrics as settlement
 from ledgerd.carrier.reconciliation import Reconciliation
 from ledgerd.carrier_service import status
 from ledgerd.carrier_service.alarms.views import alarm_metric
-from ledgerd.settlement.service import metrics as settlement
 from manual.markup import table, to_markdown
 
 SUFFIXES = {"counter": "_total", "info": "_info"}

@@ -47,6 +47,7 @@ SAMPLED_WHEN_QUICK = (
     "tests/ledgerd/file_checks/",
     "tests/ledgerd/rating/decks/",
     "tests/ledgerd/audit/",
+    "tests/ledgerd/billing/",
     "tests/ledgerd/settlement/",
     "tests/ledgerd/cli/",
     "tests/ledgerd/calls/service/",

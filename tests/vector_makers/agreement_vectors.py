@@ -16,6 +16,7 @@ from ledger.state.disputes import DisputeOpening, DisputeStep, Step, award_diges
 from ledger.state.governance_payloads import Approval, KeyChange, KeyChanges, KeyOperation
 from ledger.state.statements import StatementDigest
 from ledger.state_entries import DisputeReason, DisputeRules, OverdueOutcome, ProposalAction
+from ledgerd.billing.formats.price_lists import PriceRow, price_list_digest
 from ledgerd.settlement.messages.encrypted_messages import (
     MessageContents,
     PriceListPart,
@@ -23,7 +24,6 @@ from ledgerd.settlement.messages.encrypted_messages import (
     encode_contents,
     make_message,
 )
-from ledgerd.settlement.messages.terms import PriceRow, price_list_digest
 from tests.vector_makers.governance_vectors import (
     CHAIN_ID,
     EDDA,

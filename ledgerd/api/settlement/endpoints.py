@@ -23,12 +23,12 @@ from ledger.texts import Setting, Text
 from ledgerd.agent.routing.seen_trunks import Assignment, PartnerTrunks
 from ledgerd.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.audit.statements.page import render_verifier_page
+from ledgerd.billing.sums.overview import ORDERS, CallQuery
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import ChangeNotAllowed, NotConfigured, NotFound
 from ledgerd.http.json_responses import json_response, raw_response
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.calls.overview import ORDERS, CallQuery
 from ledgerd.settlement.service.page_requests import (
     NO_DAYS,
     REQUEST_BYTES_MAX,

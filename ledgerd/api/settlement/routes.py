@@ -7,12 +7,12 @@ from typing import Any, Final, Literal
 from ledgerd.agent.routing.seen_trunks import PartnerTrunks, TrunkList
 from ledgerd.api.parameters import INDEX, MEMBER_FILTER, TX_ID, Number, count_parameter
 from ledgerd.api.settlement import endpoints, messages_and_disputes
+from ledgerd.billing.accounts.views import CorrectionView, NoteView, ReroutingView, StatementReview
+from ledgerd.billing.sums.overview import ORDERS, PAGE_CALLS
 from ledgerd.http.routes import Content, Handler, Parameter, Route, between, file_response, text
 from ledgerd.schemas.types import Id, JsonObject, MemberName, choices, matching
-from ledgerd.settlement.accounts.views import CorrectionView, NoteView, ReroutingView, StatementReview
 from ledgerd.settlement.agreements.rates import NoticeDetails
 from ledgerd.settlement.agreements.views import OfferDetails
-from ledgerd.settlement.calls.overview import ORDERS, PAGE_CALLS
 from ledgerd.settlement.disputes.claim_check import ClaimPreview
 from ledgerd.settlement.disputes.disputes import Dispute
 from ledgerd.settlement.service import page_requests, page_responses

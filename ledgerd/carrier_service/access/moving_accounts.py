@@ -15,11 +15,11 @@ from aiohttp.typedefs import Handler
 
 from ledger.readable_json import parse_json
 from ledgerd.api.records.agent_vault_search import RESPONSE_CALLS_MAX, find_calls
+from ledgerd.billing.service.former_vaults import open_vault
 from ledgerd.carrier.directory import Chain
 from ledgerd.carrier_service.migration.former_chains import POLL_S
 from ledgerd.carrier_service.service import SERVICE
 from ledgerd.http.errors import ServiceDown
-from ledgerd.settlement.service.former_vaults import open_vault
 from ledgerd.vault.vault import Vault
 
 WAIT_S: Final = 30.0

@@ -15,6 +15,8 @@ from msgspec.structs import replace
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.accounts.lines import UNREAD_GAP
+from ledgerd.billing.accounts.views import AccountPeriod, Payment, StatementReview
 from ledgerd.bookkeeping.requests import ShortText
 from ledgerd.bookkeeping.views import MoneyProblem
 from ledgerd.carrier.directory import Chain
@@ -25,8 +27,6 @@ from ledgerd.carrier_service.reconcile import Scope, reconcile
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.http.routes import Content, Route
 from ledgerd.rating.periods import EPOCH, parse_period_days
-from ledgerd.settlement.accounts.lines import UNREAD_GAP
-from ledgerd.settlement.accounts.views import AccountPeriod, Payment, StatementReview
 from ledgerd.settlement.service.page_requests import BalanceRequest, WebPageRequest
 from ledgerd.settlement.service.page_service import PageService
 from ledgerd.settlement.service.stated_balances import StatedBalance

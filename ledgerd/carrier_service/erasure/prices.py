@@ -8,13 +8,13 @@ from __future__ import annotations
 from contextlib import nullcontext
 from typing import Final
 
+from ledgerd.billing.journal.own_accounts import OwnAccounts
+from ledgerd.billing.legs.call_database import FILE_NAME, open_read_only
+from ledgerd.billing.legs.erased_calls import keep_numbers
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.erasure import ErasedCalls
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.runtime.keyfile import read_secret
-from ledgerd.settlement.calls.call_database import FILE_NAME, open_read_only
-from ledgerd.settlement.legs.erased_calls import keep_numbers
-from ledgerd.settlement.messages.own_accounts import OwnAccounts
 
 SYNC_WAIT_S: Final = 10.0
 

@@ -18,6 +18,7 @@ from aiohttp import web
 from ledger.errors import ConfigError, FieldError, StoreError
 from ledgerd.agent.routing.held_calls import RoutedCall
 from ledgerd.agent.spool_service import SpoolService
+from ledgerd.billing.legs.trunk_erasure import erase_trunks, find_trunks
 from ledgerd.carrier.erasure import CarrierErasure, ErasureReport, ErasureRequest, Place, places_of
 from ledgerd.carrier_service.erasure.prices import keep_prices
 from ledgerd.carrier_service.overview import OVERVIEW
@@ -28,7 +29,6 @@ from ledgerd.http.errors import Busy, NotFound
 from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.threads import run_in_thread
-from ledgerd.settlement.calls.trunk_erasure import erase_trunks, find_trunks
 
 ROLES: Final = ("private", "settle")
 """An erasure reveals whether a number has calls, and may delete calls before they are billed."""

@@ -11,6 +11,9 @@ from typing import Any, Final, NamedTuple
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.terms.call_prices import account_rates
+from ledgerd.billing.terms.partner_terms import PartnerTerms
 from ledgerd.carrier_service.uploads.job_process import Progress, ShowProgress
 from ledgerd.cdr.call_routes import decode_routes
 from ledgerd.file_checks.calls.products import PRODUCT_COLUMN, product_prefix
@@ -21,9 +24,6 @@ from ledgerd.rating.schedule.met_conditions import NUMBER_DIGITS
 from ledgerd.rating.schedule.rate_export import write_rate_table
 from ledgerd.rating.schedule.rates import OUTGOING, Tariff, Upload
 from ledgerd.rating.schedule.tariff_rates import TariffRates
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.call_prices import account_rates
-from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.vault.call_destinations import read_lrn
 from ledgerd.vault.vault import RecordPosition, Vault
 

@@ -18,6 +18,10 @@ from ledger.cdr import read_records
 from ledger.errors import ConfigError
 from ledger.state.validation import record_keys
 from ledgerd.api.views import find_transaction
+from ledgerd.billing.legs.moved_calls import read_moved_keys
+from ledgerd.billing.service.former_vaults import vaults_of
+from ledgerd.billing.sums.account_calls import require_calls
+from ledgerd.billing.terms.partner_terms import PartnerTerms
 from ledgerd.carrier.invoice_checks import FINDINGS, PACKAGE, CheckSummary, FileKind, StoredChecks
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.invoices import worker
@@ -55,10 +59,6 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.schemas.types import MemberName
-from ledgerd.settlement.calls.account_calls import require_calls
-from ledgerd.settlement.calls.moved_calls import read_moved_keys
-from ledgerd.settlement.calls.partner_terms import PartnerTerms
-from ledgerd.settlement.service.former_vaults import vaults_of
 from ledgerd.settlement.service.page_requests import Upload
 from ledgerd.vault.vault import Vault
 

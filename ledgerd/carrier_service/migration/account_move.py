@@ -22,6 +22,14 @@ from ledger.storage.durable_files import store_error_of, sync_directory
 from ledgerd.agent.call_counts import read_call_counts
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letter_id, letters_file
 from ledgerd.backup.installation import SCHEDULE_FILE
+from ledgerd.billing.corrections.reassignment import read_own_records
+from ledgerd.billing.journal.own_journal import JournalEntry, Move, OwnJournal
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.legs.moved_calls import ALL_DAYS, store_moved_calls
+from ledgerd.billing.link_keys import LinkKeys
+from ledgerd.billing.statements.account_log import AccountLog, open_account
+from ledgerd.billing.statements.account_state import AccountState
+from ledgerd.billing.statements.issuer_keys import FIRST_GENESIS_FILE, endorse, read_endorsements
 from ledgerd.carrier.directory import Chain, ChainKeys, locked
 from ledgerd.carrier.invoice_checks import StoredChecks
 from ledgerd.carrier.own_chains import (
@@ -35,14 +43,6 @@ from ledgerd.carrier.own_chains import (
 from ledgerd.cdr.call_routes import decode_slip, encode_slip
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import make_private_directory, read_key, read_secret
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.moved_calls import ALL_DAYS, store_moved_calls
-from ledgerd.settlement.messages.link_keys import LinkKeys
-from ledgerd.settlement.messages.own_journal import JournalEntry, Move, OwnJournal
-from ledgerd.settlement.service.reassignment import read_own_records
-from ledgerd.settlement.statements.account_log import AccountLog, open_account
-from ledgerd.settlement.statements.account_state import AccountState
-from ledgerd.settlement.statements.issuer_keys import FIRST_GENESIS_FILE, endorse, read_endorsements
 from ledgerd.vault.reference_secrets import replace_private_file
 from ledgerd.vault.vault import Vault
 

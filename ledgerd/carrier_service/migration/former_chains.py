@@ -17,6 +17,7 @@ from typing import Final, Protocol
 from ledger.errors import ConfigError, LedgerError, StoreError
 from ledgerd.agent.agent import RETAIN_S, Agent
 from ledgerd.agent.routing.router import Router
+from ledgerd.billing.service.former_vaults import open_vault
 from ledgerd.carrier.directory import Carrier, Chain, locked
 from ledgerd.carrier.own_chains import account_names, read_own_partner
 from ledgerd.carrier_service.chain_runner import ChainHost, ChainRunner
@@ -28,7 +29,6 @@ from ledgerd.programs.ledgerd import running_node
 from ledgerd.runtime.logs import get_log
 from ledgerd.runtime.threads import run_in_thread
 from ledgerd.runtime.ticks import poll_until
-from ledgerd.settlement.service.former_vaults import open_vault
 
 POLL_S: Final = 0.1
 STEP_INTERVAL_S: Final = 1.0

@@ -11,18 +11,18 @@ from ledger.errors import LedgerError, StoreError
 from ledger.partner_references import ReferencedCall, compute_reference_tokens
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.withdrawn_calls import WithdrawnCall
+from ledgerd.billing.corrections.corrections import ChangedRecord, send_changed_records
+from ledgerd.billing.formats.account_parts import SHIFT_DAYS, CorrectionKind
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.legs.called_numbers import ASSUMED_MARK
+from ledgerd.billing.legs.partner_records import short_token
+from ledgerd.billing.legs.rereading import reread_height
+from ledgerd.billing.statements.account_log import AccountLog
+from ledgerd.billing.statements.own_account_log import OwnAccountLog
+from ledgerd.billing.terms.partner_terms import Amendment
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.cdr.call_routes import LOOP_SUFFIX
 from ledgerd.cdr.day_keys import key_of_day
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.called_numbers import ASSUMED_MARK
-from ledgerd.settlement.calls.partner_records import short_token
-from ledgerd.settlement.calls.partner_terms import Amendment
-from ledgerd.settlement.calls.rereading import reread_height
-from ledgerd.settlement.disputes.corrections import ChangedRecord, send_changed_records
-from ledgerd.settlement.messages.account_messages import SHIFT_DAYS, CorrectionKind
-from ledgerd.settlement.statements.account_log import AccountLog
-from ledgerd.settlement.statements.own_account_log import OwnAccountLog
 from ledgerd.vault.vault import Vault
 
 _QUERY: Final = f"""WITH wanted AS (

@@ -21,13 +21,13 @@ from ledger.errors import LedgerError
 from ledgerd.agent.routing.delivered_calls import WithdrawnSide
 from ledgerd.agent.routing.open_moves import MoveKey, OpenMove
 from ledgerd.agent.routing.router import Router
+from ledgerd.billing.formats.account_parts import CorrectionKind
+from ledgerd.billing.service.former_vaults import vaults_of
+from ledgerd.billing.terms.correction_history import DIRECTIONS
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.moves.account_sides import AccountSide, AccountSides, read_call_id
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.logs import get_log, run_in_background
-from ledgerd.settlement.history.correction_history import DIRECTIONS
-from ledgerd.settlement.messages.account_messages import CorrectionKind
-from ledgerd.settlement.service.former_vaults import vaults_of
 from ledgerd.vault.vault import Vault
 
 PAUSE_MIN_S: Final = 0.2

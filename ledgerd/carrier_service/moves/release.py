@@ -14,6 +14,8 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.agent.agent import Agent
 from ledgerd.agent.call_counts import read_call_counts
 from ledgerd.agent.routing.withdrawn_calls import Fate, Release
+from ledgerd.billing.formats.account_parts import CorrectionKind
+from ledgerd.billing.service.former_vaults import vaults_of
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.destinations import destinations_of
 from ledgerd.carrier_service.intake.chain_counts import count_chain
@@ -21,8 +23,6 @@ from ledgerd.carrier_service.moves.account_sides import AccountSides
 from ledgerd.carrier_service.moves.passing_on import NewPartners
 from ledgerd.carrier_service.moves.plan import MovePlan
 from ledgerd.carrier_service.service import CarrierService
-from ledgerd.settlement.messages.account_messages import CorrectionKind
-from ledgerd.settlement.service.former_vaults import vaults_of
 
 SEARCH_S: Final = 5.0
 """How long to wait for accounts that are receiving calls or reading them again."""

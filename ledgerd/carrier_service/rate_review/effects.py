@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledger.partner_references import UNKNOWN_ORIGIN
+from ledgerd.billing.terms.rate_views import rate_view
 from ledgerd.carrier_service.rate_drafts import DraftRates
 from ledgerd.carrier_service.rate_review.traffic import TRAFFIC_DAYS, RecentTraffic
 from ledgerd.carrier_service.rate_review.views import RatedSample, TrafficCost
@@ -25,7 +26,6 @@ from ledgerd.rating.schedule.rates import Rate
 from ledgerd.rating.schedule.stale_origins import find_origin_rate_gap, find_stale_origin_rate
 from ledgerd.rating.schedule.tariff_rates import TariffRates, in_batches
 from ledgerd.runtime.count_format import format_count
-from ledgerd.settlement.agreements.rate_views import rate_view
 
 IMPLAUSIBLE_FACTOR: Final = 20
 """A wrong unit makes rates 60 or 100 times higher or lower."""

@@ -14,6 +14,8 @@ from msgspec import Struct
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.terms.entered_terms import parse_day
+from ledgerd.billing.terms.rate_views import RateView, rate_view
 from ledgerd.carrier_service.partner_rates import list_tariffs, rates_of
 from ledgerd.carrier_service.rate_review.effects import describe_destination
 from ledgerd.rating.periods import format_day
@@ -21,8 +23,6 @@ from ledgerd.rating.rate_layers import FOREVER_MS
 from ledgerd.rating.schedule.rates import Rate, Tariff
 from ledgerd.rating.schedule.tariff_rates import TariffRates
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.agreements.entered_terms import parse_day
-from ledgerd.settlement.agreements.rate_views import RateView, rate_view
 
 if TYPE_CHECKING:
     from ledgerd.carrier_service.service import CarrierService

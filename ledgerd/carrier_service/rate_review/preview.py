@@ -12,6 +12,8 @@ from typing import Final, get_args
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
+from ledgerd.billing.terms.deck_terms import describe_rounding
+from ledgerd.billing.terms.rate_views import rate_view
 from ledgerd.carrier_service.rate_drafts import DraftRates, describe_rated_number, format_start
 from ledgerd.carrier_service.rate_review.effects import DeckEffects, describe_destination
 from ledgerd.carrier_service.rate_review.traffic import RecentTraffic
@@ -21,8 +23,6 @@ from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import Calendar
 from ledgerd.rating.schedule.changes import Change, ChangeKind, compare_rates
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.agreements.deck_terms import describe_rounding
-from ledgerd.settlement.agreements.rate_views import rate_view
 from ledgerd.tables.file_reading import FileReading
 
 LISTED_MAX: Final = 100

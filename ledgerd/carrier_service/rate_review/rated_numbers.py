@@ -10,6 +10,7 @@ from collections.abc import Iterable
 import msgspec
 
 from ledger.errors import StoreError
+from ledgerd.billing.legs.ported_calls import CallsInDoubt, read_calls_in_doubt
 from ledgerd.carrier.reconciliation import OpenItem, Size, Worth
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
@@ -17,7 +18,6 @@ from ledgerd.rating.decks.deck_choices import RateBy
 from ledgerd.rating.money import format_total
 from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.rating.schedule.store import Schedule
-from ledgerd.settlement.calls.ported_calls import CallsInDoubt, read_calls_in_doubt
 
 
 class RatedNumber(msgspec.Struct, frozen=True):

@@ -13,6 +13,7 @@ from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError
 from ledgerd.api.settlement.endpoints import READING_ROLE
+from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier_service.handover import own_runner_of
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.own_partners import draft_first_rates
@@ -29,7 +30,6 @@ from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Mode, Tariff
 from ledgerd.schemas.types import MemberName
-from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.service.page_requests import UPLOAD_BYTES_MAX, Upload
 from ledgerd.settlement.service.page_signing import uploaded_file
 

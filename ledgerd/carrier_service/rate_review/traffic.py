@@ -8,9 +8,9 @@ from msgspec import Struct
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.rating.schedule.rates import Tariff
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.calls.call_database import DatabaseReader
 
 TRAFFIC_DAYS: Final = 30
 CALLS_MAX: Final = 100_000

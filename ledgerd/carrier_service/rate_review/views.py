@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from ledgerd.billing.terms.rate_views import RateView
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.schedule.changes import ChangeKind
 from ledgerd.rating.schedule.rates import Mode
-from ledgerd.settlement.agreements.rate_views import RateView
 
 
 class DeckPart(Struct, frozen=True):

@@ -404,11 +404,11 @@ def confirm(
 
 
 def _confirm_loss(carrier: Carrier, partner: str, *, is_confirmed: bool) -> None:
+    from ledgerd.billing.journal.logged_steps import LoggedStep, confirm_loss
+    from ledgerd.billing.journal.own_journal import OwnJournal
     from ledgerd.carrier.books_log import open_books_log
     from ledgerd.carrier.own_chains import ACCOUNTS_DIRECTORY
     from ledgerd.runtime.keyfile import read_secret
-    from ledgerd.settlement.messages.logged_steps import LoggedStep, confirm_loss
-    from ledgerd.settlement.messages.own_journal import OwnJournal
 
     if partner not in open_books_log(carrier.path).read().steps:
         raise ConfigError("the books have no such account", where="--account", actual=partner)

@@ -14,6 +14,7 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError, StoreLocked
+from ledgerd.billing.legs.trunk_erasure import erase_trunks
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.erasure import CarrierErasure, ErasureReport, ErasureRequest, places_of
 from ledgerd.carrier_service.chain_settings import read_platform
@@ -25,7 +26,6 @@ from ledgerd.remote import Client
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.file_owner import keep_owner
 from ledgerd.runtime.spool_files import lock_spool
-from ledgerd.settlement.calls.trunk_erasure import erase_trunks
 from ledgerd.traffic.table import delete_database
 
 TIMEOUT_S = 60.0

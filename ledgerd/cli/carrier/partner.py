@@ -71,11 +71,11 @@ def add(
 
     Example: ledgerctl partner add beta --trunk 203.0.113.0/24 --prices rates.csv
     """
+    from ledgerd.billing.terms.proposed_terms import ProposedTerms
     from ledgerd.carrier_service.own_partners import add_partner, draft_first_rates
     from ledgerd.carrier_service.rate_drafts import RateRequest
     from ledgerd.cli.carrier.rate_output import show_previews
     from ledgerd.rating.decks.deck_choices import DeckChoices
-    from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 
     if cycle not in CYCLES:
         raise ConfigError("invalid billing cycle", where="--cycle", expected=" | ".join(CYCLES), actual=cycle)

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from ledgerd.billing.terms.rate_views import RateView
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.rate_drafts import DraftRates
 from ledgerd.carrier_service.rate_review.number_rates import NumberRates
@@ -17,7 +18,6 @@ from ledgerd.rating.decks.deck_questions import describe_answers
 from ledgerd.rating.schedule.rates import OUTGOING, Tariff
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.count_format import format_count
-from ledgerd.settlement.agreements.rate_views import RateView
 from ledgerd.tables.time_columns import format_utc
 
 CHANGES_PRINTED_MAX = 20

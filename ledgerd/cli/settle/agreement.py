@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 
     from ledger.partner_references import ReferenceSecret
     from ledger.state_entries import AgreementEntry
+    from ledgerd.billing.terms.proposed_terms import ProposedTerms
     from ledgerd.settlement.agreements.proposal import DraftOffer
-    from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
     from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedOffer
     from ledgerd.settlement.messages.settlement_client import SettlementClient
     from ledgerd.settlement.statements.shared_accounts import SharedAccounts
@@ -181,7 +181,7 @@ def propose(
     """
     from dataclasses import asdict
 
-    from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
+    from ledgerd.billing.terms.proposed_terms import ProposedTerms
     from ledgerd.setup.founding import parse_public_key
 
     terms = ProposedTerms(
@@ -204,7 +204,7 @@ def propose(
 
 def _draft_offer(settlement: SettlementClient, member: str, terms: ProposedTerms, decks: ProductOptions) -> DraftOffer:
     from ledgerd.settlement.agreements.proposal import draft_offer
-    from ledgerd.settlement.messages.open_items import oldest_held_ms
+    from ledgerd.settlement.messages.held_calls import oldest_held_ms
 
     held_since_ms = None if terms.first_day else oldest_held_ms(settlement, member)
     return draft_offer(
@@ -358,8 +358,8 @@ def forget(
     """
     import sys
 
+    from ledgerd.billing.terms.entered_terms import parse_day
     from ledgerd.runtime.keyfile import read_secret
-    from ledgerd.settlement.agreements.entered_terms import parse_day
     from ledgerd.settlement.agreements.reference_key_deletion import delete_reference_keys
     from ledgerd.settlement.messages.key_store import KeyStore
 
@@ -444,8 +444,8 @@ def _check_keys_are_unused(links: list[ReferenceSecret], day: int, before: str) 
 def _describe_deletion_consequences(at: SettlementOptionsWithJson, partners: list[str], day: int) -> list[str]:
     """Return sentences on the consequences of deleting the partner-reference keys of days before ``day``."""
     from ledger.errors import LedgerError
+    from ledgerd.billing.sums.billing_totals import DestinationLine
     from ledgerd.settlement.agreements.reference_key_deletion import find_unsettled_calls
-    from ledgerd.settlement.calls.billing_totals import DestinationLine
     from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
     def read(partner: str, first: int, last: int) -> list[DestinationLine]:
@@ -538,11 +538,11 @@ def _describe_agreement(member: str, entry: AgreementEntry | None) -> str:
 def _print_offer(
     own: str, member: str, received: ReceivedOffer, mail: Correspondence, entry: AgreementEntry | None
 ) -> None:
+    from ledgerd.billing.formats.comments import comment_text
     from ledgerd.cli.common.formatting import format_time
     from ledgerd.cli.common.output import print_facts
     from ledgerd.settlement.agreements.offered_decks import offered_decks
     from ledgerd.settlement.agreements.offers import offer_state
-    from ledgerd.settlement.messages.comments import comment_text
 
     offer, terms = received.offered.offer, received.offered.terms
     rules, billing, currencies = offer.disputes, mail.billing_of(terms), mail.currencies_of(terms)

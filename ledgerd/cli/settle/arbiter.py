@@ -51,6 +51,7 @@ def arbiter(
     Example: ledger-settle arbiter evidence.json --award 0.80 --arbiter-key arbiter.pem --comment "Half each"
     """
     from ledger.errors import ConfigError
+    from ledgerd.billing.formats.comments import normalize_comment
     from ledgerd.cli.common.options import warn_unused_options
     from ledgerd.cli.common.output import escape_unprintable, print_line, read_file, write_new_file
     from ledgerd.cli.verify.auditor_files import trusted_genesis
@@ -58,7 +59,6 @@ def arbiter(
     from ledgerd.runtime.keyfile import read_key
     from ledgerd.settlement.disputes.arbitration import decode_evidence, encode_award, sign_award, verify_evidence
     from ledgerd.settlement.disputes.evidence import EVIDENCE_BYTES_MAX
-    from ledgerd.settlement.messages.comments import normalize_comment
 
     if not award:
         warn_unused_options("it only applies with --award", {"--comment": words, "--out": out})

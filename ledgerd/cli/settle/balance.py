@@ -17,8 +17,8 @@ from ledgerd.cli.settle.agreement import Partner, SettlementOptions, SettlementO
 from ledgerd.rating.periods import parse_period_days
 
 if TYPE_CHECKING:
-    from ledgerd.settlement.accounts.views import Line, Obstacle, StatementReview
-    from ledgerd.settlement.calls.call_database import DatabaseReader
+    from ledgerd.billing.accounts.views import Line, Obstacle, StatementReview
+    from ledgerd.billing.legs.call_database import DatabaseReader
     from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Review, send and agree to the statement for a period.")
@@ -55,9 +55,9 @@ def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
     """
     import msgspec
 
+    from ledgerd.billing.accounts.lines import describe_payments
+    from ledgerd.billing.statements.account_views import read_account
     from ledgerd.cli.common.output import print_json, print_rows
-    from ledgerd.settlement.accounts.lines import describe_payments
-    from ledgerd.settlement.statements.account_views import read_account
 
     settlement = at.open()
     with open_tables(at.folder, settlement) as tables:
@@ -88,7 +88,7 @@ def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
 
 
 def _state_name(settlement: SharedAccounts, state: str) -> str:
-    from ledgerd.settlement.messages.account_log import Step
+    from ledgerd.settlement.messages.steps import Step
 
     return "closed" if state == "agreed" and not settlement.allows(Step.APPROVE) else state
 
@@ -113,9 +113,9 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
     """
     import msgspec
 
+    from ledgerd.billing.accounts.lines import describe_payments
+    from ledgerd.billing.statements.account_views import review_statement
     from ledgerd.cli.common.output import print_json
-    from ledgerd.settlement.accounts.lines import describe_payments
-    from ledgerd.settlement.statements.account_views import review_statement
 
     settlement = at.open()
     with open_tables(at.folder, settlement) as tables:
@@ -133,7 +133,7 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
 
 
 def _print_differences(review: StatementReview) -> None:
-    from ledgerd.settlement.accounts.lines import describe_payments
+    from ledgerd.billing.accounts.lines import describe_payments
 
     if review.our_payments:
         typer.echo(f"According to your records: {describe_payments(review.our_payments)}")
@@ -160,12 +160,12 @@ def send(
 
     Example: ledger-settle statement send beta 2027-01
     """
-    from ledgerd.settlement.accounts.views import DOUBT_KINDS, Approval
-    from ledgerd.settlement.calls.account_calls import read_left_out
-    from ledgerd.settlement.messages.account_log import Step
-    from ledgerd.settlement.messages.balance import describe_balance, statement_gaps, statement_lines
-    from ledgerd.settlement.statements.account_views import review_statement
-    from ledgerd.settlement.statements.statements import send_statement
+    from ledgerd.billing.accounts.views import DOUBT_KINDS, Approval
+    from ledgerd.billing.formats.balance import describe_balance, statement_gaps, statement_lines
+    from ledgerd.billing.statements.account_views import review_statement
+    from ledgerd.billing.statements.statements import send_statement
+    from ledgerd.billing.sums.account_calls import read_left_out
+    from ledgerd.settlement.messages.steps import Step
 
     approval = Approval(
         current_user(), "", accept_difference, accept_unpriced, accept_unexplained, missing=accept_missing
@@ -208,9 +208,9 @@ def agree(
 
     Example: ledger-settle statement agree beta 2027-01
     """
-    from ledgerd.settlement.accounts.views import Approval
-    from ledgerd.settlement.calls.account_calls import read_left_out
-    from ledgerd.settlement.messages.balance import describe_balance, statement_gaps, statement_lines
+    from ledgerd.billing.accounts.views import Approval
+    from ledgerd.billing.formats.balance import describe_balance, statement_gaps, statement_lines
+    from ledgerd.billing.sums.account_calls import read_left_out
     from ledgerd.settlement.statements.approval import agree_to_statement
 
     approval = Approval(
@@ -252,12 +252,12 @@ def show(
     import msgspec
 
     from ledger.errors import ConfigError
+    from ledgerd.billing.accounts.lines import describe_payments
+    from ledgerd.billing.formats.balance import balance_document
+    from ledgerd.billing.legs.call_database import FILE_NAME
+    from ledgerd.billing.statements.account_views import find_agreed
     from ledgerd.cli.common.options import warn_unused_options
     from ledgerd.cli.common.output import print_json, write_private_file
-    from ledgerd.settlement.accounts.lines import describe_payments
-    from ledgerd.settlement.calls.call_database import FILE_NAME
-    from ledgerd.settlement.messages.balance import balance_document
-    from ledgerd.settlement.statements.account_views import find_agreed
 
     if pdf is None:
         warn_unused_options("it only applies with --pdf", {"--name": name, "--font": font})
@@ -274,8 +274,8 @@ def show(
             hint=f"To see the statement so far, run: ledger-settle statement review {partner} {period}",
         )
     if pdf is not None:
+        from ledgerd.billing.service.statement_files import render_statement_pdf
         from ledgerd.settlement.disputes.signed_steps import read_signatures
-        from ledgerd.settlement.service.statement_files import render_statement_pdf
 
         names = _parse_names(name or [], sorted((settlement.member_id, partner)))
         signatures = read_signatures(settlement, found)
@@ -324,7 +324,7 @@ def _hint_for(obstacle: Obstacle) -> str:
 @contextmanager
 def _naming_options() -> Iterator[None]:
     """Add to a refusal the options that accept what it is about."""
-    from ledgerd.settlement.statements.refusals import Obstructed, StatementMismatch
+    from ledgerd.billing.statements.refusals import Obstructed, StatementMismatch
 
     try:
         yield
@@ -336,7 +336,7 @@ def _naming_options() -> Iterator[None]:
 def _parse_names(texts: list[str], members: list[str]) -> dict[str, str]:
     """Return the names for members from options such as ``alpha=Alpha Telecom``. Raises ConfigError."""
     from ledger.errors import ConfigError
-    from ledgerd.settlement.statements.balance_pdf import normalize_name_and_address
+    from ledgerd.billing.statements.balance_pdf import normalize_name_and_address
 
     found = {}
     for text in texts:

@@ -21,7 +21,7 @@ from ledgerd.rating.periods import parse_period_days
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from ledgerd.settlement.accounts.views import CorrectionView
+    from ledgerd.billing.accounts.views import CorrectionView
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Change how your own records are settled.")
 
@@ -109,10 +109,10 @@ def reroute(
     import msgspec
 
     from ledger.errors import ConfigError
+    from ledgerd.billing.corrections.rerouting import find_rerouting, preview_rerouting, send_rerouting
     from ledgerd.cli.common.options import read_token
     from ledgerd.cli.common.output import print_json
     from ledgerd.remote import Client
-    from ledgerd.settlement.service.rerouting import find_rerouting, preview_rerouting, send_rerouting
 
     if not agent:
         raise ConfigError("--agent is required")
@@ -166,12 +166,12 @@ def reassign(
     Example: ledger-settle correction reassign beta 2027-01 --reason "New trunk" --dry-run
     """
     from ledger.errors import ConfigError
+    from ledgerd.billing.corrections.corrections import check_size, read_changes
+    from ledgerd.billing.corrections.reassignment import find_reassignable, send_reassignment
+    from ledgerd.billing.legs.agent_queries import AgentQueries
     from ledgerd.cli.common.options import read_token
     from ledgerd.cli.common.output import print_json
     from ledgerd.remote import Client
-    from ledgerd.settlement.disputes.corrections import check_size, read_changes
-    from ledgerd.settlement.service.agent_queries import AgentQueries
-    from ledgerd.settlement.service.reassignment import find_reassignable, send_reassignment
 
     if not agent:
         raise ConfigError("--agent is required")
@@ -214,7 +214,7 @@ def _send(
     kind: Literal["withdraw", "correct"],
     reason: str,
 ) -> None:
-    from ledgerd.settlement.disputes.corrections import read_changes, send_corrections
+    from ledgerd.billing.corrections.corrections import read_changes, send_corrections
 
     days, changes, settlement = parse_period_days(period), read_changes(file, kind), at.open()
     with open_tables(at.folder, settlement) as tables:

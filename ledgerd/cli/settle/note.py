@@ -19,7 +19,7 @@ from ledgerd.runtime.clock import now_ms
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from ledgerd.settlement.accounts.views import NoteView
+    from ledgerd.billing.accounts.views import NoteView
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on a credit or debit note.")
 
@@ -93,7 +93,7 @@ def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
 
     from ledgerd.cli.common.output import print_json
     from ledgerd.settlement.history.note_history import read_notes
-    from ledgerd.settlement.messages.account_log import Step
+    from ledgerd.settlement.messages.steps import Step
 
     settlement = at.open()
     settlement.check_member(partner)
@@ -117,7 +117,7 @@ def _propose(
     currency: str,
 ) -> None:
     from ledgerd.settlement.disputes.notes import propose_note
-    from ledgerd.settlement.messages.account_log import Step
+    from ledgerd.settlement.messages.steps import Step
 
     days, actor = parse_period_days(period), current_user()
     settlement = at.open()
@@ -166,8 +166,8 @@ def _print_note(note: NoteView, at: SettlementOptionsWithJson) -> None:
 
 
 def _print_notes(notes: Sequence[NoteView]) -> None:
+    from ledgerd.billing.accounts.lines import describe_payments
     from ledgerd.cli.common.output import escape_unprintable, print_line
-    from ledgerd.settlement.accounts.lines import describe_payments
 
     for note in notes:
         heading = f"Note {note.id[:8]} for {note.period} from {note.proposed_by}, {note.state}"

@@ -17,7 +17,7 @@ from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add
 from ledgerd.cli.settle.balance import current_user, open_tables
 
 if TYPE_CHECKING:
-    from ledgerd.settlement.agreements.rate_views import RateView
+    from ledgerd.billing.terms.rate_views import RateView
     from ledgerd.settlement.agreements.rates import NoticeDetails
 
 app = typer.Typer(

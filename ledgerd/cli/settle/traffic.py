@@ -19,7 +19,7 @@ from ledgerd.cli.settle.run import Folder
 from ledgerd.rating.periods import parse_period, parse_period_days
 
 if TYPE_CHECKING:
-    from ledgerd.settlement.calls.billing_totals import Balance, CarrierTotals, DestinationLine
+    from ledgerd.billing.sums.billing_totals import Balance, CarrierTotals, DestinationLine
 
 
 def traffic(
@@ -34,8 +34,8 @@ def traffic(
     """
     import msgspec
 
+    from ledgerd.billing.sums.billing_totals import balances_by_currency, line_amounts
     from ledgerd.cli.common.output import print_json, print_rows
-    from ledgerd.settlement.calls.billing_totals import balances_by_currency, line_amounts
     from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
     period = resolve_days(period, lambda: stored_billing_today(folder, partner)) or datetime.now(UTC).strftime("%Y-%m")

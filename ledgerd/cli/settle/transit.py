@@ -23,8 +23,8 @@ from ledgerd.cli.settle.run import Folder
 from ledgerd.rating.periods import parse_period_days
 
 if TYPE_CHECKING:
+    from ledgerd.billing.legs.transit_margin import TransitRoute
     from ledgerd.carrier.directory import Carrier
-    from ledgerd.settlement.calls.transit_margin import TransitRoute
 
 TIMEOUT_S: Final = 120.0
 
@@ -54,9 +54,9 @@ def transit(
     """
     import msgspec
 
+    from ledgerd.billing.legs.transit_margin import read_transit_routes
     from ledgerd.carrier.directory import Carrier
     from ledgerd.cli.common.output import print_json
-    from ledgerd.settlement.calls.transit_margin import read_transit_routes
 
     period = resolve_days(period) or f"{datetime.now(UTC):%Y-%m}"
     days = parse_period_days(period)
@@ -85,8 +85,8 @@ def _request_routes(carrier: Carrier, period: str, token_file: str) -> tuple[lis
 
     import msgspec
 
+    from ledgerd.billing.legs.transit_margin import TransitRoute
     from ledgerd.remote import Client
-    from ledgerd.settlement.calls.transit_margin import TransitRoute
 
     token = read_token("", token_file) or carrier.read_admin_token()
     with Client(carrier.api_url, token, timeout_s=TIMEOUT_S) as service:
@@ -95,9 +95,9 @@ def _request_routes(carrier: Carrier, period: str, token_file: str) -> tuple[lis
 
 
 def _print_routes(routes: list[TransitRoute], period: str) -> None:
+    from ledgerd.billing.statements.statement_rows import minutes_of
     from ledgerd.cli.common.output import print_rows
     from ledgerd.runtime.count_format import format_count
-    from ledgerd.settlement.statements.statement_rows import minutes_of
 
     rows = [
         {"from": route.source, "to": route.target, "destination": route.destination, "calls": f"{route.calls:,}"}

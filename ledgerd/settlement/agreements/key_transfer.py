@@ -18,8 +18,8 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from ledger.errors import ConfigError
 from ledger.partner_references import SECRET_BYTES, ReferenceSecret, move_secrets_forward
 from ledger.texts import Command, Text
+from ledgerd.billing.link_keys import NONCE_BYTES
 from ledgerd.settlement.agreements.reference_key_deletion import reference_keys_deleted_before
-from ledgerd.settlement.messages.link_keys import NONCE_BYTES
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.vault.key_files import derive_key
 

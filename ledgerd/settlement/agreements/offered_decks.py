@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from ledger.state.agreements import pair_of
 from ledger.texts import Text
+from ledgerd.billing.formats.price_lists import PriceConditions, PriceRow, conditions_from_terms, rate_of
+from ledgerd.billing.terms.partner_terms import start_of_agreement
 from ledgerd.rating.decks.price_conditions import describe_conditions
 from ledgerd.rating.schedule.rates import INCOMING, Rate
 from ledgerd.rating.schedule.store import Schedule
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.calls.partner_terms import start_of_agreement
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedOffer
-from ledgerd.settlement.messages.terms import PriceConditions, PriceRow, conditions_from_terms, rate_of
 
 
 class OfferedDeck(NamedTuple):

@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import Literal
 
 from ledger.state_entries import AgreementEntry
+from ledgerd.billing.formats.account_parts import clean_actor
+from ledgerd.billing.formats.comments import normalize_comment
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.messages.account_messages import clean_actor
-from ledgerd.settlement.messages.comments import normalize_comment
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedOffer
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.partner_messages import OfferStep

@@ -21,6 +21,25 @@ from ledger.errors import ConfigError
 from ledger.state.agreements import Offer
 from ledger.state_entries import DisputeRules, OverdueOutcome
 from ledger.texts import Setting, Text
+from ledgerd.billing.formats.account_parts import LOCAL_START, BillingTerms
+from ledgerd.billing.formats.file_errors import errors_about
+from ledgerd.billing.formats.price_lists import (
+    PriceConditions,
+    PriceRow,
+    Product,
+    conditions_for_terms,
+    price_list_digest,
+    price_rows_for_terms,
+)
+from ledgerd.billing.terms.deck_terms import check_terms_apply, choose_rounding
+from ledgerd.billing.terms.entered_terms import (
+    check_proposal,
+    choose_currencies,
+    parse_arbiter,
+    parse_billing_zone,
+    parse_first_day,
+)
+from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.increments import CallRounding
@@ -29,18 +48,7 @@ from ledgerd.rating.decks.price_list import PriceList, load_price_list
 from ledgerd.rating.money import parse_amount
 from ledgerd.rating.periods import Calendar, parse_holiday
 from ledgerd.runtime.limited_worker import read_within_limits
-from ledgerd.settlement.agreements.deck_terms import check_terms_apply, choose_rounding
-from ledgerd.settlement.agreements.entered_terms import (
-    check_proposal,
-    choose_currencies,
-    parse_arbiter,
-    parse_billing_zone,
-    parse_first_day,
-)
-from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
-from ledgerd.settlement.messages.account_messages import LOCAL_START, BillingTerms
 from ledgerd.settlement.messages.agreement_terms import Rounding, Terms
-from ledgerd.settlement.messages.file_errors import errors_about
 from ledgerd.settlement.messages.partner_messages import (
     PRODUCT_DECKS_MAX,
     ProductDeck,
@@ -49,14 +57,6 @@ from ledgerd.settlement.messages.partner_messages import (
     products_salt,
 )
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.terms import (
-    PriceConditions,
-    PriceRow,
-    Product,
-    conditions_for_terms,
-    price_list_digest,
-    price_rows_for_terms,
-)
 
 
 class Deck(NamedTuple):

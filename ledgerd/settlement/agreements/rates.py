@@ -19,6 +19,13 @@ from msgspec.structs import asdict
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.formats.account_parts import clean_actor
+from ledgerd.billing.formats.file_errors import errors_about
+from ledgerd.billing.formats.price_lists import ConditionalPriceRow, PriceRow, price_rows_for_terms, rate_of
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.terms.deck_terms import check_terms_apply, describe_rounding
+from ledgerd.billing.terms.partner_terms import PartnerTerms
+from ledgerd.billing.terms.rate_views import RateView, rate_view
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import describe_condition
 from ledgerd.rating.decks.price_list import load_price_list
@@ -27,17 +34,11 @@ from ledgerd.rating.periods import EPOCH, format_day
 from ledgerd.rating.schedule.rates import INCOMING, Tariff
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.limited_worker import read_within_limits
-from ledgerd.settlement.agreements.deck_terms import check_terms_apply, describe_rounding
-from ledgerd.settlement.agreements.rate_views import RateView, rate_view
 from ledgerd.settlement.agreements.terms_reader import read_partner_terms
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.calls.rate_impact import NO_EFFECT, RateImpact, estimate_impact
 from ledgerd.settlement.history.notice_history import notice_days_of, notices_of
-from ledgerd.settlement.messages.account_messages import clean_actor
 from ledgerd.settlement.messages.claims import split_for_messages
 from ledgerd.settlement.messages.encrypted_messages import PART_BYTES_MAX, MessageContents
-from ledgerd.settlement.messages.file_errors import errors_about
 from ledgerd.settlement.messages.rate_notices import (
     ChangeKind,
     ProductRateNotice,
@@ -49,7 +50,6 @@ from ledgerd.settlement.messages.rate_notices import (
     product_of,
 )
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceRow, price_rows_for_terms, rate_of
 
 DELIVERY_MS: Final = 600_000
 """Time allowed for a notice to reach a block, where its notice period begins."""

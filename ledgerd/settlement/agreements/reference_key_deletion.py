@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 from ledger.partner_references import move_secrets_forward
 from ledger.state.disputes import is_over
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.sums.billing_totals import DestinationLine, read_destination_lines
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.calls.billing_totals import DestinationLine, read_destination_lines
-from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.messages.correspondence import Correspondence
 from ledgerd.settlement.messages.encrypted_messages import MessageContents, ReferenceKeyDeletionNotice
 from ledgerd.settlement.messages.key_store import KeyStore

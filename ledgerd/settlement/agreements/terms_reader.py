@@ -15,15 +15,9 @@ from ledger.state.agreements import Agreement, Offer, pair_of
 from ledger.state_entries import AgreementEntry
 from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS
-from ledgerd.rating.decks.increments import CallRounding
-from ledgerd.rating.money import CALL_PLACES
-from ledgerd.rating.periods import is_known_zone
-from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
-from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.agreements.agreed_terms import AgreedTerms
-from ledgerd.settlement.agreements.iso_rounding import must_announce_iso
-from ledgerd.settlement.calls.partner_records import ChainEvent
-from ledgerd.settlement.calls.partner_terms import (
+from ledgerd.billing.legs.partner_records import ChainEvent
+from ledgerd.billing.terms.agreed_terms import AgreedTerms
+from ledgerd.billing.terms.partner_terms import (
     AgreedDeck,
     Assignment,
     PartnerTerms,
@@ -31,6 +25,12 @@ from ledgerd.settlement.calls.partner_terms import (
     TermsChange,
     start_of_agreement,
 )
+from ledgerd.rating.decks.increments import CallRounding
+from ledgerd.rating.money import CALL_PLACES
+from ledgerd.rating.periods import is_known_zone
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.agreements.iso_rounding import must_announce_iso
 from ledgerd.settlement.history.notice_history import with_rate_notices
 from ledgerd.settlement.history.shared_corrections import SharedCorrections
 from ledgerd.settlement.history.shift_history import find_applied_shifts, find_shifts

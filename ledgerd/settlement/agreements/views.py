@@ -19,6 +19,10 @@ import msgspec
 from ledger.state.agreements import pair_of
 from ledger.state_entries import AgreementEntry, DisputeRules
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.formats.account_parts import BillingTerms, default_billing
+from ledgerd.billing.formats.comments import comment_text
+from ledgerd.billing.formats.price_lists import rate_of
+from ledgerd.billing.terms.rate_views import RateView, rate_view
 from ledgerd.rating.decks.price_conditions import describe_condition
 from ledgerd.rating.money import RATE_PLACES, format_amount
 from ledgerd.rating.periods import Cycle, format_day
@@ -29,14 +33,10 @@ from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.agreements.offered_decks import OfferedDeck, describe_agreed_conditions, offered_decks
 from ledgerd.settlement.agreements.offers import OfferState, offer_state
 from ledgerd.settlement.agreements.proposal import DraftOffer
-from ledgerd.settlement.agreements.rate_views import RateView, rate_view
-from ledgerd.settlement.messages.account_messages import BillingTerms, default_billing
 from ledgerd.settlement.messages.agreement_terms import Terms
-from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedOffer, offer_problem
-from ledgerd.settlement.messages.open_items import oldest_held_ms
+from ledgerd.settlement.messages.held_calls import oldest_held_ms
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.terms import rate_of
 from ledgerd.tables.workbooks import escape_formula
 
 LISTED_RATES: Final = 50

@@ -1,1 +1,1 @@
-"""Finds the calls with partners in the chain, and matches and prices them in a database."""
+"""Matches and prices the records of two carriers, and selects the calls of disputes."""

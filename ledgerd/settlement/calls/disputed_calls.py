@@ -12,18 +12,18 @@ from typing import Any, Final, Literal, NamedTuple
 
 from ledger.state_entries import DisputeReason
 from ledger.util.time_units import DAY_MS
-from ledgerd.rating.money import to_call_units
-from ledgerd.rating.periods import Days
-from ledgerd.rating.schedule.rates import INCOMING
-from ledgerd.settlement.accounts.tolerated import Tolerated
-from ledgerd.settlement.calls.account_calls import (
+from ledgerd.billing.accounts.tolerated import Tolerated
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.sums.account_calls import (
     HAS_CLOCK_OFFSET,
     IS_PRICED_APART,
     IS_TOLERATED,
     TOLERATED_SQL,
     billable_sql,
 )
-from ledgerd.settlement.calls.call_database import DatabaseReader
+from ledgerd.rating.money import to_call_units
+from ledgerd.rating.periods import Days
+from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.settlement.messages.claims import CallSide, DisputedCall
 
 _LONGER: Final = "greatest(coalesce(seconds_ours, 0), coalesce(seconds_theirs, 0))"

@@ -18,28 +18,28 @@ import msgspec
 from ledger.errors import StoreError
 from ledger.partner_references import UNKNOWN_ORIGIN
 from ledger.util.time_units import DAY_MS, MINUTE_MS
-from ledgerd.billing.pricing import digits_to_keep, name_destination
-from ledgerd.rating.schedule.met_conditions import PriceError
-from ledgerd.rating.schedule.pricer import Pricer
-from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
-from ledgerd.runtime.batch_turns import batch_turn
-from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.call_prices import CallPricer
-from ledgerd.settlement.calls.call_quality import Score, add_quality
-from ledgerd.settlement.calls.called_numbers import (
+from ledgerd.billing.legs.call_database import CallDatabase
+from ledgerd.billing.legs.call_quality import Score, add_quality
+from ledgerd.billing.legs.called_numbers import (
     HashedCalledNumber,
     LookUpNumbers,
     settle_known_direction,
     with_known_number,
 )
-from ledgerd.settlement.calls.duplicates import Repeats, is_other_number
-from ledgerd.settlement.calls.left_out import count_left_out, left_out_of
+from ledgerd.billing.legs.duplicates import Repeats, is_other_number
+from ledgerd.billing.legs.left_out import count_left_out, left_out_of
+from ledgerd.billing.legs.partner_records import ChainEvent, RecordToMatch
+from ledgerd.billing.legs.pricing import digits_to_keep, name_destination
+from ledgerd.billing.legs.rereading import find_known_numbers, reread_height, select_for_rereading
+from ledgerd.billing.terms.call_prices import CallPricer
+from ledgerd.billing.terms.partner_terms import Amendment, PartnerTerms, ReportedPrice
+from ledgerd.rating.schedule.met_conditions import PriceError
+from ledgerd.rating.schedule.pricer import Pricer
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
+from ledgerd.runtime.batch_turns import batch_turn
+from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.calls.leftover_pairs import pair_across_agreements, pair_repeats
 from ledgerd.settlement.calls.pairing import LegPair, Pairing, PartnerClock
-from ledgerd.settlement.calls.partner_records import ChainEvent, RecordToMatch
-from ledgerd.settlement.calls.partner_terms import Amendment, PartnerTerms, ReportedPrice
-from ledgerd.settlement.calls.rereading import find_known_numbers, reread_height, select_for_rereading
 from ledgerd.settlement.calls.shifted_times import ShiftedTimes
 from ledgerd.settlement.calls.step_results import SettledCall, StepResults, store_reported_prices
 from ledgerd.settlement.calls.waiting_records import PAIRED, REPEAT, CallLeg, find_by_call, find_by_number

@@ -15,6 +15,7 @@ from itertools import product
 from typing import Final
 
 from ledger.util.time_units import HOUR_MS
+from ledgerd.billing.legs.record_queries import SHIFT_MS_MAX
 from ledgerd.rating import call_matching as rules
 from ledgerd.rating.clock_offset import (
     ANSWER_TIME,
@@ -29,7 +30,6 @@ from ledgerd.rating.clock_offset import (
     fit_clock_offset,
     fit_remaining_offset,
 )
-from ledgerd.settlement.calls.open_records import SHIFT_MS_MAX
 from ledgerd.settlement.calls.waiting_records import CallLeg
 
 SAMPLE_PAIRS: Final = 180

@@ -14,16 +14,16 @@ import msgspec
 from ledger.errors import ConfigError
 from ledger.partner_references import UNKNOWN_ORIGIN
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.formats.price_lists import PriceConditions, PriceRow
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.terms.call_prices import CallPricer
+from ledgerd.billing.terms.partner_terms import PartnerTerms
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import Days, format_period, period_of
 from ledgerd.rating.schedule.met_conditions import PriceError
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.call_prices import CallPricer
-from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.messages.rate_notices import SentNotice, product_of, rates_at
-from ledgerd.settlement.messages.terms import PriceConditions, PriceRow
 
 QUARTER_HOUR_MS: Final = 900_000
 """Calls are grouped by this interval if rates depend on the hour: every time zone is a multiple of it from UTC."""

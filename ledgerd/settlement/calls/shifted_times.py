@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from ledgerd.settlement.calls.partner_records import RecordToMatch
-from ledgerd.settlement.calls.partner_terms import AppliedShift, PartnerTerms
+from ledgerd.billing.legs.partner_records import RecordToMatch
+from ledgerd.billing.terms.partner_terms import AppliedShift, PartnerTerms
 
 
 @dataclass(init=False)

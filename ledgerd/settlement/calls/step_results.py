@@ -8,11 +8,11 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.billing.bulk_insert import Rows, create_table, json_rows, price_sql, short_name
-from ledgerd.billing.leg_facts import FACTS_TYPE, LegFacts
-from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.partner_records import RecordToMatch
-from ledgerd.settlement.calls.partner_terms import ReportedPrice
+from ledgerd.billing.legs.bulk_insert import Rows, create_table, json_rows, price_sql, short_name
+from ledgerd.billing.legs.call_database import CallDatabase
+from ledgerd.billing.legs.leg_facts import FACTS_TYPE, LegFacts
+from ledgerd.billing.legs.partner_records import RecordToMatch
+from ledgerd.billing.terms.partner_terms import ReportedPrice
 from ledgerd.settlement.calls.waiting_records import CallLeg, delete_records
 
 

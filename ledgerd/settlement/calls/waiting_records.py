@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from ledger.util.time_units import DAY_MS, MINUTE_MS
-from ledgerd.billing.bulk_insert import short_name
-from ledgerd.billing.leg_facts import LegFacts
-from ledgerd.settlement.calls.open_records import integers_sql, join_integers
+from ledgerd.billing.legs.bulk_insert import short_name
+from ledgerd.billing.legs.leg_facts import LegFacts
+from ledgerd.billing.legs.record_queries import integers_sql, join_integers
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

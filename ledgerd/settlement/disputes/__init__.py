@@ -1,1 +1,1 @@
-"""Changes what was recorded or billed: disputes, arbitration, corrections, and credit and debit notes."""
+"""Changes that need the partner: disputes, arbitration, shifts of times, and credit and debit notes."""

@@ -25,6 +25,7 @@ from ledger.texts import Setting
 from ledger.transaction import tx_id_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.receipts.receipt import ReceiptFacts, verify_receipt
+from ledgerd.billing.formats.statement import Statement, statement_digest, verify_call_proof
 from ledgerd.rating.money import format_price
 from ledgerd.remote.state_proofs import verify_state_answer
 from ledgerd.settlement.disputes.evidence import (
@@ -46,7 +47,6 @@ from ledgerd.settlement.messages.claims import (
     is_claim_consistent,
 )
 from ledgerd.settlement.messages.encrypted_messages import MessageContents, decrypt_message
-from ledgerd.settlement.messages.statement import Statement, statement_digest, verify_call_proof
 
 
 class ProvedCall(NamedTuple):

@@ -9,12 +9,12 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
+from ledgerd.billing.accounts.entries import member_index
+from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.rating.money import format_price
 from ledgerd.rating.periods import Days
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
 from ledgerd.schemas.types import choices
-from ledgerd.settlement.accounts.entries import member_index
-from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.disputed_calls import CallFilter, RecordedCall, read_recorded_calls
 from ledgerd.settlement.disputes.disputes import select_claimable_calls
 from ledgerd.settlement.history.dispute_history import claimed_calls, find_dispute

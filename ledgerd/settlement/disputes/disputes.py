@@ -18,15 +18,19 @@ from ledger.state import disputes
 from ledger.state.disputes import DisputeOpening, DisputeStep, Step, allowed_steps, is_over
 from ledger.state_entries import DISPUTES_PER_MEMBER_MAX, DisputeReason, DisputeStage, DisputeState
 from ledger.texts import Setting
+from ledgerd.billing.accounts.books import Basis
+from ledgerd.billing.accounts.entries import Side, member_index
+from ledgerd.billing.accounts.lines import count_calls
+from ledgerd.billing.accounts.posting import Difference, sum_differences
+from ledgerd.billing.formats.comments import normalize_comment
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.statements.account_state import find_unfinished
+from ledgerd.billing.statements.refusals import raise_first
+from ledgerd.billing.statements.statements import send_draft
+from ledgerd.billing.sums.account_calls import read_calendar
 from ledgerd.rating.money import format_amount, parse_amount
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.schemas.types import choices
-from ledgerd.settlement.accounts.books import Basis
-from ledgerd.settlement.accounts.entries import Side, member_index
-from ledgerd.settlement.accounts.lines import count_calls
-from ledgerd.settlement.accounts.posting import Difference, sum_differences
-from ledgerd.settlement.calls.account_calls import read_calendar
-from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.disputed_calls import (
     ALL_CALLS,
     CallFilter,
@@ -53,15 +57,11 @@ from ledgerd.settlement.messages.claims import (
     award_document_digest,
     split_for_messages,
 )
-from ledgerd.settlement.messages.comments import normalize_comment
 from ledgerd.settlement.messages.correspondence import Correspondence
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
-from ledgerd.settlement.statements.account_state import find_unfinished
-from ledgerd.settlement.statements.refusals import raise_first
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts, open_shared_account
 from ledgerd.settlement.statements.shared_state import SharedAccountState
 from ledgerd.settlement.statements.statement_messages import signed_step
-from ledgerd.settlement.statements.statements import send_draft
 
 REASONS: Final = {
     DisputeReason.RATE: "a price that differs from the agreed rate",

@@ -28,26 +28,26 @@ from ledger.texts import Setting, Text
 from ledger.transaction import Envelope
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.receipts.receipt_file import read_member_and_record
-from ledgerd.settlement.accounts.books import Basis
-from ledgerd.settlement.accounts.entries import member_index
-from ledgerd.settlement.agreements.terms_reader import find_reported_prices
-from ledgerd.settlement.calls.account_calls import ChargedCalls
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.partner_terms import ReportedPrice
-from ledgerd.settlement.history.dispute_history import DisputeCase, claimed_calls
-from ledgerd.settlement.history.shared_corrections import SharedCorrections
-from ledgerd.settlement.messages.agreement_terms import Terms
-from ledgerd.settlement.messages.claims import CallSide, DisputedCall
-from ledgerd.settlement.messages.correspondence import Correspondence
-from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.statement import (
+from ledgerd.billing.accounts.books import Basis
+from ledgerd.billing.accounts.entries import member_index
+from ledgerd.billing.formats.statement import (
     CallProof,
     Statement,
     StatementWithSecret,
     prove_calls,
     statement_digest,
 )
-from ledgerd.settlement.messages.sum_tree import CallRow
+from ledgerd.billing.formats.sum_tree import CallRow
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.sums.account_calls import ChargedCalls
+from ledgerd.billing.terms.partner_terms import ReportedPrice
+from ledgerd.settlement.agreements.terms_reader import find_reported_prices
+from ledgerd.settlement.history.dispute_history import DisputeCase, claimed_calls
+from ledgerd.settlement.history.shared_corrections import SharedCorrections
+from ledgerd.settlement.messages.agreement_terms import Terms
+from ledgerd.settlement.messages.claims import CallSide, DisputedCall
+from ledgerd.settlement.messages.correspondence import Correspondence
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 
 EVIDENCE_CALLS_MAX: Final = 100
 """Default number of calls in the file, those with the largest amounts. Each needs some kilobytes."""

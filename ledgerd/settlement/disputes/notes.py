@@ -9,15 +9,15 @@ from typing import Final, Literal
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
+from ledgerd.billing.accounts.entries import member_index, other_side
+from ledgerd.billing.accounts.lines import ID_DIGITS_SHOWN
+from ledgerd.billing.accounts.views import NoteView
+from ledgerd.billing.formats.account_parts import clean_actor
+from ledgerd.billing.formats.comments import normalize_comment
 from ledgerd.rating.money import format_amount, format_total, parse_amount, round_total
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.accounts.entries import member_index, other_side
-from ledgerd.settlement.accounts.lines import ID_DIGITS_SHOWN
-from ledgerd.settlement.accounts.views import NoteView
 from ledgerd.settlement.history.note_history import AMOUNT_MAX, NoteCase, find_notes, summarize_note
-from ledgerd.settlement.messages.account_messages import clean_actor
-from ledgerd.settlement.messages.comments import normalize_comment
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.partner_messages import Note, NoteAnswer
 from ledgerd.settlement.messages.settlement_client import SettlementClient

@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from ledgerd.settlement.accounts.views import StatementReview
-from ledgerd.settlement.disputes.disputes import disputes_with
-from ledgerd.settlement.history.note_history import read_notes
-from ledgerd.settlement.statements.shared_accounts import SharedAccounts
-from ledgerd.settlement.statements.statement_rows import (
+from ledgerd.billing.accounts.views import StatementReview
+from ledgerd.billing.statements.statement_rows import (
     SignedRow,
     describe_payments,
     statement_signatures,
 )
+from ledgerd.settlement.disputes.disputes import disputes_with
+from ledgerd.settlement.history.note_history import read_notes
+from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 
 _STEPS: Final = {
     "open": "Opened",

@@ -12,16 +12,16 @@ from typing import Final, NamedTuple
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.accounts.views import CorrectionView
+from ledgerd.billing.corrections.corrections import normalize_reason
+from ledgerd.billing.formats.account_parts import SHIFT_DAYS, SHIFT_MINUTES_MAX, clean_actor
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.statements.refusals import raise_first
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.accounts.views import CorrectionView
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.disputes.corrections import normalize_reason
 from ledgerd.settlement.history.shift_history import find_shifts
-from ledgerd.settlement.messages.account_messages import SHIFT_DAYS, SHIFT_MINUTES_MAX, clean_actor
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.partner_messages import ShiftConfirmation, TimeShift
-from ledgerd.settlement.statements.refusals import raise_first
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts, open_shared_account
 from ledgerd.settlement.statements.shared_state import SharedAccountState
 

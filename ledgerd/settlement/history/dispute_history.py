@@ -14,16 +14,16 @@ from ledger.state.disputes import dispute_at
 from ledger.state_entries import DisputeStage, DisputeState
 from ledger.texts import Command, Setting, Text
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.accounts.books import ClaimedCall, Ruling
+from ledgerd.billing.accounts.entries import Side
+from ledgerd.billing.formats.comments import comment_text
+from ledgerd.billing.formats.statement import Statement
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.accounts.books import ClaimedCall, Ruling
-from ledgerd.settlement.accounts.entries import Side
 from ledgerd.settlement.messages.claims import Award, Claim, DisputedCall, award_document_digest, is_claim_consistent
-from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.correspondence import Correspondence
 from ledgerd.settlement.messages.partner_messages import SignedStep
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.statement import Statement
 
 _STAGE_AFTER: Final = {
     "open": DisputeStage.WAITING,

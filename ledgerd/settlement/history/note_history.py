@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Final, Literal, NamedTuple
 
 from ledger.state.agreements import pair_of
+from ledgerd.billing.accounts.entries import Cause, Entry
+from ledgerd.billing.accounts.lines import make_payment
+from ledgerd.billing.accounts.views import NoteView, Signature
+from ledgerd.billing.formats.comments import comment_text
 from ledgerd.rating.money import round_total
 from ledgerd.rating.periods import DAYS_MAX, format_period
-from ledgerd.settlement.accounts.entries import Cause, Entry
-from ledgerd.settlement.accounts.lines import make_payment
-from ledgerd.settlement.accounts.views import NoteView, Signature
-from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.correspondence import Correspondence
 from ledgerd.settlement.messages.partner_messages import Note, NoteAnswer
 from ledgerd.settlement.messages.settlement_client import SettlementClient

@@ -9,8 +9,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, fields, replace
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.formats.price_lists import PriceRow
+from ledgerd.billing.terms.partner_terms import PartnerTerms, TermsChange
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
-from ledgerd.settlement.calls.partner_terms import PartnerTerms, TermsChange
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedMessage
 from ledgerd.settlement.messages.rate_notices import (
     AppliedNotice,
@@ -20,7 +21,6 @@ from ledgerd.settlement.messages.rate_notices import (
     apply_notice,
     product_of,
 )
-from ledgerd.settlement.messages.terms import PriceRow
 
 _histories: dict[tuple[str, Tariff, int], list[SentNotice]] = {}
 """The notices by member, tariff and agreement, as they were last applied. A large deck takes seconds, and the terms

@@ -6,14 +6,14 @@ Source: docs/settle/balances.md, "Correct your records".
 from __future__ import annotations
 
 from ledger.util.time_units import MINUTE_MS
+from ledgerd.billing.accounts.views import CorrectionView, ShiftView
+from ledgerd.billing.formats.account_parts import SHIFT_DAYS, Correction
+from ledgerd.billing.formats.comments import comment_text
+from ledgerd.billing.terms.correction_history import CorrectionHistory, MadeCorrection
+from ledgerd.billing.terms.partner_terms import TermsChange
 from ledgerd.rating.periods import format_day, format_time_offset
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.accounts.views import CorrectionView, ShiftView
-from ledgerd.settlement.calls.partner_terms import TermsChange
-from ledgerd.settlement.history.correction_history import CorrectionHistory, MadeCorrection
 from ledgerd.settlement.history.shift_history import SentShift, find_shifts
-from ledgerd.settlement.messages.account_messages import SHIFT_DAYS, Correction
-from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.correspondence import Correspondence
 
 

@@ -14,13 +14,13 @@ from ledger.codec import decode
 from ledger.state.statements import StatementDigest, is_month
 from ledger.state_entries import PeriodStatementDigests
 from ledger.transaction import Kind
+from ledgerd.billing.accounts.books import Basis, BilledStatement
+from ledgerd.billing.accounts.entries import Side, other_side
+from ledgerd.billing.accounts.views import Signature
+from ledgerd.billing.formats.comments import comment_text
+from ledgerd.billing.legs.partner_records import ChainEvent
+from ledgerd.billing.statements.statement_history import SentStatement, StatementHistory
 from ledgerd.rating.periods import Days, overlaps
-from ledgerd.settlement.accounts.books import Basis, BilledStatement
-from ledgerd.settlement.accounts.entries import Side, other_side
-from ledgerd.settlement.accounts.views import Signature
-from ledgerd.settlement.calls.partner_records import ChainEvent
-from ledgerd.settlement.history.statement_history import SentStatement, StatementHistory
-from ledgerd.settlement.messages.comments import comment_text
 from ledgerd.settlement.messages.correspondence import Correspondence
 from ledgerd.settlement.messages.partner_messages import SignedStep
 

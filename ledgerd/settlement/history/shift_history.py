@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from typing import Final, Literal, NamedTuple
 
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.billing.terms.partner_terms import AppliedShift
 from ledgerd.rating.periods import DAYS_MAX, Days
-from ledgerd.settlement.calls.partner_terms import AppliedShift
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedMessage
 from ledgerd.settlement.messages.partner_messages import ShiftConfirmation, TimeShift
 

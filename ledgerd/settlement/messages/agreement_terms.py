@@ -15,7 +15,7 @@ from msgspec import Meta
 
 from ledger.codec import Bytes32, Wire, encode
 from ledger.util.time_units import HOUR_MS
-from ledgerd.settlement.messages.terms import PriceListDigest
+from ledgerd.billing.formats.price_lists import PriceListDigest
 
 _TERMS: Final = b"ledgerd/settlement/terms/1\0"
 

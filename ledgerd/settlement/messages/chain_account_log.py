@@ -26,6 +26,7 @@ from ledger.storage.durable_files import replace_file
 from ledger.texts import Command, Setting, Text
 from ledger.transaction import Kind, tx_id_of
 from ledger.util.time_units import HOUR_MS
+from ledgerd.billing.link_keys import lock_directory
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter, not_final_error
 from ledgerd.settlement.messages.correspondence import (
@@ -40,7 +41,6 @@ from ledgerd.settlement.messages.encrypted_messages import (
     recover_message_key,
 )
 from ledgerd.settlement.messages.key_store import KeyStore
-from ledgerd.settlement.messages.link_keys import lock_directory
 
 LIFETIME_MS: Final = HOUR_MS
 """Time after which a transaction that is in no block expires."""

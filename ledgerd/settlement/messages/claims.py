@@ -17,8 +17,8 @@ from msgspec import Meta
 from ledger.codec import U32, Bytes32, Bytes64, Count, Wire, encode
 from ledger.state.disputes import Step
 from ledger.state_entries import DisputeReason
-from ledgerd.settlement.messages.comments import Comment
-from ledgerd.settlement.messages.terms import Destination
+from ledgerd.billing.formats.comments import Comment
+from ledgerd.billing.formats.price_lists import Destination
 
 CALLS_BYTES_MAX: Final = 56_000
 """Largest size of the calls in one message."""

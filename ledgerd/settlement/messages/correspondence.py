@@ -8,11 +8,13 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple, TypeVar
 
 from ledger.state.agreements import pair_of
+from ledgerd.billing.formats.account_parts import BillingTerms, StatementDetails, statement_salt
+from ledgerd.billing.formats.balance import is_consistent
+from ledgerd.billing.formats.price_lists import PriceConditions, PriceRow, price_list_digest
+from ledgerd.billing.formats.statement import StatementWithSecret, statement_digest
 from ledgerd.rating.periods import DAYS_MAX
 from ledgerd.rating.schedule.store import Schedule
-from ledgerd.settlement.messages.account_messages import BillingTerms, StatementDetails, statement_salt
 from ledgerd.settlement.messages.agreement_terms import Terms, terms_digest
-from ledgerd.settlement.messages.balance import is_consistent
 from ledgerd.settlement.messages.encrypted_messages import (
     ConditionalPrices,
     MessageContents,
@@ -26,8 +28,6 @@ from ledgerd.settlement.messages.partner_messages import (
     billing_digest,
     products_salt,
 )
-from ledgerd.settlement.messages.statement import StatementWithSecret, statement_digest
-from ledgerd.settlement.messages.terms import PriceConditions, PriceRow, price_list_digest
 
 T = TypeVar("T")
 

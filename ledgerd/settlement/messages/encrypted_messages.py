@@ -27,12 +27,12 @@ from ledger.errors import FieldError, LedgerError
 from ledger.state.agreements import LETTER_BYTES_MAX, EncryptedMessage, Offer
 from ledger.state.decision import KeySignature
 from ledger.state_entries import Day
+from ledgerd.billing.formats.price_lists import ConditionalPriceRow, PriceConditions, PriceRow
+from ledgerd.billing.formats.statement import StatementWithSecret
 from ledgerd.settlement.messages.agreement_terms import Terms
 from ledgerd.settlement.messages.claims import CallList, Claim, SignedAward, StepComment, split_for_messages
 from ledgerd.settlement.messages.partner_messages import AccountMessage
 from ledgerd.settlement.messages.rate_notices import ProductRateNotice, RateNotice, RatePart
-from ledgerd.settlement.messages.statement import StatementWithSecret
-from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceConditions, PriceRow
 
 SALT_BYTES: Final = 32
 HEAD_BYTES: Final = SALT_BYTES + 32

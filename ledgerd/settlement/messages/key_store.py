@@ -20,7 +20,7 @@ from ledger.errors import ConfigError, StoreDamaged
 from ledger.partner_references import ReferenceSecret, first_secret
 from ledger.state.agreements import pair_of
 from ledger.state_entries import AgreementEntry
-from ledgerd.settlement.messages.link_keys import NONCE_BYTES, LinkKeys
+from ledgerd.billing.link_keys import NONCE_BYTES, LinkKeys
 from ledgerd.vault.key_files import derive_key
 from ledgerd.vault.reference_secrets import (
     read_reference_secrets,

@@ -14,8 +14,8 @@ from msgspec import Meta
 
 from ledger.codec import Bytes32, Count, TimeMs, Wire, encode
 from ledger.state_entries import Day
-from ledgerd.settlement.accounts.entries import Currency, Side
-from ledgerd.settlement.messages.account_messages import (
+from ledgerd.billing.accounts.entries import Currency, Side
+from ledgerd.billing.formats.account_parts import (
     LOCAL_START,
     OVERRIDES_MAX,
     SHIFT_MINUTES_MAX,
@@ -25,8 +25,8 @@ from ledgerd.settlement.messages.account_messages import (
     IsoStatementDetails,
     StatementDetails,
 )
-from ledgerd.settlement.messages.comments import Comment
-from ledgerd.settlement.messages.terms import PriceListDigest, Product
+from ledgerd.billing.formats.comments import Comment
+from ledgerd.billing.formats.price_lists import PriceListDigest, Product
 
 PRODUCT_DECKS_MAX: Final = 16
 _PRODUCTS: Final = b"ledgerd/settlement/products/1\0"

@@ -17,11 +17,11 @@ from msgspec.structs import astuple, replace
 
 from ledger.codec import U32, Bytes32, TimeMs, Wire
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.formats.account_parts import Actor
+from ledgerd.billing.formats.price_lists import PRICE_ROWS_MAX, ConditionalPriceRow, PriceRow, Product, rate_of
 from ledgerd.rating.decks.price_conditions import FALLBACK_CONDITIONS
 from ledgerd.rating.rate_layers import FOREVER_MS, Layer, visible_spans
 from ledgerd.rating.schedule.changes import charging_of, classify
-from ledgerd.settlement.messages.account_messages import Actor
-from ledgerd.settlement.messages.terms import PRICE_ROWS_MAX, ConditionalPriceRow, PriceRow, Product, rate_of
 
 ChangeKind = Literal["increase", "decrease", "new", "removed"]
 _NEEDS_NOTICE: Final = frozenset({"increase", "removed"})

@@ -31,11 +31,12 @@ from ledger.state_entries import (
 from ledger.texts import Command, Setting, Text
 from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.formats.account_parts import BillingTerms
+from ledgerd.billing.formats.price_lists import PriceConditions, PriceRow, price_list_digest
+from ledgerd.billing.member_client import MemberClient, create_folder
 from ledgerd.rating.periods import Calendar
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter
-from ledgerd.settlement.messages.account_log import Step, step_not_allowed
-from ledgerd.settlement.messages.account_messages import BillingTerms
 from ledgerd.settlement.messages.agreement_terms import Terms, terms_digest
 from ledgerd.settlement.messages.chain_account_log import NOT_FOUND, ChainAccountLog
 from ledgerd.settlement.messages.correspondence import (
@@ -49,9 +50,8 @@ from ledgerd.settlement.messages.encrypted_messages import (
     split_price_list,
 )
 from ledgerd.settlement.messages.key_store import KeyStore
-from ledgerd.settlement.messages.member_client import MemberClient, create_folder
 from ledgerd.settlement.messages.partner_messages import ProductDecks
-from ledgerd.settlement.messages.terms import PriceConditions, PriceRow, price_list_digest
+from ledgerd.settlement.messages.steps import Step, step_not_allowed
 
 
 class SettlementClient(MemberClient):

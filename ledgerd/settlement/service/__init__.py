@@ -1,1 +1,1 @@
-"""Parts of the service ``ledger-settle run``: alerts, metrics, automatic balances, and data for a node's web pages."""
+"""Parts of ``ledger-settle run``: matching, alerts, automatic balances, and data for a node's pages."""

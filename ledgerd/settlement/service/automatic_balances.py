@@ -16,21 +16,21 @@ import msgspec
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.billing.accounts.entries import other_side
+from ledgerd.billing.accounts.posting import deviation
+from ledgerd.billing.accounts.views import Approval
+from ledgerd.billing.formats.balance import describe_balance
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.statements.account_log import open_account
+from ledgerd.billing.statements.account_state import AccountState
+from ledgerd.billing.statements.refusals import StatementMismatch
+from ledgerd.billing.statements.statements import send_statement
 from ledgerd.rating.money import format_amount
 from ledgerd.rating.periods import Calendar, Cycle, Days, format_day, period_of
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.accounts.entries import other_side
-from ledgerd.settlement.accounts.posting import deviation
-from ledgerd.settlement.accounts.views import Approval
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.messages.balance import describe_balance
 from ledgerd.settlement.service.alerts import AlertSender
-from ledgerd.settlement.statements.account_log import open_account
-from ledgerd.settlement.statements.account_state import AccountState
 from ledgerd.settlement.statements.approval import agree_to_statement
-from ledgerd.settlement.statements.refusals import StatementMismatch
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
-from ledgerd.settlement.statements.statements import send_statement
 
 RECORDS_DELAY_MS: Final = HOUR_MS
 """Time after the end of a period until its last records have arrived."""

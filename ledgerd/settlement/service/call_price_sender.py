@@ -14,8 +14,8 @@ from typing import Final
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.disputed_calls import find_partners_lacking_prices
 from ledgerd.settlement.messages.claims import CALL_MESSAGES_MAX
 from ledgerd.settlement.messages.settlement_client import SettlementClient

@@ -28,7 +28,7 @@ from ledgerd.settlement.agreements.views import (
     export_deck,
     list_agreements,
 )
-from ledgerd.settlement.messages.open_items import oldest_held_ms
+from ledgerd.settlement.messages.held_calls import oldest_held_ms
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.page_errors import NoSuchObject
 from ledgerd.settlement.service.page_requests import BrowserKey, WebPageRequest

@@ -17,13 +17,13 @@ import msgspec
 
 from ledger.errors import SettingFault
 from ledgerd.agent.routing.seen_trunks import Assignment
+from ledgerd.billing.sums.overview import CallQuery
+from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.http.errors import ServiceDown
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.control_socket import socket_address
 from ledgerd.runtime.logs import get_log
 from ledgerd.schemas.submissions import HintPart
-from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
-from ledgerd.settlement.calls.overview import CallQuery
 from ledgerd.settlement.messages.partner_messages import PRODUCT_DECKS_MAX
 
 UPLOAD_BYTES_MAX: Final = 16 * 1024 * 1024

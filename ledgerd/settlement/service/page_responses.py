@@ -9,6 +9,11 @@ from typing import Annotated
 import msgspec
 from msgspec import Struct
 
+from ledgerd.billing.accounts.views import Account
+from ledgerd.billing.legs.call_quality import CallQuality
+from ledgerd.billing.legs.transit_margin import TransitRoute
+from ledgerd.billing.sums.difference_totals import PeriodBalance
+from ledgerd.billing.sums.overview import MonthBalance, PartnerDifference, TopDifference, UnpricedCalls
 from ledgerd.schemas.types import (
     Amount,
     Count,
@@ -17,15 +22,10 @@ from ledgerd.schemas.types import (
     TimeMs,
     choices,
 )
-from ledgerd.settlement.accounts.views import Account
 from ledgerd.settlement.agreements.rates import NoticeSummary
-from ledgerd.settlement.calls.call_quality import CallQuality
-from ledgerd.settlement.calls.difference_totals import PeriodBalance
-from ledgerd.settlement.calls.overview import MonthBalance, PartnerDifference, TopDifference, UnpricedCalls
-from ledgerd.settlement.calls.transit_margin import TransitRoute
 from ledgerd.settlement.disputes.claim_check import ComparedCall
 from ledgerd.settlement.disputes.disputes import Dispute
-from ledgerd.settlement.messages.account_log import Step, step_names
+from ledgerd.settlement.messages.steps import Step, step_names
 from ledgerd.settlement.service.stated_balances import FoundStatement
 
 

@@ -22,27 +22,25 @@ from ledger.state_entries import DisputeStage, DisputeState
 from ledger.util.caches import drop_oldest
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.seen_trunks import TrunkList
-from ledgerd.carrier.own_chains import read_own_partner
-from ledgerd.rating.periods import Days, format_period, parse_period_days
-from ledgerd.runtime.clock import now_utc
-from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.accounts.lines import UNREAD_GAP
-from ledgerd.settlement.accounts.views import Account, StatementReview
-from ledgerd.settlement.agreements.rates import (
-    NoticeDetails,
-    describe_notice,
-    list_notices,
-    notice_periods,
-    summarize_notice,
-)
-from ledgerd.settlement.agreements.views import PartnerAgreements, list_agreements
-from ledgerd.settlement.calls.billing_totals import CarrierTotals, line_amounts, read_destination_lines
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.call_quality import read_call_quality
-from ledgerd.settlement.calls.difference_totals import read_balances_by_partner
-from ledgerd.settlement.calls.disputed_calls import CallFilter
-from ledgerd.settlement.calls.moved_calls import read_moved_records
-from ledgerd.settlement.calls.overview import (
+from ledgerd.billing.accounts.lines import UNREAD_GAP
+from ledgerd.billing.accounts.views import Account, StatementReview
+from ledgerd.billing.legs.agent_queries import AgentQueries
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.legs.call_quality import read_call_quality
+from ledgerd.billing.legs.moved_calls import read_moved_records
+from ledgerd.billing.legs.transit_margin import MONTHS_MAX, read_transit_routes
+from ledgerd.billing.service.account_reader import AccountReader
+from ledgerd.billing.service.agent_trunks import assign_trunks, list_trunks
+from ledgerd.billing.service.cdr_export import export_cdrs, read_charged_calls
+from ledgerd.billing.service.proven_statement import write_proven_statement
+from ledgerd.billing.service.statement_files import render_statement_pdf, write_calls_csv
+from ledgerd.billing.statements.account_views import iter_posted_calls, read_account, review_statement
+from ledgerd.billing.statements.balance_pdf import normalize_name_and_address
+from ledgerd.billing.statements.issuer_keys import IssuerKeys
+from ledgerd.billing.statements.period_workbook import render_period_workbook
+from ledgerd.billing.sums.billing_totals import CarrierTotals, line_amounts, read_destination_lines
+from ledgerd.billing.sums.difference_totals import read_balances_by_partner
+from ledgerd.billing.sums.overview import (
     count_outcomes,
     find_call,
     find_calls,
@@ -54,18 +52,26 @@ from ledgerd.settlement.calls.overview import (
     read_top_differences,
     read_unpriced_calls,
 )
-from ledgerd.settlement.calls.transit_margin import MONTHS_MAX, read_transit_routes
+from ledgerd.carrier.own_chains import read_own_partner
+from ledgerd.rating.periods import Days, format_period, parse_period_days
+from ledgerd.runtime.clock import now_utc
+from ledgerd.runtime.logs import get_log
+from ledgerd.settlement.agreements.rates import (
+    NoticeDetails,
+    describe_notice,
+    list_notices,
+    notice_periods,
+    summarize_notice,
+)
+from ledgerd.settlement.agreements.views import PartnerAgreements, list_agreements
+from ledgerd.settlement.calls.disputed_calls import CallFilter
 from ledgerd.settlement.disputes.claim_check import PREVIEW_CALLS, ClaimPreview, compare_claimed_calls, preview_claim
 from ledgerd.settlement.disputes.disputes import REASONS, Dispute, reason_name, summarize_dispute
 from ledgerd.settlement.disputes.evidence import encode_evidence, make_evidence
 from ledgerd.settlement.disputes.signed_steps import read_signatures
 from ledgerd.settlement.history.dispute_history import disputed_records, find_dispute, read_disputes
-from ledgerd.settlement.messages.account_log import Step, step_names
+from ledgerd.settlement.messages.steps import Step, step_names
 from ledgerd.settlement.service import page_responses as responses
-from ledgerd.settlement.service.account_reader import AccountReader
-from ledgerd.settlement.service.agent_queries import AgentQueries
-from ledgerd.settlement.service.agent_trunks import assign_trunks, list_trunks
-from ledgerd.settlement.service.cdr_export import export_cdrs, read_charged_calls
 from ledgerd.settlement.service.page_agreements import AgreementPages
 from ledgerd.settlement.service.page_errors import NoSuchObject, body_fields, make_error_details
 from ledgerd.settlement.service.page_requests import (
@@ -76,13 +82,7 @@ from ledgerd.settlement.service.page_requests import (
     WebPageResponse,
 )
 from ledgerd.settlement.service.page_signing import RATE_CHANGES_MAX, SIGNERS, SigningQueue, reroute
-from ledgerd.settlement.service.proven_statement import write_proven_statement
 from ledgerd.settlement.service.stated_balances import find_digests, read_stated_balances
-from ledgerd.settlement.service.statement_files import render_statement_pdf, write_calls_csv
-from ledgerd.settlement.statements.account_views import iter_posted_calls, read_account, review_statement
-from ledgerd.settlement.statements.balance_pdf import normalize_name_and_address
-from ledgerd.settlement.statements.issuer_keys import IssuerKeys
-from ledgerd.settlement.statements.period_workbook import render_period_workbook
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 from ledgerd.vault.call_destinations import CallParties
 

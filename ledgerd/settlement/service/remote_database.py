@@ -18,7 +18,7 @@ from typing import IO, Any, Final, Self
 import msgspec
 
 from ledger.errors import StoreError
-from ledgerd.settlement.calls.call_database import DatabaseReader, QueryCursor
+from ledgerd.billing.legs.call_database import DatabaseReader, QueryCursor
 
 _LENGTH_BYTES: Final = 4
 _PARSERS: Final[dict[str, Callable[[str], Any]]] = {

@@ -7,17 +7,17 @@ from __future__ import annotations
 
 import msgspec
 
+from ledgerd.billing.accounts.entries import member_index
+from ledgerd.billing.accounts.views import Approval, Payment
+from ledgerd.billing.formats.balance import balance_document, statement_payments
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.statements.account_views import read_history
+from ledgerd.billing.statements.statement_history import SentStatement
+from ledgerd.billing.statements.statements import send_statement
 from ledgerd.rating.periods import format_period, parse_period_days
-from ledgerd.settlement.accounts.entries import member_index
-from ledgerd.settlement.accounts.views import Approval, Payment
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.history.statement_history import SentStatement
-from ledgerd.settlement.messages.balance import balance_document, statement_payments
 from ledgerd.settlement.service.page_requests import BalanceRequest
-from ledgerd.settlement.statements.account_views import read_history
 from ledgerd.settlement.statements.approval import agree_to_statement
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
-from ledgerd.settlement.statements.statements import send_statement
 
 
 class DisputeCredit(msgspec.Struct, frozen=True):

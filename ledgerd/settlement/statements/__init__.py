@@ -1,1 +1,1 @@
-"""Builds, reviews and signs statements, and writes them as a PDF or a workbook."""
+"""The accounts with the other members of a chain, their statements, and the view of own accounts."""

@@ -12,28 +12,28 @@ from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.state.statements import StatementDigest
-from ledgerd.rating.periods import Days, format_period, overlaps
-from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.accounts.entries import other_side
-from ledgerd.settlement.accounts.obstacles import find_overlap, tolerated_differences
-from ledgerd.settlement.accounts.views import Approval, Gap, Obstacle, ToleratedDifference
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.history.shared_statements import chain_days
-from ledgerd.settlement.messages.account_messages import (
+from ledgerd.billing.accounts.entries import other_side
+from ledgerd.billing.accounts.obstacles import find_overlap, tolerated_differences
+from ledgerd.billing.accounts.views import Approval, Gap, Obstacle, ToleratedDifference
+from ledgerd.billing.formats.account_parts import (
     StatementDetails,
 )
-from ledgerd.settlement.messages.correspondence import Correspondence
-from ledgerd.settlement.messages.partner_messages import SignedStep
-from ledgerd.settlement.messages.statement import (
+from ledgerd.billing.formats.statement import (
     Statement,
 )
-from ledgerd.settlement.statements.account_log import open_period
-from ledgerd.settlement.statements.refusals import Obstructed, StatementMismatch, apply_approval, raise_first
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.statements.account_log import open_period
+from ledgerd.billing.statements.refusals import Obstructed, StatementMismatch, apply_approval, raise_first
+from ledgerd.billing.statements.statements import NO_APPROVAL
+from ledgerd.rating.periods import Days, format_period, overlaps
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.history.shared_statements import chain_days
+from ledgerd.settlement.messages.correspondence import Correspondence
+from ledgerd.settlement.messages.partner_messages import SignedStep
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 from ledgerd.settlement.statements.statement_messages import (
     signed_step,
 )
-from ledgerd.settlement.statements.statements import NO_APPROVAL
 
 SIGNING_MINUTES: Final = 10
 """A signature that was announced this long ago, and is not on the chain, counts as abandoned."""

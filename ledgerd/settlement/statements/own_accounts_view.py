@@ -17,18 +17,18 @@ from ledger.codec import decode
 from ledger.state.agreements import Offer
 from ledger.state.decision import KeySignature
 from ledger.state_entries import AgreementEntry, DisputeState, PeriodStatementDigests
+from ledgerd.billing.journal.own_accounts import OwnAccount
+from ledgerd.billing.journal.own_journal import JournalEntry
+from ledgerd.billing.statements.own_account_log import OwnAccountLog
+from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.own_chains import keeps_own_accounts
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.settlement.agreements.proposal import dispute_rules, make_terms
-from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
-from ledgerd.settlement.messages.account_log import Step
 from ledgerd.settlement.messages.agreement_terms import terms_digest
 from ledgerd.settlement.messages.correspondence import Correspondence, MessageSorter, ReceivedMessage
 from ledgerd.settlement.messages.encrypted_messages import MessageContents, OfferWithTerms
-from ledgerd.settlement.messages.own_accounts import OwnAccount
-from ledgerd.settlement.messages.own_journal import JournalEntry
 from ledgerd.settlement.messages.partner_messages import OfferStep
-from ledgerd.settlement.statements.own_account_log import OwnAccountLog
+from ledgerd.settlement.messages.steps import Step
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 
 _DEFAULTS: Final = ProposedTerms()

@@ -12,21 +12,21 @@ from msgspec.structs import replace
 
 from ledger.partner_references import ReferenceSecret
 from ledger.state.agreements import pair_of
-from ledgerd.settlement.agreements.agreed_terms import AgreedTerms
+from ledgerd.billing.formats.account_parts import Correction, CorrectionKind
+from ledgerd.billing.journal.own_journal import OwnJournal
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.legs.partner_records import ChainEvent
+from ledgerd.billing.statements.account_log import AccountLog, open_account
+from ledgerd.billing.statements.account_state import AccountState
+from ledgerd.billing.statements.statement_history import StatementHistory
+from ledgerd.billing.terms.agreed_terms import AgreedTerms
+from ledgerd.billing.terms.correction_history import CorrectionHistory
 from ledgerd.settlement.agreements.terms_reader import read_agreed_terms, update_keys_and_read_terms
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.partner_records import ChainEvent
-from ledgerd.settlement.history.correction_history import CorrectionHistory
 from ledgerd.settlement.history.shared_corrections import SharedCorrections
 from ledgerd.settlement.history.shared_statements import SharedStatements
-from ledgerd.settlement.history.statement_history import StatementHistory
-from ledgerd.settlement.messages.account_log import step_not_allowed
-from ledgerd.settlement.messages.account_messages import Correction, CorrectionKind
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
-from ledgerd.settlement.messages.own_journal import OwnJournal
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.statements.account_log import AccountLog, open_account
-from ledgerd.settlement.statements.account_state import AccountState
+from ledgerd.settlement.messages.steps import step_not_allowed
 from ledgerd.settlement.statements.shared_state import SharedAccountState
 
 

@@ -8,17 +8,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.accounts.books import BilledStatement, CallGroup
+from ledgerd.billing.accounts.directions import find_one_sided, find_reversed, is_to_be_billed
+from ledgerd.billing.accounts.entries import other_side
+from ledgerd.billing.accounts.views import Gap
+from ledgerd.billing.formats.account_parts import Correction, CorrectionKind
+from ledgerd.billing.statements.account_state import AccountState
+from ledgerd.billing.sums.call_sums import make_call_groups, read_call_sums
+from ledgerd.billing.sums.clock_offsets import describe_offset, measure_offsets
 from ledgerd.rating.periods import Days, format_period, overlaps
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.accounts.books import BilledStatement, CallGroup
-from ledgerd.settlement.accounts.directions import find_one_sided, find_reversed, is_to_be_billed
-from ledgerd.settlement.accounts.entries import other_side
-from ledgerd.settlement.accounts.views import Gap
-from ledgerd.settlement.calls.call_sums import make_call_groups, read_call_sums
-from ledgerd.settlement.calls.clock_offsets import describe_offset, measure_offsets
-from ledgerd.settlement.messages.account_messages import Correction, CorrectionKind
 from ledgerd.settlement.messages.correspondence import Correspondence
-from ledgerd.settlement.statements.account_state import AccountState
 
 
 def find_shared_doubts(account: AccountState, mail: Correspondence, days: Days | None) -> Iterator[Gap]:

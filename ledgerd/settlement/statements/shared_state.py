@@ -17,39 +17,39 @@ from ledger.state.agreements import pair_of
 from ledger.state.disputes import is_over
 from ledger.state.statements import DAYS_KEPT, DAYS_KEPT_OF_MONTHS, StatementDigest, is_month
 from ledger.util.time_units import DAY_MS
-from ledgerd.bookkeeping.facts import OpenAmount
-from ledgerd.rating.money import round_total
-from ledgerd.rating.periods import Days, format_day, format_period
-from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.accounts.books import Basis, Books, RateChange, Ruling
-from ledgerd.settlement.accounts.lines import ID_DIGITS_SHOWN
-from ledgerd.settlement.accounts.obstacles import (
+from ledgerd.billing.accounts.books import Basis, Books, RateChange, Ruling
+from ledgerd.billing.accounts.lines import ID_DIGITS_SHOWN
+from ledgerd.billing.accounts.obstacles import (
     find_disagreements,
     find_gaps,
     find_overcharges,
     find_unconfirmed,
 )
-from ledgerd.settlement.accounts.posting import Draft
-from ledgerd.settlement.accounts.views import Account, Gap, Obstacle
+from ledgerd.billing.accounts.posting import Draft
+from ledgerd.billing.accounts.views import Account, Gap, Obstacle
+from ledgerd.billing.formats.account_parts import StatementDetails
+from ledgerd.billing.formats.statement import StatementWithSecret, statement_digest
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.statements.account_doubts import find_assumed_directions
+from ledgerd.billing.statements.account_state import AccountState, first_day_after_deletion
+from ledgerd.billing.statements.refusals import raise_first
+from ledgerd.billing.statements.statement_history import SentStatement
+from ledgerd.billing.sums.account_calls import read_events
+from ledgerd.bookkeeping.facts import OpenAmount
+from ledgerd.rating.money import round_total
+from ledgerd.rating.periods import Days, format_day, format_period
+from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.iso_rounding import is_iso_agreed
 from ledgerd.settlement.agreements.reference_key_deletion import deletion_reports, reference_keys_deleted_before
 from ledgerd.settlement.agreements.terms_reader import accepted_offers, read_partner_terms
-from ledgerd.settlement.calls.account_calls import read_events
-from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.history.dispute_history import DisputeCase, make_ruling, read_disputes
 from ledgerd.settlement.history.note_history import find_notes, summarize_note
 from ledgerd.settlement.history.notice_history import notices_of
 from ledgerd.settlement.history.shared_corrections import SharedCorrections
 from ledgerd.settlement.history.shared_statements import SharedStatements, chain_days
-from ledgerd.settlement.history.statement_history import SentStatement
-from ledgerd.settlement.messages.account_messages import StatementDetails
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.partner_messages import CarryOver
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.statement import StatementWithSecret, statement_digest
-from ledgerd.settlement.statements.account_doubts import find_assumed_directions
-from ledgerd.settlement.statements.account_state import AccountState, first_day_after_deletion
-from ledgerd.settlement.statements.refusals import raise_first
 from ledgerd.settlement.statements.shared_doubts import find_shared_doubts
 from ledgerd.settlement.statements.statement_messages import PRICE_MESSAGES_MAX, list_unreported_prices, signed_step
 

@@ -9,18 +9,18 @@ from collections.abc import Callable, Sequence
 from itertools import chain, islice
 from typing import Any, Final, cast
 
+from ledgerd.billing.accounts.entries import member_index, other_side
+from ledgerd.billing.formats.account_parts import (
+    clean_actor,
+)
+from ledgerd.billing.formats.comments import normalize_comment
+from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.rating.periods import Days
 from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.accounts.entries import member_index, other_side
 from ledgerd.settlement.agreements.terms_reader import find_reported_prices
-from ledgerd.settlement.calls.call_database import DatabaseReader
 from ledgerd.settlement.calls.disputed_calls import iter_calls_unknown_to_partner
-from ledgerd.settlement.messages.account_messages import (
-    clean_actor,
-)
 from ledgerd.settlement.messages.claims import CallList, split_for_messages
-from ledgerd.settlement.messages.comments import normalize_comment
 from ledgerd.settlement.messages.correspondence import Correspondence
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.partner_messages import SignedStep

@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
+from ledgerd.billing.sums.account_calls import text_sql
 from ledgerd.calls.fraud.baseline import surprise_of_share
 from ledgerd.calls.fraud.detector_types import SURPRISE_MIN
-from ledgerd.settlement.calls.account_calls import text_sql
 from ledgerd.traffic.alarms.findings import AMOUNT, CURRENCY, CURRENT_MS, Amounts, Calls, Finding, describe_window
 from ledgerd.traffic.alarms.history import Period
 

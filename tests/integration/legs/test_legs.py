@@ -15,8 +15,8 @@ from harness.reference_carrier.traffic import Traffic
 from ledger.errors import StoreError
 from ledgerd.agent.delivery.delivery import Delivery
 from ledgerd.agent.spool.spool import Spool
-from ledgerd.settlement.calls.call_database import FILE_NAME, open_read_only
-from ledgerd.settlement.legs.writer import LegWriter
+from ledgerd.billing.legs.call_database import FILE_NAME, open_read_only
+from ledgerd.billing.legs.writer import LegWriter
 from ledgerd.vault.vault import Vault
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
@@ -125,7 +125,7 @@ def test_a_backdated_deck_replaces_all_legs_or_none(alpha, monkeypatch):
     alpha.deliver(calls[:5], "live")
     alpha.deliver(calls[5:], "live")
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.settlement.service.block_steps.STEP_RECORDS", 1)
+        patch.setattr("ledgerd.billing.service.block_steps.STEP_RECORDS", 1)
         patch.setattr(LegWriter, "add_records_again", fail_at_second_step)
         alpha.request("POST", "/v1/partners/beta/rates", {"prices": deck(rates["beta"]), "first_day": str(DAY)})
         until(lambda: len(steps) > 1)

@@ -367,8 +367,8 @@ def is_dropped(alpha, day=0):
 
 
 def test_dropped_days_keep_their_amounts_and_return_when_they_change(alpha, monkeypatch):
-    for name in "calls.call_sums.QUIET_MS", "statements.day_closing.INTERVAL_MS", "statements.day_dropping.INTERVAL_MS":
-        monkeypatch.setattr(f"ledgerd.settlement.{name}", 0)
+    for name in "sums.call_sums.QUIET_MS", "statements.day_closing.INTERVAL_MS", "statements.day_dropping.INTERVAL_MS":
+        monkeypatch.setattr(f"ledgerd.billing.{name}", 0)
     beta = OwnAccount(alpha, "beta")
 
     alpha.start()
@@ -403,8 +403,8 @@ def test_days_are_dropped_at_the_start_although_summing_them_takes_several_steps
     alpha.send([cdr(alpha, 0, 1000), cdr(alpha, 1, 100)])
     until_equal(beta.total, -1100)
     beta.close(0, 1)
-    for name in "calls.call_sums.QUIET_MS", "statements.day_closing.STEP_CALLS":
-        monkeypatch.setattr(f"ledgerd.settlement.{name}", 0)
+    for name in "sums.call_sums.QUIET_MS", "statements.day_closing.STEP_CALLS":
+        monkeypatch.setattr(f"ledgerd.billing.{name}", 0)
     restart(alpha, keep_days=1)
     until(lambda: is_dropped(alpha, 1))
     until_equal(beta.total, -1100)

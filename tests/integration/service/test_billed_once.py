@@ -144,7 +144,7 @@ def test_an_interrupted_move_stops_both_closings_until_it_is_repeated(alpha, mon
     expect(alpha, beta=100)
     give_trunk(alpha, "gamma")
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.settlement.service.rerouting.send_changed_records", interrupt)
+        patch.setattr("ledgerd.billing.corrections.rerouting.send_changed_records", interrupt)
         with pytest.raises(RefusedError, match="interrupted"):
             apply_trunks(alpha, "beta")
     expect(alpha, beta=100, gamma=100)

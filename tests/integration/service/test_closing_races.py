@@ -9,7 +9,7 @@ import pytest
 
 from ledgerd.agent.delivery.delivery import Delivery
 from ledgerd.agent.routing.router import Router
-from ledgerd.settlement.statements.account_state import AccountState
+from ledgerd.billing.statements.account_state import AccountState
 from tests.integration.service.billing_model import Call
 from tests.integration.service.test_invoice_checks import BETA, deck
 from tests.integration.service.whole_way_kit import (

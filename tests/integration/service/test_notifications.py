@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from typer.testing import CliRunner
 
 from ledger.errors import ConfigError
+from ledgerd.billing.service.follower import AccountFollower
 from ledgerd.carrier.mail_outbox import MailOutbox, read_outbox
 from ledgerd.carrier.mail_server import DEFAULT_PORTS, read_mail_server
 from ledgerd.carrier_service.notifications import Notifier
@@ -16,7 +17,6 @@ from ledgerd.cli import ledgerctl
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.mail_findings import examine_mail
 from ledgerd.doctor.service_findings import examine_service
-from ledgerd.settlement.service.follower import AccountFollower
 from tests.carrier_kit import make_carrier
 from tests.integration.service.billing_model import Call
 from tests.integration.service.mail_kit import BILLING, FINANCE, SmtpServer, webhook

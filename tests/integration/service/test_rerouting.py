@@ -106,7 +106,7 @@ def test_withdrawn_calls_reach_their_new_partner_once(pairs, monkeypatch):
         raise LedgerError("interrupted")
 
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.settlement.service.rerouting.send_changed_records", interrupt)
+        patch.setattr("ledgerd.billing.corrections.rerouting.send_changed_records", interrupt)
         with pytest.raises(RefusedError, match="interrupted"):
             alpha.settlement("/corrections/reroute", request)
     alpha.stop()

@@ -17,11 +17,11 @@ from typer.testing import CliRunner
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.audit.statements.record_tree import follow_path
+from ledgerd.billing.service.timestamping import TimestampAuthority
+from ledgerd.billing.statements.stamped_records import join_accounts
 from ledgerd.carrier.directory import Carrier
 from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
-from ledgerd.settlement.service.timestamping import TimestampAuthority
-from ledgerd.settlement.statements.stamped_records import join_accounts
 from tests.integration.service.whole_way_kit import RefusedError, until
 from tests.integration.statements import forgeries, kit
 from tests.integration.statements.authority import openssl, running_authority
@@ -147,7 +147,7 @@ def test_cdr_export_needs_the_private_role_and_is_logged(issued, monkeypatch):
             kit.get(issued.alpha, f"{SECOND}/cdrs", new_token("clerk", "settle"))
     exports = [(event["token"], event["partner"]) for event in events if event["event"] == "numbers exported"]
     assert exports == [("support", "beta")]
-    monkeypatch.setattr("ledgerd.settlement.service.cdr_export.EXPORT_CALLS_MAX", 3)
+    monkeypatch.setattr("ledgerd.billing.service.cdr_export.EXPORT_CALLS_MAX", 3)
     with pytest.raises(RefusedError, match="too many calls"):
         issued.alpha.request("GET", f"{kit.PATH}{SECOND}/cdrs")
 
@@ -166,7 +166,7 @@ def test_exports_claim_no_records_of_the_partner(issued):
 @pytest.mark.system("openssl")
 def test_authority_vouches_for_records_and_statements_after_an_outage(issued, check, tmp_path, monkeypatch):
     alpha, trust = issued.alpha, f"--timestamp-ca={tmp_path}/root.pem"
-    monkeypatch.setattr("ledgerd.settlement.service.timestamping.RETRY_DELAY_MS", 0)
+    monkeypatch.setattr("ledgerd.billing.service.timestamping.RETRY_DELAY_MS", 0)
     with running_authority(tmp_path) as authority:
         authority.fault = 503, b""
         restart(alpha, timestamp_url=authority.url)

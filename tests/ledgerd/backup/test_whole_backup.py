@@ -12,9 +12,9 @@ from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import MemoryStore
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.backup.files_to_copy import save_spool_path
+from ledgerd.billing.legs.call_database import CallDatabase, open_read_only
 from ledgerd.cli.ctl.backup import backup, resent, restore
 from ledgerd.runtime.spool_gap import read_gap
-from ledgerd.settlement.calls.call_database import CallDatabase, open_read_only
 from tests.ledgerd.audit.chains import Cluster, fill, make_genesis
 from tests.ledgerd.backup.kit import files, rows
 

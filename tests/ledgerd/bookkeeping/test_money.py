@@ -16,17 +16,17 @@ import pytest
 
 from ledger.errors import ConfigError, StoreError
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.service import account_money
+from ledgerd.billing.statements.account_log import open_account
+from ledgerd.billing.sums import call_sums
 from ledgerd.bookkeeping.balances import compute_balances
 from ledgerd.bookkeeping.facts import AccountFacts, BilledPeriod, DayCharges
 from ledgerd.bookkeeping.journal import JournalRow, list_journal
 from ledgerd.bookkeeping.positions import find_tasks, sum_days, sum_positions
 from ledgerd.bookkeeping.requests import PaymentRequest
 from ledgerd.bookkeeping.table_files import render_csv, render_workbook
-from ledgerd.settlement.calls import call_sums
-from ledgerd.settlement.service import account_money
-from ledgerd.settlement.statements.account_log import open_account
+from tests.ledgerd.billing.accounts import steps
 from tests.ledgerd.bookkeeping.kit import Books
-from tests.ledgerd.settlement.accounts import steps
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck
 
 NOW_MS, TODAY = at(34), FIRST_DAY + 33

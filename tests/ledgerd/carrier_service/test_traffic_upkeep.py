@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import duckdb
 import pytest
 
+from ledgerd.billing.legs import database_schema as schema
+from ledgerd.billing.legs.call_database import FILE_NAME
 from ledgerd.carrier_service import traffic_upkeep
-from ledgerd.settlement.calls import database_schema as schema
-from ledgerd.settlement.calls.call_database import FILE_NAME
 from ledgerd.traffic.leg_reader import Span
 
 

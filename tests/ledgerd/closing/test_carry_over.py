@@ -14,18 +14,18 @@ from ledger.readable_json import from_readable
 from ledger.state.validation import record_keys
 from ledger.transaction import Kind, Transaction, tx_id_of
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.accounts.lines import balances
+from ledgerd.billing.accounts.views import Approval
+from ledgerd.billing.statements.account_log import open_account
+from ledgerd.billing.statements.statements import send_statement
 from ledgerd.client.submission import SubmitResult
 from ledgerd.closing import carry_over, final_account
 from ledgerd.closing.carry_over import AccountTransfer
 from ledgerd.closing.unfinal_records import indexed_records
 from ledgerd.remote.governance import TransactionProgress
-from ledgerd.settlement.accounts.lines import balances
-from ledgerd.settlement.accounts.views import Approval
 from ledgerd.settlement.disputes.notes import answer_note
 from ledgerd.settlement.history.note_history import read_notes
-from ledgerd.settlement.statements.account_log import open_account
 from ledgerd.settlement.statements.approval import agree_to_statement
-from ledgerd.settlement.statements.statements import send_statement
 from ledgerd.vault.private_parts import PrivateView
 from tests.ledgerd.settlement import carriers_kit
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck

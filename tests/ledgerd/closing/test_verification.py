@@ -17,11 +17,11 @@ from ledger.transaction import Kind, Transaction
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.export import export_chain
 from ledgerd.audit.frames import FrameReader, make_frame
+from ledgerd.billing.formats.account_parts import statement_salt
+from ledgerd.billing.formats.statement import Charge, Statement, StatementWithSecret, new_period, statement_digest
+from ledgerd.billing.formats.sum_tree import SumNode
 from ledgerd.closing.archive_file import MAGIC, ArchivedStatement, Closing, FrameType, OpenAmount, write_closing_archive
 from ledgerd.closing.verification import verify_closing_archive
-from ledgerd.settlement.messages.account_messages import statement_salt
-from ledgerd.settlement.messages.statement import Charge, Statement, StatementWithSecret, new_period, statement_digest
-from ledgerd.settlement.messages.sum_tree import SumNode
 from tests.ledgerd.audit.chains import (
     GENESIS_MS,
     GOVERN_KEYS,

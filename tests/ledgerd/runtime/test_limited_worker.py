@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from ledger.errors import InputError
+from ledgerd.billing.corrections.corrections import read_changes
 from ledgerd.settlement.agreements import proposal, rates
-from ledgerd.settlement.disputes.corrections import read_changes
 from ledgerd.traffic.exchange_rate_files import read_reference_rates
 
 NAMESPACE = "urn:oasis:names:tc:opendocument:xmlns"

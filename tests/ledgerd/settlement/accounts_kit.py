@@ -4,11 +4,11 @@ from decimal import Decimal
 
 from typer.testing import CliRunner
 
+from ledgerd.billing.corrections.corrections import RecordChange, send_corrections
+from ledgerd.billing.statements.statements import Approval, send_statement
 from ledgerd.cli import ledgerctl
 from ledgerd.runtime.keyfile import read_secret
-from ledgerd.settlement.disputes.corrections import RecordChange, send_corrections
 from ledgerd.settlement.statements.approval import agree_to_statement
-from ledgerd.settlement.statements.statements import Approval, send_statement
 from tests.carrier_kit import make_carrier
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carrier, Carriers, at, deck
 

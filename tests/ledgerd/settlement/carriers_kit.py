@@ -38,14 +38,15 @@ from ledger.state_entries import DisputeRules, KeyEntry, KeyStatus, MemberEntry,
 from ledger.transaction import Kind, Transaction, make_transaction, tx_id_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
+from ledgerd.billing.corrections import reassignment
+from ledgerd.billing.formats.price_lists import PriceRow, price_list_digest
+from ledgerd.billing.service import follower
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.programs.settlement_settings import SettleSettings, open_follower
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.remote import ApiFault
 from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter
 from ledgerd.settlement.messages.agreement_terms import Rounding, Terms
-from ledgerd.settlement.messages.terms import PriceRow, price_list_digest
-from ledgerd.settlement.service import follower, reassignment
 from ledgerd.settlement.statements.own_accounts_view import open_accounts
 from ledgerd.vault.call_destinations import find_destinations, parse_query
 from ledgerd.vault.vault import RoutedRecords

@@ -8,12 +8,12 @@ from decimal import Decimal
 from hashlib import sha256
 
 from ledger.cdr import Leg
-from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.called_numbers import HashedCalledNumber
+from ledgerd.billing.formats.price_lists import PriceRow
+from ledgerd.billing.legs.call_database import CallDatabase
+from ledgerd.billing.legs.called_numbers import HashedCalledNumber
+from ledgerd.billing.legs.partner_records import RecordToMatch
+from ledgerd.billing.terms.partner_terms import PartnerTerms, ReportedPrice
 from ledgerd.settlement.calls.live_matching import LiveMatcher
-from ledgerd.settlement.calls.partner_records import RecordToMatch
-from ledgerd.settlement.calls.partner_terms import PartnerTerms, ReportedPrice
-from ledgerd.settlement.messages.terms import PriceRow
 from tests.ledgerd.rating.days import PRICE_COLUMNS, Call, Day
 
 MINUTE_MS = 60_000

@@ -9,9 +9,9 @@ from random import Random
 import pytest
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.billing.leg_facts import LegFacts
-from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.call_prices import account_rates
+from ledgerd.billing.legs.call_database import CallDatabase
+from ledgerd.billing.legs.leg_facts import LegFacts
+from ledgerd.billing.terms.call_prices import account_rates
 from ledgerd.settlement.calls.step_results import SettledCall, StepResults
 from ledgerd.traffic import call_list, leg_reader, summing
 from ledgerd.traffic.alarms.recent_calls import RecentCalls

@@ -19,6 +19,8 @@ from ledgerd.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
 from ledgerd.agent.routing.held_calls import HeldCalls
 from ledgerd.agent.routing.seen_trunks import SeenTrunks
 from ledgerd.agent.routing.trunks import Trunk
+from ledgerd.billing.legs.transit_margin import transit_key_of
+from ledgerd.billing.sums import day_trees
 from ledgerd.carrier.directory import Chain
 from ledgerd.carrier.trunks_file import write_trunks
 from ledgerd.cli import ledgerctl
@@ -27,8 +29,6 @@ from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
-from ledgerd.settlement.calls import day_trees
-from ledgerd.settlement.calls.transit_margin import transit_key_of
 from ledgerd.settlement.service.database_socket import open_database
 from ledgerd.vault.vault import Vault
 from tests.integration.service.billing_model import Agreement, Call
@@ -283,11 +283,11 @@ def check_no_trace(one):
 
 def test_erasure_leaves_no_trace_in_hashed_days_and_changes_no_amount(tmp_path, monkeypatch):
     monkeypatch.setattr("ledgerd.carrier_service.own_partners.PARAMETERS", replace(PARAMETERS, heartbeat_slots=20))
-    monkeypatch.setattr("ledgerd.settlement.statements.day_closing.INTERVAL_MS", 500)
+    monkeypatch.setattr("ledgerd.billing.statements.day_closing.INTERVAL_MS", 500)
     with TwoServices(tmp_path, monkeypatch) as two:
         alpha, extension = two.alpha, ("beta", "gamma", 1, "0.00", "0.00", 1, 1)
         record_past_calls(two)
-        monkeypatch.setattr("ledgerd.settlement.calls.call_sums.QUIET_MS", 0)
+        monkeypatch.setattr("ledgerd.billing.sums.call_sums.QUIET_MS", 0)
         trees = read_day_trees(alpha, "beta", 3)
         read_day_trees(two.beta, "alpha", 2)
         read_day_trees(alpha, "gamma-own", 2)

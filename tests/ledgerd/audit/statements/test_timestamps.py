@@ -8,7 +8,7 @@ from cryptography.x509 import load_pem_x509_certificates
 
 from ledger.errors import InvalidProof
 from ledgerd.audit.statements.timestamps import verify_timestamp
-from ledgerd.settlement.service.timestamping import TimestampAuthority
+from ledgerd.billing.service.timestamping import TimestampAuthority
 from tests.integration.statements.authority import running_authority
 
 MESSAGE = b"a statement"

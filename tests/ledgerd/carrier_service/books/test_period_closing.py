@@ -9,8 +9,8 @@ import pytest
 from ledgerd.carrier.directory import Carrier, CarrierSettings, Chain
 from ledgerd.carrier_service.books.period_closing import ClosingReport, ClosingRequest, _ChainCloser
 from ledgerd.settlement.service.page_service import PageService
-from tests.ledgerd.settlement.accounts import steps
-from tests.ledgerd.settlement.accounts.kit import start_with
+from tests.ledgerd.billing.accounts import steps
+from tests.ledgerd.billing.accounts.kit import start_with
 from tests.ledgerd.settlement.carriers_kit import Carriers, at
 
 

@@ -5,10 +5,10 @@ import pytest
 
 from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.formats.price_lists import PriceRow
+from ledgerd.billing.terms.partner_terms import PartnerTerms
 from ledgerd.carrier_service.invoices.account_files import write_rates
 from ledgerd.rating.decks.rate_table import RateTable
-from ledgerd.settlement.calls.partner_terms import PartnerTerms
-from ledgerd.settlement.messages.terms import PriceRow
 
 
 def agreement(number, first_day, currency="EUR"):

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 import pytest
 from typer.testing import CliRunner
 
+from ledgerd.billing.accounts.views import Account
+from ledgerd.billing.statements import account_views
 from ledgerd.cli.settle import balance
 from ledgerd.cli.settle.agreement import SettlementOptions
 from ledgerd.cli.settle.settle import app
-from ledgerd.settlement.accounts.views import Account
-from ledgerd.settlement.statements import account_views
 
 
 @pytest.mark.parametrize(("state", "warns"), [("in-step", False), ("alone", True), ("stalled", True)])

@@ -10,9 +10,9 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import ConfigError, StoreError
+from ledgerd.billing.legs.call_database import FILE_NAME
 from ledgerd.cli.settle.run import _print_differences
 from ledgerd.cli.settle.settle import app
-from ledgerd.settlement.calls.call_database import FILE_NAME
 from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
 

@@ -5,13 +5,13 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.formats.price_lists import PriceConditions, conditions_for_terms, conditions_from_terms
 from ledgerd.rating.decks.price_conditions import PriceListConditions, condition_name_sql
 from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.decks.sql_rating import price_calls
 from ledgerd.rating.schedule.met_conditions import condition_test
 from ledgerd.rating.schedule.rate_export import write_rate_table
 from ledgerd.rating.schedule.store import ScheduleStore
-from ledgerd.settlement.messages.terms import PriceConditions, conditions_for_terms, conditions_from_terms
 from tests.ledgerd.rating.schedule.test_schedule import DAYS, TARIFF, draft
 
 DECK = "Prefix,Rate EEA,Rate non-EEA,Increment\n49,0.02,0.27,1/1\n"

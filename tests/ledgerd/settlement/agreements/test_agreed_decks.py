@@ -14,16 +14,16 @@ from random import Random
 import pytest
 
 from ledger.errors import ConfigError
+from ledgerd.billing.formats.price_lists import PREFIX_DIGITS_MAX
+from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.settlement.agreements.proposal import draft_offer, send_offer
-from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.agreements.rates import draft_notice
 from ledgerd.settlement.agreements.views import describe_charges, describe_draft, describe_offer
-from ledgerd.settlement.messages.terms import PREFIX_DIGITS_MAX
+from tests.ledgerd.billing.accounts.steps import review
 from tests.ledgerd.file_checks.calls.conventions import Month
 from tests.ledgerd.file_checks.invoices import generated_invoices
-from tests.ledgerd.settlement.accounts.steps import review
 from tests.ledgerd.settlement.carriers_kit import Carriers, Cdr, at
 
 PLAIN = "prefix,rate,increment\n44,0.005,1/1\n"

@@ -11,11 +11,11 @@ import pytest
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.terms.entered_terms import parse_day
+from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.settlement.agreements.browser_key import SignatureRelay
-from ledgerd.settlement.agreements.entered_terms import parse_day
 from ledgerd.settlement.agreements.offers import decline_offer, record_step
 from ledgerd.settlement.agreements.proposal import draft_offer, send_offer
-from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.agreements.views import describe_draft, describe_offer, export_deck, list_agreements
 from tests.ledgerd.settlement.carriers_kit import Carriers, at
 

@@ -6,12 +6,12 @@ import msgspec
 import pytest
 
 from ledger.errors import ConfigError
+from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.cdr.call_routes import CallRoute, encode_routes
 from ledgerd.settlement.agreements.proposal import draft_offer, send_offer
-from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.agreements.rates import describe_notice, draft_notice, send_notice
 from ledgerd.settlement.agreements.views import describe_offer, export_deck
-from tests.ledgerd.settlement.accounts.steps import review
+from tests.ledgerd.billing.accounts.steps import review
 from tests.ledgerd.settlement.carriers_kit import Cdr, at
 
 TERMS = ProposedTerms(first_day="2027-01-01", currency="EUR", their_currency="USD", notice_days=0)

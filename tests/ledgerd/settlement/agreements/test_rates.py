@@ -7,6 +7,7 @@ from contextlib import closing
 import pytest
 
 from ledger.errors import ConfigError
+from ledgerd.billing.statements.account_views import review_statement
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.settlement.agreements.rates import (
     describe_notice,
@@ -14,8 +15,7 @@ from ledgerd.settlement.agreements.rates import (
     list_notices,
     send_notice,
 )
-from ledgerd.settlement.statements.account_views import review_statement
-from tests.ledgerd.settlement.accounts.kit import start_with
+from tests.ledgerd.billing.accounts.kit import start_with
 from tests.ledgerd.settlement.carriers_kit import Carriers, at
 
 

@@ -11,6 +11,8 @@ import pytest
 from ledger.partner_references import ReferenceSecret
 from ledger.state_entries import PeriodStatementDigests
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.legs.call_database import CallDatabase
+from ledgerd.billing.sums.billing_totals import read_destination_lines
 from ledgerd.settlement.agreements.reference_key_deletion import (
     delete_reference_keys,
     delete_requested_reference_keys,
@@ -18,8 +20,6 @@ from ledgerd.settlement.agreements.reference_key_deletion import (
     reference_keys_deleted_before,
     request_reference_key_deletion,
 )
-from ledgerd.settlement.calls.billing_totals import read_destination_lines
-from ledgerd.settlement.calls.call_database import CallDatabase
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedMessage
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.key_store import KeyStore

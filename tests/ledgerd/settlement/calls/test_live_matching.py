@@ -16,16 +16,16 @@ from structlog.testing import capture_logs
 from ledger.cdr import Leg
 from ledger.errors import ConfigError, StoreError
 from ledger.partner_references import NO_CALLER_NUMBER, UNKNOWN_ORIGIN
+from ledgerd.billing.formats.price_lists import ConditionalPriceRow, PriceConditions, PriceRow
+from ledgerd.billing.legs.call_database import CallDatabase
+from ledgerd.billing.legs.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber
+from ledgerd.billing.legs.partner_records import RecordToMatch
+from ledgerd.billing.legs.rereading import start_rereading
+from ledgerd.billing.terms.partner_terms import PartnerTerms, ReportedPrice, TermsChange
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.sensitive_calls import round_times
 from ledgerd.rating.decks.price_conditions import HOURS
-from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber
 from ledgerd.settlement.calls.live_matching import LiveMatcher
-from ledgerd.settlement.calls.partner_records import RecordToMatch
-from ledgerd.settlement.calls.partner_terms import PartnerTerms, ReportedPrice, TermsChange
-from ledgerd.settlement.calls.rereading import start_rereading
-from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceConditions, PriceRow
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, Call, amount_of, make_day
 from tests.ledgerd.settlement.live_days import WAIT_MS, Carrier, follow, token
 

@@ -9,7 +9,7 @@ import duckdb
 import pytest
 
 from ledger.cdr import Leg
-from ledgerd.billing.bulk_insert import create_table
+from ledgerd.billing.legs.bulk_insert import create_table
 from ledgerd.rating.call_matching import match_calls
 from ledgerd.rating.clock_offset import measure_clock_offset
 from ledgerd.settlement.calls.live_matching import LiveMatcher

@@ -9,12 +9,12 @@ from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, InvalidProof
 from ledger.state_entries import DisputeReason
 from ledger.transaction import make_transaction
+from ledgerd.billing.formats.statement import verify_call_proof
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.settlement.calls.disputed_calls import CallFilter, select_calls
 from ledgerd.settlement.disputes import evidence
 from ledgerd.settlement.disputes.evidence import Evidence, TransactionContent, encode_evidence, prove_claimed_calls
-from ledgerd.settlement.messages.statement import verify_call_proof
-from tests.ledgerd.settlement.accounts.steps import send
+from tests.ledgerd.billing.accounts.steps import send
 from tests.ledgerd.settlement.carriers_kit import Carriers, Cdr, at, deck
 
 

@@ -9,19 +9,19 @@ from msgspec.structs import replace
 
 from ledger.crypto import PrivateKey
 from ledger.state_entries import DisputeReason, DisputeRules, DisputeStage, DisputeState, OverdueOutcome
-from ledgerd.settlement.history.dispute_history import DisputeCase, read_disputes
-from ledgerd.settlement.messages.claims import CallSide, Claim, DisputedCall
-from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedMessage
-from ledgerd.settlement.messages.encrypted_messages import MessageContents
-from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.statement import (
+from ledgerd.billing.formats.statement import (
     Charge,
     Statement,
     StatementPeriod,
     StatementWithSecret,
     statement_digest,
 )
-from ledgerd.settlement.messages.sum_tree import EMPTY
+from ledgerd.billing.formats.sum_tree import EMPTY
+from ledgerd.settlement.history.dispute_history import DisputeCase, read_disputes
+from ledgerd.settlement.messages.claims import CallSide, Claim, DisputedCall
+from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedMessage
+from ledgerd.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.settlement.messages.settlement_client import SettlementClient
 
 NOW_MS = time.time_ns() // 1_000_000
 ARBITER = PrivateKey.from_seed(b"an arbiter")

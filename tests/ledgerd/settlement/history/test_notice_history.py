@@ -10,14 +10,14 @@ import msgspec
 import pytest
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.formats.account_parts import default_billing
+from ledgerd.billing.formats.price_lists import PriceRow
+from ledgerd.billing.terms.partner_terms import PartnerTerms
 from ledgerd.settlement.agreements.rates import Notice, describe_notice
-from ledgerd.settlement.calls.partner_terms import PartnerTerms
 from ledgerd.settlement.history.notice_history import with_rate_notices
-from ledgerd.settlement.messages.account_messages import default_billing
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedMessage
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.rate_notices import RateNotice, RatePart
-from ledgerd.settlement.messages.terms import PriceRow
 from tests.ledgerd.rating.days import MIDNIGHT_MS, make_day
 from tests.ledgerd.settlement.live_days import follow
 

@@ -6,9 +6,9 @@ from ledger.crypto import PrivateKey
 from ledger.state.agreements import Offer
 from ledger.state.decision import KeySignature
 from ledger.state_entries import DisputeRules, OverdueOutcome
+from ledgerd.billing.formats.price_lists import PriceListDigest
 from ledgerd.settlement.messages.agreement_terms import Rounding, Terms, terms_digest
 from ledgerd.settlement.messages.encrypted_messages import MessageContents, OfferWithTerms
-from ledgerd.settlement.messages.terms import PriceListDigest
 
 ALBA, BORA, CIMA = (PrivateKey.from_seed(name.encode()) for name in ("alba", "bora", "cima"))
 SALT = bytes(range(32))

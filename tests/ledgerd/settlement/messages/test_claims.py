@@ -10,13 +10,13 @@ import pytest
 
 from ledger.codec import encode
 from ledger.state_entries import DisputeReason
+from ledgerd.billing.accounts.books import Basis
+from ledgerd.billing.formats.comments import Comment
+from ledgerd.billing.sums.account_calls import ChargedCalls
+from ledgerd.billing.terms.partner_terms import ReportedPrice
 from ledgerd.rating.schedule.rates import OUTGOING
-from ledgerd.settlement.accounts.books import Basis
-from ledgerd.settlement.calls.account_calls import ChargedCalls
 from ledgerd.settlement.calls.disputed_calls import CallFilter, iter_calls_unknown_to_partner, select_calls
-from ledgerd.settlement.calls.partner_terms import ReportedPrice
 from ledgerd.settlement.messages.claims import CALLS_BYTES_MAX, CallSide, DisputedCall, split_for_messages
-from ledgerd.settlement.messages.comments import Comment
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day
 from tests.ledgerd.settlement.live_days import Carrier, follow
 

@@ -16,9 +16,18 @@ from ledger.codec import Wire, decode, encode
 from ledger.crypto import hmac_sha256
 from ledger.errors import ConfigError, FieldError
 from ledger.state.agreements import LETTER_BYTES_MAX, EncryptedMessage
+from ledgerd.billing.formats.account_parts import clean_actor
+from ledgerd.billing.formats.price_lists import (
+    ConditionalPriceRow,
+    PriceConditions,
+    PriceRow,
+    conditions_for_terms,
+    conditions_from_terms,
+    price_list_digest,
+    price_rows_for_terms,
+)
 from ledgerd.rating.decks.price_conditions import PriceListConditions
 from ledgerd.rating.decks.price_list import load_price_list
-from ledgerd.settlement.messages.account_messages import clean_actor
 from ledgerd.settlement.messages.agreement_terms import Terms, terms_digest
 from ledgerd.settlement.messages.encrypted_messages import (
     MessageContents,
@@ -33,15 +42,6 @@ from ledgerd.settlement.messages.encrypted_messages import (
     split_price_list,
 )
 from ledgerd.settlement.messages.partner_messages import SignedStep
-from ledgerd.settlement.messages.terms import (
-    ConditionalPriceRow,
-    PriceConditions,
-    PriceRow,
-    conditions_for_terms,
-    conditions_from_terms,
-    price_list_digest,
-    price_rows_for_terms,
-)
 from tests.ledger.ledger_samples import CHAIN_ID, values_of
 from tests.ledgerd.settlement.messages.kit import ALBA, BORA, CIMA, OFFERED, SALT
 

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.formats.price_lists import ConditionalPriceRow, PriceRow
 from ledgerd.settlement.messages.rate_notices import RateNotice, apply_notice
-from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceRow
 
 SENT_MS = 10 * DAY_MS
 NUMBERS = ("4", "44", "447", "4479", "49", "5")

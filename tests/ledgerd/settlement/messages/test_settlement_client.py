@@ -15,12 +15,12 @@ from ledger.readable_json import to_readable
 from ledger.state.agreements import EncryptedMessage, offer_digest
 from ledger.state_entries import DisputeRules, MailboxEntry, MemberEntry, OverdueOutcome, ProtocolEntry
 from ledger.transaction import Kind, make_transaction
+from ledgerd.billing.formats.price_lists import ConditionalPriceRow, PriceConditions
 from ledgerd.remote import ApiFault
 from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter
 from ledgerd.settlement.messages.agreement_terms import Rounding, Terms
 from ledgerd.settlement.messages.encrypted_messages import decrypt_message, recover_message_key
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceConditions
 
 CHAIN_ID = b"\x11" * 32
 BOX = PrivateKey.from_seed(b"mailbox bora")

@@ -18,8 +18,9 @@ from prometheus_client.exposition import generate_latest
 from structlog.testing import capture_logs
 
 from ledger.errors import ConfigError
+from ledgerd.billing.service.metrics import ServiceStatus, SettlementMetrics, serve_metrics
+from ledgerd.billing.sums.overview import DailyDifference
 from ledgerd.config.options import Address
-from ledgerd.settlement.calls.overview import DailyDifference
 from ledgerd.settlement.service import alerts as settle_alerts
 from ledgerd.settlement.service.alerts import (
     AlertSender,
@@ -28,7 +29,6 @@ from ledgerd.settlement.service.alerts import (
     read_webhook,
     send_difference_alerts,
 )
-from ledgerd.settlement.service.metrics import ServiceStatus, SettlementMetrics, serve_metrics
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.cluster_kit import wait_until
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day

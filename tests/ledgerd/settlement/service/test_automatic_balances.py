@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 from ledgerd.rating.periods import Calendar, format_period
 from ledgerd.settlement.service.alerts import AlertSender
 from ledgerd.settlement.service.automatic_balances import RECORDS_DELAY_MS, AutomaticBalances, due_periods
-from tests.ledgerd.settlement.accounts.steps import account, review
+from tests.ledgerd.billing.accounts.steps import account, review
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck
 
 FIRST = (FIRST_DAY + 33) % 2

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import cast
 
+from ledgerd.billing.sums.difference_totals import read_balances_by_partner
 from ledgerd.settlement.agreements.terms_reader import find_reported_prices
-from ledgerd.settlement.calls.difference_totals import read_balances_by_partner
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedMessage
 from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.settlement_client import SettlementClient

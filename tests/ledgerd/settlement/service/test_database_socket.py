@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.errors import StoreError
+from ledgerd.billing.legs import call_database
 from ledgerd.runtime.control_socket import SOCKET_NAME
-from ledgerd.settlement.calls import call_database
 from ledgerd.settlement.service import database_socket
 from ledgerd.settlement.service.database_socket import DatabaseRequest, open_database, request_database, serve_socket
 from tests.ledgerd.rating.days import make_day

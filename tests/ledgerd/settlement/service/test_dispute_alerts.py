@@ -12,6 +12,7 @@ from structlog.testing import capture_logs
 
 from ledger.state_entries import DisputeStage, OverdueOutcome
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.service.metrics import ServiceStatus
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.alerts import AlertSender
 from ledgerd.settlement.service.dispute_alerts import (
@@ -24,7 +25,6 @@ from ledgerd.settlement.service.dispute_alerts import (
     send_dispute_alerts,
     unsent_reminders,
 )
-from ledgerd.settlement.service.metrics import ServiceStatus
 from tests.ledgerd.settlement.history.dispute_samples import (
     CLAIM,
     COUNTERED,

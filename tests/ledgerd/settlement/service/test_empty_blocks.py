@@ -8,7 +8,7 @@ import pytest
 
 from ledgerd.programs import settlement_service
 from ledgerd.settlement.service.alerts import AlertSender
-from tests.ledgerd.settlement.accounts import steps
+from tests.ledgerd.billing.accounts import steps
 from tests.ledgerd.settlement.carriers_kit import WAIT_MS, Carriers, Cdr, at, deck
 
 

@@ -4,7 +4,7 @@ from contextlib import closing
 
 from structlog.testing import capture_logs
 
-from tests.ledgerd.settlement.accounts.kit import start_with
+from tests.ledgerd.billing.accounts.kit import start_with
 from tests.ledgerd.settlement.carriers_kit import Carriers, Cdr, at
 
 

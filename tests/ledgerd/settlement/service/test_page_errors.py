@@ -8,9 +8,9 @@ import pytest
 from ledger.errors import ConfigError
 from ledger.texts import Command, Setting, Text
 from ledgerd.api.settlement.endpoints import _to_api_error
+from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.http.errors import problem_of
 from ledgerd.settlement.agreements.proposal import draft_offer
-from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.service.page_errors import body_fields, make_error_details
 from ledgerd.settlement.service.page_requests import OfferRequest, RequestErrorDetails, Upload, WebPageRequest
 from ledgerd.settlement.service.page_signing import uploaded_file

@@ -1,0 +1,1 @@
+"""Withdraws, corrects, reassigns and reroutes our own records."""

@@ -1,0 +1,1 @@
+"""The formats of statements, corrections and price lists, which every account shares."""

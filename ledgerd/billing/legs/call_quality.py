@@ -1,0 +1,109 @@
+"""Sums up the voice quality of calls by partner, trunk and destination, from our own records.
+
+Source: docs/operate/settlement-service.md, "In the browser".
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+from itertools import groupby
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
+
+import msgspec
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.billing.legs.bulk_insert import json_rows
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.cdr.platforms.quality.heard_audio import AudioFault
+from ledgerd.rating.periods import Days, format_period
+from ledgerd.schemas.types import choices
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+POOR_MILLI: Final = 3_600
+"""Calls with a lower MOS x 1000 count as poor: many users are dissatisfied (ITU-T G.107, Annex B)."""
+GROUPS_MAX: Final = 10
+"""Number of partners, of trunks and of destinations that are shown, those with the most rated calls."""
+_COLUMNS: Final = {"day": "BIGINT"} | dict.fromkeys(("partner", "trunk", "destination", "scale"), "VARCHAR")
+_COLUMNS.update(dict.fromkeys(("calls", "mos_milli", "poor"), "BIGINT"))
+
+
+class DayQuality(msgspec.Struct, frozen=True):
+    """The mean voice quality of a day's calls that have a MOS."""
+
+    day: str
+    calls: int
+    mos_milli: int
+    """Mean MOS x 1000, rounded down."""
+
+
+class CallQuality(msgspec.Struct, frozen=True):
+    """The voice quality of calls with a partner, over a trunk or to a destination, on one MOS scale."""
+
+    by: Annotated[str, choices("partner", "trunk", "destination")]
+    partner: str
+    name: str
+    scale: str
+    """Method, kind and band of the MOS, such as ``g107,cq,narrowband``."""
+    calls: int
+    mos_milli: int
+    poor: int
+    """Calls with a MOS below 3.6."""
+    days: list[DayQuality]
+    one_way: int
+    """Calls in which one side heard nothing. This and ``dead_air`` are only detected in captures and by HEP."""
+    dead_air: int
+    """Other calls whose audio stopped for several seconds."""
+
+
+class Score(NamedTuple):
+    """The MOS of one of our records, with what it is summed by."""
+
+    start_ms: int
+    partner: str
+    trunk: str | None
+    destination: str | None
+    scale: str
+    mos_milli: int
+
+
+def add_quality(db: DuckDBPyConnection, records: Iterable[Score]) -> None:
+    """Add the MOS of our own new records to the sums in the table ``quality``."""
+    scores = defaultdict[tuple[int, str, str, str, str], list[int]](list)
+    for score in records:
+        key = score.start_ms // DAY_MS, score.partner, score.trunk or "", score.destination or "", score.scale
+        scores[key].append(score.mos_milli)
+    if not scores:
+        return
+    rows = [(*key, len(each), sum(each), sum(mos < POOR_MILLI for mos in each)) for key, each in scores.items()]
+    with json_rows(_COLUMNS, [dict(zip(_COLUMNS, row, strict=True)) for row in rows]) as source:
+        db.execute(f"""INSERT INTO book.quality FROM {source} ON CONFLICT DO UPDATE
+            SET calls = calls + excluded.calls, mos_milli = mos_milli + excluded.mos_milli,
+                poor = poor + excluded.poor""")
+
+
+def read_call_quality(tables: DatabaseReader, days: Days, partner: str = "") -> list[CallQuality]:
+    """Return the voice quality of a period by partner, by trunk and by destination, the most calls first."""
+    return [
+        one for by in ("partner", "trunk", "destination") for one in _read_quality_by_column(tables, days, partner, by)
+    ]
+
+
+def _read_quality_by_column(tables: DatabaseReader, days: Days, partner: str, by: str) -> list[CallQuality]:
+    """Return the voice quality of a period for each value of a column. by: such as ``trunk``."""
+    rows = tables.fetch_rows(
+        f"""SELECT partner, {by} AS name, split_part(scale, ';', 1) AS own_scale, day, sum(calls), sum(mos_milli),
+                sum(poor), sum(calls * ends_with(scale, ?)::INTEGER), sum(calls * ends_with(scale, ?)::INTEGER)
+            FROM book.quality WHERE day BETWEEN ? AND ? AND (? = '' OR partner = ?) AND {by} <> ''
+            GROUP BY partner, name, own_scale, day ORDER BY partner, name, own_scale, day""",
+        [AudioFault.ONE_WAY.value, AudioFault.DEAD_AIR.value, *days, partner, partner],
+    )
+    found = []
+    for (who, name, scale), each in groupby(rows, key=lambda row: row[:3]):
+        sums = [tuple(map(int, row[3:])) for row in each]
+        calls, mos, poor, one_way, dead_air = (sum(row[at] for row in sums) for at in range(1, 6))
+        daily = [DayQuality(format_period((day, day)), count, total // count) for day, count, total, *_ in sums]
+        found.append(CallQuality(by, who, name, scale, calls, mos // calls, poor, daily, one_way, dead_air))
+    return sorted(found, key=lambda one: (-one.calls, one.partner, one.name))[:GROUPS_MAX]

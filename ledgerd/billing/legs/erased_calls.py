@@ -1,0 +1,80 @@
+"""Keeps the digits that price a call when its number is erased, so that a rebuilt database has the same price.
+
+They are the digits that the call's leg has anyway. Each erasure adds an encrypted file to the accounts that it affects.
+
+Source: docs/settle/own-statements.md, "Erased numbers".
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections import defaultdict
+from collections.abc import Collection
+from typing import Final
+
+import msgspec
+
+from ledger.errors import StoreError
+from ledgerd.billing.journal.own_accounts import OwnAccounts
+from ledgerd.billing.journal.own_journal import OwnJournal
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.legs.called_numbers import ASSUMED_MARK
+from ledgerd.billing.legs.leg import PortedNumber
+from ledgerd.billing.legs.rereading import KnownNumber
+from ledgerd.runtime.logs import get_log
+
+FILE_PREFIX: Final = "erased-calls-"
+# The name of a trunk may be personal, and is omitted.
+_CALLS: Final = f"""SELECT partner, record_ours, prefix, direction,
+        CASE WHEN trunk LIKE '{ASSUMED_MARK}%' THEN '{ASSUMED_MARK}' ELSE '' END, transit_key, coalesce(product, '')
+    FROM book.call_row WHERE record_ours IN (SELECT unnest(string_split(?, ' '))) AND prefix IS NOT NULL"""
+_PORTED: Final = (
+    "SELECT partner, place, dialled, lrn FROM book.ported WHERE place IN (SELECT unnest(string_split(?, ' ')))"
+)
+
+
+class KeptNumber(msgspec.Struct, frozen=True, array_like=True):
+    """What a leg had of its numbers before they were erased."""
+
+    known: KnownNumber
+    ported: PortedNumber | None
+
+
+def keep_numbers(
+    accounts: OwnAccounts, tables: DatabaseReader, *, as_callee: Collection[str], as_caller: Collection[str]
+) -> None:
+    """Store the digits of the calls that are about to be erased. Raises LedgerError.
+
+    Args:
+        accounts: those of the chain.
+        tables: its database.
+        as_callee: the places of the records whose called number is erased.
+        as_caller: those of the person's other records, which lose only their LRN.
+    """
+    import duckdb
+
+    try:
+        has_ported = tables.fetch_rows("SELECT 1 FROM duckdb_tables() WHERE table_name = 'ported'")
+        rows = tables.fetch_rows(_PORTED, [" ".join([*as_callee, *as_caller])]) if has_ported else []
+        ported = {(partner, place): PortedNumber(*number) for partner, place, *number in rows}
+        rows = tables.fetch_rows(_CALLS, [" ".join([*as_callee, *(place for _, place in ported)])])
+    except duckdb.Error as error:
+        raise StoreError(f"cannot read the settlement database: {str(error).splitlines()[0]}") from None
+    by_partner = defaultdict[str, dict[str, KeptNumber]](dict)
+    for partner, place, *known in rows:
+        by_partner[partner][place] = KeptNumber(KnownNumber(*known), ported.get((partner, place)))
+    for partner, kept in by_partner.items():
+        if (account := accounts.find(partner)) is not None:
+            account.journal.write_file(FILE_PREFIX + secrets.token_hex(8), msgspec.msgpack.encode(kept))
+
+
+def read_kept_numbers(journal: OwnJournal | None) -> dict[str, KeptNumber]:
+    """Return what all erasures have kept in an account, by record. The calls in a damaged file stay without a price."""
+    kept: dict[str, KeptNumber] = {}
+    for file in sorted(journal.path.glob(FILE_PREFIX + "?" * 16)) if journal is not None else ():
+        assert journal is not None
+        try:
+            kept |= msgspec.msgpack.decode(journal.read_file(file.name), type=dict[str, KeptNumber])
+        except StoreError as error:
+            get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
+    return kept

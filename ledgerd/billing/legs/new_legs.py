@@ -1,0 +1,110 @@
+"""Prices the records of the carrier's chain while their batch is committed, and finds their legs once they are final.
+
+Legs that were priced by other terms than the present ones are not used, but rebuilt from the chain and the vault.
+
+Source: docs/adr/0061.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from hashlib import sha256
+from typing import NamedTuple
+
+from ledger.block import BodyItem, SealedHeader
+from ledger.codec import decode
+from ledger.genesis import Genesis
+from ledger.partner_references import ReferenceSecret
+from ledger.state.transition import block_time_ms
+from ledgerd.agent.building.build_results import BuiltRecord
+from ledgerd.agent.delivery.outbox import SignedTransaction
+from ledgerd.audit.chain.raw_blocks import RawBlock
+from ledgerd.billing.journal.own_journal import Move
+from ledgerd.billing.legs.batches import Batch, PendingBatches
+from ledgerd.billing.legs.leg import Leg
+from ledgerd.billing.legs.making import LegMaker
+from ledgerd.billing.legs.new_records import NewRecordReader
+from ledgerd.billing.terms.agreed_terms import AgreedTerms
+from ledgerd.billing.terms.partner_terms import PartnerTerms
+from ledgerd.cdr.partner_references import PartnerReferences
+from ledgerd.vault.vault import Vault
+
+
+class BlockLegs(NamedTuple):
+    """A final block all of whose transactions have their legs."""
+
+    height: int
+    time_ms: int
+    batch: Batch
+    tx_ids: list[bytes]
+
+
+class _Pricing(NamedTuple):
+    """The terms by which new records are priced."""
+
+    version: bytes
+    maker: LegMaker
+    reader: NewRecordReader
+
+
+class NewLegs:
+    """Connects the agent of the carrier's chain, which calls ``price``, with its accounts, which call the others."""
+
+    def __init__(self, vault: Vault, genesis: Genesis) -> None:
+        self._batches, self._genesis = PendingBatches(vault), genesis
+        self._pricing: _Pricing | None = None
+
+    def set_terms(self, maker: LegMaker, agreed: AgreedTerms, links: Sequence[ReferenceSecret]) -> None:
+        """Price further batches by these terms, unless some are missing."""
+        if agreed.problems or not links:
+            self._pricing = None
+            return
+        self._pricing = _Pricing(_version_of(agreed), maker, NewRecordReader(maker, links, agreed.starts(links)))
+
+    def price(
+        self, linking: PartnerReferences, records: Sequence[BuiltRecord], transactions: Sequence[SignedTransaction]
+    ) -> Callable[[sqlite3.Connection], None]:
+        """Price new records; return the function that adds their legs to their commit."""
+        pricing, sealed = self._pricing, dict[bytes, bytes]()
+        by_key = {record.entry.record_key: record for record in records}
+        described = pricing and pricing.reader.describe(linking, by_key, transactions)
+        if pricing is not None and described and not pricing.maker.price(described.calls):
+            for tx_id, batch in described.by_transaction.items():
+                sealed[tx_id] = self._batches.seal(tx_id, pricing.version, batch)
+        return partial(self._batches.save, sealed=sealed)
+
+    def find(self, block: RawBlock, moves: Mapping[str, Move]) -> BlockLegs | None:
+        """Return the legs of a final block; None if its records have to be read. Raises LedgerError."""
+        items, pricing = decode(block.body, list[BodyItem]), self._pricing
+        if pricing is None or not items or any(item.void_bitmap for item in items):
+            return None
+        whole = Batch([], [])
+        for item in items:
+            if (batch := self._batches.find(item.tx_id, pricing.version)) is None:
+                return None
+            whole.legs += batch.legs
+            whole.left_out += batch.left_out
+        heights = {partner: block.height + move.height for partner, move in moves.items()}
+        for leg in whole.legs:
+            leg.height = heights.get(leg.partner, block.height)
+        time_ms = block_time_ms(self._genesis, decode(block.sealed, SealedHeader).header.slot)
+        return BlockLegs(block.height, time_ms, whole, [item.tx_id for item in items])
+
+    def complete(self, tx_ids: set[bytes]) -> None:
+        """Delete the legs of transactions that the accounts have. Raises StoreError."""
+        self._batches.delete(tx_ids)
+
+
+def _version_of(agreed: AgreedTerms) -> bytes:
+    """Return a value that changes with anything that can change a leg."""
+    accounts = [
+        (each.partner, each.agreement, [change.key for change in each.changes], _steps_of(each))
+        for each in agreed.terms
+    ]
+    return sha256(repr((Leg.__struct_fields__, accounts)).encode()).digest()
+
+
+def _steps_of(terms: PartnerTerms) -> int:
+    return 0 if terms.schedule is None else len(terms.schedule.steps)

@@ -1,0 +1,117 @@
+"""Writes a statement as a PDF, and as a CSV file of every call from which its total can be recomputed.
+
+Source: docs/operate/settlement-service.md, "Documents".
+"""
+
+from __future__ import annotations
+
+import csv
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from decimal import Decimal
+from pathlib import Path
+from typing import Final, NamedTuple, TextIO
+
+from ledgerd.billing.accounts.views import BilledCalls, Payment, PostedCall, StatementReview
+from ledgerd.billing.statements.account_log import AccountLog
+from ledgerd.billing.statements.balance_pdf import render_balance_pdf
+from ledgerd.billing.statements.issuer_keys import issuer_chain_id
+from ledgerd.billing.statements.statement_rows import (
+    SignedRow,
+    signed_amount,
+)
+from ledgerd.tables.workbooks import escape_formula
+
+CSV_COLUMNS: Final = (
+    *("kind", "start_utc", "description", "charged_by", "outcome", "seconds", "price", "amount", "currency"),
+    *("seconds_ours", "seconds_theirs", "price_ours", "price_theirs", "record_ours", "record_theirs", "period"),
+)
+_NO_PARTNER_RECORD: Final = dict.fromkeys(("outcome", "seconds_theirs", "price_theirs", "record_theirs"), "")
+
+
+def render_statement_pdf(
+    log: AccountLog,
+    review: StatementReview,
+    signatures: Sequence[SignedRow],
+    names: Mapping[str, str],
+    *,
+    fonts: Sequence[Path] = (),
+) -> bytes:
+    """Return the PDF of a statement. names: name, address and account by member; by default the names on the chain."""
+    journal = log.journal_of(review.partner)
+    if journal is not None and journal.listing.title:
+        names = {review.partner: journal.listing.title, **names}
+    both = {member: names.get(member, member) for member in (log.member_id, review.partner)}
+    chain_id = issuer_chain_id(journal, log.signer.chain_id)
+    return render_balance_pdf(review, signatures, both, chain_id=chain_id, user_fonts=fonts)
+
+
+class _Charges(NamedTuple):
+    """The calls of one period in one direction."""
+
+    period: str
+    charged_by: str
+    currency: str
+
+    def row(self, kind: str, text: str, amount: Decimal) -> dict[str, object]:
+        names = {"description": escape_formula(text), "charged_by": escape_formula(self.charged_by)}
+        return {"kind": kind, **names, "amount": amount, "currency": self.currency, "period": self.period}
+
+
+def write_calls_csv(file: TextIO, review: StatementReview, calls: Iterable[PostedCall | BilledCalls]) -> None:
+    """Write a row for each call and adjustment of a statement. In each currency, ``amount`` adds up to the total."""
+    writer = csv.DictWriter(file, CSV_COLUMNS)
+    writer.writeheader()
+    writer.writerows(_csv_rows(review, calls))
+
+
+def _csv_rows(review: StatementReview, calls: Iterable[PostedCall | BilledCalls]) -> Iterator[dict[str, object]]:
+    payments = {payment.currency: payment for payment in review.payments}
+    remaining = defaultdict[_Charges, Decimal](Decimal)
+    adjustments = Counter[_Charges]()
+    for call in calls:
+        key = _Charges(call.adjusted_period or review.period, call.charged_by, call.currency)
+        payment, amount = payments.get(call.currency), Decimal(0)
+        if isinstance(call, BilledCalls):
+            amount -= signed_amount(call.amount, call.charged_by, payments[call.currency])
+            row = key.row("billed", f"Billed on the statement for {call.statement_period}", amount)
+            yield row | {"seconds": call.seconds, "price": call.amount}
+        else:
+            if not call.is_late and call.price is not None and payment is not None:
+                amount = signed_amount(call.price, call.charged_by, payment)
+            yield _call_row(call, key, amount) | (_NO_PARTNER_RECORD if review.is_own_records else {})
+        remaining[key] -= amount
+    for line in review.lines:
+        key = _Charges(line.period, line.charged_by, line.currency)
+        amount = signed_amount(line.amount, line.charged_by, payments[line.currency])
+        if line.causes == ["calls"] and line.period == review.period:
+            remaining[key] += amount
+        elif not line.reference and line.period != review.period and key in remaining:
+            remaining[key] += amount
+            adjustments[key] += 1
+            yield key.row("subtotal", line.text, Decimal(0)) | {"price": line.amount}
+        else:
+            yield key.row("adjustment", line.text, amount)
+    for key, amount in sorted(remaining.items()):
+        if abs(amount) > _rounding_max(payments.get(key.currency), adjustments[key]):
+            text = "Difference between the statement and the calls above, as currently recorded and priced"
+            yield key.row("difference", text, amount)
+        elif amount:
+            yield key.row("rounding", "Rounding of the total", amount)
+
+
+def _rounding_max(payment: Payment | None, adjustments: int) -> Decimal:
+    """Return how much rounding can change a total. Each adjustment may be rounded either way."""
+    if payment is None:
+        return Decimal(0)
+    places = len(payment.amount.partition(".")[2])
+    return (Decimal("0.5") + adjustments).scaleb(-places)
+
+
+def _call_row(call: PostedCall, key: _Charges, amount: Decimal) -> dict[str, object]:
+    priced = "adjusted call" if call.adjusted_period else "call"
+    kind = "late call" if call.is_late else "unpriced call" if call.price is None else priced
+    row = {name: value for name, value in call._asdict().items() if name in CSV_COLUMNS}
+    row["start_utc"] = f"{datetime.fromtimestamp(call.start_ms // 1000, UTC):%Y-%m-%d %H:%M:%S}"
+    return row | key.row(kind, call.destination, amount)

@@ -1,0 +1,1 @@
+"""Collects an account's books; builds, reviews and signs statements, and writes their files."""

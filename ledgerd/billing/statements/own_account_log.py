@@ -1,0 +1,103 @@
+"""The accounts with partners that do not run ledgerd. Their steps are in journals, which the log of the books names.
+
+Source: docs/settle/own-records.md.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+from pathlib import Path
+
+from ledger.errors import LedgerError
+from ledger.partner_references import ReferenceSecret
+from ledgerd.billing.formats.account_parts import Correction
+from ledgerd.billing.journal.own_accounts import OwnAccounts
+from ledgerd.billing.journal.own_journal import JournalEntry, OwnJournal
+from ledgerd.billing.journal.own_steps import ID_BYTES, RecordedCorrection
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.legs.partner_records import ChainEvent
+from ledgerd.billing.statements.account_log import AccountLog
+from ledgerd.billing.statements.account_state import AccountState
+from ledgerd.billing.statements.own_state import OwnAccountState
+from ledgerd.billing.statements.statement_history import ClosingHistory, StatementHistory
+from ledgerd.billing.terms.agreed_terms import AgreedTerms
+from ledgerd.billing.terms.correction_history import CorrectionHistory
+from ledgerd.billing.terms.own_account_terms import read_own_corrections, read_own_terms
+from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.runtime.clock import now_ms
+
+
+class OwnAccountLog(AccountLog):
+    """The own accounts in a settlement folder. The chain has only the records of their calls."""
+
+    def __init__(
+        self, signer: TransactionSubmitter, submit_signer: TransactionSubmitter, folder: Path, member_secret: bytes
+    ) -> None:
+        super().__init__(signer, submit_signer, folder, member_secret)
+        self.accounts = OwnAccounts(folder, member_secret, self.member_id)
+
+    def partners(self) -> set[str]:
+        """Return the partners that have an account."""
+        return set(self.accounts.read())
+
+    def check_member(self, partner: str) -> None:
+        """Raise ConfigError unless a partner has an account."""
+        self.accounts.of(partner)
+
+    def find_damage(self, partner: str) -> LedgerError | None:
+        """Return why the journal or the rates of an account cannot be read; None if they can."""
+        return self.accounts.find_damage(partner)
+
+    def read_terms(self, links: Sequence[ReferenceSecret], events: Sequence[ChainEvent] = ()) -> AgreedTerms:  # noqa: ARG002
+        """Return the terms whose link keys are in ``links``."""
+        return read_own_terms(self.accounts, links)
+
+    def refresh_terms(self, events: Sequence[ChainEvent]) -> tuple[list[ReferenceSecret], AgreedTerms]:  # noqa: ARG002
+        """Complete interrupted steps; return all link keys, and their terms."""
+        for partner, account in self.accounts.read().items():
+            if self.find_damage(partner) is None:
+                account.schedule.publish()
+                account.journal.enter_in_log()
+        links = self.key_store.read_reference_keys()
+        agreed = self.read_terms(links)
+        # Terms that a command stored between the two reads seem to lack their keys.
+        while agreed.problems and (current := self.key_store.read_reference_keys()) != links:
+            links, agreed = current, self.read_terms(current)
+        return links, agreed
+
+    def read_statements(self, partner: str, events: Sequence[ChainEvent] = ()) -> StatementHistory:  # noqa: ARG002
+        """Return an account's closed periods."""
+        return ClosingHistory(self.member_id, self.journal_of(partner))
+
+    def read_corrections(self, partner: str) -> CorrectionHistory:
+        """Return an account's corrections."""
+        return read_own_corrections(self.accounts.of(partner))
+
+    def add_corrections(self, partner: str, corrections: Sequence[Correction]) -> list[bytes]:
+        """Add corrections to an account's journal in one step, and return their IDs."""
+        if not corrections:
+            return []
+        journal = self.journal_of(partner)
+        recorded = [RecordedCorrection(secrets.token_bytes(ID_BYTES), correction) for correction in corrections]
+        with journal.changing():
+            height = journal.next_height(self.read_final_height())
+            journal.append(JournalEntry(now_ms(), height, corrections=recorded, actor=corrections[0].actor))
+        return [each.id for each in recorded]
+
+    def open_state(self, tables: DatabaseReader, partner: str, final_height: int) -> AccountState:
+        """Return an account with its present steps, and the calls of a snapshot."""
+        return OwnAccountState(self, self.accounts.of(partner), tables, final_height)
+
+    def changing(self, partner: str) -> AbstractContextManager[None]:
+        """Return the lock of an account's journal."""
+        return self.journal_of(partner).changing()
+
+    def revisions(self) -> dict[str, int]:
+        """Return the number of steps of each account."""
+        return self.accounts.revisions()
+
+    def journal_of(self, partner: str) -> OwnJournal:
+        """Return the journal of an account."""
+        return self.accounts.of(partner).journal

@@ -1,0 +1,108 @@
+"""An own account at one moment. Its steps are in its journal, and one signature closes a period.
+
+Source: docs/settle/own-records.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from ledger.errors import ConfigError, StoreDamaged
+from ledgerd.billing.accounts.posting import Draft
+from ledgerd.billing.accounts.views import Account, Gap, Obstacle
+from ledgerd.billing.formats.account_parts import StatementDetails, clean_actor
+from ledgerd.billing.formats.comments import normalize_comment
+from ledgerd.billing.formats.statement import StatementWithSecret, statement_digest
+from ledgerd.billing.journal.own_accounts import OwnAccount
+from ledgerd.billing.journal.own_journal import JournalEntry
+from ledgerd.billing.journal.own_steps import Closing
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.member_client import MemberClient
+from ledgerd.billing.statements.account_doubts import find_assumed_directions, find_missing_lrns
+from ledgerd.billing.statements.account_state import AccountState, first_day_after_deletion
+from ledgerd.billing.statements.closed_files import store_closed_files
+from ledgerd.billing.statements.statement_history import ClosingHistory
+from ledgerd.billing.terms.own_account_terms import read_account_terms, read_own_corrections
+from ledgerd.rating.periods import Days
+from ledgerd.runtime.clock import now_ms
+
+
+class OwnAccountState(AccountState):
+    """The account with a partner that does not run ledgerd."""
+
+    def __init__(self, client: MemberClient, account: OwnAccount, tables: DatabaseReader, final_height: int) -> None:
+        """Raises LedgerError."""
+        self._journal, history = account.journal, ClosingHistory(account.own, account.journal)
+        self._schedule, self._corrections = account.schedule.read(), read_own_corrections(account)
+        self._links = [link for link in client.key_store.read_reference_keys() if link.member_id == account.partner]
+        self._first_day = min((version.terms.first_day for version in account.journal.terms), default=0)
+        terms, _ = read_account_terms(account, self._links)
+        super().__init__(client, account.partner, terms, history)
+        self._use_calls(tables, final_height)
+
+    def _use_calls(self, tables: DatabaseReader, final_height: int) -> None:
+        super()._use_calls(tables, final_height)
+        self.height = self._journal.account_height(self.height)
+
+    def _keys_deleted_before(self) -> int:
+        return first_day_after_deletion(self._links, self._first_day)
+
+    @property
+    def has_iso_totals(self) -> bool:
+        """Always true, because no partner's release has to support them."""
+        return True
+
+    def find_timing_obstacles(self, days: Days) -> Iterator[Obstacle]:
+        """Yield the reasons why the calls of a period are not all known, or not all priced by the latest steps."""
+        yield from super().find_timing_obstacles(days)
+        if self.is_synced and any(change.height > self.height for terms in self.terms for change in terms.changes):
+            text = "the latest change of rates or calls takes effect with the next block"
+            yield Obstacle("unread", text, "Retry in a minute")
+
+    def find_damage(self) -> Iterator[Obstacle]:
+        """Yield an obstacle if the journal, the rates or the log of the books are damaged."""
+        try:
+            self._journal.verify_with_log()
+        except StoreDamaged as error:
+            yield Obstacle("damaged", error.what, "Run the doctor to find the file, and restore it from a backup")
+
+    def find_doubts(self, days: Days | None = None) -> Iterator[Gap]:
+        """Yield why the amount of an open period is in doubt; with None, why any amount of the account is."""
+        yield from find_assumed_directions(self, days)
+        open_days = max(self.books.closed_by, default=0) + 1, self.calendar.day_of(now_ms())
+        yield from find_missing_lrns(self, self._schedule, days or open_days)
+
+    def check_signable(self, days: Days, draft: Draft, *, is_overridden: bool) -> None:  # noqa: ARG002
+        """Raise LedgerError if the partner was removed, or the books are damaged."""
+        if self._journal.listing.standing == "removed":
+            raise ConfigError("this partner has been removed", actual=self.partner, hint="Add it again")
+        self._journal.check_for_closing()
+
+    def sign(
+        self, stated: StatementWithSecret, details: StatementDetails, actor: str, overrides: Sequence[str]
+    ) -> None:
+        """Store the files of a statement, and then close its period in one step. Raises LedgerError."""
+        closing = Closing(
+            digest=statement_digest(stated.statement),
+            statement=stated.statement,
+            secret=stated.secret,
+            details=details,
+            actor=clean_actor(actor),
+            time_ms=now_ms(),
+            overrides=list(map(normalize_comment, overrides)),
+        )
+        with self._journal.changing():
+            height = self._journal.next_height(self._client.read_final_height())
+            store_closed_files(self._journal, self._schedule, self, closing)
+            self._journal.append(JournalEntry(now_ms(), height, closing=closing, actor=closing.actor))
+
+    def describe(self, common: Account) -> Account:
+        """Return the account with its corrections and its payment terms."""
+        return replace(
+            common,
+            corrections=self._corrections.describe(),
+            is_own_records=True,
+            payment_days=self._journal.payment_days,
+        )

@@ -1,0 +1,150 @@
+"""Writes the statement and the differences of a period as an Excel workbook, with real dates and numbers.
+
+Source: docs/operate/settlement-service.md, "In the browser".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
+from decimal import Decimal
+from io import BytesIO
+from typing import Any, Final
+
+from ledgerd.billing.accounts.lines import count_calls
+from ledgerd.billing.accounts.views import DOUBT_KINDS, StatementReview
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.statements.statement_rows import (
+    SignedRow,
+    comparison_texts,
+    describe_payments,
+    describe_state,
+    line_rows,
+    minutes_of,
+)
+from ledgerd.billing.sums.billing_totals import line_amounts, read_destination_lines
+from ledgerd.billing.sums.difference_totals import PeriodBalance, read_balances_by_partner
+from ledgerd.billing.sums.overview import CallQuery, read_differences
+from ledgerd.rating.periods import Days
+from ledgerd.rating.schedule.rates import INCOMING
+from ledgerd.tables.workbooks import TEXT_STAYS_TEXT, write_sheet
+
+CALLS_MAX: Final = 100_000
+"""Number of calls in the workbook, those with the largest differences. More would make it slow to open."""
+UNKNOWN: Final = "unknown"
+LINES: Final = ("partner", "period", "state", "line", "charged_by", "calls", "minutes", "amount", "currency")
+SIGNATURES: Final = ("partner", "time_utc", "member", "signed_by", "step", "amount", "overrides", "digest")
+SignedStatement = tuple[StatementReview, Sequence[SignedRow]]
+BALANCE: Final = ("partner", "currency", "", "by your records", "by the partner's", "difference")
+STATEMENT: Final = (
+    *("partner", "direction", "destination", "calls_ours", "calls_theirs", "seconds_ours", "seconds_theirs"),
+    *("amount_ours", "amount_theirs", "currency"),
+)
+CALLS: Final = (
+    *("start", "partner", "outcome", "why", "direction", "destination", "prefix", "trunk", "seconds_ours"),
+    *("seconds_theirs", "price_ours", "price_theirs", "difference", "currency", "record_ours", "record_theirs"),
+)
+
+
+def render_period_workbook(
+    tables: DatabaseReader, days: Days, partner: str = "", statements: Sequence[SignedStatement] = ()
+) -> bytes:
+    """Return a workbook with the statements, charges and differing calls of a period. partner: empty for all."""
+    import xlsxwriter
+
+    balances, file = read_balances_by_partner(tables, days, partner), BytesIO()
+    is_own_records = any(review.is_own_records for review, _ in statements)
+    with xlsxwriter.Workbook(file, {**TEXT_STAYS_TEXT, "remove_timezone": True, "in_memory": True}) as book:
+        if statements:
+            write_sheet(book, "Amount to pay", LINES, (row for review, _ in statements for row in _line_rows(review)))
+            book.worksheets()[0].set_column(3, 3, 50)
+            write_sheet(book, "Signatures", SIGNATURES, _signature_rows(statements))
+        partners = sorted({balance.partner for balance in balances})
+        balance_rows = (row for balance in balances for row in _balance_rows(balance))
+        statement_rows = (row for name in partners for row in _statement_rows(tables, name, days))
+        calls = read_differences(tables, days, partner, CallQuery(order="largest", most=CALLS_MAX))
+        for title, columns, rows in (
+            ("Balance", BALANCE, balance_rows),
+            ("Statement", STATEMENT, statement_rows),
+            ("Differences", CALLS, map(_call_row, calls.differences)),
+        ):
+            write_sheet(book, title, columns, _without_partner_cells(columns, rows) if is_own_records else rows)
+    return file.getvalue()
+
+
+def _without_partner_cells(columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> Iterable[Sequence[Any]]:
+    """Yield rows with nothing in the columns that require the partner's records."""
+    omitted = {name for name in columns if name.endswith("_theirs")} | {"by the partner's", "difference"}
+    for row in rows:
+        yield [None if name in omitted else cell for name, cell in zip(columns, row, strict=False)]
+
+
+def _line_rows(review: StatementReview) -> Iterable[Sequence[Any]]:
+    """Yield the rows that the PDF of a statement has: its lines, the total in each currency, and the gaps."""
+    names = review.partner, review.period, describe_state(review)
+    for payment in review.payments:
+        for line, amount in line_rows(review, payment):
+            yield *names, line.text, line.charged_by, line.calls, float(minutes_of(line.seconds)), amount, line.currency
+        yield (
+            *names,
+            f"Total: {describe_payments([payment])}",
+            None,
+            None,
+            None,
+            Decimal(payment.amount),
+            payment.currency,
+        )
+    for text in comparison_texts(review):
+        yield *names, text
+    for gap in review.gaps:
+        text = gap.text if gap.kind in DOUBT_KINDS else f"Not included: {gap.text}"
+        yield *names, text, None, gap.calls, float(minutes_of(gap.seconds))
+
+
+def _signature_rows(statements: Sequence[SignedStatement]) -> Iterable[Sequence[Any]]:
+    for review, signatures in statements:
+        for row in signatures:
+            time = datetime.fromtimestamp(row.time_ms // 1000, UTC) if row.time_ms else None
+            yield (
+                review.partner,
+                time,
+                row.member,
+                row.actor,
+                row.step,
+                row.amount,
+                "; ".join(row.overrides),
+                review.digest,
+            )
+
+
+def _balance_rows(balance: PeriodBalance) -> Iterable[Sequence[Any]]:
+    """Yield the rows of a balance: the amounts by both carriers' records, and the reasons for their difference."""
+    names = balance.partner, balance.currency
+    unpriced = sum(reason.unpriced for reason in balance.reasons)
+    for text, name in (("you charge", "we_charge"), ("they charge", "they_charge"), ("owed to you", "owed_to_us")):
+        ours, theirs = (Decimal(getattr(side, name)) for side in (balance.ours, balance.theirs))
+        yield *names, text, ours, theirs, _known(ours - theirs, unpriced)
+    for reason in balance.reasons:
+        yield *names, f"of which: {reason.reason}", None, None, _known(Decimal(reason.amount), reason.unpriced)
+    if unpriced:
+        yield *names, f"not included: {count_calls(unpriced)} whose price is unknown"
+
+
+def _known(amount: Decimal, unpriced: int) -> Decimal | str:
+    """Return an amount for a cell, unless it is zero only because calls have no price."""
+    return UNKNOWN if unpriced and not amount else amount
+
+
+def _statement_rows(tables: DatabaseReader, partner: str, days: Days) -> Iterable[Sequence[Any]]:
+    lines = read_destination_lines(tables, partner, *days)
+    for line, ours, theirs in zip(lines, line_amounts(lines, "ours"), line_amounts(lines, "theirs"), strict=True):
+        counts = line.ours.calls, line.theirs.calls, line.ours.seconds, line.theirs.seconds
+        amounts = _known(Decimal(ours), line.ours.unpriced), _known(Decimal(theirs), line.theirs.unpriced)
+        yield partner, line.direction, line.destination, *counts, *amounts, line.currency
+
+
+def _call_row(call: dict[str, Any]) -> Sequence[Any]:
+    worth = call["worth"]
+    gain = -worth if worth is not None and call["direction"] == INCOMING else worth
+    gain = UNKNOWN if gain is None and call["outcome"] != "duplicate" else gain
+    return [gain if name == "difference" else call[name] for name in CALLS]

@@ -1,0 +1,42 @@
+"""Refuses to sign a statement that has obstacles, unless the user has accepted them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from ledger.errors import LedgerError
+from ledgerd.billing.accounts.obstacles import is_lifted
+from ledgerd.billing.accounts.views import MISSING_CALLS, Approval, Obstacle
+from ledgerd.billing.formats.account_parts import (
+    OVERRIDES_MAX,
+)
+
+
+class StatementMismatch(LedgerError):
+    """A statement cannot be signed as it is."""
+
+
+class Obstructed(StatementMismatch):
+    """A statement has obstacles that the user has not accepted.
+
+    Attributes:
+        obstacles: all of them; the error has the hint of the first.
+    """
+
+    def __init__(self, obstacles: Sequence[Obstacle]) -> None:
+        super().__init__("; ".join(obstacle.text for obstacle in obstacles), hint=obstacles[0].hint)
+        self.obstacles = obstacles
+
+
+def raise_first(obstacles: Iterable[Obstacle]) -> None:
+    """Raise Obstructed if there are obstacles."""
+    if found := list(obstacles):
+        raise Obstructed(found)
+
+
+def apply_approval(obstacles: Sequence[Obstacle], approval: Approval) -> list[str]:
+    """Return what the user has accepted, in words. Raises Obstructed unless that is everything."""
+    raise_first(obstacle for obstacle in obstacles if not is_lifted(obstacle, approval))
+    # The partner reads these, and must not learn about our other traffic.
+    texts = (MISSING_CALLS if obstacle.code == "missing" else obstacle.text for obstacle in obstacles)
+    return [f"accepted: {text}" for text in dict.fromkeys(texts)][:OVERRIDES_MAX]

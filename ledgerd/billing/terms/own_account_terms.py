@@ -1,0 +1,98 @@
+"""Reads from the journal and the schedule of an own account all that decides the prices of its calls."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from ledger.partner_references import ReferenceSecret
+from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.billing.journal.own_accounts import OwnAccount, OwnAccounts
+from ledgerd.billing.journal.own_steps import TermsVersion, in_name_order
+from ledgerd.billing.terms.agreed_terms import AgreedTerms
+from ledgerd.billing.terms.correction_history import CorrectionHistory, MadeCorrection
+from ledgerd.billing.terms.partner_terms import Assignment, PartnerTerms, TermsChange, start_of_agreement
+from ledgerd.rating.schedule.store import Schedule
+
+
+def read_own_terms(accounts: OwnAccounts, links: Sequence[ReferenceSecret]) -> AgreedTerms:
+    """Return the terms of all accounts, as far as their keys are in ``links``. Raises StoreError."""
+    terms, problems, heights, unreadable = list[PartnerTerms](), list[str](), list[int](), list[str]()
+    reassigned: dict[str, dict[int, list[Assignment]]] = {}
+    for partner, account in sorted(accounts.read().items()):
+        keys = [link for link in links if link.member_id == partner]
+        if (damage := accounts.find_damage(partner)) is not None:
+            # One account must not stop the others.
+            problems.append(f"account with {partner}: {damage.sentence()}")
+            terms += [PartnerTerms(partner, link.number, first_day=link.day) for link in keys]
+            unreadable.append(partner)
+            continue
+        if not (versions := account.journal.terms):
+            continue
+        if all(link.number != versions[-1].number for link in keys):
+            problems.append(
+                f"agreement {versions[-1].number} with {partner}: the link keys are missing; restore them from a backup"
+            )
+        if keys:
+            heights += [entry.height for entry in account.journal.entries() if entry.terms]
+            account_terms, missing = read_account_terms(account, keys)
+            terms += account_terms
+            problems += missing
+            read_own_corrections(account).add_assignments(reassigned)
+    return AgreedTerms(terms, problems, reassigned, min(heights, default=None), unreadable=unreadable)
+
+
+def read_account_terms(account: OwnAccount, keys: Sequence[ReferenceSecret]) -> tuple[list[PartnerTerms], list[str]]:
+    """Return the terms for each of an account's link keys, the latest last, and a sentence for each missing one."""
+    recorded = {
+        version.number: (version, entry.height) for entry in account.journal.entries() for version in entry.terms
+    }
+    schedule, terms, problems = account.schedule.read(), list[PartnerTerms](), list[str]()
+    for link in sorted(keys, key=lambda link: link.number):
+        if link.number in recorded:
+            terms.append(_make_partner_terms(account, *recorded[link.number], schedule))
+        else:
+            problems.append(f"agreement {link.number} with {account.partner}: the step with its terms is missing")
+            terms.append(PartnerTerms(account.partner, link.number, first_day=link.day))
+    if terms:
+        corrections = read_own_corrections(account)
+        changes = [*terms[-1].changes, *corrections.changes(), *_schedule_changes(account, schedule)]
+        terms[-1] = replace(terms[-1], changes=changes, amendments=corrections.amendments())
+    return terms, problems
+
+
+def read_own_corrections(account: OwnAccount) -> CorrectionHistory:
+    """Return the corrections in an account's journal. Raises StoreError."""
+    made = (
+        MadeCorrection(recorded.id, account.own, entry.height, entry.time_ms, correction=recorded.correction)
+        for entry in account.journal.entries()
+        for recorded in entry.corrections
+    )
+    return CorrectionHistory(account.own, account.partner, made)
+
+
+def _make_partner_terms(account: OwnAccount, version: TermsVersion, height: int, schedule: Schedule) -> PartnerTerms:
+    terms, billing = version.terms, version.billing
+    ours, theirs = in_name_order(account.own, account.partner, terms.currencies)
+    first_day_in_utc = start_of_agreement(terms.first_day, billing) // DAY_MS
+    return PartnerTerms(
+        partner=account.partner,
+        agreement=version.number,
+        currency=ours,
+        their_currency=theirs,
+        first_day=terms.first_day,
+        billing=billing,
+        rounding=terms.rounding,
+        schedule=schedule,
+        changes=[TermsChange(version.id.hex(), first_day_in_utc, None, height, is_rate=True, is_in_block=False)],
+    )
+
+
+def _schedule_changes(account: OwnAccount, schedule: Schedule) -> Iterator[TermsChange]:
+    for position, (height, upload) in enumerate(account.schedule.later_steps(schedule)):
+        key = f"upload {upload.number} at {upload.time_ms}, undone at {upload.undone_ms}"
+        if upload.answer is not None:
+            key += f", step {position}"
+        # A call that was set up shortly before may have been answered at the new rates.
+        first_day = (upload.from_ms - HOUR_MS) // DAY_MS
+        yield TermsChange(key, first_day, None, height, is_rate=True, is_in_block=False)

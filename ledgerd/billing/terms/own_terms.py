@@ -1,0 +1,81 @@
+"""Sets the terms of an account that is based on our records alone. Its rates are in a schedule.
+
+Source: docs/settle/own-records.md, "Add a partner".
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from ledger.partner_references import ReferenceSecret, later_secret, secret_on_day
+from ledgerd.billing.formats.account_parts import clean_actor
+from ledgerd.billing.journal.own_journal import JournalEntry, OwnJournal
+from ledgerd.billing.journal.own_steps import ID_BYTES, OwnTerms, TermsVersion
+from ledgerd.billing.link_keys import LinkKeys
+from ledgerd.runtime.clock import now_ms
+
+_SECRET_BYTES: Final = 32
+
+
+def read_present_terms(journal: OwnJournal) -> OwnTerms:
+    """Return the latest terms of an account, with the first day of the whole account. Raises StoreError."""
+    versions = journal.terms
+    return replace(versions[-1].terms, first_day=min(version.terms.first_day for version in versions))
+
+
+def store_terms(
+    journal: OwnJournal,
+    keys: LinkKeys,
+    partner: str,
+    terms: OwnTerms,
+    *,
+    actor: str,
+    payment_days: int | None = None,
+    rate_steps: int = 0,
+) -> None:
+    """Apply terms from their first day on. Raises LedgerError."""
+    with journal.changing():
+        earlier = journal.terms
+        # The last version that has begun applies, so the terms are stated again for each later day that has one.
+        days = sorted({terms.first_day, *(max(terms.first_day, version.terms.first_day) for version in earlier)})
+        versions = [
+            TermsVersion(secrets.token_bytes(ID_BYTES), number, replace(terms, first_day=day))
+            for number, day in enumerate(days, len(earlier) + 1)
+        ]
+        _add_link_keys(keys, partner, versions)
+        step = JournalEntry(
+            time_ms=now_ms(),
+            height=journal.next_height(),
+            terms=versions,
+            payment_days=payment_days,
+            rate_steps=rate_steps,
+            actor=clean_actor(actor),
+        )
+        journal.append(step)
+
+
+def _add_link_keys(keys: LinkKeys, partner: str, versions: Sequence[TermsVersion]) -> None:
+    """Store a key for each new version of the terms, in place of any that an interrupted attempt has left."""
+    with keys.changing:
+        kept = [
+            link for link in keys.read_reference_keys() if link.member_id != partner or link.number < versions[0].number
+        ]
+        days = {version.number: version.terms.first_day for version in versions}
+        added = [
+            ReferenceSecret(partner, number, day, None, _secret_of_day(kept, partner, day))
+            for number, day in days.items()
+        ]
+        keys.write_reference_keys([*kept, *added])
+
+
+def _secret_of_day(links: Sequence[ReferenceSecret], partner: str, day: int) -> bytes:
+    """Return the secret that a day already has, or else a new one.
+
+    A day keeps its keys, because a record is found to repeat another by hashes that were made with them.
+    """
+    link = secret_on_day(links, partner, day)
+    return secrets.token_bytes(_SECRET_BYTES) if link is None else later_secret(link.secret, day - link.day)
